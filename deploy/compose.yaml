@@ -3,7 +3,7 @@
 # loss of that machine.
 #
 # Needs ./trine with node-N.toml, balancer-N.toml and their tls/ and trust/
-# folders, made as the README says under real use, with these addresses.
+# folders, made as in docs/operate/install.md, with these addresses.
 x-trine: &trine
   image: trine:0.1.0
   build: {context: .., dockerfile: deploy/docker/Dockerfile}

@@ -4,7 +4,7 @@
 # (node-1.pem, node-1.key and so on, as `trine pki` makes them) and 32 random
 # bytes to which its container is sealed, because a pod moves from host to host
 # (`head -c 32 /dev/urandom > container-1.key` and so on), and a Secret
-# `trine-trust` with vendor.root. See ../README.md.
+# `trine-trust` with vendor.root. See docs/operate/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:

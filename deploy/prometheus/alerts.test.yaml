@@ -35,7 +35,7 @@ tests:
           - exp_labels: {severity: critical, cluster: p}
             exp_annotations:
               summary: No node has a quorum; nothing is granted or renewed
-              runbook: deploy/RUNBOOK.md#trinequorumlost
+              runbook: docs/operate/alerts.md#trinequorumlost
 
   - name: a node that is gone is a warning, and so is the share it takes along
     interval: 5s
@@ -48,15 +48,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, job: trine-node}
             exp_annotations:
-              summary: a does not answer; one more and the quorum is lost
-              runbook: deploy/RUNBOOK.md#trinenodedown
+              summary: a is unreachable; another node failure loses the quorum
+              runbook: docs/operate/alerts.md#trinenodedown
       - eval_time: 4m
         alertname: TrineShareMissing
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p, license: "1:2:3"}
             exp_annotations:
-              summary: "License 1:2:3 has two of its three shares: one more lost and it stops"
-              runbook: deploy/RUNBOOK.md#trinesharemissing
+              summary: "License 1:2:3 has 2 of 3 shares live; losing another stops it"
+              runbook: docs/operate/alerts.md#trinesharemissing
 
   - name: a pool that is nearly full is told, an unlimited one never
     interval: 5s
@@ -71,8 +71,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, cluster: p, product: cad}
             exp_annotations:
-              summary: "cad: more than 95 % of the seats are taken"
-              runbook: deploy/RUNBOOK.md#trinepoolnearlyfull
+              summary: "cad: more than 95% of seats are in use"
+              runbook: docs/operate/alerts.md#trinepoolnearlyfull
 
   - name: a lagging node is named
     interval: 5s
@@ -86,7 +86,7 @@ tests:
           - exp_labels: {severity: warning, cluster: p, instance: b}
             exp_annotations:
               summary: b is more than 50,000 entries behind
-              runbook: deploy/RUNBOOK.md#trinelagging
+              runbook: docs/operate/alerts.md#trinelagging
 
   - name: two masters, and none
     interval: 5s
@@ -101,14 +101,14 @@ tests:
           - exp_labels: {severity: warning, cluster: two}
             exp_annotations:
               summary: Both balancers hold the virtual IP; grants stay correct, connections may break
-              runbook: deploy/RUNBOOK.md#trinetwomasters
+              runbook: docs/operate/alerts.md#trinetwomasters
       - eval_time: 1m
         alertname: TrineNoMaster
         exp_alerts:
           - exp_labels: {severity: critical, cluster: none}
             exp_annotations:
               summary: No balancer holds the virtual IP
-              runbook: deploy/RUNBOOK.md#trinenomaster
+              runbook: docs/operate/alerts.md#trinenomaster
 
   - name: a balancer whose keepalived is gone is told of while the other serves
     interval: 5s
@@ -125,8 +125,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p, instance: y}
             exp_annotations:
-              summary: This balancer is in no pair; nobody takes the virtual IP over if the other dies
-              runbook: deploy/RUNBOOK.md#trinenostandby
+              summary: This balancer is neither VRRP master nor backup and cannot take over the virtual IP
+              runbook: docs/operate/alerts.md#trinenostandby
 
   - name: nobody misses a virtual IP where balancers have no keepalived
     interval: 5s
@@ -152,45 +152,45 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p, instance: a}
             exp_annotations:
-              summary: "a: one sync in a hundred takes over 100 ms"
-              runbook: deploy/RUNBOOK.md#trinesyncslow
+              summary: "a: p99 log sync latency is over 100 ms"
+              runbook: docs/operate/alerts.md#trinesyncslow
       - eval_time: 15m
         alertname: TrineLeaderUnstable
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p}
             exp_annotations:
               summary: The leader changed more than five times in ten minutes
-              runbook: deploy/RUNBOOK.md#trineleaderunstable
+              runbook: docs/operate/alerts.md#trineleaderunstable
       - eval_time: 15m
         alertname: TrineClock
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p, instance: a, kind: jump}
             exp_annotations:
               summary: "a: a clock jumped or differs (jump)"
-              runbook: deploy/RUNBOOK.md#trineclock
+              runbook: docs/operate/alerts.md#trineclock
       - eval_time: 15m
         alertname: TrineCallsUnknown
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p}
             exp_annotations:
               summary: More than one call a second ends without a known outcome
-              runbook: deploy/RUNBOOK.md#trinecallsunknown
+              runbook: docs/operate/alerts.md#trinecallsunknown
       - eval_time: 15m
         alertname: TrineBalancerBlind
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p, instance: x, node: "2"}
             exp_annotations:
-              summary: Balancer x does not see node 2
-              runbook: deploy/RUNBOOK.md#trinebalancerblind
+              summary: Balancer x cannot reach node 2
+              runbook: docs/operate/alerts.md#trinebalancerblind
       - eval_time: 15m
         alertname: TrineLicenseNotServing
         exp_alerts:
           - exp_labels: {severity: critical, cluster: p, license: "1:2:3"}
             exp_annotations:
-              summary: License 1:2:3 grants nothing
-              runbook: deploy/RUNBOOK.md#trinelicensenotserving
+              summary: License 1:2:3 is not serving
+              runbook: docs/operate/alerts.md#trinelicensenotserving
 
-  - name: a certificate is told of before it ends, and when its files are not taken
+  - name: a certificate is told of before it ends, and when its files were rejected
     interval: 5s
     input_series:
       - {series: 'trine_certificate_expiry_timestamp_seconds{cluster="p",instance="a",which="peer"}', values: "1000000x240"}
@@ -204,14 +204,14 @@ tests:
           - exp_labels: {severity: warning, cluster: p, instance: a, which: peer}
             exp_annotations:
               summary: "a: its peer certificate expires within 14 days"
-              runbook: deploy/RUNBOOK.md#trinecertificateexpiring
+              runbook: docs/operate/alerts.md#trinecertificateexpiring
       - eval_time: 15m
         alertname: TrineCertificateRefused
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p, instance: b, result: refused}
             exp_annotations:
-              summary: "b: new certificate files are not taken; the old certificate is in use"
-              runbook: deploy/RUNBOOK.md#trinecertificaterefused
+              summary: "b: new certificate files were rejected; the old certificate is in use"
+              runbook: docs/operate/alerts.md#trinecertificaterefused
       - eval_time: 15m
         alertname: TrineCertificateEnding
         exp_alerts: []
@@ -227,8 +227,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: p, instance: a, which: peer}
             exp_annotations:
-              summary: "a: its peer certificate ends within 3 days; then nobody believes it"
-              runbook: deploy/RUNBOOK.md#trinecertificateending
+              summary: "a: its peer certificate expires within 3 days"
+              runbook: docs/operate/alerts.md#trinecertificateending
 
   - name: a disk fills before it is full, and a ledger or an epoch that differs is critical at once
     interval: 5s
@@ -248,19 +248,19 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p, instance: a}
             exp_annotations:
-              summary: "a: the disk of the data directory has less than 2 GiB left"
-              runbook: deploy/RUNBOOK.md#trinediskfilling
+              summary: "a: less than 2 GiB free on the data disk"
+              runbook: docs/operate/alerts.md#trinediskfilling
           - exp_labels: {severity: warning, cluster: p, instance: b}
             exp_annotations:
-              summary: "b: the disk of the data directory has less than 2 GiB left"
-              runbook: deploy/RUNBOOK.md#trinediskfilling
+              summary: "b: less than 2 GiB free on the data disk"
+              runbook: docs/operate/alerts.md#trinediskfilling
       - eval_time: 15m
         alertname: TrineDiskFull
         exp_alerts:
           - exp_labels: {severity: critical, cluster: p, instance: b}
             exp_annotations:
-              summary: "b: less than 512 MiB left; a node whose disk is full stops"
-              runbook: deploy/RUNBOOK.md#trinediskfull
+              summary: "b: less than 512 MiB free on the data disk; the node exits when it is full"
+              runbook: docs/operate/alerts.md#trinediskfull
       - eval_time: 4m
         alertname: TrineLedgersDiffer
         exp_alerts: []
@@ -269,8 +269,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: p}
             exp_annotations:
-              summary: Two nodes have different ledgers; with the third silent nothing is granted
-              runbook: deploy/RUNBOOK.md#trineledgersdiffer
+              summary: Two nodes have different ledgers; grants stop while the third is down
+              runbook: docs/operate/alerts.md#trineledgersdiffer
       - eval_time: 4m
         alertname: TrineEpochsDiffer
         exp_alerts: []
@@ -279,8 +279,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: p}
             exp_annotations:
-              summary: A member is of a later restore epoch than another's data; while that one leads nothing is granted or renewed
-              runbook: deploy/RUNBOOK.md#trineepochsdiffer
+              summary: Nodes have different restore epochs; grants and renewals stop while a node from before the restore leads
+              runbook: docs/operate/alerts.md#trineepochsdiffer
       - eval_time: 18m
         alertname: TrineEpochsDiffer
         exp_alerts: []

@@ -1,5 +1,5 @@
-# Prometheus alerts. Each names the section of deploy/RUNBOOK.md that says what
-# to do. Tested by alerts.test.yaml (`promtool test rules`).
+# Prometheus alerts. Each links to its section of docs/operate/alerts.md.
+# Tested by alerts.test.yaml (`promtool test rules`).
 groups:
   - name: trine
     rules:
@@ -9,31 +9,31 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No node has a quorum; nothing is granted or renewed
-          runbook: deploy/RUNBOOK.md#trinequorumlost
+          runbook: docs/operate/alerts.md#trinequorumlost
 
       - alert: TrineNodeDown
         expr: up{job="trine-node"} == 0
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer; one more and the quorum is lost"
-          runbook: deploy/RUNBOOK.md#trinenodedown
+          summary: "{{ $labels.instance }} is unreachable; another node failure loses the quorum"
+          runbook: docs/operate/alerts.md#trinenodedown
 
       - alert: TrineLicenseNotServing
         expr: max by (cluster, license) (trine_license_serving) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "License {{ $labels.license }} grants nothing"
-          runbook: deploy/RUNBOOK.md#trinelicensenotserving
+          summary: "License {{ $labels.license }} is not serving"
+          runbook: docs/operate/alerts.md#trinelicensenotserving
 
       - alert: TrineShareMissing
         expr: min by (cluster, license) (trine_shares_live) == 2
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "License {{ $labels.license }} has two of its three shares: one more lost and it stops"
-          runbook: deploy/RUNBOOK.md#trinesharemissing
+          summary: "License {{ $labels.license }} has 2 of 3 shares live; losing another stops it"
+          runbook: docs/operate/alerts.md#trinesharemissing
 
       - alert: TrinePoolNearlyFull
         expr: |
@@ -42,8 +42,8 @@ groups:
         for: 5m
         labels: {severity: info}
         annotations:
-          summary: "{{ $labels.product }}: more than 95 % of the seats are taken"
-          runbook: deploy/RUNBOOK.md#trinepoolnearlyfull
+          summary: "{{ $labels.product }}: more than 95% of seats are in use"
+          runbook: docs/operate/alerts.md#trinepoolnearlyfull
 
       - alert: TrineSyncSlow
         expr: |
@@ -52,45 +52,45 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: one sync in a hundred takes over 100 ms"
-          runbook: deploy/RUNBOOK.md#trinesyncslow
+          summary: "{{ $labels.instance }}: p99 log sync latency is over 100 ms"
+          runbook: docs/operate/alerts.md#trinesyncslow
 
       - alert: TrineDiskFilling
         expr: trine_disk_free_bytes < 2147483648
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the disk of the data directory has less than 2 GiB left"
-          runbook: deploy/RUNBOOK.md#trinediskfilling
+          summary: "{{ $labels.instance }}: less than 2 GiB free on the data disk"
+          runbook: docs/operate/alerts.md#trinediskfilling
 
       - alert: TrineDiskFull
         expr: trine_disk_free_bytes < 536870912
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: less than 512 MiB left; a node whose disk is full stops"
-          runbook: deploy/RUNBOOK.md#trinediskfull
+          summary: "{{ $labels.instance }}: less than 512 MiB free on the data disk; the node exits when it is full"
+          runbook: docs/operate/alerts.md#trinediskfull
 
       - alert: TrineLedgersDiffer
         expr: max by (cluster) (trine_ledgers_differing) > 0
         labels: {severity: critical}
         annotations:
-          summary: Two nodes have different ledgers; with the third silent nothing is granted
-          runbook: deploy/RUNBOOK.md#trineledgersdiffer
+          summary: Two nodes have different ledgers; grants stop while the third is down
+          runbook: docs/operate/alerts.md#trineledgersdiffer
 
       - alert: TrineEpochsDiffer
         expr: max by (cluster) (trine_epochs_differing) > 0
         labels: {severity: critical}
         annotations:
-          summary: A member is of a later restore epoch than another's data; while that one leads nothing is granted or renewed
-          runbook: deploy/RUNBOOK.md#trineepochsdiffer
+          summary: Nodes have different restore epochs; grants and renewals stop while a node from before the restore leads
+          runbook: docs/operate/alerts.md#trineepochsdiffer
 
       - alert: TrineLeaderUnstable
         expr: max by (cluster) (increase(trine_leader_changes_total[10m])) > 5
         labels: {severity: warning}
         annotations:
           summary: The leader changed more than five times in ten minutes
-          runbook: deploy/RUNBOOK.md#trineleaderunstable
+          runbook: docs/operate/alerts.md#trineleaderunstable
 
       - alert: TrineLagging
         expr: |
@@ -100,35 +100,35 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is more than 50,000 entries behind"
-          runbook: deploy/RUNBOOK.md#trinelagging
+          runbook: docs/operate/alerts.md#trinelagging
 
       - alert: TrineClock
         expr: increase(trine_clock_alarms_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a clock jumped or differs ({{ $labels.kind }})"
-          runbook: deploy/RUNBOOK.md#trineclock
+          runbook: docs/operate/alerts.md#trineclock
 
       - alert: TrineCertificateExpiring
         expr: trine_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: its {{ $labels.which }} certificate expires within 14 days"
-          runbook: deploy/RUNBOOK.md#trinecertificateexpiring
+          runbook: docs/operate/alerts.md#trinecertificateexpiring
 
       - alert: TrineCertificateEnding
         expr: trine_certificate_expiry_timestamp_seconds - time() < 3 * 24 * 3600
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: its {{ $labels.which }} certificate ends within 3 days; then nobody believes it"
-          runbook: deploy/RUNBOOK.md#trinecertificateending
+          summary: "{{ $labels.instance }}: its {{ $labels.which }} certificate expires within 3 days"
+          runbook: docs/operate/alerts.md#trinecertificateending
 
       - alert: TrineCertificateRefused
         expr: increase(trine_certificate_reloads_total{result="refused"}[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: new certificate files are not taken; the old certificate is in use"
-          runbook: deploy/RUNBOOK.md#trinecertificaterefused
+          summary: "{{ $labels.instance }}: new certificate files were rejected; the old certificate is in use"
+          runbook: docs/operate/alerts.md#trinecertificaterefused
 
       - alert: TrineCallsUnknown
         expr: sum by (cluster) (rate(trine_calls_unknown_total[5m])) > 1
@@ -136,15 +136,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: More than one call a second ends without a known outcome
-          runbook: deploy/RUNBOOK.md#trinecallsunknown
+          runbook: docs/operate/alerts.md#trinecallsunknown
 
       - alert: TrineBalancerBlind
         expr: trine_balancer_node_up == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Balancer {{ $labels.instance }} does not see node {{ $labels.node }}"
-          runbook: deploy/RUNBOOK.md#trinebalancerblind
+          summary: "Balancer {{ $labels.instance }} cannot reach node {{ $labels.node }}"
+          runbook: docs/operate/alerts.md#trinebalancerblind
 
       - alert: TrineTwoMasters
         expr: sum by (cluster) (trine_balancer_vrrp{standing="master"}) > 1
@@ -152,15 +152,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Both balancers hold the virtual IP; grants stay correct, connections may break
-          runbook: deploy/RUNBOOK.md#trinetwomasters
+          runbook: docs/operate/alerts.md#trinetwomasters
 
       - alert: TrineNoStandby
         expr: max by (cluster, instance) (trine_balancer_vrrp{standing=~"master|backup"}) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: This balancer is in no pair; nobody takes the virtual IP over if the other dies
-          runbook: deploy/RUNBOOK.md#trinenostandby
+          summary: This balancer is neither VRRP master nor backup and cannot take over the virtual IP
+          runbook: docs/operate/alerts.md#trinenostandby
 
       - alert: TrineNoMaster
         expr: sum by (cluster) (trine_balancer_vrrp{standing="master"}) == 0
@@ -168,4 +168,4 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No balancer holds the virtual IP
-          runbook: deploy/RUNBOOK.md#trinenomaster
+          runbook: docs/operate/alerts.md#trinenomaster
