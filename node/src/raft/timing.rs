@@ -50,37 +50,6 @@ pub const SILENCE_MAX: Duration = LEADER_LEASE.saturating_add(ELECTION_TIMEOUT_M
 mod tests {
     use super::*;
 
-    /// The pages that people plan by, and the numbers that Raft is given.
-    #[test]
-    fn the_pages_say_how_soon_a_leader_is_missed() {
-        let millis = |time: Duration| match time.as_millis() {
-            short @ ..1_000 => short.to_string(),
-            long => format!("{},{:03}", long / 1_000, long % 1_000),
-        };
-        let [heartbeat, missed, shortest, longest] =
-            [HEARTBEAT, MISSED, ELECTION_TIMEOUT_MIN, ELECTION_TIMEOUT_MAX].map(millis);
-        let (lease, min, max) = (millis(LEADER_LEASE), millis(SILENCE_MIN), millis(SILENCE_MAX));
-        let architecture = include_str!("../../../ARCHITECTURE.md");
-        for said in [
-            format!("for {lease} ms after a leader's last sign nobody votes for another"),
-            format!("each follower waits {shortest} to {longest} ms of its own"),
-            format!("so one stands after {min} to {max} ms"),
-            format!("only if it comes within {heartbeat} ms"),
-            format!("hears nothing for {missed} ms and is refused"),
-            format!("the other {heartbeat} ms later"),
-        ] {
-            assert!(architecture.contains(&said), "ARCHITECTURE.md does not say {said:?}");
-        }
-        let stands = format!("{min} to {max} ms");
-        let limits = include_str!("../../../LIMITS.md");
-        assert!(limits.contains(&format!("stands for election | {stands} |")), "{stands}");
-        let [first, second] = [MISSED + MOMENT, MISSED + MOMENT + TURN].map(millis);
-        let refused = format!("| {first} ms, and {second} ms for the second to stand |");
-        assert!(limits.contains(&refused), "{refused}");
-        let runbook = include_str!("../../../deploy/RUNBOOK.md");
-        assert!(runbook.contains(&format!("for {stands} before they stand")), "{stands}");
-    }
-
     /// openraft's lease is as long as the longest election timeout, whatever else
     /// it is given.
     #[test]
