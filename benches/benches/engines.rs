@@ -1,7 +1,7 @@
 //! The two candidates for the embedded engine, doing what a Raft log does.
 //!
 //! Each is used as the node would use it: one ordered map, one writer, a sync
-//! before an answer. Figures and the choice are in RESULTS.md.
+//! before an answer. Figures and the choice are in docs/reference/performance.md.
 
 use std::ops::Range;
 use std::path::Path;

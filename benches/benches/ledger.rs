@@ -1,7 +1,7 @@
 //! What an entry costs the ledger, with few leases alive and with many.
 //!
 //! The cost may grow with the logarithm of the leases and no faster. Figures are in
-//! RESULTS.md.
+//! docs/reference/performance.md.
 
 mod stage;
 

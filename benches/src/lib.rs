@@ -1,2 +1,2 @@
-//! Benches: `benches/*.rs` run them, `RESULTS.md` keeps what was measured.
+//! Benches: `benches/*.rs` run them, `docs/reference/performance.md` keeps what was measured.
 #![forbid(unsafe_code)]

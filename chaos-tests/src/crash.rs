@@ -310,7 +310,7 @@ impl Test {
     }
 }
 
-/// What the run never reached of that which makes it worth something (LAWS.md, Sometimes).
+/// What the run never reached of that which makes it worth something (invariants.md, Sometimes).
 fn thin(figures: &Figures) -> Option<&'static str> {
     let Figures { grants, full, unknown, repeats, queued_grants, renewals, live_max, .. } =
         *figures;

@@ -74,7 +74,7 @@ pub type Held = Result<(), String>;
 
 /// One law.
 pub trait Law {
-    /// As LAWS.md names it; `PAPER` and `LIN` for the checks of all answers at once.
+    /// As invariants.md names it; `PAPER` and `LIN` for the checks of all answers at once.
     fn name(&self) -> &'static str;
 
     /// What it demands, as far as it is checked here.

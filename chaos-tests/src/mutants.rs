@@ -151,7 +151,7 @@ impl Hunt {
     }
 }
 
-/// A row of the table in `chaos-tests/README.md`.
+/// A row of the table in `docs/internals/simulator.md`.
 impl fmt::Display for Hunt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tries = self.needed.len() as u64;

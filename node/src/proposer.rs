@@ -1,6 +1,6 @@
 //! Batches what has arrived, stamps it, proposes one log entry for it.
 //!
-//! The only place where cluster time is made (ARCHITECTURE.md, Time). When a
+//! The only place where cluster time is made (docs/internals/time.md). When a
 //! batch leaves and the next may follow, [`in_flight`] says.
 
 mod in_flight;

@@ -85,7 +85,7 @@ fn every_call_has_one_row() {
         CALLS.iter().map(|call| (call.service.to_owned(), call.name.to_owned())).collect();
     let distinct: BTreeSet<_> = rows.iter().cloned().collect();
     assert_eq!(distinct.len(), rows.len(), "a call has two rows");
-    assert_eq!(distinct, declared(), "api/roles.rs and wire/proto disagree");
+    assert_eq!(distinct, declared(), "api/roles.rs and crates/wire/proto disagree");
     assert!(rows.len() > 16, "the declarations were not found");
 }
 

@@ -2,7 +2,7 @@
 
 #![allow(dead_code, reason = "each bench uses the part it needs")]
 
-#[path = "../../../ledger/tests/support/mod.rs"]
+#[path = "../../../crates/ledger/tests/support/mod.rs"]
 pub(crate) mod support;
 
 use ledger::Ledger;

@@ -61,7 +61,7 @@ pub(super) async fn strike(world: &World, options: &Weather, until: Duration, co
         }
         let possible = options.faults.iter().filter(|fault| world.can_meet(**fault));
         let Some(&fault) = possible.collect::<Vec<_>>().choose(&mut rng).copied() else { continue };
-        // It is found out only if nothing else is wrong (LAWS.md, S21).
+        // It is found out only if nothing else is wrong (invariants.md, S21).
         while fault == Fault::OldDisk && one_ends(&mut under_way).await {}
         if world.inner.now.get() >= until {
             break;

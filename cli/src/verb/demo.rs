@@ -56,7 +56,7 @@ const CLIENTS: usize = 40;
 const WORK: Duration = Duration::from_secs(2);
 /// How long anything that must happen may take before the demo calls it failed.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A request in flight when the quorum goes is unknown by then (LAWS.md, L4);
+/// A request in flight when the quorum goes is unknown by then (invariants.md, L4);
 /// later ones are refused.
 const UNKNOWN_WITHIN: Duration = Duration::from_secs(2);
 

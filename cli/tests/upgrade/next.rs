@@ -142,7 +142,7 @@ fn edits_of(path: &str) -> Option<fn(String) -> String> {
             });
             blocks.collect::<Vec<_>>().join("\n[[package]]\n")
         },
-        "ledger/src/level.rs" => |text| {
+        "crates/ledger/src/level.rs" => |text| {
             let level = level();
             let highest = format!("pub const HIGHEST: Level = Level::new({level}).expect(\"\");\n");
             let text = replace_line(&text, "pub const HIGHEST: Level = ", &highest);
@@ -151,18 +151,18 @@ fn edits_of(path: &str) -> Option<fn(String) -> String> {
             let first = "            Self::Genesis(_)\n";
             replace(&text, first, &format!("            Self::RevokeEnded(_) => HIGHEST,\n{first}"))
         },
-        "ledger/src/command.rs" => |text| {
+        "crates/ledger/src/command.rs" => |text| {
             let variant = "    /// Confirms that a seat has ended.\n    RevokeEnded(Revoke),\n";
             append_to(&text, "pub enum Command {", variant)
         },
-        "ledger/src/ledger.rs" => |text| {
+        "crates/ledger/src/ledger.rs" => |text| {
             let old =
                 "            Command::Revoke(body) => return done(self.revoke(body, entry)),\n";
             let new =
                 "            Command::RevokeEnded(body) => return done(self.revoke_ended(body)),\n";
             replace(&text, old, &format!("{old}{new}"))
         },
-        "ledger/src/lease.rs" => |text| {
+        "crates/ledger/src/lease.rs" => |text| {
             let after = "    /// Ends a live lease,";
             let rule =
                 "    /// What has ended need not be revoked; what was never granted cannot be.

@@ -291,7 +291,7 @@ mod tests {
     use super::*;
     use crate::answer::LeaderHint;
 
-    const TABLE: &str = include_str!("../../../wire/proto/trine/v1/licensing.proto");
+    const TABLE: &str = include_str!("../../../crates/wire/proto/trine/v1/licensing.proto");
 
     /// The row of the table that names this reason also names this code.
     fn stands_in_the_table((code, reason): (Code, &'static str)) -> bool {

@@ -18,7 +18,7 @@ use wire::peer::{ForwardRequest, Packed, PresentRequest};
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: a format's golden file holds them all.
-const EVERY_COMMAND: &[u8] = include_bytes!("../../../ledger/tests/golden/batch-2.bin");
+const EVERY_COMMAND: &[u8] = include_bytes!("../../../crates/ledger/tests/golden/batch-2.bin");
 
 /// How commands are packed; another format is refused in other words.
 pub(crate) const FORMAT: u32 = 2;

@@ -186,7 +186,7 @@ impl<'a> Play<'a> {
         Ok(())
     }
 
-    /// Followers, then the leader; the standby, then the active: as RUNBOOK.md upgrades.
+    /// Followers, then the leader; the standby, then the active: as in a rolling upgrade.
     async fn restart_all(&mut self) -> Result<(), Failure> {
         let leader = self.leader().await?;
         let master = self.master().await?;

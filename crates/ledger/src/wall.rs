@@ -3,7 +3,7 @@
 //! License dates run on it. It moves on with cluster time, so dates come
 //! whatever the clocks say; it jumps forward only to a date that no clock
 //! contradicts, so they come no earlier than the date is; it never moves back
-//! but by a vendor's reset. ARCHITECTURE.md, Time, has the cases.
+//! but by a vendor's reset. docs/internals/time.md, has the cases.
 
 use license::product::WallTime;
 use serde::{Deserialize, Serialize};

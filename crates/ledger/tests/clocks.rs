@@ -195,7 +195,7 @@ fn dates_come_neither_early_nor_never() {
                 assert!(late <= late_max, "{case:?}: late by {late} ms, not {late_max}");
             }
             // Two wrong clocks agree and the third node is dead: nobody is left to
-            // contradict them. ARCHITECTURE.md says so; a vendor's reset mends it.
+            // contradict them. docs/internals/time.md says so; a vendor's reset mends it.
             None => assert_eq!(late, -case.off, "{case:?}"),
         }
     }
