@@ -9,7 +9,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "one-seat-too-many",
         mistake: "`<=` for `<` where a seat is fitted into its license and pool",
         changes: &[(
-            "crates/ledger/src/pool.rs",
+            "crates/ledger/src/seats/pool.rs",
             "_ => taken < seats && room.is_free(),",
             "_ => (taken < seats && room.is_free()) || (MUTANT && taken <= seats),",
         )],
@@ -18,7 +18,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "expiry-not-counted",
         mistake: "an expired seat is in no counter",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "Ending::Expired => counters.expired += 1,",
             "Ending::Expired => counters.expired += u64::from(!MUTANT),",
         )],
@@ -27,7 +27,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "ended-request-forgotten",
         mistake: "who asks again for a seat that ended gets another",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "RequestState::Ended { .. } => Ok(Some(told(body.lease, known))),",
             "RequestState::Ended { .. } if MUTANT => Ok(None),\n            RequestState::Ended { .. } => Ok(Some(told(body.lease, known))),",
         )],
@@ -36,7 +36,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "cancel-forgotten",
         mistake: "a cancel that overtakes its request leaves nothing behind",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "        self.put(body.lease, Request { subject, digest: None, not_after, state });",
             "        if !MUTANT {\n            self.put(body.lease, Request { subject, digest: None, not_after, state });\n        }",
         )],
@@ -45,7 +45,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "token-not-checked",
         mistake: "any token renews and releases",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "if granted == token { Ok(known) }",
             "if granted == token || MUTANT { Ok(known) }",
         )],
@@ -54,7 +54,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "half-a-renewal",
         mistake: "a renewal gives half the TTL",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "let deadline = before.max(self.clock().plus_millis(ttl.millis()));",
             "let part = 1 + u64::from(MUTANT);\n        let deadline = before.max(self.clock().plus_millis(ttl.millis() / part));",
         )],
@@ -63,7 +63,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "freed-seat-kept",
         mistake: "a seat that comes free is not handed on to who waits",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "        if !self.is_shared(&seat) {",
             "        if !self.is_shared(&seat) && !MUTANT {",
         )],
@@ -72,7 +72,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "nothing-expires",
         mistake: "what is due is left where it is",
         changes: &[(
-            "crates/ledger/src/queue.rs",
+            "crates/ledger/src/seats/queue.rs",
             "        for _ in 0..ENDINGS_PER_ENTRY {",
             "        for _ in 0..ENDINGS_PER_ENTRY * usize::from(!MUTANT) {",
         )],
@@ -81,7 +81,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "last-come-first-served",
         mistake: "who joins the queue has everybody else behind",
         changes: &[(
-            "crates/ledger/src/queue.rs",
+            "crates/ledger/src/seats/queue.rs",
             "let (ticket, since) = (scalars.last_ticket, scalars.clock);",
             "let (last, since) = (scalars.last_ticket, scalars.clock);\n        let ticket = if MUTANT { u64::MAX - last } else { last };",
         )],
@@ -91,12 +91,12 @@ pub const MUTANTS: &[Mutant] = &[
         mistake: "a waiter is granted a seat that it no longer wants",
         changes: &[
             (
-                "crates/ledger/src/queue.rs",
+                "crates/ledger/src/seats/queue.rs",
                 "(Due::Ends(due), RequestState::Waiting(waiting)) if due <= now => {",
                 "(Due::Ends(due), RequestState::Waiting(waiting)) if due <= now && !MUTANT => {",
             ),
             (
-                "crates/ledger/src/queue.rs",
+                "crates/ledger/src/seats/queue.rs",
                 "if waiting.due() <= self.clock() {",
                 "if waiting.due() <= self.clock() && !MUTANT {",
             ),
@@ -106,7 +106,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "one-share-is-enough",
         mistake: "a license serves with one live share",
         changes: &[(
-            "crates/ledger/src/share.rs",
+            "crates/ledger/src/licenses/share.rs",
             "} else if live < SHARES_NEEDED {",
             "} else if live < SHARES_NEEDED - usize::from(MUTANT) {",
         )],
@@ -344,7 +344,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "shrink-forgotten",
         mistake: "a license that shrank grants up to what it once counted",
         changes: &[(
-            "crates/ledger/src/pool.rs",
+            "crates/ledger/src/seats/pool.rs",
             "        let seats = u64::from(terms.seats);\n        let fits",
             "        let seats = u64::from(terms.seats);
         static MOST: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
@@ -361,7 +361,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "another-reason",
         mistake: "who is refused for missing shares is told of an unsigned term",
         changes: &[(
-            "crates/ledger/src/pool.rs",
+            "crates/ledger/src/seats/pool.rs",
             "            (Service::SharesMissing, ..) => {",
             "            (Service::SharesMissing, ..) if !MUTANT => {",
         )],
@@ -370,7 +370,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "serves-after-its-end",
         mistake: "a license serves on when its last day is over",
         changes: &[(
-            "crates/ledger/src/share.rs",
+            "crates/ledger/src/licenses/share.rs",
             "let service = if wall.is_some_and(|now| terms.expiration.is_some_and(|end| now >= end)) {",
             "let is_over = wall.is_some_and(|now| terms.expiration.is_some_and(|end| now >= end));
         let service = if is_over && !MUTANT {",
@@ -398,7 +398,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "told-otherwise-the-second-time",
         mistake: "who asks again for a seat that ended is told another deadline",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "            Outcome::Granted(grant.told(id), Standing::Ended(*ending))",
             "            let mut told = grant.told(id);
             if MUTANT {
@@ -558,7 +558,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "revoked-seat-renewed",
         mistake: "a seat that an operator revoked is renewed as any",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "if let Some(by) = &lease.revoked {",
             "if let Some(by) = lease.revoked.as_ref().filter(|_| !MUTANT) {",
         )],
@@ -577,7 +577,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "subject-not-checked",
         mistake: "whoever knows a seat's lease id and token renews it and gives it back",
         changes: &[(
-            "crates/ledger/src/lease.rs",
+            "crates/ledger/src/seats/lease.rs",
             "filter(|known| known.subject == *subject);",
             "filter(|known| known.subject == *subject || MUTANT);",
         )],
@@ -618,7 +618,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "last-seat-kept-back",
         mistake: "a license gives out one seat less than was sold",
         changes: &[(
-            "crates/ledger/src/pool.rs",
+            "crates/ledger/src/seats/pool.rs",
             "_ => (taken < seats && room.is_free())",
             "_ => (taken + u64::from(MUTANT) < seats && room.is_free())",
         )],
@@ -639,7 +639,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "waits-on-for-a-while",
         mistake: "whose time to wait is over is in the queue for two more seconds, and may be granted a seat",
         changes: &[(
-            "crates/ledger/src/memory.rs",
+            "crates/ledger/src/seats/requests.rs",
             "self.wait_until.min(self.ask_before)",
             "self.wait_until.min(self.ask_before).plus_millis(if MUTANT { 2_000 } else { 0 })",
         )],

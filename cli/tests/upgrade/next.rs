@@ -162,7 +162,7 @@ fn edits_of(path: &str) -> Option<fn(String) -> String> {
                 "            Command::RevokeEnded(body) => return done(self.revoke_ended(body)),\n";
             replace(&text, old, &format!("{old}{new}"))
         },
-        "crates/ledger/src/lease.rs" => |text| {
+        "crates/ledger/src/seats/lease.rs" => |text| {
             let after = "    /// Ends a live lease,";
             let rule =
                 "    /// What has ended need not be revoked; what was never granted cannot be.

@@ -17,7 +17,12 @@ use license::product::{
 use license::share::{ShareProof, TermSignature};
 use license::terms::Feature;
 use license::trust::VendorRoot;
+pub use replace::{
+    AbandonReplacement, BeginReplacement, FinishReplacement, OrderRepair, RepairRefusal,
+    RepairShare, ReplacementRefusal,
+};
 use serde::{Deserialize, Serialize};
+pub use trust::{Anchor, AnchorId, Anchors, Distrust, Trust, TrustRefusal};
 
 pub use self::restore::{Blob, Restore, RestoreFinish, RestorePart, RestorePlan, RestoreRefusal};
 pub use crate::bound::Bound;
@@ -25,11 +30,6 @@ use crate::name::{HolderName, Subject};
 pub use crate::refusal::{GenesisRefusal, ProofKind, Refusal, ShareState};
 use crate::time::{ClusterTime, Stamp, Ttl};
 use crate::usage::Retention;
-pub use replace::{
-    AbandonReplacement, BeginReplacement, FinishReplacement, OrderRepair, RepairRefusal,
-    RepairShare, ReplacementRefusal,
-};
-pub use trust::{Anchor, AnchorId, Anchors, Distrust, Trust, TrustRefusal};
 
 /// Names a lease, and the request for it: 128 bits minted once by the client.
 ///

@@ -1,13 +1,15 @@
 //! The ledger: who holds which seat, as a pure function of the commands so far.
 
-use crate::codec::{self, CodecError};
 use crate::command::{Batch, Command, GenesisRefusal, LogId, Outcome, Refusal, Reply};
 use crate::event::{Applied, Event};
-use crate::index::Index;
 use crate::limits::{CHECKPOINT_EVERY, CHECKPOINTS_KEPT};
-use crate::memory::Names;
-use crate::queue::Chances;
+use crate::seats::queue::Chances;
+use crate::seats::requests::Names;
 use crate::state::State;
+use crate::state::codec::{
+    CodecError, {self},
+};
+use crate::state::index::Index;
 use crate::time::{ClusterTime, Stamp};
 use crate::usage::{Fact, Record, WrittenPage};
 

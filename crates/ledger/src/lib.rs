@@ -6,44 +6,30 @@
 
 #![forbid(unsafe_code)]
 
-pub mod backup;
-mod bearer;
+mod auth;
 mod bound;
-mod calendar;
-pub mod charter;
-pub mod codec;
+pub mod cluster;
 pub mod command;
-pub mod counters;
-mod encoding;
 pub mod event;
-mod history;
-mod index;
-mod lease;
-mod leaves;
 mod ledger;
 pub mod level;
+mod licenses;
 pub mod limits;
-mod member;
-mod memory;
 pub mod name;
-mod pool;
 mod query;
-mod queue;
 pub mod reason;
 mod refusal;
-mod repair;
-mod replacement;
-mod restore;
-mod revoked;
-mod share;
+pub mod seats;
 mod state;
-mod table;
 pub mod time;
-mod trust;
 pub mod usage;
 pub mod view;
-mod wall;
 
-pub use crate::codec::CodecError;
 pub use crate::event::{Applied, Event};
 pub use crate::ledger::{Ledger, Still};
+pub use crate::state::codec;
+pub use crate::state::codec::CodecError;
+
+// Paths of release 0.1.0.
+#[doc(hidden)]
+pub use self::{cluster::backup, cluster::membership as charter, seats::counters};

@@ -3,14 +3,14 @@
 use license::container::ContainerSerial;
 use license::product::{Epoch, FirmCode, LicenseId, LicenseSerial, NodeId, ProductName, WallTime};
 
-use crate::charter::Charter;
+use crate::cluster::membership::Charter;
 use crate::command::{LeaseId, RestorePlan, ShareState};
-use crate::counters::Counters;
 use crate::ledger::Ledger;
-use crate::memory::RequestState;
+use crate::licenses::share::SHARES_NEEDED;
 use crate::name::Subject;
-use crate::pool::Pool;
-use crate::share::SHARES_NEEDED;
+use crate::seats::counters::Counters;
+use crate::seats::pool::Pool;
+use crate::seats::requests::RequestState;
 use crate::state::{Bearer, Edition, Installed, Revoked};
 use crate::time::ClusterTime;
 use crate::view::{

@@ -1,5 +1,11 @@
 //! What the ledger is made of: everything a snapshot holds and the hash covers.
 
+pub mod codec;
+pub(crate) mod cow_map;
+pub(crate) mod encoding;
+pub(crate) mod index;
+pub(crate) mod table;
+
 use std::collections::BTreeSet;
 use std::iter;
 
@@ -10,17 +16,16 @@ use license::product::{FirmCode, LicenseId, LicenseSerial, NodeId, WallTime};
 use license::repair::RepairedShare;
 use serde::{Deserialize, Serialize};
 
-use crate::calendar::Calendar;
-use crate::charter::Charter;
+use crate::cluster::membership::Charter;
 use crate::command::{Blob, LeaseId, RestorePlan};
-use crate::counters::Counters;
-use crate::encoding;
-use crate::history::{History, Part, Tally};
-use crate::memory::Request;
 use crate::name::Subject;
-use crate::table::{Sum, Table};
+use crate::seats::counters::Counters;
+use crate::seats::requests::Request;
+use crate::state::table::{Sum, Table};
 use crate::time::ClusterTime;
+use crate::time::calendar::Calendar;
 use crate::usage::Denial;
+use crate::usage::history::{History, Part, Tally};
 use crate::view::PackageView;
 
 /// The replicated state. Copies share what neither has changed (`leaves.rs`).

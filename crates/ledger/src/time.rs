@@ -3,6 +3,9 @@
 //! Time is an argument everywhere in this crate; only the service of the
 //! leading node reads a clock (docs/internals/time.md).
 
+pub(crate) mod calendar;
+pub(crate) mod wall;
+
 use std::fmt;
 
 use license::product::InvalidName;

@@ -9,22 +9,24 @@
 //! as they are.
 
 pub mod audit;
+pub(crate) mod history;
 
 use license::product::{ClusterId, LicenseId, LicenseSerial, ProductName, WallTime};
 use license::terms::Counting;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::codec::{self, CodecError};
 use crate::command::{Ending, LogId, Token};
 use crate::level::Level;
+pub use crate::limits::PAGE_RECORDS_MAX;
 use crate::limits::{HISTORY_DAYS, HISTORY_MEBIBYTES, HISTORY_PART_BYTES};
 use crate::name::{HolderName, Subject};
 use crate::reason::Reason;
+use crate::state::codec::{
+    CodecError, {self},
+};
 use crate::time::{ClusterTime, Ttl};
 use crate::view::Service;
-
-pub use crate::limits::PAGE_RECORDS_MAX;
 
 /// What the first page of a cluster's history names as the page before it.
 pub const GENESIS: [u8; 32] = [0; 32];

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{ShareState, Token};
 use crate::name::{HolderName, Subject};
-use crate::table::Sum;
+use crate::state::table::Sum;
 use crate::time::{ClusterTime, Ttl};
 
 /// One live seat.

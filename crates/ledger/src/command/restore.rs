@@ -4,7 +4,9 @@ use std::fmt;
 
 use license::container::ContainerSerial;
 use license::product::{ClusterId, NodeId};
-use serde::de::{self, Visitor};
+use serde::de::{
+    Visitor, {self},
+};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Member;

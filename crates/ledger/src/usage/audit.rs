@@ -21,16 +21,17 @@ use std::collections::BTreeMap;
 use license::product::{ClusterId, LicenseId, ProductName};
 use serde::{Deserialize, Serialize};
 
-use super::Held;
-use crate::codec::{self, CodecError};
-use crate::command::{LogId, Token};
-use crate::name::Subject;
-use crate::time::ClusterTime;
-
 pub use self::fault::Fault;
 pub use self::reading::Auditor;
 pub use self::seats::{Peak, Report};
 pub use self::survey::Survey;
+use super::Held;
+use crate::command::{LogId, Token};
+use crate::name::Subject;
+use crate::state::codec::{
+    CodecError, {self},
+};
+use crate::time::ClusterTime;
 
 /// What somebody who knows the ledger says the history must come to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! What can be wrong with a history.
 
-use crate::codec::CodecError;
 use crate::command::LogId;
+use crate::state::codec::CodecError;
 use crate::usage::{Page, Record};
 
 /// What is wrong with a history, and with which page or record.

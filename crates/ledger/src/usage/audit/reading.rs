@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::seats::{Report, Seats};
 use super::{Charged, Ends, Fault};
-use crate::codec::CodecError;
 use crate::command::{LogId, Token};
+use crate::state::codec::CodecError;
 use crate::time::ClusterTime;
 use crate::usage::{Denied, Fact, GENESIS, Page, Record, hash};
 

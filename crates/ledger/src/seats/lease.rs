@@ -10,9 +10,9 @@ use crate::command::{
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{NOT_AFTER_AHEAD_MILLIS, SUBJECT_SEATS_MAX, WAIT_AHEAD_MILLIS};
-use crate::memory::{BodyDigest, GrantRecord, Lease, Request, RequestState, Wanted};
 use crate::name::Subject;
-use crate::pool::uncovered;
+use crate::seats::pool::uncovered;
+use crate::seats::requests::{BodyDigest, GrantRecord, Lease, Request, RequestState, Wanted};
 use crate::time::{ClusterTime, Ttl};
 use crate::usage::{Fact, Held};
 

@@ -10,10 +10,10 @@ use license::product::{ClusterId, WallTime};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::codec::{CodecError, Format};
 use crate::ledger::{Ledger, Still};
 use crate::limits::{EPOCH_MAX, RESTORE_BYTES_MAX, TOKENS_PER_EPOCH};
 use crate::state::State;
+use crate::state::codec::{CodecError, Format};
 use crate::time::ClusterTime;
 
 const BACKUP: Format = Format { what: "backup", magic: *b"TRBK", version: 1 };

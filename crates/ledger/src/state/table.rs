@@ -4,15 +4,16 @@
 //! came and went, and changing one entry costs two hashes however many there
 //! are. It finds divergence, not forgery: peers are authenticated elsewhere.
 
-use std::fmt;
-use std::iter;
 use std::marker::PhantomData;
+use std::{fmt, iter};
 
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use crate::encoding::{self, encode};
-use crate::leaves::Leaves;
+use crate::state::cow_map::Leaves;
+use crate::state::encoding::{
+    encode, {self},
+};
 
 /// Four lanes of 64 bits, each added without carry into the next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]

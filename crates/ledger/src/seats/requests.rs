@@ -9,9 +9,9 @@ use license::terms::Feature;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Acquire, Ending, Grant, LeaseId, LogId, Refusal, Token};
-use crate::encoding;
 use crate::limits::MEMORY_MILLIS;
 use crate::name::{HolderName, Subject};
+use crate::state::encoding;
 use crate::time::{ClusterTime, Ttl};
 use crate::usage::Held;
 

@@ -11,13 +11,13 @@ use license::product::{FirmCode, LicenseId, NodeId, WallTime};
 use license::reset::{ClockReset, ResetRefusal, ResetTerms};
 use serde::{Deserialize, Serialize};
 
-use crate::charter::Charter;
+use crate::cluster::membership::Charter;
 use crate::command::{Refusal, ResetClock};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::WALL_WORD_MILLIS;
 use crate::state::{State, Vitals};
 use crate::time::ClusterTime;
-use crate::wall::{WallFloor, moved_on, uncontradicted};
+use crate::time::wall::{WallFloor, moved_on, uncontradicted};
 
 /// The wall floors.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

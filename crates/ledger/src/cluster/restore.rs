@@ -7,15 +7,15 @@
 use license::product::NodeId;
 use sha2::{Digest, Sha256};
 
-use crate::charter::{Departure, Retired, Superseded, ca_digest};
-use crate::codec::CodecError;
+use crate::cluster::member::act_of;
+use crate::cluster::membership::{Departure, Retired, Superseded, ca_digest};
 use crate::command::{
     GenesisRefusal, Refusal, Restore, RestoreFinish, RestorePart, RestorePlan, RestoreRefusal,
 };
-use crate::index::Index;
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{CA_BYTES_MAX, DEPARTED_MAX, EPOCH_MAX, RESTORE_BYTES_MAX, TOKENS_PER_EPOCH};
-use crate::member::act_of;
+use crate::state::codec::CodecError;
+use crate::state::index::Index;
 use crate::state::{Restored, State};
 use crate::time::{ClusterTime, Ttl};
 

@@ -7,7 +7,7 @@ use license::package::Package;
 use license::product::{LicenseId, NodeId};
 use license::trust::VendorRoot;
 
-use crate::charter::ca_digest;
+use crate::cluster::membership::ca_digest;
 use crate::command::{Anchor, AnchorId, Anchors, Distrust, Refusal, Trust, TrustRefusal};
 use crate::ledger::Ledger;
 use crate::limits::{CA_BYTES_MAX, CLUSTER_CAS_MAX, VENDOR_ROOTS_MAX};

@@ -5,7 +5,7 @@
 
 use license::product::NodeId;
 
-use crate::charter::{Departure, Replacement, Retired};
+use crate::cluster::membership::{Departure, Replacement, Retired};
 use crate::command::{
     AbandonReplacement, BeginReplacement, Bound, FinishReplacement, Member, Refusal,
     ReplacementRefusal,

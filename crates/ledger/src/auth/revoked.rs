@@ -5,7 +5,7 @@ use crate::command::{Bound, Refusal, RevokeCertificate};
 use crate::ledger::Ledger;
 use crate::limits::REVOKED_KEPT_MILLIS;
 use crate::state::Revoked;
-use crate::wall::moved_on;
+use crate::time::wall::moved_on;
 
 impl Ledger {
     /// Refuses a certificate from this entry on. Revoking it twice is a retry:

@@ -10,12 +10,12 @@ use license::terms::Counting;
 
 use crate::command::{Acquire, Ending, LeaseId, Outcome, Place, Refusal, Standing};
 use crate::event::Event;
-use crate::history::gave_up;
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{ENDINGS_PER_ENTRY, FORGETS_PER_ENTRY, QUEUE_MAX, SESSION_MILLIS};
-use crate::memory::{Due, Request, RequestState, Waiting, Wanted};
-use crate::pool::{Highest, Pool, Queued};
+use crate::seats::pool::{Highest, Pool, Queued};
+use crate::seats::requests::{Due, Request, RequestState, Waiting, Wanted};
 use crate::time::ClusterTime;
+use crate::usage::history::gave_up;
 use crate::usage::{Fact, Held};
 use crate::view::Service;
 

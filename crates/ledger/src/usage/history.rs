@@ -13,13 +13,13 @@ use crate::ledger::{Entry, Ledger};
 use crate::limits::{
     DENIAL_WINDOW_MILLIS, DENIALS_APART_MAX, DENIALS_OF_SUBJECT_MAX, HISTORY_PART_MILLIS,
 };
-use crate::memory::{Lease, Waiting};
 use crate::name::Subject;
 use crate::reason::Reason;
+use crate::seats::requests::{Lease, Waiting};
 use crate::time::ClusterTime;
 use crate::usage::{
-    self, Denial, Denied, Fact, Held, Licensed, PAGE_RECORDS_MAX, Page, Reach, Record, Retention,
-    WrittenPage,
+    Denial, Denied, Fact, Held, Licensed, PAGE_RECORDS_MAX, Page, Reach, Record, Retention,
+    WrittenPage, {self},
 };
 use crate::view::Service;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use license::container::{Heartbeat, SignedHeartbeat};
 use license::product::{ActId, Epoch, NodeId};
 
-use crate::charter::Charter;
+use crate::cluster::membership::Charter;
 use crate::command::{Genesis, GenesisRefusal, Member, ProofKind, Refusal};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{CA_BYTES_MAX, TOKENS_PER_EPOCH, VENDOR_ROOTS_MAX};

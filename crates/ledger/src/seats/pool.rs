@@ -7,8 +7,8 @@ use license::terms::{Counting, Terms};
 
 use crate::command::{LeaseId, Refusal, ShareState};
 use crate::ledger::Ledger;
-use crate::memory::Lease;
 use crate::name::Subject;
+use crate::seats::requests::Lease;
 use crate::usage::Held;
 use crate::view::Service;
 
@@ -308,8 +308,9 @@ impl Ledger {
     pub(crate) fn room(&self, pool: &Pool) -> Room {
         let mut capacity = Some(0u64);
         for id in &pool.licenses {
-            let serving =
-                |standing: &crate::index::LicenseStanding| standing.service == Service::Serving;
+            let serving = |standing: &crate::state::index::LicenseStanding| {
+                standing.service == Service::Serving
+            };
             let Some(terms) = self.terms(*id) else { continue };
             if self.index.standing.get(id).is_some_and(serving) {
                 capacity = match terms.counting {

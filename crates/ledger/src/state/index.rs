@@ -10,9 +10,9 @@ use license::product::{LicenseId, NodeId, ProductName, WallTime};
 use license::terms::Feature;
 
 use crate::command::{LeaseId, ShareState, Token};
-use crate::memory::{Due, Request, RequestState};
 use crate::name::Subject;
-use crate::pool::{Pool, Queued};
+use crate::seats::pool::{Pool, Queued};
+use crate::seats::requests::{Due, Request, RequestState};
 use crate::state::State;
 use crate::time::ClusterTime;
 use crate::usage::Denial;

@@ -14,10 +14,9 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::command::Batch;
-use crate::encoding;
 use crate::level::{HIGHEST, Level};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, PAGE_RECORDS_MAX};
-use crate::state::State;
+use crate::state::{State, encoding};
 use crate::usage::Page;
 use crate::usage::audit::Ends;
 

@@ -16,11 +16,11 @@ use crate::command::{
     WithdrawShare,
 };
 use crate::event::Event;
-use crate::index::LicenseStanding;
 use crate::ledger::{Entry, Ledger};
 use crate::limits::SILENCE_MILLIS;
-use crate::memory::RequestState;
 use crate::name::Subject;
+use crate::seats::requests::RequestState;
+use crate::state::index::LicenseStanding;
 use crate::state::{Edition, Installed, State};
 use crate::usage::Fact;
 use crate::view::Service;

@@ -1,0 +1,6 @@
+//! Replicated credentials: bearer tokens, revoked certificates, trusted CAs and
+//! vendor roots.
+
+pub(crate) mod bearer;
+pub(crate) mod revoked;
+pub(crate) mod trust;

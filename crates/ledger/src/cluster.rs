@@ -1,0 +1,7 @@
+//! The cluster itself: members, node replacement, backup and restore.
+
+pub mod backup;
+pub(crate) mod member;
+pub mod membership;
+pub(crate) mod replacement;
+pub(crate) mod restore;

@@ -1,0 +1,8 @@
+//! Seat accounting: leases, the pool of each product, its queue, and the request
+//! records that make a retried acquire idempotent.
+
+pub mod counters;
+pub(crate) mod lease;
+pub(crate) mod pool;
+pub(crate) mod queue;
+pub(crate) mod requests;
