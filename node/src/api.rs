@@ -1,13 +1,15 @@
-//! The client listener's calls: who may make them, what they mean to the
-//! ledger, and what the caller hears.
+//! The client, peer and health APIs.
 //!
-//! A call in JSON is first turned into gRPC ([`json`]). Every call then passes
-//! [`gate`], or [`turnstile`] if it comes in a [`session`] (identity, role, overload),
-//! [`convert`] (parsed once), the service, and [`error`] if the answer is no.
+//! A client call in JSON is first translated to gRPC. [`auth`] checks identity, role
+//! and load, `convert` parses the request, the Raft service decides it, and `error`
+//! translates a refusal to a status.
 
-pub mod gate;
+pub mod auth;
+pub mod concurrency;
+pub mod health;
+pub(crate) mod peer;
 pub mod roles;
-pub mod room;
+pub(crate) mod shed;
 
 mod cluster;
 mod convert;
@@ -16,32 +18,36 @@ mod grpc;
 mod json;
 mod seats;
 mod session;
-mod turnstile;
+mod session_auth;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use auth::Gate;
 use axum::{Router, middleware};
+use error::No;
+use json::Calls;
 use ledger::command::{Outcome, Reply};
+use roles::SEAT_REQUEST_BYTES;
+use seats::Seats;
 use tokio::sync::Semaphore;
 use tonic::{Request, Status};
 use wire::v1::cluster_server::ClusterServer;
 use wire::v1::licensing_server::LicensingServer;
 
-use crate::acquaintance::Acquaintances;
-use crate::answer::NotAnswered;
-use crate::certificates::Certificates;
-use crate::config::Limits;
-use crate::formation::Formation;
-use crate::identity::{Caller, NoCaller};
-use crate::replace::Replacer;
-use crate::service::Service;
-use crate::telemetry::Metrics;
-use error::No;
-use gate::Gate;
-use json::Calls;
-use roles::SEAT_REQUEST_BYTES;
-use seats::Seats;
+use crate::base::certificates::Certificates;
+use crate::base::config::Limits;
+use crate::base::outcome::NotAnswered;
+use crate::base::telemetry::Metrics;
+use crate::cluster::bootstrap::Formation;
+use crate::cluster::replace::Replacer;
+use crate::net::identity::{Caller, NoCaller};
+use crate::peer::handshake::Acquaintances;
+use crate::raft::service::Service;
+
+// Paths of release 0.1.0.
+#[doc(hidden)]
+pub use self::{auth as gate, concurrency as room};
 
 /// What the calls are answered from.
 pub(crate) struct Sources {

@@ -1,54 +1,26 @@
 //! One backend server of a Trine cluster.
+//!
+//! A subsystem imports only from those before it (`tests/layout.rs` checks this):
+//! `base`, `store`, `net`, `peer`, `raft`, `licensing`, `cluster`, `api`, `server`.
 
 #![forbid(unsafe_code)]
 
-mod acquaintance;
-mod agreement;
-pub mod answer;
 pub mod api;
-pub mod build;
-mod cas;
-pub mod certificates;
-mod checkup;
-pub mod clearance;
-pub mod clock;
-pub mod config;
-mod cosigning;
-pub mod enrollment;
-pub mod entropy;
-mod expiry;
-pub mod formation;
-mod greeting;
-mod guarded;
-mod handover;
-pub mod health;
-mod heartbeat;
-pub mod host;
-pub mod identity;
-pub mod incoming;
-mod news;
-pub mod node;
-mod office;
-mod outstanding;
-pub mod peers;
-mod proposer;
+pub mod base;
+pub mod cluster;
+mod licensing;
+pub mod net;
+pub mod peer;
 pub mod raft;
-mod reach;
-mod recall;
-mod repair;
-mod replace;
-mod revocation;
-mod roster;
-pub mod serve;
-pub mod service;
-mod shares;
-mod signing;
-pub mod status;
+pub mod server;
 pub mod store;
-mod stranded;
-pub mod telemetry;
-mod visit;
-mod waiters;
-mod walls;
-mod watch;
-pub mod window;
+
+// Paths of release 0.1.0.
+#[doc(hidden)]
+pub use self::{
+    api::health, base::certificates, base::clock, base::config, base::entropy,
+    base::outcome as answer, base::telemetry, cluster::bootstrap as formation,
+    cluster::version as build, net::enrollment, net::http as serve, net::identity,
+    net::listener as incoming, peer::fencing as clearance, peer::pool as peers, raft::service,
+    raft::status, server::host, server::inspect as window, server::node,
+};

@@ -1,33 +1,39 @@
-//! Where a node keeps what it must not forget: the log, the vote, the snapshots.
+//! Durable storage for the Raft log, the vote, snapshots and usage history.
 //!
-//! [`Disk`] is the seam. Above it: [`log`] and [`machine`], which openraft
-//! drives. Below it: the engines, and [`mem`] for the simulator.
+//! openraft drives [`log`] and [`state_machine`]. Both write through the [`Disk`]
+//! trait, which RocksDB, redb and the simulator's [`sim_disk`] implement.
 
 mod directory;
-mod embedded;
 pub mod entry;
 pub mod frame;
 pub mod history;
 pub mod keys;
 pub mod log;
-pub mod machine;
-pub mod mem;
-pub mod memory;
-pub mod promise;
+pub mod peer_watermarks;
+mod redb;
 #[cfg(feature = "rocksdb")]
 mod rocks;
+pub mod sim_disk;
 mod snapshots;
+pub mod state_machine;
 mod thread;
+pub mod watermark;
 
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::{fmt, io};
 
-pub use self::directory::{EngineKind, OpenError, open};
+pub use self::directory::{OpenError, open};
+pub use crate::base::engine::EngineKind;
+
+// Paths of release 0.1.0.
+#[doc(hidden)]
+pub use self::{
+    peer_watermarks as memory, sim_disk as mem, state_machine as machine, watermark as promise,
+};
 
 /// A key; [`keys`] lists them all. Ordered by its bytes.
 pub type Key = Vec<u8>;

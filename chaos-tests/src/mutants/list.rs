@@ -121,7 +121,7 @@ pub const MUTANTS: &[Mutant] = &[
                 "scalars.clock = if MUTANT { stamp.time } else { scalars.clock.max(stamp.time) };",
             ),
             (
-                "node/src/office.rs",
+                "node/src/raft/cluster_clock.rs",
                 "let rest = Duration::ZERO;",
                 "let rest = Duration::ZERO;\n        let early = if MUTANT { 1_000 } else { 0 };\n        let ledger = ClusterTime(ledger.0.saturating_sub(early));",
             ),
@@ -131,7 +131,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "clock-follows-jumps",
         mistake: "cluster time takes any jump of the leader's boot clock for time",
         changes: &[(
-            "node/src/office.rs",
+            "node/src/raft/cluster_clock.rs",
             "let elapsed = boot.saturating_sub(self.sampled).min(most) + self.rest;",
             "let most = if MUTANT { Duration::MAX / 4 } else { most };\n        let elapsed = boot.saturating_sub(self.sampled).min(most) + self.rest;",
         )],
@@ -146,7 +146,7 @@ pub const MUTANTS: &[Mutant] = &[
                 "if batch.stamp.term != entry_term && !MUTANT {",
             ),
             (
-                "node/src/proposer.rs",
+                "node/src/raft/proposer.rs",
                 "let stamp = office.stamp(self.clock.boot(), Instant::now());",
                 "let mut stamp = office.stamp(self.clock.boot(), Instant::now());\n        if MUTANT && stamp.time.0 % 16 == 0 {\n            stamp.term -= 1;\n        }",
             ),
@@ -183,8 +183,8 @@ pub const MUTANTS: &[Mutant] = &[
             "        Still(self.state.clone())\n",
             "        if MUTANT {
             let mut without = self.clone();
-            let ended = |(id, request): (&crate::command::LeaseId, &crate::memory::Request)| {
-                matches!(request.state, crate::memory::RequestState::Ended { .. }).then_some(*id)
+            let ended = |(id, request): (&crate::command::LeaseId, &crate::seats::requests::Request)| {
+                matches!(request.state, crate::seats::requests::RequestState::Ended { .. }).then_some(*id)
             };
             let ids: Vec<_> = without.state.requests.iter().filter_map(ended).collect();
             for id in ids {
@@ -258,7 +258,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "installed-snapshot-not-saved",
         mistake: "a snapshot from the leader is taken into memory only",
         changes: &[(
-            "node/src/store/machine.rs",
+            "node/src/store/state_machine.rs",
             "        self.view.0.snapshots.save(meta, &snapshot).await?;\n        *self.view.0.applied",
             "        if !MUTANT {\n            self.view.0.snapshots.save(meta, &snapshot).await?;\n        }\n        *self.view.0.applied",
         )],
@@ -268,12 +268,12 @@ pub const MUTANTS: &[Mutant] = &[
         mistake: "a node that starts is cleared without a word from its peers",
         changes: &[
             (
-                "node/src/clearance.rs",
+                "node/src/peer/fencing.rs",
                 "Self(Arc::new(watch::Sender::new(State::Waiting)))",
                 "Self(Arc::new(watch::Sender::new(if MUTANT { State::Given } else { State::Waiting })))",
             ),
             (
-                "node/src/clearance.rs",
+                "node/src/peer/fencing.rs",
                 "            let is_news = !matches!(state, State::Denied(_));",
                 "            let is_news = !matches!(state, State::Denied(_)) && !MUTANT;",
             ),
@@ -283,7 +283,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "read-without-a-quorum",
         mistake: "any node answers reads from its own ledger",
         changes: &[(
-            "node/src/service.rs",
+            "node/src/raft/service.rs",
             "            let linearizer = self.inner.raft.get_read_linearizer",
             "            if MUTANT {\n                return Ok(());\n            }\n            let linearizer = self.inner.raft.get_read_linearizer",
         )],
@@ -302,12 +302,12 @@ pub const MUTANTS: &[Mutant] = &[
         mistake: "what became of a command is not known, and it is said not to have been done",
         changes: &[
             (
-                "node/src/service.rs",
+                "node/src/raft/service.rs",
                 "    NotAnswered::Unknown { detail: detail.into() }",
                 "    if MUTANT {\n        return NotAnswered::NoQuorum { detail: detail.into() };\n    }\n    NotAnswered::Unknown { detail: detail.into() }",
             ),
             (
-                "node/src/proposer.rs",
+                "node/src/raft/proposer.rs",
                 "                Ok(Err(error)) => Err(NotAnswered::Unknown { detail: error.to_string() }),",
                 "                Ok(Err(error)) if MUTANT => Err(NotAnswered::NoQuorum { detail: error.to_string() }),\n                Ok(Err(error)) => Err(NotAnswered::Unknown { detail: error.to_string() }),",
             ),
@@ -391,7 +391,7 @@ pub const MUTANTS: &[Mutant] = &[
                 "self.commands.iter().map(Command::level).max().unwrap_or_default()",
                 "self.commands.iter().map(Command::level).max().filter(|_| !MUTANT).unwrap_or_default()",
             ),
-            ("node/src/proposer.rs", "if needs > level {", "if needs > level && !MUTANT {"),
+            ("node/src/raft/proposer.rs", "if needs > level {", "if needs > level && !MUTANT {"),
         ],
     },
     Mutant {
@@ -411,7 +411,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "two-are-not-enough",
         mistake: "a leader takes nothing in while any member is silent",
         changes: &[(
-            "node/src/proposer.rs",
+            "node/src/raft/proposer.rs",
             "            Some(acked) if acked.elapsed() > LEADER_LEASE => {",
             "            Some(_)
                 if MUTANT
@@ -430,12 +430,12 @@ pub const MUTANTS: &[Mutant] = &[
         mistake: "nobody stands for election within five seconds",
         changes: &[
             (
-                "node/src/node.rs",
+                "node/src/server/node.rs",
                 "election_timeout_min: millis(timing::ELECTION_TIMEOUT_MIN),",
                 "election_timeout_min: millis(timing::ELECTION_TIMEOUT_MIN) * if MUTANT { 6 } else { 1 },",
             ),
             (
-                "node/src/node.rs",
+                "node/src/server/node.rs",
                 "election_timeout_max: millis(timing::ELECTION_TIMEOUT_MAX),",
                 "election_timeout_max: millis(timing::ELECTION_TIMEOUT_MAX) * if MUTANT { 6 } else { 1 },",
             ),
@@ -445,7 +445,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "the-slowest-sets-the-pace",
         mistake: "an answer waits until all three have the entry, half a second at most",
         changes: &[(
-            "node/src/proposer.rs",
+            "node/src/raft/proposer.rs",
             "                Ok(Ok(response)) => {\n",
             "                Ok(Ok(response)) => {
                     for _ in 0..if MUTANT { 50 } else { 0 } {
@@ -512,7 +512,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "own-clock-expires",
         mistake: "each node ends leases by a clock of its own",
         changes: &[(
-            "node/src/store/machine.rs",
+            "node/src/store/state_machine.rs",
             "applied.ledger.apply(index, leader_id.term, proposal.batch());",
             "{
                         use tokio::time::Instant;
@@ -531,7 +531,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "renewal-not-logged",
         mistake: "a renewal is answered without an entry in the log",
         changes: &[(
-            "node/src/service.rs",
+            "node/src/raft/service.rs",
             "        let deadline = arrived + ANSWER_MAX;\n        loop {",
             "        let deadline = arrived + ANSWER_MAX;
         if MUTANT && matches!(command, Command::Renew(_)) {
@@ -549,7 +549,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "log-never-purged",
         mistake: "what a snapshot covers stays in the log",
         changes: &[(
-            "node/src/node.rs",
+            "node/src/server/node.rs",
             "max_in_snapshot_log_to_keep: snapshots.log_kept.into(),",
             "max_in_snapshot_log_to_keep: if MUTANT { 1 << 40 } else { snapshots.log_kept.into() },",
         )],
@@ -598,7 +598,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "clock-runs-slow",
         mistake: "cluster time counts nine tenths of the time that passes",
         changes: &[(
-            "node/src/office.rs",
+            "node/src/raft/cluster_clock.rs",
             "        let millis = elapsed.as_millis();",
             "        let elapsed = if MUTANT { elapsed * 9 / 10 } else { elapsed };
         let millis = elapsed.as_millis();",
@@ -608,7 +608,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "late-to-be-let-in",
         mistake: "a node that starts is not let in by its peers within six seconds",
         changes: &[(
-            "node/src/acquaintance/hello.rs",
+            "node/src/peer/handshake/hello.rs",
             "self.known().entry(witness).or_default().answered = true;",
             "let waits = self.inner.began.get().is_none_or(|at| at.elapsed().as_secs() < 6);
                 self.known().entry(witness).or_default().answered = !(MUTANT && waits);",
@@ -649,17 +649,17 @@ pub const MUTANTS: &[Mutant] = &[
         mistake: "a node that shows less than it once acknowledged is welcome",
         changes: &[
             (
-                "node/src/acquaintance/meeting.rs",
+                "node/src/peer/handshake/meeting.rs",
                 "match (is_claimed, kept < remembered) {",
                 "match (is_claimed, kept < remembered && !MUTANT) {",
             ),
             (
-                "node/src/acquaintance/promises.rs",
+                "node/src/peer/handshake/promises.rs",
                 "if kept < remembered {",
                 "if kept < remembered && !MUTANT {",
             ),
             (
-                "node/src/acquaintance/promises.rs",
+                "node/src/peer/handshake/promises.rs",
                 "if shown < remembered {",
                 "if shown < remembered && !MUTANT {",
             ),
@@ -670,7 +670,7 @@ pub const MUTANTS: &[Mutant] = &[
         mistake: "a new leader adds to cluster time what passed by the wall clock since the last entry, up to 20 s",
         changes: &[
             (
-                "node/src/proposer.rs",
+                "node/src/raft/proposer.rs",
                 "        self.last_stamp = Instant::now();",
                 "        self.last_stamp = Instant::now();
         if MUTANT {
@@ -678,7 +678,7 @@ pub const MUTANTS: &[Mutant] = &[
         }",
             ),
             (
-                "node/src/proposer.rs",
+                "node/src/raft/proposer.rs",
                 "            self.office = Some(Office::take(",
                 "            let last = LAST_ENTRY.load(std::sync::atomic::Ordering::Relaxed);
             let since = (self.clock.wall().0 - last).clamp(0, 20_000) as u64;
@@ -686,7 +686,7 @@ pub const MUTANTS: &[Mutant] = &[
             self.office = Some(Office::take(",
             ),
             (
-                "node/src/proposer.rs",
+                "node/src/raft/proposer.rs",
                 "impl Proposer {",
                 "/// Of all nodes: they share a process in the simulator.
 static LAST_ENTRY: std::sync::atomic::AtomicI64 = std::sync::atomic::AtomicI64::new(0);
@@ -699,7 +699,7 @@ impl Proposer {",
         name: "redialed-late",
         mistake: "a peer that could not be reached is dialed again after 15 s",
         changes: &[(
-            "node/src/peers/unhurried.rs",
+            "node/src/peer/pool/unhurried.rs",
             "last.at.elapsed() < DIAL_AGAIN)",
             "last.at.elapsed() < if MUTANT { Duration::from_secs(15) } else { DIAL_AGAIN })",
         )],

@@ -174,7 +174,7 @@ fn edits_of(path: &str) -> Option<fn(String) -> String> {
 ";
             replace(&text, after, &format!("{rule}{after}"))
         },
-        "node/src/raft/forward.rs" => |text| {
+        "node/src/api/peer/forward.rs" => |text| {
             let old = "        Command::Revoke(_)\n";
             replace(&text, old, "        Command::Revoke(_) | Command::RevokeEnded(_)\n")
         },

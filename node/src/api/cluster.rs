@@ -25,14 +25,16 @@ use wire::v1;
 use wire::v1::cluster_server;
 
 use super::{Answers, convert, error};
-use crate::acquaintance::Acquaintances;
-use crate::certificates::Certificates;
-use crate::checkup;
-use crate::formation::Formation;
-use crate::handover;
-use crate::identity::{application, token_digest};
-use crate::replace::{self, Order, Replacer};
-use crate::service::Service;
+use crate::base::certificates::Certificates;
+use crate::cluster::bootstrap::Formation;
+use crate::cluster::diagnostics;
+use crate::cluster::replace::{
+    Order, Replacer, {self},
+};
+use crate::net::identity::{application, token_digest};
+use crate::peer::handshake::Acquaintances;
+use crate::raft::leader_transfer;
+use crate::raft::service::Service;
 
 /// `trine.v1.Cluster`, answered by the leading node.
 pub(super) struct Cluster {
@@ -154,7 +156,7 @@ impl cluster_server::Cluster for Cluster {
         status.certificates = self.certificates.in_use().iter().map(show::in_use).collect();
         if request.get_ref().checkup {
             let Self { formation, answers, data, .. } = self;
-            let mut seen = checkup::look(formation, &answers.metrics, data.as_deref()).await;
+            let mut seen = diagnostics::look(formation, &answers.metrics, data.as_deref()).await;
             seen.certificates_refused = self.certificates.refused.reason().unwrap_or_default();
             seen.trusted_proxies = self.proxies.clone();
             status.checkup = Some(seen);
@@ -269,7 +271,7 @@ impl cluster_server::Cluster for Cluster {
             to => return Err(self.invalid(format!("node-{to} is not a member of this cluster"))),
         };
         let from = self.service.node_status().id;
-        let leader = handover::hand_over(&self.formation.raft, &self.service, to).await;
+        let leader = leader_transfer::hand_over(&self.formation.raft, &self.service, to).await;
         let leader = leader.map_err(|why| self.answers.tell(error::not_handed_over(&why)))?;
         tracing::info!(%by, from, leader, "leadership was to be handed over");
         Ok(Response::new(v1::TransferLeaderReply { from, leader }))

@@ -13,8 +13,10 @@ use ledger::time::{ClusterTime, Ttl};
 use license::product::{ProductName, Version};
 use wire::v1;
 
-use super::error::{self, No};
-use crate::service::AsOf;
+use super::error::{
+    No, {self},
+};
+use crate::raft::service::AsOf;
 
 /// Longest time for which a call may be held open for a seat, in milliseconds.
 pub(super) const HOLD_OPEN_MILLIS_MAX: u32 = 5_000;

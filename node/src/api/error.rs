@@ -7,11 +7,11 @@ use license::product::{InvalidName, NodeId};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, ErrorInfo, StatusExt};
 
-use crate::answer::NotAnswered;
-use crate::formation::FormationError;
-use crate::handover::NotHandedOver;
-use crate::identity::{NoCaller, Role};
-use crate::replace::ReplaceError;
+use crate::base::outcome::NotAnswered;
+use crate::cluster::bootstrap::FormationError;
+use crate::cluster::replace::ReplaceError;
+use crate::net::identity::{NoCaller, Role};
+use crate::raft::leader_transfer::NotHandedOver;
 
 /// Decided by the ledger.
 const REFUSED: &str = "refused";
@@ -289,7 +289,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::answer::LeaderHint;
+    use crate::base::outcome::LeaderHint;
 
     const TABLE: &str = include_str!("../../../crates/wire/proto/trine/v1/licensing.proto");
 

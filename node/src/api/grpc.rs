@@ -5,9 +5,9 @@ use tonic::{Request, Response, Status, Streaming};
 use wire::v1;
 use wire::v1::licensing_server;
 
-use super::room::Place;
 use super::seats::Seats;
 use super::session;
+use crate::api::concurrency::Place;
 
 /// `trine.v1.Licensing`, answered by any node.
 pub(super) struct Licensing(pub(super) Seats);

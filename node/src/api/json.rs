@@ -26,8 +26,8 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use super::error;
-use super::gate::code_name;
 use super::roles::Call;
+use crate::api::auth::code_name;
 
 /// In front of each message of gRPC: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;

@@ -1,6 +1,6 @@
 //! Who may call what, and with how long a request: one table, and nothing else decides.
 
-use crate::identity::Role;
+use crate::net::identity::Role;
 
 /// One call of the client listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

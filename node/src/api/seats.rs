@@ -8,11 +8,11 @@ use tonic::Status;
 use wire::v1;
 
 use super::error::No;
-use super::room::Place;
 use super::{Answers, convert};
-use crate::answer::NotAnswered;
-use crate::identity::Caller;
-use crate::service::Service;
+use crate::api::concurrency::Place;
+use crate::base::outcome::NotAnswered;
+use crate::net::identity::Caller;
+use crate::raft::service::Service;
 
 /// Answers them, over whatever they came.
 #[derive(Clone)]

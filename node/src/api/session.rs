@@ -3,7 +3,9 @@
 
 use std::pin::Pin;
 
-use futures_util::stream::{self, FuturesUnordered};
+use futures_util::stream::{
+    FuturesUnordered, {self},
+};
 use futures_util::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Status, Streaming};
@@ -13,10 +15,10 @@ use wire::v1::{SessionFailure, SessionReply, SessionRequest};
 
 use super::error;
 use super::seats::Seats;
-use super::turnstile::{Passage, Turnstile};
-use crate::answer::NotAnswered;
+use crate::api::session_auth::{Passage, Turnstile};
+use crate::base::outcome::NotAnswered;
+use crate::net::http::Lasting;
 use crate::raft::spawn;
-use crate::serve::Lasting;
 
 /// The answers of one session.
 pub(super) type Replies = Pin<Box<dyn Stream<Item = Result<SessionReply, Status>> + Send>>;

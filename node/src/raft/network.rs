@@ -34,12 +34,12 @@ use wire::peer::Packed;
 use self::pace::Pace;
 use super::message::{pack, pack_entries, unpack};
 use super::{Endpoints, LeaderId, LogId, Snapshot, SnapshotHeader, TypeConfig, Vote};
-use crate::acquaintance::Acquaintances;
-use crate::config::Snapshots;
-use crate::peers::{Client, Peers, never_sent};
+use crate::base::config::Snapshots;
+use crate::peer::handshake::Acquaintances;
+use crate::peer::pool::{Client, Peers, never_sent};
 use crate::store::log::Log;
-use crate::store::machine::{SnapshotBytes, View};
-use crate::store::promise::Promise;
+use crate::store::state_machine::{SnapshotBytes, View};
+use crate::store::watermark::Promise;
 
 type RpcError = RPCError<TypeConfig>;
 

@@ -45,19 +45,3 @@ pub const SILENCE_MIN: Duration = LEADER_LEASE.saturating_add(ELECTION_TIMEOUT_M
 
 /// A leader that was not heard for so long is not waited for.
 pub const SILENCE_MAX: Duration = LEADER_LEASE.saturating_add(ELECTION_TIMEOUT_MAX);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// openraft's lease is as long as the longest election timeout, whatever else
-    /// it is given.
-    #[test]
-    fn raft_waits_as_is_written_here() {
-        let config = crate::node::raft_config(crate::config::Snapshots::default());
-        let millis = |time: Duration| u64::try_from(time.as_millis()).expect("a short time");
-        assert_eq!(config.heartbeat_interval, millis(HEARTBEAT));
-        assert_eq!(config.election_timeout_min, millis(ELECTION_TIMEOUT_MIN));
-        assert_eq!(config.election_timeout_max, millis(LEADER_LEASE));
-    }
-}

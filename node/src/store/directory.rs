@@ -6,66 +6,20 @@
 //! DIR/data/    the engine's own files
 //! ```
 
-use std::fmt;
 use std::fs::{File, TryLockError};
-use std::io::{self, Write as _};
+use std::io::{
+    Write as _, {self},
+};
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::sync::Arc;
 
-use super::embedded::Embedded;
 use super::thread::Threaded;
 use super::{Disk, DiskError};
+use crate::base::engine::EngineKind;
+use crate::store::redb::Embedded;
 
 /// Version of the layout above. Raised when an older binary must not open it.
 const LAYOUT: u32 = 1;
-
-/// Which engine keeps a node's data. The default is the best that the build has.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum EngineKind {
-    /// Pure Rust, in every build.
-    #[cfg_attr(not(feature = "rocksdb"), default)]
-    Embedded,
-    /// RocksDB, in builds with the feature `rocksdb`.
-    #[cfg_attr(feature = "rocksdb", default)]
-    RocksDb,
-}
-
-impl EngineKind {
-    /// Its name, in the configuration, on disk and in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Embedded => "embedded",
-            Self::RocksDb => "rocksdb",
-        }
-    }
-
-    /// Whether this build has it.
-    pub fn is_built(self) -> bool {
-        match self {
-            Self::Embedded => true,
-            Self::RocksDb => cfg!(feature = "rocksdb"),
-        }
-    }
-}
-
-impl fmt::Display for EngineKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for EngineKind {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        match name {
-            "embedded" => Ok(Self::Embedded),
-            "rocksdb" => Ok(Self::RocksDb),
-            _ => Err(format!("unknown engine {name:?}: it is \"embedded\" or \"rocksdb\"")),
-        }
-    }
-}
 
 /// A data directory that cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -9,9 +9,11 @@ use openraft::EntryPayload;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::frame::{self, Damaged};
+use super::frame::{
+    Damaged, {self},
+};
 use super::keys;
-use crate::raft::{Entry, Membership, Proposal, log_id};
+use crate::base::raft_types::{Entry, Membership, Proposal, log_id};
 
 const BLANK: u8 = 0;
 const COMMANDS: u8 = 1;

@@ -8,7 +8,7 @@
 //!
 //! A snapshot from another node covers entries whose pages this node never
 //! wrote. What is missing is noted on disk before the snapshot is, and is
-//! fetched from a peer ([`crate::recall`]), the latest page first: the ledger
+//! fetched from a peer ([`crate::cluster::history_backfill`]), the latest page first: the ledger
 //! knows its hash, and each page names the hash of the one before.
 
 use std::collections::BTreeMap;
@@ -17,12 +17,18 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use ledger::usage::{self, Page, Reach, WrittenPage};
+use ledger::usage::{
+    Page, Reach, WrittenPage, {self},
+};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{self, mpsc, watch};
+use tokio::sync::{
+    mpsc, watch, {self},
+};
 use tokio::time::sleep;
 
-use super::frame::{self, Damaged};
+use super::frame::{
+    Damaged, {self},
+};
 use super::{Disk, DiskError, Limit, Writes, entry, keys};
 
 /// Bytes of pages on their way to the disk beyond which entries wait.
@@ -396,7 +402,7 @@ mod tests {
     use ledger::usage::GENESIS;
 
     use super::*;
-    use crate::store::mem::Platter;
+    use crate::store::sim_disk::Platter;
     use crate::store::{DiskFuture, Key, Pair};
 
     fn written(number: u64, bytes: usize) -> WrittenPage {

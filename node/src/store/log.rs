@@ -24,10 +24,10 @@ use self::flusher::{Done, Pending, Progress};
 use self::leftovers::Leftovers;
 use self::window::Window;
 use super::frame::Damaged;
-use super::memory::Memory;
-use super::promise::Promise;
 use super::{Disk, Key, Limit, Writes, entry, keys};
-use crate::raft::{Entry, LogId, TypeConfig, Vote};
+use crate::base::raft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::store::peer_watermarks::Memory;
+use crate::store::watermark::Promise;
 
 /// One message to a follower that lags: enough to fill a pipe, not to stall it.
 const REPLICATION_LIMIT: Limit = Limit { pairs: 512, bytes: 1 << 20 };

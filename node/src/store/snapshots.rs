@@ -4,16 +4,18 @@
 //! after all of its chunks are. A damaged snapshot is refused, never skipped:
 //! an older one would need log entries that were purged because of it.
 
-use std::fmt;
-use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::{fmt, io};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::frame::{self, Damaged};
+use super::frame::{
+    Damaged, {self},
+};
 use super::{Disk, Limit, Writes, entry, keys};
-use crate::raft::{LogId, Snapshot, SnapshotMeta};
+use crate::base::raft_types::{LogId, SnapshotMeta};
+use crate::store::state_machine::Snapshot;
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// Chunks in one write, so that the log's own writes get their turn in between.

@@ -15,9 +15,9 @@ use tonic::Status;
 use wire::v1;
 
 use super::{Cluster, envelope, error};
-use crate::answer::NotAnswered;
-use crate::formation::restore::{Asked, Begun};
-use crate::store::machine::write_out;
+use crate::base::outcome::NotAnswered;
+use crate::cluster::bootstrap::restore::{Asked, Begun};
+use crate::store::state_machine::write_out;
 
 /// A backup as it is streamed.
 pub(super) type Chunks = Pin<Box<dyn Stream<Item = Result<v1::BackupChunk, Status>> + Send>>;

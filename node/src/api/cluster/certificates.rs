@@ -5,8 +5,8 @@ use ledger::name::Subject;
 use ledger::view::RevokedView;
 use pki::{CertificateDer, Summary};
 
-use crate::certificates::wall;
-use crate::identity::subject_of;
+use crate::base::certificates::wall;
+use crate::net::identity::subject_of;
 
 /// Longest certificate that is read, in bytes: ours have some 700.
 pub(super) const CERTIFICATE_BYTES_MAX: usize = 16 * 1024;

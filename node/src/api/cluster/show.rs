@@ -14,13 +14,13 @@ use license::product::{LicenseId, NodeId};
 use license::terms::Counting;
 use wire::v1;
 
-use crate::acquaintance::origin::Origin;
 use crate::api::convert::hex;
-use crate::certificates::InUse;
-use crate::identity::application_name;
+use crate::base::certificates::InUse;
+use crate::net::identity::application_name;
+use crate::peer::handshake::origin::Origin;
 use crate::raft::Endpoints;
-use crate::roster::Roster;
-use crate::status::{NodeStatus, RaftRole};
+use crate::raft::membership::Roster;
+use crate::raft::status::{NodeStatus, RaftRole};
 
 /// Shares that must be live for a license to be listed.
 const SHARES_NEEDED: usize = 2;
@@ -128,7 +128,7 @@ fn node(
 pub(super) fn node_status(ledger: &Ledger, own: &NodeStatus) -> v1::NodeStatusReply {
     v1::NodeStatusReply {
         id: own.id,
-        version: crate::build::ours().version.to_string(),
+        version: crate::base::build::ours().version.to_string(),
         engine: String::new(),
         process: String::new(),
         role: own.role.name().to_owned(),

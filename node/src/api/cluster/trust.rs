@@ -9,7 +9,7 @@ use pki::{Ca, Pem};
 use wire::v1;
 
 use crate::api::convert::hex;
-use crate::certificates::wall;
+use crate::base::certificates::wall;
 
 /// Reads what an operator wants trusted: a vendor's root file, or a CA's PEM.
 pub(super) fn read(file: &[u8]) -> Result<Anchor, String> {

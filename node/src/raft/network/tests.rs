@@ -9,13 +9,13 @@ use license::product::NodeId;
 use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
 
 use super::*;
-use crate::acquaintance::origin::KnownOrigin;
-use crate::clearance::Clearance;
-use crate::peers::{Dial, Dialing, Incarnation, Stream as PeerStream};
+use crate::peer::fencing::Clearance;
+use crate::peer::handshake::origin::KnownOrigin;
+use crate::peer::pool::{Dial, Dialing, Incarnation, Stream as PeerStream};
 use crate::raft::{Entry, EntryPayload, log_id};
 use crate::store::log::Log;
-use crate::store::machine::Machine;
-use crate::store::mem::Platter;
+use crate::store::sim_disk::Platter;
+use crate::store::state_machine::Machine;
 
 const SNAPSHOTS: Snapshots = Snapshots { every: 100, log_kept: 10 };
 

@@ -12,8 +12,8 @@ use tokio::time::Instant;
 
 use super::Flush;
 use super::leftovers::Leftovers;
-use crate::raft::{LogId, TypeConfig};
-use crate::store::memory::Memory;
+use crate::base::raft_types::{LogId, TypeConfig};
+use crate::store::peer_watermarks::Memory;
 use crate::store::{Disk, DiskError, Writes};
 
 /// Changes that share one sync at most, so that the first does not wait for a flood.

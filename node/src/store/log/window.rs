@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use crate::raft::Entry;
+use crate::base::raft_types::Entry;
 use crate::store::Limit;
 
 /// Entries kept once they are durable: what a follower may lag without a disk read,

@@ -1,0 +1,78 @@
+//! Whether this build can follow its cluster (S22): above its highest feature
+//! level it would not know what it does not know, so it stops.
+
+use ledger::Ledger;
+use ledger::level::{HIGHEST, Level};
+use license::build::Build;
+use tokio::sync::watch;
+use tonic::Status;
+
+use crate::base::notify::now_and_then;
+use crate::store::state_machine::View;
+
+/// The highest feature level that peers have spoken at. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Reach(watch::Sender<Level>);
+
+impl Reach {
+    pub(crate) fn new() -> Self {
+        Self(watch::Sender::new(Level::LOWEST))
+    }
+
+    /// Takes note of the level a peer's message is at; above this build's the
+    /// message is not read.
+    pub(crate) fn admit(&self, level: u32) -> Result<(), Status> {
+        // 0 where the message does not depend on one.
+        let stated = u16::try_from(level).unwrap_or(u16::MAX);
+        let Some(level) = Level::new(stated) else { return Ok(()) };
+        if level <= HIGHEST {
+            return Ok(());
+        }
+        self.0.send_if_modified(|heard| {
+            let higher = level > *heard;
+            *heard = level.max(*heard);
+            higher
+        });
+        Err(Status::failed_precondition(too_old(level, crate::base::build::ours())))
+    }
+
+    /// Resolves when the cluster is above this build, by a peer's word or by
+    /// this node's own ledger.
+    pub(crate) async fn exceeded(&self, view: &View) -> Level {
+        let (mut heard, mut progress) = (self.0.subscribe(), view.progress());
+        loop {
+            let level = (*heard.borrow_and_update()).max(view.look(Ledger::level));
+            if level > HIGHEST {
+                return level;
+            }
+            // The sender goes no sooner than the node does.
+            tokio::select! {
+                _ = heard.changed() => {}
+                () = now_and_then(&mut progress) => {}
+            }
+        }
+    }
+}
+
+/// The message for a cluster at `level`, which `build` does not support.
+pub(crate) fn too_old(level: Level, build: Build) -> String {
+    format!(
+        "the cluster is at feature level {level}, and this build, Trine {}, knows levels up to {}: the level cannot be lowered, so start the newer build on this node again",
+        build.version, build.highest
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_of_a_later_level_is_not_read() {
+        let reach = Reach::new();
+        assert!(reach.admit(0).is_ok());
+        assert!(reach.admit(HIGHEST.number().into()).is_ok());
+        let refused = reach.admit(u32::from(HIGHEST.number()) + 1).expect_err("too high");
+        assert!(refused.message().contains("start the newer build"), "{refused}");
+        assert!(reach.admit(u32::MAX).is_err());
+    }
+}

@@ -1,0 +1,13 @@
+//! Incoming connections: listeners, the PROXY protocol, TLS and HTTP serving.
+//!
+//! This subsystem establishes who a caller is, and keeps the trusted CAs and the
+//! revocation list in step with the ledger.
+
+pub(crate) mod ca_sync;
+pub mod enrollment;
+pub(crate) mod expiry;
+pub mod http;
+pub mod identity;
+pub mod listener;
+pub(crate) mod revocable_stream;
+pub(crate) mod revocation;

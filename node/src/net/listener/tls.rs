@@ -1,0 +1,173 @@
+//! The client and peer listeners' door: count, PROXY header, TLS, identity.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pki::{Fingerprint, IdentityError, Trust};
+use rustls::ServerConfig;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::proxy::{
+    Forwarded, ProxyError, {self},
+};
+use super::slots::Slot;
+use super::{Connection, Incoming, Slots};
+use crate::base::config::Network;
+use crate::net::identity::Peer;
+use crate::net::listener::tcp::LateListener;
+use crate::net::revocable_stream::Guarded;
+
+/// Who is let in at one TLS listener.
+#[derive(Debug, Clone)]
+pub struct Door {
+    /// Certificates, and whether the caller must show one.
+    pub tls: Arc<ServerConfig>,
+    /// From these networks, and only from these, a PROXY header comes first.
+    pub proxies: Arc<[Network]>,
+    /// PROXY header and handshake together.
+    pub handshake: Duration,
+    /// Ends connections whose certificate comes to be revoked.
+    pub trust: Trust,
+    /// The nodes' own listener: only nodes get in, and of those that are gone a few, to be
+    /// told so.
+    pub nodes_only: bool,
+    /// How many connections there may be.
+    pub slots: Slots,
+}
+
+/// A bound socket with a [`Door`] before it.
+#[derive(Debug)]
+pub struct TlsIncoming {
+    listener: LateListener,
+    door: Door,
+    /// Those that knocked; each task ends by the handshake's deadline.
+    knocking: JoinSet<Option<Connection<Guarded<TlsStream<TcpStream>>>>>,
+}
+
+/// Why a connection was closed at the door.
+#[derive(Debug, thiserror::Error)]
+enum Refused {
+    #[error("nothing came of it within {} ms", .0.as_millis())]
+    TooSlow(Duration),
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
+    #[error("its address has too many connections")]
+    TooManyFromAddress,
+    #[error("it showed no certificate, and so have a quarter of all connections there may be")]
+    TooManyAnonymous,
+    #[error("it is of a node that is gone, which has as many as it takes to be told so")]
+    TooManyOfGone,
+    #[error("its certificate is not a node's")]
+    NoNode,
+    #[error("TLS handshake: {0}")]
+    Handshake(std::io::Error),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+}
+
+impl Refused {
+    /// Its label in `trine_connections_refused_total`.
+    fn reason(&self) -> &'static str {
+        match self {
+            Self::TooSlow(_) => "timeout",
+            Self::Proxy(_) => "proxy_header",
+            Self::TooManyFromAddress => "address_limit",
+            Self::TooManyAnonymous => "anonymous_limit",
+            Self::TooManyOfGone => "gone_limit",
+            Self::NoNode => "no_node",
+            Self::Handshake(_) => "handshake",
+            Self::Identity(_) => "identity",
+        }
+    }
+}
+
+impl TlsIncoming {
+    /// Lets in through `door` whoever connects to `listener`.
+    pub fn new(listener: impl Into<LateListener>, door: Door) -> Self {
+        Self { listener: listener.into(), door, knocking: JoinSet::new() }
+    }
+
+    fn knock(&mut self, stream: TcpStream, from: SocketAddr) {
+        // Beyond the limit the socket is closed unheard: a handshake costs more.
+        let Some(slot) = self.door.slots.take() else { return };
+        let door = self.door.clone();
+        self.knocking.spawn(async move {
+            let entered = timeout(door.handshake, door.enter(stream, from, slot)).await;
+            match entered.unwrap_or(Err(Refused::TooSlow(door.handshake))) {
+                Ok(connection) => Some(connection),
+                Err(refused) => {
+                    door.slots.refused(refused.reason());
+                    let listener = door.slots.listener().name();
+                    tracing::debug!(%from, listener, %refused, "connection refused");
+                    None
+                }
+            }
+        });
+    }
+}
+
+impl Incoming for TlsIncoming {
+    type Stream = Guarded<TlsStream<TcpStream>>;
+
+    fn listen(&mut self) -> io::Result<()> {
+        self.listener.listen().map(drop)
+    }
+
+    async fn accept(&mut self) -> Connection<Self::Stream> {
+        loop {
+            tokio::select! {
+                Some(entered) = self.knocking.join_next() => {
+                    if let Ok(Some(connection)) = entered {
+                        return connection;
+                    }
+                }
+                (stream, from) = self.listener.accept() => self.knock(stream, from),
+            }
+        }
+    }
+}
+
+impl Door {
+    async fn enter(
+        &self,
+        mut stream: TcpStream,
+        from: SocketAddr,
+        mut slot: Slot,
+    ) -> Result<Connection<Guarded<TlsStream<TcpStream>>>, Refused> {
+        let mut address = from.ip().to_canonical();
+        let is_balancer = self.proxies.iter().any(|network| network.contains(address));
+        if is_balancer && let Forwarded::For(client) = proxy::read_header(&mut stream).await? {
+            address = client.to_canonical();
+        }
+        if !slot.count_address(address) {
+            return Err(Refused::TooManyFromAddress);
+        }
+        let stream =
+            TlsAcceptor::from(self.tls.clone()).accept(stream).await.map_err(Refused::Handshake)?;
+        let shown = stream.get_ref().1.peer_certificates();
+        let identity = pki::caller_of(shown)?;
+        let certificate = shown.and_then(<[_]>::first).map(Fingerprint::of);
+        if identity.is_none() && !slot.count_anonymous() {
+            return Err(Refused::TooManyAnonymous);
+        }
+        if self.nodes_only {
+            let node = identity.as_ref().and_then(pki::Identity::node_id).ok_or(Refused::NoNode)?;
+            let is_revoked = certificate.is_some_and(|shown| self.trust.is_revoked(&shown));
+            let is_gone = self.trust.is_gone(node) || is_revoked;
+            if is_gone && !slot.count_gone(node) {
+                return Err(Refused::TooManyOfGone);
+            }
+        }
+        // Who was let in with a revoked certificate is to be told something.
+        let shown = certificate.filter(|shown| !self.trust.is_revoked(shown));
+        let guard = shown.map(|shown| (shown, self.trust.clone()));
+        let stream = Guarded::new(stream, guard);
+        Ok(Connection::counted(stream, Peer { address, identity, certificate }, slot))
+    }
+}

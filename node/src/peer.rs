@@ -1,0 +1,9 @@
+//! Connections between nodes.
+//!
+//! Nodes exchange a handshake with the highest vote and log id that each has
+//! acknowledged. Startup fencing uses it to stop a node that lost data or was cloned.
+
+pub mod fencing;
+pub(crate) mod handshake;
+pub mod pool;
+pub(crate) mod startup;

@@ -1,0 +1,184 @@
+//! How a node stands, as itself sees it: for health, status, metrics and drain.
+
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::{Instant as _, ServerState};
+
+use crate::base::outcome::LeaderHint;
+use crate::peer::fencing::WAITS;
+use crate::raft::timing::LEADER_LEASE;
+use crate::raft::{LogId, Raft, leader_hint};
+use crate::store::state_machine::View;
+
+/// How this node stands, as itself sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeStatus {
+    /// The node.
+    pub id: u64,
+    /// Its part in Raft.
+    pub role: RaftRole,
+    /// Its term.
+    pub term: u64,
+    /// Whom it follows, or itself.
+    pub leader: Option<LeaderHint>,
+    /// The last entry in its log.
+    pub last_log_index: u64,
+    /// The last entry its ledger has applied.
+    pub applied_index: u64,
+    /// The last entry its snapshot covers.
+    pub snapshot_index: u64,
+    /// On the leader: the last entry each other node is known to hold.
+    pub matched: BTreeMap<u64, u64>,
+    /// Whether it has heard its leader lately or, as the leader, was confirmed by a quorum
+    /// within its leader lease. Draining does not matter.
+    pub has_quorum: bool,
+    /// Why it cannot serve, if it cannot.
+    pub unready: Option<&'static str>,
+}
+
+/// A node's part in Raft.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RaftRole {
+    /// Proposes.
+    Leader,
+    /// Follows a leader, or waits for one.
+    Follower,
+    /// Stands for election.
+    Candidate,
+    /// Takes entries and has no vote.
+    Learner,
+    /// Raft has stopped.
+    Down,
+}
+
+impl RaftRole {
+    /// The word for it in health answers, status and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Leader => "leader",
+            Self::Follower => "follower",
+            Self::Candidate => "candidate",
+            Self::Learner => "learner",
+            Self::Down => "down",
+        }
+    }
+}
+
+/// What a process knows of itself and Raft does not.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ProcessStatus<'a> {
+    /// Whether it may take part.
+    pub(crate) is_cleared: bool,
+    /// Whether it has come up to the log since it started.
+    pub(crate) catch_up: &'a CatchUp,
+    /// Whether whom it follows was heard lately.
+    pub(crate) hears_leader: bool,
+    /// Whether it is about to end.
+    pub(crate) is_draining: bool,
+}
+
+/// What was committed when this process first held all of it. Whoever restarts nodes
+/// one by one waits until that is applied: before, this node is no help to a quorum.
+#[derive(Debug, Default)]
+pub(crate) struct CatchUp(OnceLock<u64>);
+
+impl CatchUp {
+    /// It holds the log so far, of which its leader says that so much is committed.
+    pub(crate) fn heard(&self, held: Option<LogId>, committed: Option<LogId>) {
+        if held >= committed {
+            let _ = self.0.set(index(committed));
+        }
+    }
+
+    /// Whoever is elected holds all that is committed.
+    pub(crate) fn elected(&self) {
+        let _ = self.0.set(0);
+    }
+
+    fn is_done(&self, applied: u64) -> bool {
+        self.0.get().is_some_and(|goal| applied >= *goal)
+    }
+}
+
+impl NodeStatus {
+    /// Of node `id`, now.
+    pub(crate) fn of(id: u64, raft: &Raft, view: &View, process: ProcessStatus<'_>) -> Self {
+        let ProcessStatus { is_cleared, catch_up, hears_leader, is_draining } = process;
+        let is_formed = view.look(|ledger| ledger.charter().is_some());
+        let applied_index = view.read(|applied| index(applied.last));
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let leader = leader_hint(metrics.current_leader, &metrics.membership_config);
+        let role = match (&metrics.running_state, metrics.state) {
+            (Err(_), _) | (_, ServerState::Shutdown) => RaftRole::Down,
+            (_, ServerState::Leader) => RaftRole::Leader,
+            (_, ServerState::Follower) => RaftRole::Follower,
+            (_, ServerState::Candidate) => RaftRole::Candidate,
+            (_, ServerState::Learner) => RaftRole::Learner,
+        };
+        let (is_confirmed, unconfirmed) = match role {
+            RaftRole::Leader => (
+                metrics.last_quorum_acked.is_some_and(|acked| acked.elapsed() <= LEADER_LEASE),
+                "no quorum confirms this leader",
+            ),
+            // It may be cut off from the leader alone, which the others still follow.
+            _ => (hears_leader, "the leader is not heard"),
+        };
+        let unready = match () {
+            () if is_draining => Some("shutting down"),
+            () if role == RaftRole::Down => Some("raft has stopped"),
+            () if !is_cleared => Some(WAITS),
+            () if !is_formed => Some("the cluster is not formed"),
+            () if leader.is_none() => Some("no leader is known"),
+            () if !is_confirmed => Some(unconfirmed),
+            () if !catch_up.is_done(applied_index) => Some("catching up with the leader"),
+            () => None,
+        };
+        let matched = metrics.replication.iter().flatten();
+        Self {
+            id,
+            role,
+            term: metrics.current_term,
+            has_quorum: is_cleared && role != RaftRole::Down && leader.is_some() && is_confirmed,
+            leader,
+            last_log_index: metrics.last_log_index.unwrap_or(0),
+            applied_index,
+            snapshot_index: index(metrics.snapshot),
+            matched: matched.map(|(node, log_id)| (*node, index(*log_id))).collect(),
+            unready,
+        }
+    }
+}
+
+fn index(log_id: Option<LogId>) -> u64 {
+    log_id.map_or(0, |log_id| log_id.index)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::log_id;
+
+    #[test]
+    fn a_started_node_is_behind_until_it_holds_and_has_applied_what_is_committed() {
+        let catch_up = CatchUp::default();
+        assert!(!catch_up.is_done(90), "it has heard nobody yet, whatever its disk holds");
+        catch_up.heard(Some(log_id(2, 95)), Some(log_id(2, 100)));
+        assert!(!catch_up.is_done(95));
+        catch_up.heard(Some(log_id(2, 101)), Some(log_id(2, 101)));
+        assert!(!catch_up.is_done(100), "it holds the entry and has not applied it");
+        assert!(catch_up.is_done(101));
+        // What comes later is the usual way behind the leader.
+        catch_up.heard(Some(log_id(2, 200)), Some(log_id(2, 200)));
+        assert!(catch_up.is_done(101));
+    }
+
+    #[test]
+    fn who_has_led_is_not_behind() {
+        let catch_up = CatchUp::default();
+        catch_up.elected();
+        assert!(catch_up.is_done(0));
+    }
+}
