@@ -1,12 +1,10 @@
 //! The command line of `trine`: the global flags and one variant per verb.
 
-use std::path::PathBuf;
+pub use admin::global::Global;
+use clap::{Parser, Subcommand};
+use common::exit;
 
-use clap::{Args, Parser, Subcommand};
-
-use crate::exit;
-use crate::verb;
-use crate::version;
+use crate::{commands, version};
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -43,40 +41,26 @@ pub struct Cli {
     pub verb: Verb,
 }
 
-/// Flags that every verb takes.
-#[derive(Debug, Clone, Args)]
-pub struct Global {
-    /// Servers to ask: HOST[:PORT], several separated by commas
-    #[arg(long, global = true, value_name = "HOSTS", help_heading = "Global options")]
-    pub host: Option<String>,
-    /// Context file with servers and identity [env: TRINE_CONTEXT]
-    #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
-    pub context: Option<PathBuf>,
-    /// Print results as JSON on stdout, and errors as JSON on stderr
-    #[arg(long, global = true, help_heading = "Global options")]
-    pub json: bool,
-}
-
 /// What can be asked of `trine`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    Demo(verb::demo::Demo),
-    Drill(verb::drill::Drill),
-    Bench(verb::bench::Bench),
-    Up(verb::up::Up),
-    Node(verb::node::Node),
-    Balancer(verb::balancer::Balancer),
-    Pki(verb::pki::Pki),
-    Cluster(verb::cluster::Cluster),
-    License(verb::license::License),
-    Vendor(verb::vendor::Vendor),
-    Token(verb::token::Token),
-    Trust(verb::trust::Trust),
-    Acquire(verb::acquire::Acquire),
-    Renew(verb::renew::Renew),
-    Release(verb::release::Release),
-    Run(verb::run::Run),
-    Seats(verb::seats::Seats),
-    Usage(verb::usage::Usage),
-    Completions(verb::completions::Completions),
+    Demo(commands::demo::Demo),
+    Drill(commands::drill::Drill),
+    Bench(commands::bench::Bench),
+    Up(commands::up::Up),
+    Node(commands::node::Node),
+    Balancer(commands::balancer::Balancer),
+    Pki(commands::pki::Pki),
+    Cluster(commands::cluster::Cluster),
+    License(commands::license::License),
+    Vendor(commands::vendor::Vendor),
+    Token(commands::token::Token),
+    Trust(commands::trust::Trust),
+    Acquire(commands::acquire::Acquire),
+    Renew(commands::renew::Renew),
+    Release(commands::release::Release),
+    Run(commands::run::Run),
+    Seats(commands::seats::Seats),
+    Usage(commands::usage::Usage),
+    Completions(commands::completions::Completions),
 }

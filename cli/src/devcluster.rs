@@ -5,7 +5,6 @@
 //! production: one machine, one user, and a vendor whose keys lie beside it.
 
 mod bootstrap;
-pub mod health;
 pub mod layout;
 pub mod process;
 
@@ -16,17 +15,23 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use license::product::FirmCode;
-
+use admin::context::{
+    ContextFile, Credential, Pair, Purpose, Target, {self},
+};
+pub use admin::health;
 pub use bootstrap::Installed;
+use common::failure::Failure;
+use common::files::{
+    Access, Existing, {self},
+};
 pub use layout::{Layout, Made, Ports, Server};
+use license::product::FirmCode;
 pub use process::Process;
+use vendor::directory::VendorDir;
 
-use crate::context::{self, ContextFile, Credential, Pair, Purpose, Target};
-use crate::failure::Failure;
-use crate::files::{self, Access, Existing};
-use crate::vendor_dir::VendorDir;
-use crate::verb::pki::{self, Certificate};
+use crate::commands::pki::{
+    Certificate, {self},
+};
 use crate::world::World;
 
 /// The development vendor's name.

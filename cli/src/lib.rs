@@ -1,5 +1,4 @@
-//! The command line of Trine: one file per verb under [`verb`], thin; what
-//! they share beside it.
+//! The command line of Trine: one file for each subcommand under [`commands`].
 
 #![forbid(unsafe_code)]
 #![expect(
@@ -8,33 +7,32 @@
 )]
 
 pub mod args;
-pub mod console;
-pub mod context;
-pub mod dates;
+pub mod commands;
 pub mod devcluster;
-pub mod exit;
-pub mod failure;
-pub mod files;
-pub mod online;
 pub mod passphrase;
-pub mod report;
 pub mod sealed;
 pub mod server;
-pub mod usage;
-pub mod vendor_dir;
-pub mod verb;
 pub mod version;
 pub mod world;
 
 use std::process::ExitCode;
 
+use admin::terminal::Console;
 use clap::Parser;
 use clap::error::ErrorKind;
+use common::failure::Failure;
 
 use crate::args::Cli;
-use crate::console::Console;
-use crate::failure::Failure;
 use crate::world::World;
+
+// Paths of release 0.1.0.
+#[doc(hidden)]
+pub use {
+    self::commands as verb,
+    admin::{connection as online, context, report, terminal as console, usage},
+    common::{dates, exit, failure, files},
+    vendor::directory as vendor_dir,
+};
 
 /// Parses the command line, does what it asks, says how it went.
 pub fn main(world: World) -> ExitCode {
@@ -43,7 +41,7 @@ pub fn main(world: World) -> ExitCode {
         Err(error) => return not_understood(&error),
     };
     let console = Console::of_process(cli.global.json);
-    match verb::run(cli, console, world) {
+    match commands::run(cli, console, world) {
         Ok(exit) => exit.into(),
         Err(failure) => {
             if failure.exit() != exit::Exit::Done {

@@ -1,15 +1,16 @@
 //! Asking for a passphrase: from a file, the environment, or a person.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Write};
+use std::io::{
+    BufRead, BufReader, IsTerminal, Write, {self},
+};
 use std::path::Path;
 
+use admin::context::environment;
+use common::failure::Failure;
+use common::files;
 use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
-
-use crate::context::environment;
-use crate::failure::Failure;
-use crate::files;
 
 /// The variable that holds a passphrase for scripts.
 pub const VARIABLE: &str = "TRINE_VENDOR_PASSPHRASE";

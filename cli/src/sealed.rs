@@ -8,10 +8,9 @@ use std::str::FromStr;
 use age::secrecy::{ExposeSecret, SecretString};
 use age::stream::StreamWriter;
 use age::{DecryptError, Decryptor, Encryptor, scrypt, x25519};
+use common::failure::Failure;
+use common::files;
 use zeroize::Zeroizing;
-
-use crate::failure::Failure;
-use crate::files;
 
 /// The variable that holds a backup's passphrase for scripts.
 pub const PASSPHRASE: &str = "TRINE_BACKUP_PASSPHRASE";

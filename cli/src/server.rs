@@ -5,16 +5,15 @@ use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use admin::context::environment;
+use admin::terminal::{Page, Tone};
 use clap::Args;
+use common::failure::Failure;
 use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 use tracing_subscriber::EnvFilter;
-
-use crate::console::{Page, Tone};
-use crate::context::environment;
-use crate::failure::Failure;
 
 /// The flags of every server.
 #[derive(Debug, Args)]

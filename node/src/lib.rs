@@ -20,7 +20,9 @@ pub mod store;
 pub use self::{
     api::health, base::certificates, base::clock, base::config, base::entropy,
     base::outcome as answer, base::telemetry, cluster::bootstrap as formation,
-    cluster::version as build, net::enrollment, net::http as serve, net::identity,
-    net::listener as incoming, peer::fencing as clearance, peer::pool as peers, raft::service,
-    raft::status, server::host, server::inspect as window, server::node,
+    cluster::version as build, net::http as serve, net::identity, net::listener as incoming,
+    peer::fencing as clearance, peer::pool as peers, raft::service, raft::status, server::host,
+    server::inspect as window, server::node,
 };
+#[doc(hidden)]
+pub use enrollment;

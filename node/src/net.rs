@@ -4,7 +4,6 @@
 //! revocation list in step with the ledger.
 
 pub(crate) mod ca_sync;
-pub mod enrollment;
 pub(crate) mod expiry;
 pub mod http;
 pub mod identity;

@@ -2,21 +2,23 @@
 
 use std::time::Duration;
 
+use admin::connection::{Connection, SERVING_MAX};
+use admin::context::Purpose;
+use common::failure::Failure;
+use common::files::Existing;
 use license::product::ProductName;
 use license::request::ClusterRequest;
 use license::terms::{Counting, Feature, Terms};
 use node::config::Config;
 use node::enrollment;
 use trine_client::{CallError, Endpoint, Reason};
+use vendor::directory::{
+    VendorDir, {self},
+};
 use wire::v1;
 
 use super::{CERTIFICATE_DAYS, DevCluster, FIRM, PASSPHRASE, Server};
-use crate::context::Purpose;
-use crate::failure::Failure;
-use crate::files::Existing;
-use crate::online::{Connection, SERVING_MAX};
-use crate::vendor_dir::{self, VendorDir};
-use crate::verb;
+use crate::commands;
 
 /// How long one answer may take while a cluster forms and elects.
 const FORMING_MAX: Duration = Duration::from_secs(15);
@@ -73,13 +75,13 @@ impl DevCluster {
     /// Has the CA certify the nodes' containers, which they made when they started.
     async fn ensure_enrolled(&self) -> Result<(), Failure> {
         let pki = self.layout().pki();
-        let authority = verb::pki::open_authority(&pki)?;
+        let authority = commands::pki::open_authority(&pki)?;
         for server in Server::NODES {
             let config = Config::load(&self.layout().config(server)).map_err(Failure::usage)?;
             if !config.tls.container.exists() {
-                let request = verb::node::ask(&config).await?;
+                let request = commands::node::ask(&config).await?;
                 let (days, anew) = (CERTIFICATE_DAYS, Existing::Replace);
-                verb::pki::certify(&authority, &pki, &request, days, anew, &self.world)?;
+                commands::pki::certify(&authority, &pki, &request, days, anew, &self.world)?;
             }
         }
         Ok(())
@@ -143,10 +145,10 @@ impl DevCluster {
         let vendor = dir.open(PASSPHRASE)?;
         let name = ProductName::parse(product)?;
         let entries = dir.entries()?;
-        let license = vendor_dir::license_id(FIRM, vendor_dir::product_code(&entries, &name), 1);
+        let license = directory::license_id(FIRM, directory::product_code(&entries, &name), 1);
         let terms = Terms {
             license,
-            serial: vendor_dir::next_serial(&entries, license),
+            serial: directory::next_serial(&entries, license),
             act: request.act(),
             cluster: request.cluster(),
             name,

@@ -7,10 +7,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use common::failure::Failure;
+use common::files::{
+    Access, Existing, {self},
+};
 use serde::{Deserialize, Serialize};
-
-use crate::failure::Failure;
-use crate::files::{self, Access, Existing};
 
 /// One of the five servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

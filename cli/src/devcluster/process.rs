@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
+use common::failure::Failure;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
 use super::layout::{Layout, Server};
-use crate::failure::Failure;
 
 /// How long a server may take to drain before it is killed.
 const DRAIN_MAX: Duration = Duration::from_secs(20);

@@ -1,8 +1,8 @@
 //! What this node shows of itself and whom it believes, as of now.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+pub(crate) use enrollment::unix;
 use license::product::WallTime;
 use pki::{Fingerprint, Shown, Trust, UnixTime};
 use tokio::sync::watch;
@@ -76,9 +76,4 @@ impl Certificates {
 /// X.509's time as the wall clock's.
 pub(crate) fn wall(time: UnixTime) -> WallTime {
     WallTime(i64::try_from(time.as_secs()).unwrap_or(i64::MAX).saturating_mul(1_000))
-}
-
-/// The wall clock's time as X.509's.
-pub(crate) fn unix(time: WallTime) -> UnixTime {
-    UnixTime::since_unix_epoch(Duration::from_millis(u64::try_from(time.0).unwrap_or(0)))
 }

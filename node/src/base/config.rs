@@ -6,7 +6,6 @@
 
 mod check;
 mod file;
-mod place;
 mod tables;
 
 use std::fmt;
@@ -15,9 +14,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use check::Checked;
+pub use input::place;
 use license::product::{ActId, NodeId};
 use license::traits::Tolerance;
-pub use place::place;
 
 use crate::base::engine::EngineKind;
 use crate::base::raft_types::Endpoints;

@@ -22,14 +22,14 @@ use crate::base::clock::Clock;
 use crate::base::entropy::Entropy;
 use crate::base::outcome::NotAnswered;
 use crate::licensing::shares::Shares;
-use crate::net::enrollment::{
-    NotVouched, {self},
-};
 use crate::peer::fencing::{Clearance, WAITS};
 use crate::peer::pool::{Client, Peers};
 use crate::raft::Raft;
 use crate::raft::membership::Roster;
 use crate::raft::service::Service;
+use enrollment::{
+    NotVouched, {self},
+};
 
 /// How long a member may take to show its container.
 const MEMBER_WAIT_MAX: Duration = Duration::from_secs(2);

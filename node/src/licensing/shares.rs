@@ -24,9 +24,9 @@ use wire::peer::{CommitTermReply, CommitTermRequest, SignTermReply, SignTermRequ
 
 use crate::base::entropy::{Entropy, EntropyRng};
 use crate::base::expiring_map::Outstanding;
-use crate::net::enrollment::Enrolled;
 use crate::raft::Raft;
 use crate::store::state_machine::View;
+use enrollment::Enrolled;
 
 /// One edition of one license.
 pub(crate) type Edition = (LicenseId, LicenseSerial);

@@ -36,7 +36,6 @@ use crate::cluster::replace::{Replacer, finish_unasked};
 use crate::licensing::share_repair::{Repairs, carry_out_orders};
 use crate::licensing::shares::Shares;
 use crate::licensing::{clock_skew, heartbeat, signer};
-use crate::net::enrollment::Enrolled;
 use crate::net::http::{Bounds, closing, serve};
 use crate::net::listener::Incoming;
 use crate::net::{ca_sync, expiry, revocation};
@@ -57,6 +56,7 @@ use crate::server::{stop_reason, watchdog};
 use crate::store::Disk;
 use crate::store::log::{Flush, Log};
 use crate::store::state_machine::{Happened, Machine, View};
+use enrollment::Enrolled;
 
 /// What a node is: from its configuration, the same at every start.
 #[derive(Debug, Clone)]

@@ -17,8 +17,8 @@ use pki::{Ca, Pem};
 use super::HostError;
 use super::seal::Host;
 use crate::base::entropy::{Entropy, EntropyRng};
-use crate::net::enrollment::Enrolled;
 use crate::store::{Disk, OpenError, keys};
+use enrollment::Enrolled;
 
 /// The act id that three containers have in common when their cluster is
 /// formed: three nodes that never spoke agree on it, because they have the CA

@@ -1,0 +1,449 @@
+//! `trine bench`: how many seats a second, how soon, and at what cost.
+
+mod cost;
+mod crowd;
+mod expiry;
+mod pace;
+mod plan;
+mod report;
+mod shift;
+mod spawned;
+mod tally;
+mod worker;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use admin::connection::interrupted;
+use admin::context::{Purpose, Target};
+use admin::report::seats;
+use clap::Args;
+use common::dates::show_date;
+use common::exit::Exit;
+use common::failure::Failure;
+use tokio_util::sync::CancellationToken;
+use trine_client::{Endpoint, Ticket};
+
+use self::cost::{Cost, Reading, Teller};
+use self::crowd::Crowd;
+use self::plan::{Mode, Step};
+use self::report::{Report, Run};
+use self::shift::Shift;
+use self::spawned::Spawned;
+use self::tally::Tally;
+use super::Call;
+use super::up::PRODUCT;
+use crate::devcluster::Ports;
+
+/// Measure how many seats a cluster grants and renews a second, and how soon
+///
+/// Each step is measured twice: first the clients do as much as they can, which is
+/// what `per second` and the costs are of, then half of that, for latency. With --rate
+/// they are measured once, at that rate. Operations are due at fixed times then, and
+/// latency counts from when one was due, however late it was sent: a server that stalls
+/// is not asked less meanwhile. What was due and not begun at the end (`never begun`)
+/// counts as late as it was by then, and what failed as the slowest there was. What was
+/// refused has no latency. All three are counted beside it. `contended` is measured once:
+/// at half of what there can be nobody would wait.
+///
+/// The clients are this process and use the client library, as applications do.
+/// Up to 256 have a connection each; more share them, and so do the threads of one
+/// application, which --connections shows. All seats are given back.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine bench --spawn                             a cluster of its own on this machine
+  trine bench --spawn pair renew --clients 64 --secs 10
+  trine bench --spawn expire --leases 20000 --clients 16
+  trine bench --spawn --dir /var/lib              on the disk that is to be measured
+  trine bench --product cad-pro --clients 1,16    a cluster that runs, as an application
+  trine bench --product cad-pro --rate 500        500 operations a second, whatever happens
+  trine bench --product cad-pro --server 10.0.0.1:22452,10.0.0.2:22452,10.0.0.3:22452
+  trine --json bench --spawn | jq '.runs[] | {mode, clients, per_second, latency_us}'
+
+With --spawn, or --server for each server, the result also says what an operation costs:
+processor time of each server, memory, syncs of the nodes' logs. Work that the servers do
+for others meanwhile counts too. With --spawn clients and servers share the machine, so it
+says more about cost than about speed.
+
+Exit code 1 when an operation failed or its outcome is unknown; the result is printed
+all the same. Ctrl-C ends it early, prints what there is, and makes the code 130.
+How Trine compares with a semaphore on etcd and on Redis: benches/RESULTS.md.")]
+pub struct Bench {
+    /// What to measure; several one after the other
+    #[arg(value_name = "MODE", default_value = "pair")]
+    modes: Vec<Mode>,
+    /// Measure a cluster of its own: five processes on this machine, with TLS, removed at the end
+    #[arg(long)]
+    spawn: bool,
+    /// The product whose seats are taken [default: demo]
+    #[arg(long, conflicts_with = "spawn")]
+    product: Option<String>,
+    /// Health listeners of the cluster's nodes and balancers, to tell what an operation costs them
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "spawn")]
+    server: Vec<Endpoint>,
+    /// Clients at once; several numbers one after the other
+    /// [default: 1,16,64,256,1024 with --spawn, else 1,16]
+    #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    clients: Vec<u32>,
+    /// Connections that they share [default: one each, 256 at most]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
+    connections: Option<u32>,
+    /// How long each is measured, in seconds
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=3_600))]
+    secs: u32,
+    /// How long they work before that, in seconds; they connect in that time
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=600))]
+    warmup: u32,
+    /// Operations a second, of all clients together [default: as many as there can be, then half of that]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    rate: Option<u32>,
+    /// Measure once, each client as fast as it can; a server that stalls is then asked less, and its latency flattered
+    #[arg(long, conflicts_with = "rate")]
+    closed_loop: bool,
+    /// Leases that `renew` keeps alive [default: one each] or `expire` abandons [default: 10000]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    leases: Option<u32>,
+    /// Make each call alone, as plain gRPC clients do; else a connection's calls share a stream
+    #[arg(long)]
+    alone: bool,
+    /// Take the seats without asking; --spawn never asks
+    #[arg(long)]
+    yes: bool,
+    /// With --spawn: keep its data in a new folder in this one [default: that for temporary files]
+    #[arg(long, value_name = "DIR", requires = "spawn")]
+    dir: Option<PathBuf>,
+    /// With --spawn: the storage engine, embedded, or rocksdb in builds that have it
+    #[arg(long, requires = "spawn", value_parser = crate::devcluster::engine)]
+    engine: Option<String>,
+}
+
+/// A balancer needs two open files for each, and many systems give it 1,024.
+const CONNECTIONS_MAX: u32 = 256;
+
+/// How often a person is told how long a stretch of work still takes.
+const TOLD_EVERY: Duration = Duration::from_secs(10);
+
+/// Clients where a cluster of our own has as many seats as it takes.
+const CLIENTS_SPAWNED: [u32; 5] = [1, 16, 64, 256, 1_024];
+/// Clients where others may want the seats.
+const CLIENTS_SHARED: [u32; 2] = [1, 16];
+
+impl Bench {
+    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        if self.spawn && (call.global.host.is_some() || call.global.context.is_some()) {
+            return Err(Failure::usage(
+                "--spawn measures a cluster of its own, and another is named",
+            )
+            .next("leave out --spawn, or --host and --context"));
+        }
+        let has_leases = |mode: &Mode| matches!(mode, Mode::Renew | Mode::Expire);
+        if self.leases.is_some() && !self.modes.iter().any(has_leases) {
+            return Err(Failure::usage("--leases is for the modes renew and expire"));
+        }
+        let most = self.clients.iter().max().copied().unwrap_or(1);
+        if self.modes.contains(&Mode::Renew) && self.leases.is_some_and(|leases| leases < most) {
+            let why = format!("{most} clients cannot renew fewer leases than that");
+            return Err(
+                Failure::usage(why).next("give --leases a higher number, or --clients a lower")
+            );
+        }
+        // Asked before signals are caught, so that Ctrl-C ends the question.
+        let running = (!self.spawn).then(|| self.running(call)).transpose()?;
+        crate::server::runtime()?.block_on(async {
+            let stop = CancellationToken::new();
+            tokio::select! {
+                // Signals are caught before anything is made that would have to be removed.
+                biased;
+                ended = self.interrupted_twice(call, &stop) => Err(ended),
+                measured = self.measure(call, &stop, running) => measured,
+            }
+        })
+    }
+
+    /// The first signal lets everybody finish and give back; the second does not wait.
+    async fn interrupted_twice(&self, call: &Call, stop: &CancellationToken) -> Failure {
+        if let Err(failure) = interrupted().await {
+            return failure;
+        }
+        call.console.progress("Ending: the clients give their seats back");
+        stop.cancel();
+        let left = if self.spawn {
+            "interrupted; the cluster that was measured is gone"
+        } else {
+            "interrupted; seats that were not given back end by themselves, most in two minutes"
+        };
+        match interrupted().await {
+            Ok(signal) => Failure::signalled(signal, left),
+            Err(failure) => failure,
+        }
+    }
+
+    async fn measure(
+        &self,
+        call: &Call,
+        stop: &CancellationToken,
+        running: Option<Target>,
+    ) -> Result<Exit, Failure> {
+        let steps = self.steps();
+        if let Some(application) = running {
+            let operator = || Target::resolve(&call.global, Purpose::Operator);
+            let tellers = self.tellers().await?;
+            let ground = Ground { application, operator: &operator, spawned: None, tellers };
+            let report = self.measure_on(call, stop, ground, &steps).await?;
+            return tell(call, &report);
+        }
+        let ports = Ports::free()?;
+        let mut cluster = Spawned::prepare(self.dir.as_deref(), ports, self.engine.clone(), call)?;
+        let measured = async {
+            let starting = cluster.start(&steps);
+            let Some(started) = stop.run_until_cancelled(starting).await else {
+                return Err(Failure::signalled(2, "interrupted before anything was measured"));
+            };
+            started?;
+            let operator = || Ok(cluster.target(Purpose::Operator));
+            let application = cluster.target(Purpose::Application);
+            let (spawned, tellers) = (Some(&cluster), cluster.tellers());
+            let ground = Ground { application, operator: &operator, spawned, tellers };
+            self.measure_on(call, stop, ground, &steps).await
+        };
+        let measured = measured.await;
+        let report = cluster.end(measured, call.console).await?;
+        tell(call, &report)
+    }
+
+    /// The servers that --server names; each once, or its syncs would count twice.
+    async fn tellers(&self) -> Result<Vec<Teller>, Failure> {
+        let mut tellers: Vec<Teller> = Vec::new();
+        for health in &self.server {
+            if tellers.iter().all(|known| known.health != *health) {
+                let teller = Teller { name: health.to_string(), health: health.clone() };
+                teller.see_that_it_tells().await?;
+                tellers.push(teller);
+            }
+        }
+        Ok(tellers)
+    }
+
+    /// The cluster that is measured, if whoever runs it agrees.
+    fn running(&self, call: &Call) -> Result<Target, Failure> {
+        let target = Target::resolve(&call.global, Purpose::Application)
+            .map_err(|failure| failure.or("measure a cluster of its own: `trine bench --spawn`"))?;
+        self.consent(call, &self.steps())?;
+        Ok(target)
+    }
+
+    /// Others may want the seats that it takes.
+    fn consent(&self, call: &Call, steps: &[Step]) -> Result<(), Failure> {
+        let most = steps.iter().map(|step| step.need().seats()).max().unwrap_or(0);
+        let product = steps.first().map_or(PRODUCT, |step| step.product.as_str());
+        if self.yes {
+            return Ok(());
+        }
+        let question = format!(
+            "Up to {} of {product} are taken while it measures, and given back at its end; \
+             applications may be refused meanwhile, and `trine usage` lists each. Go on?",
+            seats(most.into())
+        );
+        call.console.confirm(&question, "add --yes, or measure a cluster of its own: --spawn")
+    }
+
+    /// One step for each mode and number of clients.
+    fn steps(&self) -> Vec<Step> {
+        let clients = match (&self.clients[..], self.spawn) {
+            ([], true) => &CLIENTS_SPAWNED[..],
+            ([], false) => &CLIENTS_SHARED[..],
+            (chosen, _) => chosen,
+        };
+        let each = |mode: &Mode| {
+            let (mode, product) = (*mode, self.product.as_deref().unwrap_or(PRODUCT));
+            clients.iter().map(move |clients| {
+                let step = Step::new(mode, *clients, self.leases, product);
+                if self.spawn { step.with_own_pool() } else { step }
+            })
+        };
+        self.modes.iter().flat_map(each).collect()
+    }
+
+    async fn measure_on(
+        &self,
+        call: &Call,
+        stop: &CancellationToken,
+        ground: Ground<'_>,
+        steps: &[Step],
+    ) -> Result<Report, Failure> {
+        let began = (call.world.monotonic)();
+        let say = |what: String| {
+            let elapsed = (call.world.monotonic)().duration_since(began);
+            call.console.progress(format_args!("{:>5.1} s  {what}", elapsed.as_secs_f32()));
+        };
+        let most = steps.iter().map(|step| step.clients).max().unwrap_or(1);
+        let connections = self.connections.unwrap_or(CONNECTIONS_MAX).min(most);
+        let crowd = Crowd::gather(&ground.application, connections, self.alone, stop).await?;
+        let mut report = Report {
+            version: env!("CARGO_PKG_VERSION"),
+            began: show_date(call.world.wall_time()),
+            secs: self.secs,
+            warmup_secs: self.warmup,
+            connections,
+            calls_alone: self.alone,
+            engine: ground.spawned.map(|cluster| cluster.engine().to_owned()),
+            data_in_memory: ground.spawned.is_some_and(Spawned::is_in_memory),
+            interrupted: false,
+            runs: Vec::new(),
+        };
+        // A cluster of its own is licensed for these steps, and nobody else takes its
+        // seats. Its clients connect while they warm up.
+        let mut failed = None;
+        if ground.spawned.is_none() {
+            say("taking the seats that the clients will need, to see that they suffice".to_owned());
+            failed = crowd.see_that_seats_suffice(steps).await.err();
+        }
+        for step in steps {
+            if stop.is_cancelled() || failed.is_some() {
+                break;
+            }
+            say(format!("{step}"));
+            let bench =
+                Measuring { bench: self, call, ground: &ground, crowd: &crowd, stop, say: &say };
+            match bench.play(step).await {
+                // Ctrl-C may come before anything is counted.
+                Ok(runs) => report.runs.extend(runs.into_iter().filter(|run| run.seconds > 0.0)),
+                Err(failure) => failed = Some(failure),
+            }
+        }
+        report.interrupted = stop.is_cancelled();
+        crowd.settle(call.console).await;
+        let Some(failure) = failed else { return Ok(report) };
+        // What was measured before is not lost to what could not be.
+        if !report.runs.is_empty() {
+            call.console.result(&report, |page| report.show(page))?;
+        }
+        Err(failure)
+    }
+}
+
+/// What is measured: some cluster, or our own.
+struct Ground<'a> {
+    application: Target,
+    /// Asked for only where an operator is needed.
+    operator: &'a dyn Fn() -> Result<Target, Failure>,
+    spawned: Option<&'a Spawned>,
+    /// Servers that are asked what they use.
+    tellers: Vec<Teller>,
+}
+
+/// All that a step needs.
+struct Measuring<'a> {
+    bench: &'a Bench,
+    call: &'a Call,
+    ground: &'a Ground<'a>,
+    crowd: &'a Crowd,
+    stop: &'a CancellationToken,
+    /// Tells a person how far it is.
+    say: &'a dyn Fn(String),
+}
+
+impl Measuring<'_> {
+    async fn play(&self, step: &Step) -> Result<Vec<Run>, Failure> {
+        if step.mode == Mode::Expire {
+            return self.expire(step).await;
+        }
+        if step.leases > step.clients {
+            (self.say)(format!("  taking {} first", seats(step.leases.into())));
+        }
+        let held = self.crowd.take(&step.product, step.leases).await?;
+        Ok(vec![self.work(step, held, step.mode.name()).await?])
+    }
+
+    /// Lets the clients of `step` work, as fast as they can and then at a pace that they
+    /// can keep, or at the rate that was asked for. Gives back what they `held`.
+    async fn work(
+        &self,
+        step: &Step,
+        held: Vec<Ticket>,
+        what: &'static str,
+    ) -> Result<Run, Failure> {
+        let (tally, cost, mut held) = self.one_shift(step, held, self.bench.rate).await?;
+        let mut run = Run::new(what, step, self.bench.rate, tally, cost);
+        // With fewer operations there would be seats for all.
+        let is_crowded = step.mode == Mode::Contended;
+        let once = self.bench.closed_loop || is_crowded || self.stop.is_cancelled();
+        if let Some(rate) = run.steady_rate().filter(|_| !once) {
+            (self.say)(format!("  latency at {rate} a second"));
+            let (tally, _, still_held) = self.one_shift(step, held, Some(rate)).await?;
+            run.take_latency(rate, tally);
+            held = still_held;
+        }
+        self.crowd.give_back(held).await;
+        Ok(run)
+    }
+
+    /// One stretch of work: what came of it, what it cost, and what the clients still hold.
+    async fn one_shift(
+        &self,
+        step: &Step,
+        held: Vec<Ticket>,
+        rate: Option<u32>,
+    ) -> Result<(Tally, Option<Cost>, Vec<Ticket>), Failure> {
+        let from = self.now() + Duration::from_secs(self.bench.warmup.into());
+        let mut shift = Shift::new(from, rate, self.call.world, self.stop)?;
+        shift.begin(self.crowd.workers(step, held));
+        let used_before = self.sleep_and_weigh(from).await;
+        let to = from + Duration::from_secs(self.bench.secs.into());
+        let cost = self.spent(used_before, to).await;
+        let (tally, held) = shift.end().await?;
+        Ok((tally, cost, held))
+    }
+
+    /// What the servers have used when it is `at`, or Ctrl-C came.
+    async fn sleep_and_weigh(&self, at: Instant) -> Reading {
+        let sleeps = async {
+            while self.now() + TOLD_EVERY < at {
+                tokio::time::sleep(TOLD_EVERY).await;
+                let left = at.saturating_duration_since(self.now()).as_secs_f32();
+                (self.say)(format!("  {left:.0} s to go"));
+            }
+            tokio::time::sleep_until(at.into()).await;
+        };
+        self.stop.run_until_cancelled(sleeps).await;
+        Reading::of(&self.ground.tellers).await
+    }
+
+    /// What the servers used from `before` until it is `at`; `None` where that is not known.
+    async fn spent(&self, before: Reading, at: Instant) -> Option<Cost> {
+        let tellers = &self.ground.tellers;
+        let after = self.sleep_and_weigh(at).await;
+        if tellers.is_empty() {
+            return None;
+        }
+        let silent = |name| {
+            (self.say)(format!("  {name} was silent or started again, so no cost is told"));
+        };
+        before.until(after, tellers).map_err(silent).ok()
+    }
+
+    fn now(&self) -> Instant {
+        (self.call.world.monotonic)()
+    }
+}
+
+/// Prints what was measured, and judges whether it may be believed.
+fn tell(call: &Call, report: &Report) -> Result<Exit, Failure> {
+    if report.interrupted && report.runs.is_empty() {
+        return Err(Failure::signalled(2, "interrupted before anything was measured"));
+    }
+    call.console.result(report, |page| report.show(page))?;
+    if report.interrupted {
+        return Err(Failure::signalled(
+            2,
+            "interrupted; what is shown is what was measured by then",
+        ));
+    }
+    match report.troubles() {
+        0 => Ok(Exit::Done),
+        troubles => Err(Failure::failed(format!(
+            "operations that failed or ended unknown: {troubles}; see the result"
+        ))),
+    }
+}

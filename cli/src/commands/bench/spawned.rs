@@ -1,0 +1,114 @@
+//! The bench's own cluster: real processes, TLS, a real disk, removed at the end.
+
+use std::path::Path;
+use std::time::Duration;
+
+use admin::context::{Purpose, Target};
+use admin::terminal::Console;
+use common::exit::Exit;
+use common::failure::Failure;
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+use tempfile::TempDir;
+use trine_client::Endpoint;
+
+use super::cost::Teller;
+use super::plan::Step;
+use crate::commands::Call;
+use crate::devcluster::{DevCluster, Plan, Ports, Server};
+
+/// How long the cluster may take to come up.
+const START_MAX: Duration = Duration::from_secs(60);
+
+/// Five servers that run for the bench alone.
+pub(super) struct Spawned {
+    cluster: DevCluster,
+    dir: TempDir,
+    in_memory: bool,
+}
+
+impl Spawned {
+    /// Makes it in a new folder, below `parent` if one is named.
+    pub(super) fn prepare(
+        parent: Option<&Path>,
+        ports: Ports,
+        engine: Option<String>,
+        call: &Call,
+    ) -> Result<Self, Failure> {
+        let parent = parent.map_or_else(std::env::temp_dir, Path::to_owned);
+        let dir = tempfile::Builder::new().prefix("trine-bench-").tempdir_in(&parent);
+        let dir = dir.map_err(|error| Failure::writing("directory", &parent, &error))?;
+        let in_memory = statfs(dir.path()).is_ok_and(|fs| fs.filesystem_type() == TMPFS_MAGIC);
+        if in_memory {
+            call.console.progress(format_args!(
+                "{} is in memory, where a sync costs nothing; name a folder on a disk with --dir",
+                parent.display()
+            ));
+        }
+        let program = std::env::current_exe().map_err(|error| {
+            Failure::failed(format!("cannot find this program's file: {error}"))
+        })?;
+        let plan = Plan { dir: dir.path().join("cluster"), program, ports: Some(ports), engine };
+        let cluster = DevCluster::prepare(plan, call.world)?;
+        let engine = cluster.engine();
+        call.console.progress(format_args!("Starting 3 nodes ({engine} engine) and 2 balancers"));
+        Ok(Self { cluster, dir, in_memory })
+    }
+
+    /// Starts it, and licenses what the steps need.
+    pub(super) async fn start(&mut self, steps: &[Step]) -> Result<(), Failure> {
+        self.cluster.bring_up(START_MAX).await?;
+        let mut licensed = Vec::new();
+        for Step { product, .. } in steps {
+            if licensed.contains(&product) {
+                continue;
+            }
+            let of_it = steps.iter().filter(|step| step.product == *product);
+            let seats = of_it.map(|step| step.need().seats()).max().unwrap_or(1);
+            self.cluster.ensure_license(product, Some(seats), seats).await?;
+            licensed.push(product);
+        }
+        Ok(())
+    }
+
+    pub(super) fn target(&self, purpose: Purpose) -> Target {
+        self.cluster.target(purpose)
+    }
+
+    pub(super) fn engine(&self) -> &str {
+        self.cluster.engine()
+    }
+
+    /// Whether its data is on no disk at all.
+    pub(super) fn is_in_memory(&self) -> bool {
+        self.in_memory
+    }
+
+    /// Its servers, each of which tells what it uses.
+    pub(super) fn tellers(&self) -> Vec<Teller> {
+        let teller = |server: Server| Teller {
+            name: server.to_string(),
+            health: Endpoint::new("127.0.0.1", self.cluster.ports().health(server)),
+        };
+        Server::NODES.into_iter().chain(Server::BALANCERS).map(teller).collect()
+    }
+
+    /// Stops and removes it. Where something failed its logs stay, and are named.
+    pub(super) async fn end<T>(
+        mut self,
+        measured: Result<T, Failure>,
+        console: Console,
+    ) -> Result<T, Failure> {
+        let death = self.cluster.deaths().into_iter().next();
+        let failed = match death {
+            Some(death) => Err(death.into_failure(self.cluster.layout())),
+            None => measured,
+        };
+        let stopped = self.cluster.stop_all().await;
+        let ended = failed.and_then(|measured| stopped.map(|()| measured));
+        if ended.as_ref().is_err_and(|failure| failure.exit() == Exit::Failed) {
+            let kept = self.dir.keep();
+            console.note(format_args!("The servers' logs are in {}", kept.display()));
+        }
+        ended
+    }
+}

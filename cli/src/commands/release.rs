@@ -1,0 +1,62 @@
+//! `trine release`: one seat, or a request for one, given up by hand.
+
+use admin::connection::{
+    Connection, {self},
+};
+use admin::context::Purpose;
+use clap::Args;
+use common::exit::Exit;
+use common::failure::Failure;
+use serde::Serialize;
+use trine_client::{LeaseId, Ticket};
+
+use super::Call;
+
+/// Give back a seat that `trine acquire` took
+///
+/// Giving it back twice is no mistake. Without a token it gives up the request,
+/// whatever became of it: it leaves the queue, gives back its seat, or will never
+/// take one.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine release 7f3a09c2d4e1485bb02c6f1e9d8a7b65 --token 42
+  trine release 7f3a09c2d4e1485bb02c6f1e9d8a7b65               # the answer was lost")]
+pub struct Release {
+    /// The lease id, as `trine acquire` printed it or took it by --id
+    lease: LeaseId,
+    /// The token, as `trine acquire` printed it
+    #[arg(long)]
+    token: Option<u64>,
+}
+
+/// `trine release --json`
+#[derive(Debug, Serialize)]
+struct Released {
+    /// The seat; null if the request was given up.
+    token: Option<u64>,
+    /// Always true.
+    released: bool,
+}
+
+impl Release {
+    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        connection::runtime()?.block_on(async {
+            let connection = Connection::find(&call.global, Purpose::Application).await?;
+            let lease = self.lease;
+            let released = match self.token {
+                Some(token) => connection.client.release(Ticket { lease, token }).await,
+                None => connection.client.cancel(lease).await,
+            };
+            released.map_err(|error| connection.failed(&error))?;
+            let released = Released { token: self.token, released: true };
+            call.console.result(&released, |page| {
+                page.line(match released.token {
+                    Some(token) => format!("Seat {token} is given back"),
+                    None => "The request is given up, and no seat is held by it".to_owned(),
+                });
+            })?;
+            Ok(Exit::Done)
+        })
+    }
+}

@@ -1,0 +1,11 @@
+//! Cluster diagnosis: [`gather`] queries the servers, and [`diagnose`] turns their
+//! replies into findings.
+
+pub mod before_restore;
+pub mod diagnose;
+pub mod finding;
+pub mod gather;
+pub mod lost_share;
+pub mod observations;
+pub mod other_cluster;
+pub mod settling;

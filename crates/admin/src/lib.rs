@@ -1,0 +1,13 @@
+//! What operator tools share: connecting to a cluster, reports, usage history and
+//! diagnosis.
+
+#![forbid(unsafe_code)]
+
+pub mod connection;
+pub mod context;
+pub mod doctor;
+pub mod global;
+pub mod health;
+pub mod report;
+pub mod terminal;
+pub mod usage;

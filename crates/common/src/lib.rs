@@ -1,0 +1,8 @@
+//! Errors, exit codes, files and dates, shared by the operator and vendor tools.
+
+#![forbid(unsafe_code)]
+
+pub mod dates;
+pub mod exit;
+pub mod failure;
+pub mod files;
