@@ -21,8 +21,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use rocksdb::{
-    DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch,
-    WriteOptions,
+    DB, DBCompressionType, DBRecoveryMode, Direction, ErrorKind, IteratorMode, Options,
+    ReadOptions, WriteBatch, WriteOptions,
 };
 
 use super::thread::Engine;
@@ -47,6 +47,9 @@ impl Rocks {
         let path = directory.join("rocks");
         let mut options = Options::default();
         options.create_if_missing(true);
+        // The default depends on which codecs RocksDB was built with, and a build
+        // without that codec could not read the tables.
+        options.set_compression_type(DBCompressionType::None);
         options.set_paranoid_checks(true);
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         options.set_track_and_verify_wals_in_manifest(true);
