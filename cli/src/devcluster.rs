@@ -15,23 +15,17 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use admin::context::{
-    ContextFile, Credential, Pair, Purpose, Target, {self},
-};
+use admin::context::{self, ContextFile, Credential, Pair, Purpose, Target};
 pub use admin::health;
 pub use bootstrap::Installed;
 use common::failure::Failure;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 pub use layout::{Layout, Made, Ports, Server};
 use license::product::FirmCode;
 pub use process::Process;
 use vendor::directory::VendorDir;
 
-use crate::commands::pki::{
-    Certificate, {self},
-};
+use crate::commands::pki::{self, Certificate};
 use crate::world::World;
 
 /// The development vendor's name.

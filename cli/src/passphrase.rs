@@ -1,9 +1,7 @@
 //! Asking for a passphrase: from a file, the environment, or a person.
 
 use std::fs::File;
-use std::io::{
-    BufRead, BufReader, IsTerminal, Write, {self},
-};
+use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 use std::path::Path;
 
 use admin::context::environment;

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::terminal::{Console, Tone};
 use clap::Args;

@@ -22,9 +22,7 @@ use tokio::net::TcpListener;
 use tokio::net::unix::pipe;
 
 use super::Call;
-use crate::server::{
-    Checked, Ending, LogStyle, ServerArgs, {self},
-};
+use crate::server::{self, Checked, Ending, LogStyle, ServerArgs};
 
 /// Run one balancer in the foreground
 ///

@@ -12,9 +12,7 @@ mod upgrade;
 
 use std::time::Duration;
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::{Purpose, Target};
 use admin::terminal::Tone;
 use clap::{Args, Subcommand};

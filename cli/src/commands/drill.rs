@@ -22,9 +22,7 @@ use admin::report::seats;
 use clap::{Args, ValueEnum as _};
 use common::exit::Exit;
 use common::failure::Failure;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -4,18 +4,14 @@ pub(crate) mod repair;
 
 use std::path::PathBuf;
 
-use admin::connection::{
-    Connection, SERVING_MAX, {self},
-};
+use admin::connection::{self, Connection, SERVING_MAX};
 use admin::context::Purpose;
 use admin::report;
 use admin::terminal::Tone;
 use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 use license::product::LicenseId;
 use serde::Serialize;
 use vendor::directory::FILE_BYTES_MAX;

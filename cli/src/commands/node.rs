@@ -18,9 +18,7 @@ use node::node::NodeError;
 use rand::TryRng;
 
 use super::Call;
-use crate::server::{
-    Checked, Ending, LogStyle, ServerArgs, {self},
-};
+use crate::server::{self, Checked, Ending, LogStyle, ServerArgs};
 
 /// Run one node of a cluster in the foreground
 ///

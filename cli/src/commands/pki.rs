@@ -14,9 +14,7 @@ use clap::{Args, Subcommand};
 use common::dates::show_date;
 use common::exit::Exit;
 use common::failure::Failure;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 pub use enroll::certify;
 use license::product::WallTime;
 use pki::{Authority, Issued, Pem, UnixTime, Validity};

@@ -1,8 +1,6 @@
 //! `trine release`: one seat, or a request for one, given up by hand.
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use clap::Args;
 use common::exit::Exit;

@@ -1,8 +1,6 @@
 //! `trine renew`: one lease's deadline, moved on by hand.
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use clap::Args;
 use common::dates::show_millis;

@@ -5,9 +5,7 @@ mod program;
 use std::ffi::OsString;
 use std::time::Duration;
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::terminal::Console;
 use clap::Args;
@@ -20,9 +18,7 @@ use trine_client::{Loss, Seat, Standing};
 
 use self::program::{Program, Signals};
 use super::Call;
-use super::acquire::{
-    Name, SETTLE_MAX, Wish, {self},
-};
+use super::acquire::{self, Name, SETTLE_MAX, Wish};
 
 /// Hold a seat while a program runs
 ///

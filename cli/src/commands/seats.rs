@@ -1,8 +1,6 @@
 //! `trine seats`: who holds what since when until when.
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::terminal::{Cell, Page, Tone};
 use clap::{Args, Subcommand};

@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use clap::{Args, Subcommand};
 use common::dates::show_date;

@@ -2,9 +2,7 @@
 
 use std::path::PathBuf;
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::report::hex;
 use admin::terminal::{Page, Tone};

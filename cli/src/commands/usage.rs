@@ -8,9 +8,7 @@ mod verify;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::usage::row::Filter;
 use admin::usage::source::{Dates, Source};

@@ -16,9 +16,7 @@ use serde::Serialize;
 use vendor::directory::VendorDir;
 
 use super::Call;
-use crate::passphrase::{
-    Typing, {self},
-};
+use crate::passphrase::{self, Typing};
 
 /// The vendor's side, offline: make keys, issue licenses, look into files
 ///

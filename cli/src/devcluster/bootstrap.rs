@@ -12,9 +12,7 @@ use license::terms::{Counting, Feature, Terms};
 use node::config::Config;
 use node::enrollment;
 use trine_client::{CallError, Endpoint, Reason};
-use vendor::directory::{
-    VendorDir, {self},
-};
+use vendor::directory::{self, VendorDir};
 use wire::v1;
 
 use super::{CERTIFICATE_DAYS, DevCluster, FIRM, PASSPHRASE, Server};

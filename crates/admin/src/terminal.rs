@@ -1,9 +1,7 @@
 //! What a person or a script sees: results on stdout, everything else on stderr.
 
 use std::fmt::Write as _;
-use std::io::{
-    IsTerminal, Write, {self},
-};
+use std::io::{self, IsTerminal, Write};
 
 use comfy_table::{Attribute, Color, ColumnConstraint, ContentArrangement, Table, Width, presets};
 use common::failure::Failure;

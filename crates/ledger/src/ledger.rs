@@ -6,9 +6,7 @@ use crate::limits::{CHECKPOINT_EVERY, CHECKPOINTS_KEPT};
 use crate::seats::queue::Chances;
 use crate::seats::requests::Names;
 use crate::state::State;
-use crate::state::codec::{
-    CodecError, {self},
-};
+use crate::state::codec::{self, CodecError};
 use crate::state::index::Index;
 use crate::time::{ClusterTime, Stamp};
 use crate::usage::{Fact, Record, WrittenPage};

@@ -22,9 +22,7 @@ pub use crate::limits::PAGE_RECORDS_MAX;
 use crate::limits::{HISTORY_DAYS, HISTORY_MEBIBYTES, HISTORY_PART_BYTES};
 use crate::name::{HolderName, Subject};
 use crate::reason::Reason;
-use crate::state::codec::{
-    CodecError, {self},
-};
+use crate::state::codec::{self, CodecError};
 use crate::time::{ClusterTime, Ttl};
 use crate::view::Service;
 

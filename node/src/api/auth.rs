@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::middleware::{
-    Next, {self},
-};
+use axum::middleware::{self, Next};
 use axum::response::Response;
 use http::header::AUTHORIZATION;
 use http::request::Parts;
@@ -21,9 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::Answers;
-use super::error::{
-    No, {self},
-};
+use super::error::{self, No};
 use super::roles::Call;
 use crate::api::concurrency::{Place, Room};
 use crate::api::session_auth::Turnstile;

@@ -28,9 +28,7 @@ use super::{Answers, convert, error};
 use crate::base::certificates::Certificates;
 use crate::cluster::bootstrap::Formation;
 use crate::cluster::diagnostics;
-use crate::cluster::replace::{
-    Order, Replacer, {self},
-};
+use crate::cluster::replace::{self, Order, Replacer};
 use crate::net::identity::{application, token_digest};
 use crate::peer::handshake::Acquaintances;
 use crate::raft::leader_transfer;

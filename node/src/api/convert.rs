@@ -13,9 +13,7 @@ use ledger::time::{ClusterTime, Ttl};
 use license::product::{ProductName, Version};
 use wire::v1;
 
-use super::error::{
-    No, {self},
-};
+use super::error::{self, No};
 use crate::raft::service::AsOf;
 
 /// Longest time for which a call may be held open for a seat, in milliseconds.

@@ -8,9 +8,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use axum::Router;
-use axum::middleware::{
-    Next, {self},
-};
+use axum::middleware::{self, Next};
 use futures_util::{Stream, StreamExt};
 use ledger::command::Command;
 use license::product::{ClusterId, NodeId};

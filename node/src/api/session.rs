@@ -3,9 +3,7 @@
 
 use std::pin::Pin;
 
-use futures_util::stream::{
-    FuturesUnordered, {self},
-};
+use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Status, Streaming};

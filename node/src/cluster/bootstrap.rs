@@ -27,9 +27,7 @@ use crate::peer::pool::{Client, Peers};
 use crate::raft::Raft;
 use crate::raft::membership::Roster;
 use crate::raft::service::Service;
-use enrollment::{
-    NotVouched, {self},
-};
+use enrollment::{self, NotVouched};
 
 /// How long a member may take to show its container.
 const MEMBER_WAIT_MAX: Duration = Duration::from_secs(2);

@@ -13,9 +13,7 @@ use ledger::view::{AttestationNeed, PackageView, RepairNeed, SignatureNeed};
 use license::container::{Container, ContainerSerial};
 use license::package::{License, Package};
 use license::product::{ClusterId, Epoch, LicenseId, LicenseSerial, NodeId};
-use license::repair::{
-    Contribution, Half, RepairedShare, {self},
-};
+use license::repair::{self, Contribution, Half, RepairedShare};
 use license::request::ContainerRequest;
 use license::share::{Commitment, Nonces, Share, ShareProof, ShareRefusal};
 use openraft::async_runtime::WatchReceiver as _;

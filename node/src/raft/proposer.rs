@@ -25,9 +25,7 @@ use crate::base::outcome::NotAnswered;
 use crate::base::telemetry::{ClockAlarm, Metrics};
 use crate::peer::handshake::{Acquaintances, Outdated};
 use crate::raft::cluster_clock::{Office, Reign, TICK};
-use crate::raft::divergence::{
-    Agreement, {self},
-};
+use crate::raft::divergence::{self, Agreement};
 use crate::raft::service::{ANSWER_MAX, TAKE_IN_MAX};
 use crate::raft::timing::LEADER_LEASE;
 use crate::raft::{Proposal, Raft, Replies, leader_hint, spawn};

@@ -29,9 +29,7 @@ use crate::base::telemetry::Metrics;
 use crate::cluster::bootstrap::Formation;
 use crate::cluster::history_backfill;
 use crate::cluster::join_probe::Visits;
-use crate::cluster::level_guard::{
-    Reach, {self},
-};
+use crate::cluster::level_guard::{self, Reach};
 use crate::cluster::replace::{Replacer, finish_unasked};
 use crate::licensing::share_repair::{Repairs, carry_out_orders};
 use crate::licensing::shares::Shares;

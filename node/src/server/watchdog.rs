@@ -14,9 +14,7 @@ use crate::base::notify::{now_and_then, or_never};
 use crate::peer::fencing::Clearance;
 use crate::peer::handshake::origin::KnownOrigin;
 use crate::peer::pool::{Peers, SentAway};
-use crate::raft::divergence::{
-    Agreement, {self},
-};
+use crate::raft::divergence::{self, Agreement};
 use crate::raft::{Raft, membership};
 use crate::server::node::NodeError;
 use crate::store::state_machine::View;

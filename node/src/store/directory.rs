@@ -7,9 +7,7 @@
 //! ```
 
 use std::fs::{File, TryLockError};
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -9,9 +9,7 @@ use openraft::EntryPayload;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::frame::{
-    Damaged, {self},
-};
+use super::frame::{self, Damaged};
 use super::keys;
 use crate::base::raft_types::{Entry, Membership, Proposal, log_id};
 

@@ -17,18 +17,12 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use ledger::usage::{
-    Page, Reach, WrittenPage, {self},
-};
+use ledger::usage::{self, Page, Reach, WrittenPage};
 use serde::{Deserialize, Serialize};
-use tokio::sync::{
-    mpsc, watch, {self},
-};
+use tokio::sync::{self, mpsc, watch};
 use tokio::time::sleep;
 
-use super::frame::{
-    Damaged, {self},
-};
+use super::frame::{self, Damaged};
 use super::{Disk, DiskError, Limit, Writes, entry, keys};
 
 /// Bytes of pages on their way to the disk beyond which entries wait.

@@ -10,9 +10,7 @@ use std::{fmt, io};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::frame::{
-    Damaged, {self},
-};
+use super::frame::{self, Damaged};
 use super::{Disk, Limit, Writes, entry, keys};
 use crate::base::raft_types::{LogId, SnapshotMeta};
 use crate::store::state_machine::Snapshot;

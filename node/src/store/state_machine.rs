@@ -14,9 +14,7 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::{broadcast, watch};
 
 use super::Disk;
-use super::frame::{
-    Damaged, {self},
-};
+use super::frame::{self, Damaged};
 use super::history::History;
 pub use super::snapshots::SnapshotBytes;
 use super::snapshots::Snapshots;

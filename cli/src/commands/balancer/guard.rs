@@ -6,9 +6,7 @@
 //! pipe: its end, or silence on it, puts the weight of the dead into the track
 //! file. A balancer that wakes up again writes its own weight within a second.
 
-use std::io::{
-    Read, {self},
-};
+use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;

@@ -3,9 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 use serde::Serialize;
 
 use super::{Call, Exit, Failure, read_pair};

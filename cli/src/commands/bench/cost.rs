@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use admin::health::{
-    metric, {self},
-};
+use admin::health::{self, metric};
 use common::failure::Failure;
 use futures_util::future::join_all;
 use process_metrics::Usage;

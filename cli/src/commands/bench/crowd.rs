@@ -9,9 +9,7 @@ use admin::context::Target;
 use admin::terminal::Console;
 use common::failure::Failure;
 use futures_util::future::join_all;
-use futures_util::stream::{
-    StreamExt as _, {self},
-};
+use futures_util::stream::{self, StreamExt as _};
 use ledger::limits::SUBJECT_SEATS_MAX;
 use tokio_util::sync::CancellationToken;
 use trine_client::{AcquireError, CallError, Client, Reason, Ticket};

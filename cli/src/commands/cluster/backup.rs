@@ -1,8 +1,6 @@
 //! `trine cluster backup`: the ledger in a file, sealed to the operator.
 
-use std::fs::{
-    File, OpenOptions, TryLockError, {self},
-};
+use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{BufWriter, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -15,9 +13,7 @@ use clap::Args;
 use common::dates::{show_date, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
-use common::files::{
-    Existing, {self},
-};
+use common::files::{self, Existing};
 use ledger::backup::{Backup as Read, Front, HEADER_BYTES_MAX, Header};
 use ledger::limits::RESTORE_BYTES_MAX;
 use license::keyfile::PASSPHRASE_MIN;
@@ -26,12 +22,8 @@ use sha2::{Digest, Sha256};
 use trine_client::Operator;
 
 use super::Call;
-use crate::passphrase::{
-    Typing, {self},
-};
-use crate::sealed::{
-    Key, Lock, {self},
-};
+use crate::passphrase::{self, Typing};
+use crate::sealed::{self, Key, Lock};
 
 /// Every byte of a backup, and a little more.
 const FILE_BYTES_MAX: u64 = RESTORE_BYTES_MAX + (HEADER_BYTES_MAX as u64) + 64;

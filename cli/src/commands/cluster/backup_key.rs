@@ -5,15 +5,11 @@ use std::path::PathBuf;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 use serde::Serialize;
 
 use super::Call;
-use crate::sealed::{
-    KeyPair, {self},
-};
+use crate::sealed::{self, KeyPair};
 
 /// Make a key that backups are sealed to
 ///

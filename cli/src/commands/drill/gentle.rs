@@ -10,9 +10,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use trine_client::Endpoint;
 
-use super::load::{
-    Load, {self},
-};
+use super::load::{self, Load};
 use super::played::Played;
 use super::record::{Marks, Span};
 use super::report::{Repeat, Seats};

@@ -1,9 +1,7 @@
 //! The drill's report as one HTML page, with a picture of every scenario's
 //! worst repeat. Nothing in it is fetched from elsewhere.
 
-use std::fmt::{
-    Write as _, {self},
-};
+use std::fmt::{self, Write as _};
 
 use super::played::NotPlayed;
 use super::record::Mark;

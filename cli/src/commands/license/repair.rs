@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use admin::connection::Connection;
-use admin::doctor::lost_share::{WITHOUT_SHARE, lost_place};
+use admin::doctor::lost_share::WITHOUT_SHARE;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;

@@ -9,15 +9,11 @@ use admin::terminal::Tone;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 use license::enrollment::EnrollmentRequest;
 use node::config::Config;
 use node::entropy::Entropy;
-use node::host::{
-    HostError, {self},
-};
+use node::host::{self, HostError};
 use serde::Serialize;
 
 use super::{Call, SystemEntropy};

@@ -8,9 +8,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use license::traits::{Trait, TraitKind};
 use node::config::Config;
-use node::host::{
-    Seal, {self},
-};
+use node::host::{self, Seal};
 use serde::Serialize;
 
 use super::Call;

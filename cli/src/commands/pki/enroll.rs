@@ -6,9 +6,7 @@ use admin::terminal::Tone;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 use license::enrollment::EnrollmentRequest;
 use pki::{Authority, ContainerSubject};
 use serde::Serialize;

@@ -11,9 +11,7 @@ use common::failure::Failure;
 use license::product::WallTime;
 use serde::Serialize;
 
-use super::shelf::{
-    Filed, Row, {self},
-};
+use super::shelf::{self, Filed, Row};
 use crate::commands::Call;
 
 /// List the certificates in the CA's directory, the soonest to expire first

@@ -13,9 +13,7 @@ use pki::{Role, Summary};
 use serde::Serialize;
 
 use super::list::ends_within;
-use super::shelf::{
-    Filed, {self},
-};
+use super::shelf::{self, Filed};
 use super::{Certificate, Written, issue, open_authority, written};
 use crate::commands::Call;
 

@@ -2,9 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use admin::connection::{
-    Connection, {self},
-};
+use admin::connection::{self, Connection};
 use admin::context::{Credential, Purpose};
 use clap::Args;
 use common::dates::show_date;
@@ -16,9 +14,7 @@ use serde::Serialize;
 use trine_client::Endpoint;
 use wire::v1;
 
-use super::shelf::{
-    Filed, {self},
-};
+use super::shelf::{self, Filed};
 use crate::commands::Call;
 
 /// Revoke certificates, at once and on all nodes

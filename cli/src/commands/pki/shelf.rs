@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 
 use common::dates::show_date;
 use common::failure::Failure;
-use common::files::{
-    Access, Existing, {self},
-};
+use common::files::{self, Access, Existing};
 use license::product::WallTime;
 use pki::{Pem, Summary};
 use serde::Serialize;

@@ -11,9 +11,7 @@ use common::failure::Failure;
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp};
 use tokio::process::{Child, Command};
-use tokio::signal::unix::{
-    SignalKind, {self},
-};
+use tokio::signal::unix::{self, SignalKind};
 use trine_client::Grant;
 
 /// A program that was started.

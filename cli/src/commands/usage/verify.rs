@@ -5,9 +5,7 @@ mod nodes;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use admin::report::{
-    hex, {self},
-};
+use admin::report::{self, hex};
 use admin::terminal::{Page, Tone};
 use admin::usage::source::{Dates, Source, Told};
 use clap::Args;

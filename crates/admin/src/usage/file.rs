@@ -4,9 +4,7 @@
 //! little-endian). The chain of the pages is its checksum.
 
 use std::fs::File;
-use std::io::{
-    BufReader, BufWriter, Read, Write, {self},
-};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
 use common::failure::Failure;

@@ -4,9 +4,7 @@ use std::fmt;
 
 use license::container::ContainerSerial;
 use license::product::{ClusterId, NodeId};
-use serde::de::{
-    Visitor, {self},
-};
+use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Member;

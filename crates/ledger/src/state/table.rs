@@ -11,9 +11,7 @@ use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::state::cow_map::Leaves;
-use crate::state::encoding::{
-    encode, {self},
-};
+use crate::state::encoding::{self, encode};
 
 /// Four lanes of 64 bits, each added without carry into the next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]

@@ -28,9 +28,7 @@ pub use self::survey::Survey;
 use super::Held;
 use crate::command::{LogId, Token};
 use crate::name::Subject;
-use crate::state::codec::{
-    CodecError, {self},
-};
+use crate::state::codec::{self, CodecError};
 use crate::time::ClusterTime;
 
 /// What somebody who knows the ledger says the history must come to.

@@ -18,8 +18,8 @@ use crate::reason::Reason;
 use crate::seats::requests::{Lease, Waiting};
 use crate::time::ClusterTime;
 use crate::usage::{
-    Denial, Denied, Fact, Held, Licensed, PAGE_RECORDS_MAX, Page, Reach, Record, Retention,
-    WrittenPage, {self},
+    self, Denial, Denied, Fact, Held, Licensed, PAGE_RECORDS_MAX, Page, Reach, Record, Retention,
+    WrittenPage,
 };
 use crate::view::Service;
 

@@ -13,9 +13,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::proxy::{
-    Forwarded, ProxyError, {self},
-};
+use super::proxy::{self, Forwarded, ProxyError};
 use super::slots::Slot;
 use super::{Connection, Incoming, Slots};
 use crate::base::config::Network;

@@ -5,9 +5,7 @@ use std::time::Duration;
 use license::product::NodeId;
 use openraft::vote::RaftLeaderId as _;
 use tokio::time::Instant;
-use wire::peer::{
-    Packed, {self},
-};
+use wire::peer::{self, Packed};
 
 use super::origin::Origin;
 use super::{Acquaintances, Unmet};

@@ -6,9 +6,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use openraft::storage::{IOFlushed, RaftLogStorage as _};
 use wire::peer::hello_reply::Verdict;
-use wire::peer::{
-    HelloReply, HelloRequest, Packed, {self},
-};
+use wire::peer::{self, HelloReply, HelloRequest, Packed};
 
 use super::hello::{FIRST_WORD_MAX, SECOND_LOOK};
 use super::meeting::judge;

@@ -2,9 +2,7 @@
 //! sealed to the host.
 
 use std::fs;
-use std::io::{
-    Write as _, {self},
-};
+use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
