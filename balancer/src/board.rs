@@ -108,7 +108,7 @@ impl Board {
                 Change::LeaderMoved(None) => warn!("no leader known"),
                 Change::WentDown(node) => {
                     let error = failure.as_deref().unwrap_or_default();
-                    warn!(%node, error, "node is down: its connections are cut");
+                    warn!(%node, error, "node is down: closing its connections");
                     if let Some(cut) = state.cuts.insert(*node, CancellationToken::new()) {
                         cut.cancel();
                     }
@@ -158,7 +158,7 @@ impl Board {
     pub(crate) fn set_standing(&self, standing: Standing) {
         let before = self.standing.send_replace(standing);
         if before != standing {
-            info!(standing = standing.word(), "keepalived says where this balancer stands");
+            info!(standing = standing.word(), "keepalived reported this balancer's state");
         }
         self.telemetry.stands(standing);
     }

@@ -207,7 +207,7 @@ impl Config {
         let hears = |ip: IpAddr| listen.ip().is_unspecified() && (ip.is_ipv4() || listen.is_ipv6());
         if virtual_ip.is_some_and(|ip| !hears(ip)) {
             let rule = "with [keepalived] it must be on every address, such as \"0.0.0.0:22450\" \
-                        (\"[::]:22450\" for IPv6), or clients of the virtual IP find nobody";
+                        (\"[::]:22450\" for IPv6), or clients cannot connect to the virtual IP";
             return Err(value("listen", &file.listen, rule));
         }
         let source = file.source.as_deref().map(source).transpose()?;
@@ -271,7 +271,7 @@ fn nodes(tables: &[NodeTable], listen: SocketAddr) -> Result<Vec<Node>, ConfigEr
     for (place, table) in tables.iter().enumerate() {
         let key = |name: &str| format!("nodes[{place}].{name}");
         if table.id == 0 || !ids.insert(table.id) {
-            let rule = "node ids count from 1 and each stands here once";
+            let rule = "node ids start at 1 and must be unique";
             return Err(value(&key("id"), table.id, rule));
         }
         let mut host_port = |name: &str, text: &str| {
@@ -284,7 +284,7 @@ fn nodes(tables: &[NodeTable], listen: SocketAddr) -> Result<Vec<Node>, ConfigEr
         };
         let client = host_port("client", &table.client)?;
         if client.to_string() == listen.to_string() {
-            let rule = "this is listen, and the balancer would call itself for ever";
+            let rule = "this is the listen address, so the balancer would connect to itself";
             return Err(value(&key("client"), &table.client, rule));
         }
         let health = host_port("health", &table.health)?;
@@ -372,7 +372,7 @@ mod tests {
         let parse = |text: &str| Config::parse(text).expect("a pair").keepalived;
         assert_eq!(parse(&full), parse(&short));
         let unheard = Config::parse(&full.replacen("0.0.0.0", "127.0.0.1", 1)).unwrap_err();
-        assert!(unheard.to_string().contains("virtual IP find nobody"), "{unheard}");
+        assert!(unheard.to_string().contains("cannot connect to the virtual IP"), "{unheard}");
         let at_the_address = full.replacen("0.0.0.0", "10.0.0.100", 1);
         assert!(Config::parse(&at_the_address).is_err(), "who stands by does not have it");
     }
@@ -385,7 +385,7 @@ mod tests {
             ("id = 1", "id = 0", r#"nodes[0].id = "0" is not allowed"#),
             ("127.0.0.1:1", "db", r#"nodes[0].client = "db" is not allowed: write a host"#),
             ("127.0.0.1:1", "db:0", "nodes[0].client"),
-            ("127.0.0.1:1", "127.0.0.1:22450", "the balancer would call itself"),
+            ("127.0.0.1:1", "127.0.0.1:22450", "the balancer would connect to itself"),
             ("127.0.0.1:1", "127.0.0.1:2", "another listener has this address already"),
             ("[[nodes]]", "[probe]\ninterval_ms = 1\n[[nodes]]", "write 10 to 60000 milliseconds"),
             ("[[nodes]]", "[limits]\nconnections = 0\n[[nodes]]", "write 1 to 1000000"),

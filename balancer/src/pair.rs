@@ -97,7 +97,8 @@ impl Notices {
                     }
                 }
                 ended => {
-                    let why = ended.err().map_or("it ended".to_owned(), |error| error.to_string());
+                    let why =
+                        ended.err().map_or("end of file".to_owned(), |error| error.to_string());
                     warn!(why, "the notify FIFO cannot be read any more; restart this balancer");
                     self.source = None;
                     return Standing::Unknown;
@@ -122,11 +123,11 @@ impl Telling {
         let told = (self.tell)(weight);
         match &told {
             Ok(()) if self.last.is_none_or(|(last, _)| last != weight) => {
-                info!(weight, "told keepalived how well this balancer is");
+                info!(weight, "reported this balancer's health to keepalived");
             }
             Err(error) if !self.failing => {
                 let file = track_file.display();
-                warn!(%error, %file, "cannot write the track file: keepalived keeps to what it was told");
+                warn!(%error, %file, "cannot write the track file: keepalived keeps the previous value");
             }
             _ => {}
         }

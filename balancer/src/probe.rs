@@ -24,7 +24,7 @@ pub(crate) enum ProbeError {
     TimedOut(Duration),
     #[error("connecting failed: {0}")]
     Connect(#[source] std::io::Error),
-    #[error("the answer broke off: {0}")]
+    #[error("the answer was interrupted: {0}")]
     Http(#[from] hyper::Error),
     #[error("the request cannot be written: {0}")]
     Request(#[from] http::Error),
@@ -34,7 +34,7 @@ pub(crate) enum ProbeError {
         "its answer is longer than {ANSWER_LENGTH_MAX} bytes; is this a node's health listener?"
     )]
     TooLong,
-    #[error("its answer is no report: {0}; is this a node's health listener?")]
+    #[error("its answer is not a status report: {0}; is this a node's health listener?")]
     Report(#[from] serde_json::Error),
     #[error("it says it is {}; correct the id or the address in the configuration", .0.node)]
     OtherNode(Report),

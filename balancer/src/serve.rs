@@ -124,7 +124,10 @@ pub async fn run<I: Incoming, H: Incoming, C: Connector>(
         connections.wait().await;
     };
     if tokio::time::timeout(door.config.drain.period, ended).await.is_err() {
-        warn!(connections = board.telemetry.connections(), "drain period over: cutting");
+        warn!(
+            connections = board.telemetry.connections(),
+            "drain period over: closing the remaining connections"
+        );
         leave.cancel();
         connections.wait().await;
     }

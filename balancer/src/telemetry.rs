@@ -178,7 +178,11 @@ impl Telemetry {
             self.ended.clone(),
         );
         registry.register_with_unit("carried", "Bytes moved", Unit::Bytes, bytes);
-        registry.register("node_connections_open", "Open, by node", self.node_open.clone());
+        registry.register(
+            "node_connections_open",
+            "Open connections, by node",
+            self.node_open.clone(),
+        );
         registry.register("node_up", "1 if the node counts as up", self.node_up.clone());
         registry.register("node_leader", "1 if the node leads", self.node_leader.clone());
         registry.register(
@@ -197,7 +201,7 @@ impl Telemetry {
     fn name_standing(&mut self) {
         self.registry.sub_registry_with_prefix(PREFIX).register(
             "vrrp",
-            "1 for where keepalived says this balancer stands, 0 for the rest",
+            "1 for the VRRP state that keepalived reports, 0 for the other states",
             self.standing.clone(),
         );
     }

@@ -42,7 +42,7 @@ fn promising(node: u64, promise: Promise) -> Packed {
 
 #[track_caller]
 fn says_lost(said: &str, node: u64) {
-    for part in [&format!("node-{node} has lost data"), "remembers that it acknowledged", "replace"]
+    for part in [&format!("node-{node} has lost data"), "recorded that it acknowledged", "replace"]
     {
         assert!(said.contains(part), "{part:?} is not in {said:?}");
     }
@@ -74,7 +74,7 @@ fn an_emptied_node_is_refused() {
         world.put_back(node, &Platter::new());
         let said = world.restart_until_it_stops(node).await;
         says_lost(&said, node);
-        assert!(said.contains("keeps nothing"), "{said}");
+        assert!(said.contains("holds nothing"), "{said}");
         world.work(5).await
     });
 }
@@ -132,7 +132,7 @@ fn a_third_node_stands_witness_after_a_restart() {
         world.restart(witness).await;
         let said = world.restart_until_it_stops(node).await;
         says_lost(&said, node);
-        assert!(said.contains(&format!("node-{witness} remembers")), "{said}");
+        assert!(said.contains(&format!("node-{witness} recorded")), "{said}");
         world.restart(leader).await;
         world.work(5).await
     });
@@ -233,7 +233,7 @@ fn a_clone_does_not_take_the_place_of_a_node_that_is_down() {
         let clone = world.start_clone(node).await;
         sleep(secs(5)).await;
         assert_eq!(clone.stopped(), None, "it waits");
-        let waits = format!("node-{node} is not reached at node-{node}:");
+        let waits = format!("node-{node} is unreachable at node-{node}:");
         assert!(world.journal().iter().any(|line| line.contains(&waits)));
         world.restart(node).await;
         let said = world.until("the clone stops", async || clone.stopped()).await;
@@ -320,7 +320,7 @@ fn a_message_of_a_leader_that_forgot_is_not_read() {
         let sent = by(&incarnation, promising(leader, forgotten));
         let refused = line.append_entries(sent).await.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::Unauthenticated, "{refused}");
-        assert!(refused.message().contains("it is to be met again"), "{refused}");
+        assert!(refused.message().contains("handshake must be repeated"), "{refused}");
 
         let sent = by(&incarnation, promising(leader, Promise { held: Some(u64::MAX), ..whole }));
         let refused = line.append_entries(sent).await.unwrap_err();
@@ -343,7 +343,7 @@ fn a_leader_that_is_told_it_forgot_leads_no_more() {
         let more = Promise { term: 1_000, held: None };
         let sent = by(&incarnation, promising(leader, more));
         let refused = world.peer(leader, teller).await.append_entries(sent).await.unwrap_err();
-        assert!(refused.message().contains("takes no part"), "{refused}");
+        assert!(refused.message().contains("is not participating"), "{refused}");
         says_lost(&world.until_stopped(leader).await, leader);
         assert_ne!(world.leader().await, leader);
         world.work(5).await
@@ -377,7 +377,9 @@ fn a_leader_that_writes_an_entry_twice_is_refused() {
                 let sent = Packed { format: 2, body, ..promising(leader, promise) };
                 let answer =
                     world.peer(node, leader).await.append_entries(by(&incarnation, sent)).await;
-                answer.err().filter(|refused| refused.message().contains("sends another log entry"))
+                answer
+                    .err()
+                    .filter(|refused| refused.message().contains("sent a different log entry"))
             })
             .await;
         assert_eq!(refused.code(), tonic::Code::Unauthenticated, "{refused}");

@@ -227,7 +227,7 @@ fn two_old_disks_give_out_nothing(seed: u64, away: Duration, goes_on: Duration) 
             refused_by(&mut |_| true).await;
         }
         let says = format!(
-            "nothing is granted or renewed while it is up node=node-{beside} epoch={epoch}"
+            "nothing is granted or renewed while that member is up node=node-{beside} epoch={epoch}"
         );
         let said = world.journal().iter().filter(|line| line.contains(&says)).count();
         assert_eq!(said, strays.len(), "each says so once: {:#?}", world.journal());

@@ -160,7 +160,7 @@ fn a_node_that_was_given_a_snapshot_fetches_the_history_it_missed() {
         assert_eq!((report.granted, report.released), (156, 155), "{report:?}");
         let journal = world.journal().join("\n");
         assert!(journal.contains("fetching history"), "{journal}");
-        assert!(journal.contains("history is whole"), "{journal}");
+        assert!(journal.contains("history is complete"), "{journal}");
         held.release().await?;
         Ok(())
     });

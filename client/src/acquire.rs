@@ -44,7 +44,7 @@ const WAIT_MS_MAX: u64 = 86_400_000 - NOT_AFTER_AHEAD_MS;
 
 /// A request for a seat, not sent yet. Made by
 /// [`Client::acquire`](crate::Client::acquire), sent by [`send`](Self::send).
-#[must_use = "nothing is asked before `send`"]
+#[must_use = "the request is not sent until `send` is called"]
 pub struct Acquire {
     core: Arc<Core>,
     product: String,
@@ -311,7 +311,7 @@ impl Acquire {
                 }
             };
             let Reply::Acquire(reply) = answered.reply else {
-                return Err(unknown(Failure::bad_answer("another call's reply")));
+                return Err(unknown(Failure::bad_answer("the reply belongs to another call")));
             };
             match (reply.outcome, reply.envelope) {
                 (Some(acquire_reply::Outcome::Granted(granted)), Some(envelope)) => {
@@ -327,7 +327,11 @@ impl Acquire {
                     // of the cluster meanwhile: its clock may stand still, and the place lasts.
                     *patience = patience.extended(end);
                 }
-                _ => return Err(unknown(Failure::bad_answer("neither seat nor place"))),
+                _ => {
+                    return Err(unknown(Failure::bad_answer(
+                        "neither a seat nor a queue position",
+                    )));
+                }
             }
         }
     }
@@ -341,7 +345,7 @@ impl Acquire {
         sent: Moment,
     ) -> Result<Seat, AcquireError> {
         let Some(grant) = Grant::from_wire(lease, granted) else {
-            let failure = Failure::bad_answer("half a grant");
+            let failure = Failure::bad_answer("an incomplete grant");
             return Err(self.unknown(lease, failure));
         };
         if let Some(how) = ending(granted) {

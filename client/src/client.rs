@@ -53,7 +53,7 @@ impl Client {
         let answered = self.core.ask(&Call::Renew(request), self.core.patiently()).await?;
         let Reply::Renew(v1::RenewReply { envelope: Some(envelope), deadline_ms }) = answered.reply
         else {
-            return Err(Failure::bad_answer("another call's reply").into());
+            return Err(Failure::bad_answer("the reply belongs to another call").into());
         };
         let lasts = Duration::from_millis(deadline_ms.saturating_sub(envelope.stamp_ms));
         Ok(Renewal { at: (&envelope).into(), deadline_ms, lasts })
@@ -85,7 +85,7 @@ impl Client {
         let call = Call::Clock(v1::ClockRequest {});
         match self.core.ask(&call, self.core.patiently()).await?.reply {
             Reply::Clock(clock) => Ok(clock),
-            _ => Err(Failure::bad_answer("another call's reply").into()),
+            _ => Err(Failure::bad_answer("the reply belongs to another call").into()),
         }
     }
 

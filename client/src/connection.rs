@@ -76,13 +76,13 @@ impl ConnectionError {
 fn turned_away(alert: AlertDescription) -> Failure {
     // The cluster let this client in once, and does no more.
     if alert == AlertDescription::CertificateRevoked {
-        let message = "the cluster has revoked this client's certificate (TRINE_CERT): an \
-                       operator issues another with `trine pki issue`";
+        let message = "the cluster has revoked this client's certificate (TRINE_CERT): ask an \
+                       operator to issue a new one with `trine pki issue`";
         return Failure::new(Outcome::NotDone, Reason::CertificateRevoked, message);
     }
     let message = format!(
         "the server does not accept this client's certificate (TRINE_CERT): it sent the alert \
-         {alert:?}; is it in date, and of the CA of that cluster?"
+         {alert:?}; check its validity period and that the cluster's CA issued it"
     );
     Failure::new(Outcome::NotDone, Reason::CertificateRefused, message)
 }
@@ -91,9 +91,9 @@ fn turned_away(alert: AlertDescription) -> Failure {
 /// sent or read before.
 fn mistrust(verdict: &str) -> Failure {
     let message = format!(
-        "this client does not accept the server's certificate: {verdict} (see whether TRINE_CA is \
-         the CA of that cluster; behind a balancer, see that every node lists it under \
-         [proxy] trusted)"
+        "this client does not accept the server's certificate: {verdict} (check that TRINE_CA is \
+         the CA of that cluster; behind a balancer, check that every node lists it under [proxy] \
+         trusted)"
     );
     Failure::new(Outcome::NotDone, Reason::Untrusted, message)
 }
@@ -290,7 +290,7 @@ impl Connections {
     async fn dial(&self, endpoint: &Endpoint, home: Handle) -> Result<Connection, Failure> {
         let (connector, to) = (Arc::clone(&self.connector), endpoint.clone());
         let dialing = AbortOnDropHandle::new(home.spawn(dial(connector, to)));
-        let ended = |_| unreachable(endpoint, "the runtime of the client has ended");
+        let ended = |_| unreachable(endpoint, "the client's runtime has shut down");
         let (sender, turned_away) = dialing.await.map_err(ended)??;
         Ok(Connection {
             sender,
@@ -346,16 +346,16 @@ async fn dial(
 /// Another service, or a node's health listener.
 fn speaks_no_tls(endpoint: &Endpoint) -> Failure {
     let message = format!(
-        "what answers at {endpoint} does not speak TLS: give the client port \
-         (listen.client of a node, listen of a balancer), not the health port"
+        "the server at {endpoint} does not speak TLS: give the client port (listen.client of a \
+         node, listen of a balancer), not the health port"
     );
     Failure::new(Outcome::NotDone, Reason::Untrusted, message)
 }
 
 fn unreachable(endpoint: &Endpoint, why: &str) -> Failure {
     let message = format!(
-        "{endpoint} cannot be reached: {why} (is the address right, see TRINE_HOST, \
-         and does the server run?)"
+        "{endpoint} cannot be reached: {why} (check the address in TRINE_HOST and that the server \
+         is running)"
     );
     Failure::new(Outcome::NotDone, Reason::Unreachable, message)
 }

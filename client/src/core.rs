@@ -290,7 +290,7 @@ impl Core {
     }
 
     fn turn_away(&self, endpoint: &Endpoint, failure: &Failure) {
-        tracing::debug!(%endpoint, %failure, "asking elsewhere");
+        tracing::debug!(%endpoint, %failure, "trying another server");
         let mut endpoints = self.endpoints();
         endpoints.failed(endpoint, self.clock.now());
         let hint = failure.leader.as_deref().map(Endpoint::parse);
@@ -309,7 +309,7 @@ impl Core {
         }
         match self.ask(&Call::Clock(wire::v1::ClockRequest {}), patience).await?.reply {
             Reply::Clock(clock) => Ok(clock.cluster_time_ms),
-            _ => Err(Failure::bad_answer("another call's reply").into()),
+            _ => Err(Failure::bad_answer("the reply belongs to another call").into()),
         }
     }
 
@@ -322,7 +322,9 @@ impl Core {
     /// the seat that it is about has ended by itself.
     pub(crate) fn courtesy(self: &Arc<Self>, call: Call, ttl: Duration) {
         let Ok(permit) = Arc::clone(&self.courtesies).try_acquire_owned() else {
-            tracing::warn!("too many releases in the background; a seat is left to its TTL");
+            tracing::warn!(
+                "too many releases in the background; the seat will expire after its TTL"
+            );
             return;
         };
         let core = Arc::clone(self);
@@ -333,7 +335,7 @@ impl Core {
             {
                 let is_heard = matches!(error, CallError::Refused(_));
                 if is_heard || core.now() + COURTESY_PATIENCE >= ends {
-                    tracing::debug!(%error, "a seat is left to its TTL");
+                    tracing::debug!(%error, "release failed; the seat will expire after its TTL");
                     break;
                 }
                 tokio::time::sleep(COURTESY_PATIENCE).await;
@@ -397,7 +399,7 @@ fn has_ended(runtime: &Handle) -> bool {
 }
 
 fn no_endpoint() -> Failure {
-    Failure::new(Outcome::NotDone, Reason::Unreachable, "no server is named (see TRINE_HOST)")
+    Failure::new(Outcome::NotDone, Reason::Unreachable, "no server is configured (see TRINE_HOST)")
 }
 
 /// The authority that every request names, whatever address was dialed.

@@ -288,7 +288,9 @@ impl Failure {
     }
 
     pub(crate) fn bad_answer(what: &str) -> Self {
-        let message = format!("the server's answer makes no sense: {what}; is it another version?");
+        let message = format!(
+            "the server's answer is invalid: {what}; check that the client and server versions are compatible"
+        );
         Self::new(Outcome::Unknown, Reason::BadAnswer, message)
     }
 }

@@ -66,7 +66,7 @@ impl Files {
             Ok(())
         });
         if let Err(error) = taken {
-            tracing::warn!(%error, "new certificate files are not used; the old ones are");
+            tracing::warn!(%error, "cannot load the new certificate files; keeping the old ones");
         }
     }
 }
@@ -130,7 +130,7 @@ impl Bearer {
             }) {
                 Ok(token) => *value = Some(token),
                 Err(error) => {
-                    tracing::warn!(%error, "the token file is not used; the last token is");
+                    tracing::warn!(%error, "cannot load the token file; keeping the previous token");
                 }
             }
         }

@@ -47,7 +47,7 @@ pub struct Options {
 pub enum OptionsError {
     /// Nobody says where the servers are.
     #[error(
-        "no server is named: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450"
+        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450"
     )]
     NoHost,
     /// The list of servers cannot be read.
@@ -59,7 +59,9 @@ pub enum OptionsError {
         source: InvalidEndpoint,
     },
     /// Nobody says whom to trust.
-    #[error("no cluster CA is named: set TRINE_CA to the PEM file of the cluster's CA certificate")]
+    #[error(
+        "no cluster CA is configured: set TRINE_CA to the PEM file of the cluster's CA certificate"
+    )]
     NoCa,
     /// One of two that belong together.
     #[error(
@@ -72,9 +74,7 @@ pub enum OptionsError {
         absent: &'static str,
     },
     /// Two identities.
-    #[error(
-        "both TRINE_CERT and TRINE_TOKEN_FILE are set: say who you are in one way, and unset the other"
-    )]
+    #[error("both TRINE_CERT and TRINE_TOKEN_FILE are set: unset one of them")]
     TwoIdentities,
     /// A file that cannot be read.
     #[error("{variable}: cannot read {path}: {source}")]
@@ -93,7 +93,7 @@ pub enum OptionsError {
     #[error(transparent)]
     Credential(#[from] pki::CredentialError),
     /// The operating system has no randomness to give.
-    #[error("the operating system gives no randomness: {0}")]
+    #[error("the operating system's random number generator failed: {0}")]
     Randomness(std::io::Error),
     /// The client was connected outside a Tokio runtime.
     #[error(

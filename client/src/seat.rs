@@ -75,7 +75,7 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Ended(failure) | Self::Revoked(failure) => failure.fmt(f),
-            Self::Released => f.write_str("the seat was given back"),
+            Self::Released => f.write_str("the seat was released"),
         }
     }
 }
@@ -97,7 +97,7 @@ impl Ticket {
 
 /// A seat that is held. Dropping it gives it back in the background;
 /// [`release`](Self::release) does so for certain.
-#[must_use = "a seat is given back when it is dropped"]
+#[must_use = "a seat is released when it is dropped"]
 pub struct Seat {
     core: Arc<Core>,
     grant: Grant,
@@ -132,7 +132,7 @@ impl Seat {
             let left = end.since(self.core.now());
             let change = tokio::time::timeout(left, self.standing.changed()).await;
             if !matches!(change, Ok(Ok(()))) {
-                let failure = Failure::bad_answer("it came after the seat had run out");
+                let failure = Failure::bad_answer("the answer arrived after the seat had expired");
                 return Err(CallError::Unknown(failure));
             }
         }
@@ -360,7 +360,7 @@ impl Keeper {
             .map_err(|e| e.failure().clone())?;
         let Reply::Renew(v1::RenewReply { envelope: Some(envelope), deadline_ms }) = answered.reply
         else {
-            return Err(Failure::bad_answer("another call's reply"));
+            return Err(Failure::bad_answer("the reply belongs to another call"));
         };
         Ok(Hold::counted(answered.sent, envelope.stamp_ms, deadline_ms))
     }

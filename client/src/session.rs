@@ -158,7 +158,7 @@ async fn attend(
     requests: impl Stream<Item = SessionRequest> + Send + 'static,
     session: Weak<Session>,
 ) {
-    let how = Status::unknown("the runtime of the client has ended");
+    let how = Status::unknown("the client's runtime has shut down");
     let mut ending = Ending { session, how };
     // That it opens says nothing of the calls.
     let mut licensing = LicensingClient::with_origin(connection.aside(), origin());
@@ -220,6 +220,6 @@ fn from_wire(answer: Option<Answer>) -> Result<Reply, Status> {
             let code = Code::from_i32(failure.code);
             return Err(Status::with_details(code, failure.message, failure.details.into()));
         }
-        None => return Err(Status::internal("an answer without content")),
+        None => return Err(Status::internal("an empty answer")),
     })
 }

@@ -152,7 +152,7 @@ impl Answers {
     /// The reply is to another question, as if its node spoke another version:
     /// what it did cannot be told.
     fn mismatched(&self) -> Status {
-        let detail = "the answer does not fit the question".to_owned();
+        let detail = "the response does not match the request".to_owned();
         self.tell(error::not_answered(&NotAnswered::Unknown { detail }))
     }
 }

@@ -60,7 +60,7 @@ fn each_value_has_a_rule() {
     refused(
         r#"peer = "0.0.0.0:22451""#,
         r#"peer = "127.0.0.1:22451""#,
-        &["listen.peer", "nobody reaches", "10.0.0.11"],
+        &["listen.peer", "does not accept connections", "10.0.0.11"],
     );
     refused(
         r#"peer = "0.0.0.0:22451""#,
@@ -271,7 +271,7 @@ fn a_certificate_out_of_date_is_refused() {
 fn a_file_in_the_place_of_the_data_folder_is_refused() {
     let folder = Folder::new();
     folder.write("data", b"a file");
-    says(&folder.wrong(|text| text), &["data", "a file stands in the way"]);
+    says(&folder.wrong(|text| text), &["data", "a file exists where"]);
 }
 
 /// A machine whose clock stands still and whose dice are loaded.

@@ -43,7 +43,7 @@ impl KeepalivedTable {
             return Err(value("keepalived.peer", &self.peer, rule));
         }
         if [address, peer].contains(&virtual_ip.address) {
-            let rule = "it must be an address of its own, that neither balancer has";
+            let rule = "it must differ from the addresses of both balancers";
             return Err(value("keepalived.virtual_ip", &self.virtual_ip, rule));
         }
         if [peer, virtual_ip.address].iter().any(|other| other.is_ipv4() != address.is_ipv4()) {
@@ -134,7 +134,7 @@ fn path(key: &str, given: Option<String>, default: &str) -> Result<PathBuf, Conf
     let text = given.unwrap_or_else(|| default.to_owned());
     let plain = |b: u8| b.is_ascii_graphic() && !b"\"'#!".contains(&b);
     if !text.starts_with('/') || !text.bytes().all(plain) {
-        let rule = "write a path from the root, without spaces, quotes, # or !";
+        let rule = "write an absolute path, without spaces, quotes, # or !";
         return Err(value(key, text, rule));
     }
     Ok(PathBuf::from(text))

@@ -28,7 +28,7 @@ pub trait Enrolled: Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotVouched {
     /// The cluster CA does not vouch for it.
-    #[error("nobody vouches for the container that {node} shows: {why}; {}", way_out(why))]
+    #[error("{node}'s container has no valid enrollment certificate: {why}; {}", way_out(why))]
     Container {
         /// Whose.
         node: NodeId,
@@ -57,7 +57,7 @@ impl NotVouched {
 fn way_out(why: &ContainerRefusal) -> &'static str {
     match why {
         ContainerRefusal::OtherKey | ContainerRefusal::OtherName { .. } => {
-            "it may be another's in its place: find out before going on, then enroll the node again (`trine node enroll` there, `trine pki enroll` where the CA's key is)"
+            "the container may have been substituted: investigate first, then enroll the node again (`trine node enroll` there, `trine pki enroll` where the CA's key is)"
         }
         _ => {
             "enroll the node (`trine node enroll` there, then `trine pki enroll` where the CA's key is)"

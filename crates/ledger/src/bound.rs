@@ -51,7 +51,7 @@ impl fmt::Display for Bound {
             Self::Leases => "live and waiting requests",
             Self::Licenses => "licenses",
             Self::BearerTokens => "bearer tokens",
-            Self::Departed => "nodes that are gone",
+            Self::Departed => "removed nodes",
             Self::RevokedCertificates => "revoked certificates",
         })
     }

@@ -131,9 +131,7 @@ pub enum Refusal {
     #[error("the request was withdrawn before a seat came free")]
     Withdrawn,
     /// The request arrived after its own not-after.
-    #[error(
-        "the request came too late: it was to have no effect after {not_after}, and it is {now}"
-    )]
+    #[error("the request came too late: its deadline was {not_after}, and it is {now}")]
     TooLate {
         /// The request's.
         not_after: ClusterTime,
@@ -153,10 +151,12 @@ pub enum Refusal {
         limit_ms: u64,
     },
     /// S3: the same id with another body.
-    #[error("request id is already in use with other contents; mint a new id for a new request")]
+    #[error(
+        "request id is already in use with other contents; generate a new id for a new request"
+    )]
     IdReused,
     /// S6, S7: no such live lease for this subject and token. Says no more to strangers.
-    #[error("no such lease for this caller: it ended, or the id, token or subject is another's")]
+    #[error("no such lease for this caller: it ended, or the id, token or subject does not match")]
     NoSuchLease,
     /// S7: the lease has ended; renewing never revives.
     #[error("the lease ended ({ending:?}) and cannot be renewed; take a new seat")]
@@ -165,7 +165,7 @@ pub enum Refusal {
         ending: Ending,
     },
     /// S6: an operator ended its renewal.
-    #[error("the seat was revoked by {by} and may be used until {deadline} at most; give it back")]
+    #[error("the seat was revoked by {by} and may be used until {deadline} at most; release it")]
     SeatRevoked {
         /// The operator.
         by: Subject,
@@ -173,7 +173,9 @@ pub enum Refusal {
         deadline: ClusterTime,
     },
     /// The license that carried this lease ended and no other has room.
-    #[error("the license behind this lease ended and no other has room; it ends at {deadline}")]
+    #[error(
+        "the license behind this lease ended and no other has a free seat; it ends at {deadline}"
+    )]
     LicenseGone {
         /// When it ends.
         deadline: ClusterTime,
@@ -232,7 +234,7 @@ pub enum Refusal {
     #[error("the leader changed while the request was on its way; nothing was done, ask again")]
     StaleStamp,
     /// A bearer token's digest already stands for another subject or date.
-    #[error("this token is already issued to {subject} with other terms; mint a new token")]
+    #[error("this token is already issued to {subject} with other terms; generate a new token")]
     TokenInUse {
         /// Whom it stands for.
         subject: Subject,
@@ -296,7 +298,9 @@ pub enum Refusal {
         level: Level,
     },
     /// S22: what was written at a level cannot be unwritten.
-    #[error("the cluster is at feature level {level}, which never falls; {asked} was asked for")]
+    #[error(
+        "the cluster is at feature level {level}, which cannot be lowered; {asked} was asked for"
+    )]
     LevelNeverFalls {
         /// The cluster's.
         level: Level,
@@ -305,7 +309,7 @@ pub enum Refusal {
     },
     /// A node is silent, so nobody knows what it runs.
     #[error(
-        "{node} is silent, so nobody knows what it runs; start it, or replace it (see `trine cluster upgrade --check`)"
+        "{node} is not responding, so its version is unknown; start it, or replace it (see `trine cluster upgrade --check`)"
     )]
     BuildUnknown {
         /// The node.
@@ -313,7 +317,7 @@ pub enum Refusal {
     },
     /// A node runs a build that could not follow.
     #[error(
-        "{node} runs Trine {}, which knows feature levels up to {}, not {asked}; upgrade it first (see `trine cluster upgrade --check`)",
+        "{node} runs Trine {}, which supports feature levels up to {}, not {asked}; upgrade it first (see `trine cluster upgrade --check`)",
         build.version, build.highest
     )]
     BuildTooOld {
@@ -373,7 +377,7 @@ pub enum GenesisRefusal {
     AlreadyFormed,
     /// Commands before genesis.
     #[error(
-        "the cluster is not formed yet; whoever runs it forms it, or restores it from a backup"
+        "the cluster is not formed yet; an operator must initialize it or restore it from a backup"
     )]
     NotFormed,
     /// Not three distinct nodes with distinct containers of one act id.
@@ -388,7 +392,7 @@ pub enum GenesisRefusal {
     TooMuchTrust,
     /// A restore has begun.
     #[error(
-        "a backup is being restored here, and the cluster is not formed before that has ended: give the same `trine cluster restore` again, which goes on where it was, or stop all three nodes and start them with empty data directories"
+        "a backup is being restored here, and the cluster is not formed until that finishes: run the same `trine cluster restore` again to resume, or stop all three nodes and start them with empty data directories"
     )]
     Restoring,
 }

@@ -327,7 +327,7 @@ fn a_history_chained_anew_must_still_keep_the_laws() {
     let cluster = told();
     type Edit = fn(&mut Vec<Record>);
     let edits: [(&str, Edit); 5] = [
-        ("does not rise", |records| {
+        ("is not greater than", |records| {
             change(records, |fact| match fact {
                 Fact::Granted { seat, .. } if seat.token == Token(4) => seat.token = Token(2),
                 _ => {}
@@ -338,14 +338,14 @@ fn a_history_chained_anew_must_still_keep_the_laws() {
                 !matches!(&record.fact, Fact::Granted { seat, .. } if seat.token == Token(4))
             });
         }),
-        ("which has 1", |records| {
+        ("the license has 1", |records| {
             change(records, |fact| {
                 if let Fact::Licensed(licensed) = fact {
                     licensed.seats = 1;
                 }
             });
         }),
-        ("is another's", |records| {
+        ("has another holder", |records| {
             change(records, |fact| match fact {
                 Fact::Ended { seat, .. } if seat.token == Token(4) => {
                     seat.subject = subject("mallory");
@@ -353,7 +353,7 @@ fn a_history_chained_anew_must_still_keep_the_laws() {
                 _ => {}
             });
         }),
-        ("did not serve", |records| {
+        ("not able to grant", |records| {
             records.retain(|record| !matches!(record.fact, Fact::ServiceChanged { .. }));
         }),
     ];

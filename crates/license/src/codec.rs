@@ -94,7 +94,7 @@ impl fmt::Display for FileKind {
 pub enum DecodeError {
     /// Longer than any file Trine writes; not parsed at all.
     #[error(
-        "the file has {length} bytes and Trine's have at most {limit}; check that it is the right file"
+        "the file has {length} bytes and the limit is {limit}; check that it is the right file"
     )]
     TooLong {
         /// Its length, in bytes.
@@ -128,7 +128,7 @@ pub enum DecodeError {
         newest: u16,
     },
     /// It ends too early.
-    #[error("the {kind} is cut short after {length} bytes; copy or fetch the whole file again")]
+    #[error("the {kind} is truncated after {length} bytes; copy or fetch the whole file again")]
     Truncated {
         /// What it is.
         kind: FileKind,
@@ -153,7 +153,7 @@ pub enum DecodeError {
     },
     /// It decodes, but is not how its contents are written.
     #[error(
-        "the {kind} is damaged: its contents are not in their one valid form; copy or fetch the file again"
+        "the {kind} is damaged: its contents are not in canonical form; copy or fetch the file again"
     )]
     NotCanonical {
         /// What it is.

@@ -83,7 +83,9 @@ pub enum SealRefusal {
     #[error("{0}")]
     OtherHost(OtherHost),
     /// Its parts open and do not fit together.
-    #[error("the sealed container is damaged: what its traits unlock does not open it")]
+    #[error(
+        "the sealed container is damaged: the key derived from the host fingerprint does not decrypt it"
+    )]
     Damaged,
 }
 
@@ -108,7 +110,7 @@ impl fmt::Display for OtherHost {
         };
         write!(
             f,
-            "the host has changed too much: traits of weight {} of the {} that are needed are there; gone: {}; new: {}",
+            "the host has changed too much: its fingerprint matches with weight {}, and {} is needed; gone: {}; new: {}",
             self.found,
             self.needed,
             list(&self.gone),

@@ -32,7 +32,7 @@ pub enum KeyRefusal {
     DoesNotOpen,
     /// A key, but not the one that the public file names.
     #[error(
-        "the key file opens but holds another key than {name:?} is known by; give the key file that was made with it"
+        "the key file opens but does not hold the key of {name:?}; give the key file that was made with it"
     )]
     OtherKey {
         /// The root or vendor.

@@ -49,7 +49,7 @@ pub enum PackageRefusal {
     Undecodable(#[from] DecodeError),
     /// Another vendor's, or one that was never trusted here.
     #[error(
-        "the license of {vendor:?} is certified by vendor root {root}, which this cluster does not trust; check whom you bought from; `trine trust list` shows whom it trusts, and `trine trust add` adds a vendor"
+        "the license of {vendor:?} is certified by vendor root {root}, which this cluster does not trust; check where the license came from; `trine trust list` shows the trusted vendors, and `trine trust add` adds a vendor"
     )]
     UnknownRoot {
         /// The vendor's name, as the file says.
@@ -102,7 +102,9 @@ pub enum PackageRefusal {
         container: ContainerSerial,
     },
     /// Not split three ways.
-    #[error("the package has {count} shares and 3 are needed; ask the vendor for a whole package")]
+    #[error(
+        "the package has {count} shares and 3 are needed; ask the vendor for a complete package"
+    )]
     ShareCount {
         /// How many.
         count: u64,
@@ -125,7 +127,7 @@ pub enum PackageRefusal {
     },
     /// The shares are not of one split.
     #[error(
-        "the share for container {container} disagrees with the others: they are not of one split key; ask the vendor for a new package"
+        "the share for container {container} disagrees with the others: they are not shares of the same key; ask the vendor for a new package"
     )]
     SharesDisagree {
         /// Whose share.
@@ -153,7 +155,7 @@ pub enum PackageRefusal {
     },
     /// The product's name is already that of another vendor's product.
     #[error(
-        "product {product} is firm {}'s here (license {installed}) and this license is of firm {}: seats of two vendors are never one pool; ask firm {} for a license under another product name", installed.firm.0, offered.firm.0, offered.firm.0
+        "product {product} belongs to firm {} here (license {installed}) and this license is from firm {}: two vendors cannot share a seat pool; ask firm {} for a license under another product name", installed.firm.0, offered.firm.0, offered.firm.0
     )]
     NameOfAnotherFirm {
         /// The name.

@@ -77,9 +77,7 @@ travels_as_bytes!(Contribution);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RepairError {
     /// The containers are not three different ones of the license.
-    #[error(
-        "two other shares of this license make a lost one again, and {container} is not another"
-    )]
+    #[error("a repair needs the two other shares of this license, and {container} holds neither")]
     NotAnother {
         /// Whose share does not fit.
         container: ContainerSerial,

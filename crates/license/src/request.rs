@@ -60,7 +60,7 @@ pub enum RequestRefusal {
     },
     /// The requests are not of three nodes, in order.
     #[error(
-        "{node} does not come once and in order: give each of the three nodes' requests once, by rising number"
+        "{node} is repeated or out of order: give each of the three nodes' requests once, in ascending node order"
     )]
     NodesNotInOrder {
         /// The node out of place.
@@ -68,7 +68,7 @@ pub enum RequestRefusal {
     },
     /// Two nodes show one container.
     #[error(
-        "{node} shows the same container as another node: each node needs a container of its own"
+        "{node} presents the same container as another node: each node needs a container of its own"
     )]
     SameContainer {
         /// The second.

@@ -68,7 +68,7 @@ pub enum ResetRefusal {
     SignatureWrong,
     /// It turns nothing back.
     #[error(
-        "the reset turns the date from {from} to {to}, which is not back; ask the vendor for a corrected one"
+        "the reset moves the date from {from} to {to}, which is not earlier; ask the vendor for a corrected one"
     )]
     NotBack {
         /// The date that is wrong.
@@ -87,13 +87,13 @@ pub enum ResetRefusal {
         here: ClusterId,
     },
     /// The firm has no license here, so no date to reset.
-    #[error("no license of firm {} is installed, so there is no date of its to reset (see `trine license list`)", firm.0)]
+    #[error("no license of firm {} is installed, so that firm cannot reset the date (see `trine license list`)", firm.0)]
     NoLicense {
         /// Who signed.
         firm: FirmCode,
     },
     /// It, or a later one, was used.
-    #[error("reset {serial} of firm {} has been used: each counts once, and {last} was the last; if the date is wrong again ask the vendor for a new one", firm.0)]
+    #[error("reset {serial} of firm {} has been used: each can be used once, and {last} was the last; if the date is wrong again ask the vendor for a new one", firm.0)]
     Used {
         /// Who signed.
         firm: FirmCode,
@@ -104,7 +104,7 @@ pub enum ResetRefusal {
     },
     /// The date is not as wrong as the vendor was told.
     #[error(
-        "the date here is {here}, and the reset is for a date of {from} or later: there is nothing to turn back"
+        "the date here is {here}, and the reset is for a date of {from} or later: there is nothing to reset"
     )]
     NotAhead {
         /// The date that the firm's licenses run on.
@@ -126,7 +126,7 @@ pub enum ResetRefusal {
     },
     /// The nodes' clocks would carry the date right back.
     #[error(
-        "the clocks of {} still say {date} or later and would carry the date right back: set them right first (see `trine cluster doctor`), then install the same reset again",
+        "the clocks of {} still say {date} or later and would advance the date again: correct them first (see `trine cluster doctor`), then install the same reset again",
         list(nodes)
     )]
     ClocksAhead {

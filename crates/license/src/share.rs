@@ -88,7 +88,7 @@ pub enum ShareRefusal {
     },
     /// It opens, but is not the share the license commits to.
     #[error(
-        "the share of license {license} for container {container} disagrees with the license's public commitments: it is of another license or spoiled; ask the vendor for a new package"
+        "the share of license {license} for container {container} disagrees with the license's public commitments: it is damaged or belongs to another license; ask the vendor for a new package"
     )]
     Disagrees {
         /// The license.
@@ -282,7 +282,7 @@ pub enum SignRefusal {
     #[error("the parts do not belong to these commitments; begin a new round")]
     Inconsistent,
     /// Zero where randomness was due.
-    #[error("the randomness handed in is unusable; check the node's source of randomness")]
+    #[error("the supplied randomness is unusable; check the node's source of randomness")]
     BadRandomness,
 }
 

@@ -56,7 +56,7 @@ pub enum IssueRefusal {
         firm: FirmCode,
     },
     /// Zero where randomness was due.
-    #[error("the randomness handed in is unusable; check this machine's source of randomness")]
+    #[error("the supplied randomness is unusable; check this machine's source of randomness")]
     BadRandomness,
 }
 

@@ -99,7 +99,7 @@ pub enum AuthorityError {
     },
     /// Its name would not come out the same in the certificates it issues.
     #[error(
-        "certificates that are issued here under the CA in {file} would not be taken for its own, most often because of how its name is written; issue them with the tool that made the CA, as `trine pki --help` describes"
+        "certificates that are issued here under the CA in {file} would not verify against it, most often because of how its name is written; issue them with the tool that made the CA, as `trine pki --help` describes"
     )]
     Unlike {
         /// The certificate file.

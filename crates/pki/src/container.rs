@@ -59,7 +59,7 @@ pub enum ContainerRefusal {
         expired: UnixTime,
     },
     /// Its time has not come, or its CA's.
-    #[error("its certificate, or its CA's, is not valid before {}; look at this machine's clock", date(*from))]
+    #[error("its certificate, or its CA's, is not valid before {}; check this machine's clock", date(*from))]
     NotYetValid {
         /// The first second.
         from: UnixTime,
@@ -188,7 +188,7 @@ fn names(
     if uris != [wanted.as_str()] {
         let shown: Vec<String> = uris.iter().map(|uri| uri.chars().take(80).collect()).collect();
         let found =
-            if shown.is_empty() { "nothing of Trine's".to_owned() } else { shown.join(", ") };
+            if shown.is_empty() { "no Trine identity".to_owned() } else { shown.join(", ") };
         return Err(ContainerRefusal::OtherName { found, wanted });
     }
     if x509.tbs_certificate.subject_pki.raw != subject.key {

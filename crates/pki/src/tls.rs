@@ -41,7 +41,7 @@ pub enum ClientAuth {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotAPeer {
     /// No certificate at all.
-    #[error("the caller showed no certificate, and only nodes are served here")]
+    #[error("the caller presented no certificate, and only nodes are served here")]
     Nobody,
     /// A certificate that names nobody.
     #[error(transparent)]

@@ -96,11 +96,16 @@ impl Collector for Reader {
         tell("process_resident_memory", "Resident memory", Some(&Unit::Bytes), &memory)?;
         tell("process_open_fds", "Open files", None, &ConstGauge::new(files_open as u64))?;
         if let Some(most) = files_max {
-            tell("process_max_fds", "Open files there may be", None, &ConstGauge::new(most))?;
+            tell("process_max_fds", "Limit on open files", None, &ConstGauge::new(most))?;
         }
         if let Some(started) = self.started {
             let started = ConstGauge::new(started);
-            tell("process_start_time", "Start, since 1970", Some(&Unit::Seconds), &started)?;
+            tell(
+                "process_start_time",
+                "Process start, in Unix time",
+                Some(&Unit::Seconds),
+                &started,
+            )?;
         }
         Ok(())
     }

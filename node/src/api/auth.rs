@@ -207,9 +207,7 @@ impl Gate {
                 "the request is longer than {} bytes, the limit",
                 call.request_bytes(self.request_bytes)
             ))),
-            Code::Internal => {
-                self.tell(error::invalid("the request cannot be read as its message"))
-            }
+            Code::Internal => self.tell(error::invalid("the request message cannot be decoded")),
             _ => status,
         }
     }

@@ -271,7 +271,7 @@ impl cluster_server::Cluster for Cluster {
         let from = self.service.node_status().id;
         let leader = leader_transfer::hand_over(&self.formation.raft, &self.service, to).await;
         let leader = leader.map_err(|why| self.answers.tell(error::not_handed_over(&why)))?;
-        tracing::info!(%by, from, leader, "leadership was to be handed over");
+        tracing::info!(%by, from, leader, "leadership transfer requested");
         Ok(Response::new(v1::TransferLeaderReply { from, leader }))
     }
 
@@ -290,7 +290,9 @@ impl cluster_server::Cluster for Cluster {
         };
         let (old, new) = (NodeId(asked.old_node), NodeId(asked.new_node));
         if new.0 == 0 || old == new {
-            return Err(self.invalid("name the member that goes and a new node, which differ"));
+            return Err(self.invalid(
+                "the member to replace and the new node must both be given, and must differ",
+            ));
         }
         let order = Order { old, new, peer, undo: asked.undo, by };
         let progress = self.replacer.step(&self.formation, &order).await;
@@ -315,7 +317,7 @@ impl cluster_server::Cluster for Cluster {
         for node in &lacking {
             let order = OrderRepair { license, node: *node, by: by.clone() };
             let reply = self.command(Command::OrderRepair(order)).await?;
-            tracing::info!(%by, %license, %node, "a share is to be made again");
+            tracing::info!(%by, %license, %node, "share repair requested");
             placed = envelope(&reply);
         }
         let nodes = lacking.iter().map(|node| node.0).collect();
@@ -481,7 +483,7 @@ impl cluster_server::Cluster for Cluster {
         let anchor = trust::read(&request.get_ref().file).map_err(|why| self.invalid(why))?;
         let (kind, digest) = trust::named(&anchor);
         let reply = self.command(Command::Trust(Trust { anchor, by: by.clone() })).await?;
-        tracing::info!(%by, kind, digest, "trusted from now on");
+        tracing::info!(%by, kind, digest, "trust root added");
         let envelope = envelope(&reply);
         Ok(Response::new(v1::AddTrustReply { envelope, kind: kind.to_owned(), digest }))
     }
@@ -494,7 +496,7 @@ impl cluster_server::Cluster for Cluster {
         let v1::RemoveTrustRequest { kind, digest } = request.into_inner();
         let anchor = trust::read_id(&kind, &digest).map_err(|why| self.invalid(why))?;
         let reply = self.command(Command::Distrust(Distrust { anchor, by: by.clone() })).await?;
-        tracing::info!(%by, kind, digest, "trusted no more");
+        tracing::info!(%by, kind, digest, "trust root removed");
         Ok(Response::new(v1::RemoveTrustReply { envelope: envelope(&reply) }))
     }
 }

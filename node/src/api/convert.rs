@@ -32,8 +32,8 @@ pub(super) fn acquire(
 ) -> Result<(Acquire, Duration), No> {
     if request.hold_open_ms > HOLD_OPEN_MILLIS_MAX {
         return Err(wrong(format!(
-            "hold_open_ms {} is too long: a call is held open for at most {HOLD_OPEN_MILLIS_MAX} ms; ask \
-             again with the same lease to keep the place",
+            "hold_open_ms {} is too long: a call is held open for at most {HOLD_OPEN_MILLIS_MAX} \
+             ms; ask again with the same lease to keep the queue position",
             request.hold_open_ms
         )));
     }
@@ -127,7 +127,7 @@ fn lease(bytes: &[u8]) -> Result<LeaseId, No> {
     match <[u8; LEASE_BYTES]>::try_from(bytes) {
         Ok(bytes) => Ok(LeaseId(u128::from_be_bytes(bytes))),
         Err(_) => Err(wrong(format!(
-            "lease has {} bytes: it is {LEASE_BYTES} random bytes, minted once for each seat wanted",
+            "lease has {} bytes: it must be {LEASE_BYTES} random bytes, generated once for each seat wanted",
             bytes.len()
         ))),
     }

@@ -236,7 +236,7 @@ pub(super) fn invalid(message: impl Into<String>) -> No {
 
 /// A connection has as many sessions as it may.
 pub(super) fn too_many_sessions() -> No {
-    let message = "this connection has as many sessions as it may have; nothing was done: make the calls over one of them, or over another connection";
+    let message = "this connection has reached its session limit; nothing was done: make the calls over an open session, or over another connection";
     No::new((Code::ResourceExhausted, "OVERLOADED"), message, NOT_DONE, [])
 }
 

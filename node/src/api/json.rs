@@ -75,7 +75,7 @@ pub(super) async fn pass(
     let path = request.uri().path();
     let call = match calls.call(path) {
         Some(call) if streams(&call) => {
-            let why = format!("{path} is a stream, which JSON has no form for: use gRPC");
+            let why = format!("{path} is a stream, which the JSON API does not support: use gRPC");
             return told(&error::invalid(why).status);
         }
         Some(call) => call,
@@ -125,7 +125,7 @@ async fn read(body: Body, input: MessageDescriptor, bytes_max: usize) -> Result<
     let mut reader = serde_json::Deserializer::from_slice(&json);
     let message = DynamicMessage::deserialize(input, &mut reader)
         .and_then(|message| reader.end().map(|()| message))
-        .map_err(|why| format!("the body is no {name} in JSON: {why}"))?;
+        .map_err(|why| format!("the body is not a valid {name} in JSON: {why}"))?;
     let length = u32::try_from(message.encoded_len()).map_err(|why| why.to_string())?;
     let mut framed = vec![0];
     framed.extend(length.to_be_bytes());
@@ -140,7 +140,7 @@ async fn collect(body: Body, bytes_max: usize) -> Result<Vec<u8>, String> {
     while length <= bytes_max.saturating_add(HEARD_OUT_BYTES)
         && let Some(piece) = pieces.next().await
     {
-        let piece = piece.map_err(|why| format!("the request broke off: {why}"))?;
+        let piece = piece.map_err(|why| format!("the request was interrupted: {why}"))?;
         length += piece.len();
         match length <= bytes_max {
             true => collected.extend_from_slice(&piece),

@@ -235,7 +235,7 @@ fn require_own(vote: &Vote, caller: u64) -> Result<(), Status> {
     if *vote.leader_id().node_id() == caller {
         return Ok(());
     }
-    Err(Status::permission_denied(format!("node-{caller} shows the vote of another node")))
+    Err(Status::permission_denied(format!("node-{caller} sent the vote of another node")))
 }
 
 #[tonic::async_trait]
@@ -365,7 +365,7 @@ impl Peer for PeerDoor {
         let command: Command = unpack(&command.unwrap_or_default())?;
         if !may_be_forwarded(&command) {
             return Err(Status::permission_denied(
-                "a node hands on what applications and operators ask about seats; operators ask the leader everything else themselves",
+                "only seat requests are forwarded; send other operator requests directly to the leader",
             ));
         }
         // One hop only: a node that does not lead says so.

@@ -40,7 +40,7 @@ pub(super) fn open(
     let extensions = request.extensions();
     let behind_a_gate = (extensions.get::<Turnstile>(), extensions.get::<Lasting>());
     let (Some(turnstile), Some(connection)) = behind_a_gate else {
-        return Err(Status::internal("a session without a gate"));
+        return Err(Status::internal("the session has no authorization context"));
     };
     let no_room = || seats.answers.tell(error::too_many_sessions());
     let standing = connection.begin_session().ok_or_else(no_room)?;

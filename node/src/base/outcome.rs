@@ -28,7 +28,7 @@ pub enum NotAnswered {
     },
     /// Definitely not done: nobody can tell which of two ledgers is right (S18).
     #[error(
-        "the ledger of {with} differs from the leader's and no third node is heard to decide; nothing is granted until it is (see `trine cluster status`)"
+        "the ledger of {with} differs from the leader's and no third node is reachable to break the tie; nothing is granted until it is (see `trine cluster status`)"
     )]
     LedgersDiffer {
         /// The other node.
@@ -37,7 +37,7 @@ pub enum NotAnswered {
     /// Definitely not done: the leader's data is from before a restore, or a member
     /// strayed in from another one (S21).
     #[error(
-        "{by} was restored from a backup, in epoch {theirs}, and the leader's data is of epoch {ours}; nothing is granted or renewed while both are up, because a seat could be held in both (see `trine cluster doctor`)"
+        "{by} was restored from a backup, in epoch {theirs}, and the leader's data has epoch {ours}; nothing is granted or renewed while both are up, because a seat could be held in both (see `trine cluster doctor`)"
     )]
     EpochsDiffer {
         /// Who tells the later epoch.
@@ -54,16 +54,16 @@ pub enum NotAnswered {
     )]
     EpochsUnknown,
     /// Definitely not done.
-    #[error("more requests are waiting than are taken in; nothing was done, ask again in a moment")]
+    #[error("too many requests are waiting; nothing was done, ask again in a moment")]
     Overloaded,
     /// Definitely not done.
     #[error(
-        "this node is closing the connection; nothing was done, ask another, or over a new one"
+        "this node is closing the connection; nothing was done, retry on another node or a new connection"
     )]
     Draining,
     /// Definitely not done.
     #[error(
-        "the cluster is not formed yet, and nothing was done; whoever runs it forms it, or restores it from a backup"
+        "the cluster is not formed yet, and nothing was done; an operator must initialize it or restore it from a backup"
     )]
     NotFormed,
     /// Definitely not done: the cluster is below the feature level that this needs.

@@ -69,7 +69,9 @@ pub enum FormationError {
     #[error("the cluster is already formed")]
     AlreadyFormed,
     /// Forming needs all three.
-    #[error("{node} at {address} did not show its container: {reason}; all three nodes must be up")]
+    #[error(
+        "{node} at {address} did not present its container: {reason}; all three nodes must be up"
+    )]
     MemberMissing {
         /// Who.
         node: NodeId,
@@ -83,7 +85,7 @@ pub enum FormationError {
     NotCleared,
     /// A node that is to join must be up, and know who asks it.
     #[error(
-        "{node} at {address} did not show its container: {reason}; start it with a configuration that names itself and the two nodes that stay, and check the address"
+        "{node} at {address} did not present its container: {reason}; start it with a configuration that names itself and the two nodes that stay, and check the address"
     )]
     Newcomer {
         /// Who.
@@ -95,7 +97,7 @@ pub enum FormationError {
     },
     /// A backup is restored into nodes that have nothing to lose.
     #[error(
-        "{node} belongs to a formed cluster: a backup is restored into three nodes that do not (stop all three, put their data directories aside, start them with empty ones)"
+        "{node} belongs to a formed cluster: a restore needs three empty nodes (stop all three, move their data directories aside, start them with empty ones)"
     )]
     MemberFormed {
         /// Who.
@@ -115,7 +117,7 @@ pub enum FormationError {
     },
     /// Tokens of seats that the backup does not know could be met again.
     #[error(
-        "epoch {asked} is too low: tokens given after the backup could be given again; leave --epoch out, or give {lowest} or more, and more than any earlier restore of this backup had"
+        "epoch {asked} is too low: tokens issued after the backup could be issued again; leave --epoch out, or give {lowest} or more, and more than any earlier restore of this backup had"
     )]
     EpochTooLow {
         /// What the operator gave.
@@ -127,7 +129,7 @@ pub enum FormationError {
     #[error("{0}")]
     Backup(#[from] CodecError),
     /// A container's request, or all three together, do not hold.
-    #[error("the containers do not make a cluster: {0}")]
+    #[error("the containers cannot form a cluster: {0}")]
     Containers(String),
     /// The cluster CA does not vouch for a container.
     #[error(transparent)]
@@ -196,7 +198,7 @@ impl Formation {
         match odd_one(&members) {
             None => Ok(members),
             Some((odd, act)) => Err(FormationError::Containers(format!(
-                "that of {odd} was made under another activation id than the others': put its \
+                "the container of {odd} has a different activation id from the others: move its \
                  data directory aside and start it with an empty one and `act = {act}` in its \
                  configuration"
             ))),
@@ -244,7 +246,10 @@ impl Formation {
         for request in &requests {
             let known = charter.member(request.node());
             if known.is_none_or(|member| member.container != *request.identity()) {
-                let what = format!("{} shows another than it was formed with", request.node());
+                let what = format!(
+                    "{} presents a different container from the one the cluster was formed with",
+                    request.node()
+                );
                 return Err(FormationError::Containers(what));
             }
         }
@@ -275,7 +280,7 @@ impl Formation {
                 ask(client, cluster).await.map_err(missing)?.0
             };
             if request.node() != *node || request.cluster() != cluster {
-                return Err(missing("it showed a container of another node or cluster".into()));
+                return Err(missing("it presented a container of another node or cluster".into()));
             }
             requests.push(request);
         }
@@ -306,7 +311,7 @@ impl Formation {
                 .map_err(|_| "no answer in time".to_owned())?
                 .map_err(|status| status.message().to_owned())?;
         let highest = u16::try_from(answer.into_inner().highest_level).ok().and_then(Level::new);
-        highest.ok_or_else(|| "it does not say what its build knows".to_owned())
+        highest.ok_or_else(|| "it does not report which feature levels it supports".to_owned())
     }
 
     /// Asks a node that is no member for its container, and for the address
@@ -337,7 +342,7 @@ impl Formation {
         };
         let shown = shown.map_err(missing)?;
         if shown.0.node() != node || shown.0.cluster() != charter.cluster {
-            return Err(missing("it showed a container of another node or cluster".into()));
+            return Err(missing("it presented a container of another node or cluster".into()));
         }
         let counts = |ca: &[u8; 32]| charter.trusts_ca(ca);
         self.in_date(|now| enrollment::check(&shown.0, counts, now))?;
@@ -358,7 +363,7 @@ impl Formation {
         let request = wire::peer::VisitRequest { cluster, node: node.0, address };
         let answer = tokio::time::timeout(MEMBER_WAIT_MAX, client.visit(request))
             .await
-            .map_err(|_| format!("node-{stays} did not say in time what it found there"))?
+            .map_err(|_| format!("node-{stays} did not report its check of the new node in time"))?
             .map_err(|status| match status.code() {
                 Code::FailedPrecondition => format!("node-{stays} asked it: {}", status.message()),
                 _ => format!("node-{stays} did not ask it: {}", status.message()),

@@ -43,7 +43,7 @@ pub(crate) async fn run(history: History, peers: Peers) {
                 tracing::info!(from = missing.from, until = missing.until, "fetching history");
                 let nodes = || peers.ids();
                 fetch(&history, nodes, |peer, request| ask(peers.calls(peer), request)).await;
-                tracing::info!("history is whole");
+                tracing::info!("history is complete");
             }
         }
     }
@@ -62,7 +62,7 @@ async fn fetch<A: Answer>(
             match take_turn(history, |request| ask(peer, request)).await {
                 Ok(taken) => moved |= taken,
                 Err(Useless::Unfit(unfit)) => {
-                    tracing::warn!(peer, %unfit, "this node's history is not taken");
+                    tracing::warn!(peer, %unfit, "rejected history from this node");
                 }
                 Err(useless) => tracing::debug!(peer, %useless, "no history from this node"),
             }
@@ -85,7 +85,7 @@ impl<T: Future<Output = Result<Vec<Vec<u8>>, Status>>> Answer for T {}
 enum Useless {
     #[error("{0}")]
     NoAnswer(#[from] Box<Status>),
-    #[error("it gave no pages")]
+    #[error("it returned no pages")]
     Empty,
     #[error(transparent)]
     Unfit(#[from] Unfit),

@@ -42,11 +42,11 @@ impl Visits {
     ) -> Result<ContainerReply, Status> {
         if leader != Some(caller) {
             return Err(Status::permission_denied(format!(
-                "this node visits another for its leader, which node-{caller} is not"
+                "only the leader may ask this node to check another node, and node-{caller} is not the leader"
             )));
         }
         let Ok(_room) = self.room.try_acquire() else {
-            return Err(Status::resource_exhausted("this node is on another visit already"));
+            return Err(Status::resource_exhausted("this node is already checking another node"));
         };
         let VisitRequest { cluster, node, address } = request;
         let address = Address::parse(&address)
@@ -78,13 +78,13 @@ fn found(status: &Status) -> &str {
                 // Of a handshake that fails.
                 io::ErrorKind::InvalidData
                 | io::ErrorKind::UnexpectedEof
-                | io::ErrorKind::PermissionDenied => "it does not prove that it is this node",
-                _ => "it is not reached",
+                | io::ErrorKind::PermissionDenied => "it did not authenticate as the expected node",
+                _ => "it is unreachable",
             };
         }
         source = error.source();
     }
-    "it is not reached"
+    "it is unreachable"
 }
 
 #[cfg(test)]
@@ -163,11 +163,11 @@ mod tests {
         for (kind, said) in [
             (io::ErrorKind::ConnectionRefused, "the connection is refused"),
             (io::ErrorKind::TimedOut, "no answer in time"),
-            (io::ErrorKind::InvalidData, "it does not prove that it is this node"),
-            (io::ErrorKind::UnexpectedEof, "it does not prove that it is this node"),
-            (io::ErrorKind::HostUnreachable, "it is not reached"),
-            (io::ErrorKind::ConnectionReset, "it is not reached"),
-            (io::ErrorKind::Other, "it is not reached"),
+            (io::ErrorKind::InvalidData, "it did not authenticate as the expected node"),
+            (io::ErrorKind::UnexpectedEof, "it did not authenticate as the expected node"),
+            (io::ErrorKind::HostUnreachable, "it is unreachable"),
+            (io::ErrorKind::ConnectionReset, "it is unreachable"),
+            (io::ErrorKind::Other, "it is unreachable"),
         ] {
             let answer = visits(Street::Ends(kind)).pay(2, Some(2), at_its_door()).await;
             let ended = answer.unwrap_err();

@@ -127,7 +127,7 @@ pub(crate) async fn finish_unasked(formation: Arc<Formation>, replacer: Arc<Repl
         looks.tick().await;
         let Some(order) = left_undone(&formation) else { continue };
         if let Err(error) = replacer.step(&formation, &order).await {
-            tracing::info!(%error, old = %order.old, new = %order.new, "a replacement waits");
+            tracing::info!(%error, old = %order.old, new = %order.new, "node replacement is waiting");
         }
     }
 }
@@ -216,12 +216,12 @@ async fn take(
         }
         Step::Done => ended(detail),
         Step::TooLate if sight.departed[0].is_some() => wrong(format!(
-            "too late to undo: {new} has the place of {old}; to be rid of {new}, replace it in \
-             its turn"
+            "too late to undo: {new} has replaced {old}; to remove {new}, replace it with another \
+             node"
         )),
         Step::TooLate => wrong(format!(
             "too late to undo: {new} votes already; finish with `trine cluster replace {} {}`, \
-             then replace {new} in its turn",
+             then replace {new} with another node",
             old.0, new.0
         )),
         Step::Begin => begin(formation, order, sight).await,
@@ -283,8 +283,8 @@ async fn begin(
     let allowed = formation.service.peek(|ledger| ledger.may_replace(old, new));
     if allowed.is_err() && formation.service.peek(|ledger| is_swapped(ledger, old, new)) {
         return Err(ReplaceError::Wrong(format!(
-            "{new} is a member and {old} is none: the member that goes comes first: `trine \
-             cluster replace {} {}`",
+            "{new} is a member and {old} is not: name the member to replace first: `trine cluster \
+             replace {} {}`",
             new.0, old.0
         )));
     }
@@ -298,8 +298,8 @@ async fn begin(
         (None, Some(other)) => other.peer,
         (None, None) => {
             return Err(ReplaceError::Wrong(format!(
-                "no replacement of {old} is under way: to begin one, say where the other nodes \
-                 reach {new}, with --at HOST:PORT"
+                "no replacement of {old} is under way: to begin one, give the peer address of \
+                 {new} with --at HOST:PORT"
             )));
         }
     };
@@ -307,13 +307,13 @@ async fn begin(
     let through = if formation.node == old { &stay[..] } else { &[] };
     let (request, client) = formation.visit(new, peer.as_str(), through).await?;
     let client = Address::parse(&client).map_err(|invalid| {
-        ReplaceError::Wrong(format!("{new} says that clients reach it at no address: {invalid}"))
+        ReplaceError::Wrong(format!("{new} reports an invalid client address: {invalid}"))
     })?;
     let new_member = Member { node: new, container: request.identity().clone() };
     let by = order.by.clone();
     let begin = BeginReplacement { old, new: new_member, peer, client, by };
     submit(formation, Command::BeginReplacement(begin)).await?;
-    let detail = format!("{new} is to take the place of {old}");
+    let detail = format!("{new} will replace {old}");
     Ok(Progress { stage: "begun", detail, ended: false })
 }
 
@@ -327,9 +327,9 @@ fn check_shares(ledger: &Ledger, old: NodeId) -> Result<(), ReplaceError> {
         count => format!("{count} licenses"),
     };
     Err(ReplaceError::Wrong(format!(
-        "{what} would serve no more: {old} has one of the two shares that are left. Have the \
-         third made again first (`trine license repair {license}`), or issued anew where it was \
-         withdrawn; or stop {old}: a dead node's share is lost anyhow"
+        "{what} would stop serving: {old} has one of the two remaining shares. Repair the third \
+         first (`trine license repair {license}`), or have the license reissued if that share was \
+         withdrawn; or stop {old} and accept the loss of its share"
     )))
 }
 
@@ -363,7 +363,7 @@ async fn change<T, E: std::fmt::Display>(changing: impl Future<Output = Result<T
     match tokio::time::timeout(CHANGE_WAIT_MAX, changing).await {
         Ok(Ok(_)) => return true,
         Ok(Err(error)) => tracing::info!(%error, "the membership is not changed yet"),
-        Err(_) => tracing::debug!("the change of membership takes its time"),
+        Err(_) => tracing::debug!("the membership change is still in progress"),
     }
     false
 }

@@ -119,7 +119,7 @@ pub(crate) async fn run(
             tracing::warn!(
                 node = %other,
                 ahead_s = ahead_ms / 1_000,
-                "a node's wall clock is more than five minutes from this node's: check NTP on both; license dates go by the lowest clock that may be right"
+                "a node's wall clock is more than five minutes from this node's: check NTP on both; license dates follow the earliest plausible clock"
             );
         }
     }
@@ -134,7 +134,7 @@ fn tell_of_floor(begun: Option<Floor>, floor: Option<WallTime>, own: WallTime, m
             tracing::warn!(
                 %own,
                 date = %floor,
-                "this node's wall clock is before the date that licenses go by: check NTP here; if all clocks are right, the date is ahead and only a vendor's clock reset turns it back"
+                "this node's wall clock is behind the license date: check NTP here; if all clocks are right, the date is ahead and only a vendor's clock reset corrects it"
             );
         }
         Floor::Behind => {
@@ -142,7 +142,7 @@ fn tell_of_floor(begun: Option<Floor>, floor: Option<WallTime>, own: WallTime, m
             tracing::warn!(
                 %own,
                 date = %floor,
-                "the date that licenses go by is behind this node's wall clock: an outage was not made good because another clock is lower or a node has only just gone silent; check NTP on all nodes"
+                "the license date is behind this node's wall clock: it has not caught up after an outage because another clock is behind or a node has only just stopped responding; check NTP on all nodes"
             );
         }
     }

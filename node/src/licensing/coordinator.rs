@@ -45,7 +45,7 @@ pub(crate) enum NotSigned {
     #[error("{node} does not sign: {why}")]
     Declined { node: NodeId, why: String },
     /// It signs, and wrongly.
-    #[error("{node} signs wrongly: {why}")]
+    #[error("{node} made an invalid signature: {why}")]
     Wrong { node: NodeId, why: String },
     #[error(transparent)]
     Refused(SignRefusal),
@@ -156,7 +156,7 @@ impl Round<'_> {
 
     async fn commitment(&self, of: Other) -> Result<Committed, NotSigned> {
         let declined = |why: String| NotSigned::Declined { node: of.node, why };
-        let unknown = || declined("it is not reached from here".to_owned());
+        let unknown = || declined("it is unreachable from this node".to_owned());
         let mut client = self.at.peers.calls(of.node.0).ok_or_else(unknown)?;
         let request = CommitTermRequest {
             license: self.need.license.to_string(),
@@ -184,7 +184,7 @@ impl Round<'_> {
         commitments: &[Commitment; 2],
     ) -> Result<SignatureShare, NotSigned> {
         let declined = |why: String| NotSigned::Declined { node: of.node, why };
-        let unknown = || declined("it is not reached from here".to_owned());
+        let unknown = || declined("it is unreachable from this node".to_owned());
         let mut client = self.at.peers.calls(of.node.0).ok_or_else(unknown)?;
         let request = SignTermRequest {
             license: self.need.license.to_string(),
@@ -227,7 +227,7 @@ impl Round<'_> {
         let SignatureNeed { license, term, .. } = self.need;
         let mut said = self.at.said.lock().unwrap_or_else(PoisonError::into_inner);
         if said.get(&(license, *node)) != Some(why) {
-            tracing::error!(%license, term, %node, why, "a node signs terms of a license wrongly");
+            tracing::error!(%license, term, %node, why, "a node made an invalid term signature for a license");
             said.insert((license, *node), why.clone());
         }
         not_signed
@@ -245,7 +245,8 @@ impl Other {
             return Ok(());
         }
         let own = self.container;
-        Err(self.is_wrong(format!("it speaks for container {container}, and its own is {own}")))
+        Err(self
+            .is_wrong(format!("it signed as container {container}, but its container is {own}")))
     }
 }
 

@@ -86,7 +86,9 @@ impl Repairs {
         let need = self.ordered(&request.license, request.serial, whose)?;
         let partner = self.partner(&need)?;
         if partner != NodeId(caller) {
-            return Err(Status::permission_denied("only the other helper is helped here"));
+            return Err(Status::permission_denied(
+                "only the other node helping with this repair may make this call",
+            ));
         }
         let session = session(&request.session)?;
         let (ours, given) = self.halve(&need, partner)?;
@@ -122,7 +124,7 @@ impl Repairs {
             needs.filter(|need| (need.license, need.serial) == (license, LicenseSerial(serial)));
         of_edition.next().ok_or_else(|| {
             Status::permission_denied(format!(
-                "no operator ordered a share of license {license} for {node}"
+                "no operator requested a repair of {node}'s share of license {license}"
             ))
         })
     }
@@ -156,7 +158,7 @@ impl Repairs {
         let rest = RepairRestRequest { session: session.to_vec() };
         let other = within(client(second)?.repair_rest(rest)).await?;
         let read = |reply: RepairReply| {
-            Contribution::from_bytes(&reply.contribution).ok_or("a helper's answer makes no sense")
+            Contribution::from_bytes(&reply.contribution).ok_or("a helper node's answer is invalid")
         };
         let contributions = [read(one)?, read(other)?];
         let (share, proof) = self.shares.restore(&need, &contributions)?;
@@ -165,7 +167,7 @@ impl Repairs {
         match service.submit(Command::RepairShare(repaired)).await.map(|reply| reply.outcome) {
             Ok(Outcome::Refused(refusal)) => Err(refusal.to_string()),
             Ok(_) => {
-                tracing::info!(%license, serial = serial.0, "this node's share was made again");
+                tracing::info!(%license, serial = serial.0, "this node's share was repaired");
                 Ok(())
             }
             // The order still stands at the next look, unless it was carried out.
@@ -189,7 +191,7 @@ pub(crate) async fn carry_out_orders(repairs: Repairs, service: Service) {
             let Err(reason) = repairs.repair(&service, need).await else { continue };
             // Once for each reason.
             if said.insert((need.license, need.serial), reason.clone()).as_ref() != Some(&reason) {
-                tracing::warn!(license = %need.license, reason, "a share is not made again yet");
+                tracing::warn!(license = %need.license, reason, "a share is not repaired yet");
             }
         }
     }
@@ -206,11 +208,12 @@ async fn within<T>(
 }
 
 fn session(bytes: &[u8]) -> Result<Session, Status> {
-    bytes.try_into().map_err(|_| Status::invalid_argument("a session has 16 bytes"))
+    bytes.try_into().map_err(|_| Status::invalid_argument("a repair session id must have 16 bytes"))
 }
 
 fn half(bytes: &[u8]) -> Result<Half, Status> {
-    Half::from_bytes(bytes).ok_or_else(|| Status::invalid_argument("a half has 32 bytes"))
+    Half::from_bytes(bytes)
+        .ok_or_else(|| Status::invalid_argument("a repair contribution must have 32 bytes"))
 }
 
 fn unavailable(helper: NodeId) -> Status {

@@ -76,9 +76,9 @@ pub(crate) enum Unusable {
     NotFormed,
     #[error("no such license is installed")]
     NotInstalled,
-    #[error("the package does not hold: {0}")]
+    #[error("the package is invalid: {0}")]
     Package(#[from] license::package::PackageRefusal),
-    #[error("a share that was made again has no place in it")]
+    #[error("a repaired share does not match the package")]
     Repaired,
     #[error("the share does not open: {0}")]
     Share(#[from] ShareRefusal),

@@ -146,7 +146,7 @@ impl Unsigned {
                 serial = serial.0,
                 term,
                 reason,
-                "nothing of a license is granted: two shares have not signed for this term"
+                "a license cannot grant seats: two shares have not signed for this term"
             );
             self.reason = reason;
         }

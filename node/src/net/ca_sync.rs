@@ -34,7 +34,7 @@ pub(crate) async fn follow(
                     tracing::info!(cas = cas.len(), "the cluster CAs in the ledger are trusted")
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a cluster CA in the ledger cannot be used; the CAs trusted so far stay")
+                    tracing::error!(%error, "a cluster CA in the ledger cannot be used; keeping the currently trusted CAs")
                 }
             }
             if !told.is_subset(&now) {

@@ -61,12 +61,12 @@ pub(crate) async fn run(certificates: Certificates, clock: Arc<dyn Clock>, metri
             if days == 0 {
                 tracing::error!(
                     which, %fingerprint,
-                    "by this node's clock this certificate has expired, and the others believe it only while their own clock or the cluster's date is behind: renew it now with `trine pki renew` and put the files in place"
+                    "by this node's clock this certificate has expired, and the other nodes trust it only while their own clock or the cluster's date is behind: renew it now with `trine pki renew` and put the files in place"
                 );
             } else {
                 tracing::warn!(
                     which, %fingerprint, days,
-                    "this certificate expires within so many days: renew it with `trine pki renew` and put the files in place; the node takes them without a restart"
+                    "this certificate expires soon: renew it with `trine pki renew` and put the files in place; the node loads them without a restart"
                 );
             }
         }

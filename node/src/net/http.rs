@@ -242,11 +242,11 @@ async fn serve_connection<S>(
     tokio::select! {
         result = &mut serving => return log_end(address, result),
         () = &mut stays_silent => {
-            tracing::debug!(%address, "connection closed: it never spoke HTTP");
+            tracing::debug!(%address, "connection closed: no HTTP request received");
             return;
         }
         () = &mut stays_a_stranger => {
-            tracing::debug!(%address, "connection closed: its caller never said who it is");
+            tracing::debug!(%address, "connection closed: the caller did not authenticate");
             // With a GOAWAY, so that a call just sent is sent again elsewhere.
             serving.as_mut().graceful_shutdown();
             drop(timeout(bounds.header, serving).await);
@@ -274,7 +274,7 @@ async fn serve_connection<S>(
     }
     match timeout(bounds.drain, serving).await {
         Ok(result) => log_end(address, result),
-        Err(_) => tracing::info!(%address, "connection cut: it was told to end, and did not"),
+        Err(_) => tracing::info!(%address, "connection closed: graceful shutdown timed out"),
     }
 }
 

@@ -60,7 +60,7 @@ pub enum NoCaller {
     #[error("this certificate of {0} was revoked; ask the operator of the cluster for a new one")]
     Revoked(pki::Identity),
     /// Neither certificate nor token.
-    #[error("no identity: show a certificate of this cluster's CA, or a bearer token")]
+    #[error("no identity: present a certificate of this cluster's CA, or a bearer token")]
     Nobody,
     /// The `authorization` header is not a bearer token.
     #[error("the authorization header is not understood: send one `Bearer TOKEN`")]
@@ -72,7 +72,7 @@ pub enum NoCaller {
     UnknownToken,
     /// A node's certificate.
     #[error(
-        "{0} is a node and has no business at the client listener; use an application's or operator's certificate"
+        "{0} is a node and may not use the client listener; use an application's or operator's certificate"
     )]
     Node(pki::Identity),
     /// A name that the ledger cannot hold.

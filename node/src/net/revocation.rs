@@ -37,7 +37,7 @@ pub(crate) async fn run(view: View, certificates: Certificates) {
             if certificates.trust.is_revoked(&one.fingerprint) && own_told.insert(one) {
                 tracing::error!(
                     which = one.which, fingerprint = %one.fingerprint,
-                    "the certificate of this node was revoked: the others let it in no more; issue another with `trine pki renew` and put the files in place"
+                    "the certificate of this node was revoked: the other nodes reject it; issue another with `trine pki renew` and put the files in place"
                 );
             }
         }

@@ -16,7 +16,7 @@ use crate::base::notify::or_never;
 use crate::store::watermark::Promise;
 
 /// What an operator reads while it is not cleared.
-pub(crate) const WAITS: &str = "waits for a peer to say what it remembers of this node";
+pub(crate) const WAITS: &str = "waits for a peer to confirm that it has lost no data";
 
 /// What an operator must know besides who empties all three nodes on purpose: the
 /// one that remembers is to be put aside too, unless it is of the restore.
@@ -24,18 +24,20 @@ fn if_restoring(witness: NodeId, kept: &Promise, epoch: Option<u64>) -> String {
     match epoch {
         _ if !kept.is_none() => String::new(),
         Some(0) => format!(
-            "; if you are restoring the whole cluster from a backup, {witness} is still of before: \
-             stop it, put its data directory aside too, and start this one again"
+            "; if you are restoring the whole cluster from a backup, {witness} still has its old \
+             data: stop it, move its data directory aside too, and start this one again"
         ),
         Some(epoch) => format!(
-            "; if you restored the whole cluster and that made epoch {epoch}, {witness} is of the restored cluster: leave it as it is; \
-             only if {epoch} is the epoch of an earlier restore, and all is to be restored once more, stop {witness} and put its data directory aside too"
+            "; if you restored the whole cluster and that created epoch {epoch}, {witness} belongs \
+             to the restored cluster: leave it as it is; only if {epoch} is the epoch of an \
+             earlier restore and you are restoring again, stop {witness} and move its data \
+             directory aside too"
         ),
         None => format!(
-            "; if you are restoring the whole cluster from a backup, this node was emptied after that had begun: \
-             if `trine cluster restore` still runs, let it end, and then put a new node in this one's place; \
-             if it does not, stop {witness} and the third node too, put their data directories aside but for the containers, \
-             start all three and restore again"
+            "; if you are restoring the whole cluster from a backup, this node was emptied after \
+             the restore began: if `trine cluster restore` still runs, let it finish, then replace \
+             this node; if it does not, stop {witness} and the third node too, move their data \
+             directories aside except for the containers, start all three and restore again"
         ),
     }
 }
@@ -45,10 +47,11 @@ fn if_restoring(witness: NodeId, kept: &Promise, epoch: Option<u64>) -> String {
 pub enum Denial {
     /// Amnesia.
     #[error(
-        "{node} has lost data: {witness} remembers that it acknowledged {remembered}, and its data directory keeps {kept}; \
-         the directory was emptied, put back from an older copy, or its disk loses what it said it had synced. \
-         It must not vote under this identity again: leave it stopped and put a new node in its place \
-         (trine cluster replace {} NEW; see \"A node says it has lost data\" in the runbook){}",
+        "{node} has lost data: {witness} recorded that it acknowledged {remembered}, but its data \
+         directory holds {kept}; the directory was emptied, restored from an older copy, or its \
+         disk lost synced writes. It must not vote under this identity again: leave it stopped and \
+         replace it (trine cluster replace {} NEW; see \"A node says it has lost data\" in the \
+         runbook){}",
         node.0,
         if_restoring(*witness, kept, *epoch)
     )]
@@ -66,10 +69,10 @@ pub enum Denial {
     },
     /// It wrote a log id twice.
     #[error(
-        "{node} has lost data: {witness} holds another {at} than this node has, and {node} wrote both; \
-         its machine was put back to an earlier state while it led. \
-         It must not vote under this identity again: leave it stopped and put a new node in its place \
-         (trine cluster replace {} NEW; see \"A node says it has lost data\" in the runbook)",
+        "{node} has lost data: {witness} holds a different {at} than this node has, and {node} \
+         wrote both; its machine was rolled back to an earlier state while it was leader. It must \
+         not vote under this identity again: leave it stopped and replace it (trine cluster \
+         replace {} NEW; see \"A node says it has lost data\" in the runbook)",
         node.0
     )]
     Rewrote {
@@ -82,11 +85,12 @@ pub enum Denial {
     },
     /// Its data is from before the cluster was restored.
     #[error(
-        "{node}'s data directory is from before the cluster was restored: it is of epoch {ours}, and {} and {} are of epoch {theirs}. \
-         Nothing in it counts any more. Put it aside and start the directory that this node was restored with; \
-         if there is none, wipe this one but for the container and its certificate, and start it; \
-         if it then says that it has lost data, put a new node in its place (trine cluster replace {} NEW; \
-         see \"A node says its data is from before the restore\" in the runbook)",
+        "{node}'s data directory is from before the cluster was restored: it has epoch {ours}, and \
+         {} and {} have epoch {theirs}. Its contents are obsolete. Move it aside and start with \
+         the directory that this node was restored with; if there is none, wipe this one except \
+         for the container and its certificate, and start it; if it then says that it has lost \
+         data, replace the node (trine cluster replace {} NEW; see \"A node says its data is from \
+         before the restore\" in the runbook)",
         by[0], by[1], node.0
     )]
     BeforeRestore {
@@ -101,9 +105,10 @@ pub enum Denial {
     },
     /// A clone, or the original of one that took its address over.
     #[error(
-        "another process runs as {node} at {address}, where {witness} looked for it: this node's data directory and keys exist twice. \
-         Only one of the two may run; leave this one stopped, find out which is the copy and destroy it \
-         (see \"A node says it runs twice\" in the runbook)"
+        "another process runs as {node} at {address}, where {witness} contacted it: this node's \
+         data directory and keys exist twice. Only one of the two may run; leave this one stopped, \
+         find out which is the copy and destroy it (see \"A node says it runs twice\" in the \
+         runbook)"
     )]
     RunsElsewhere {
         /// This node.
@@ -196,12 +201,14 @@ mod tests {
             Denial::LostData { node, witness, remembered, kept, epoch }.to_string()
         };
         let nothing = Promise::default();
-        assert!(told(nothing, Some(0)).contains("node-1 is still of before: stop it"));
+        assert!(told(nothing, Some(0)).contains("node-1 still has its old data: stop it"));
         let restored = told(nothing, Some(9));
-        assert!(restored.contains("epoch 9, node-1 is of the restored cluster: leave it as it is"));
+        assert!(
+            restored.contains("epoch 9, node-1 belongs to the restored cluster: leave it as it is")
+        );
         assert!(restored.contains("only if 9 is the epoch of an earlier restore"), "{restored}");
         let interrupted = told(nothing, None);
-        assert!(interrupted.contains("still runs, let it end"), "{interrupted}");
+        assert!(interrupted.contains("still runs, let it finish"), "{interrupted}");
         assert!(interrupted.contains("stop node-1 and the third node too"), "{interrupted}");
         let some = Promise { term: 4, held: Some(12) };
         assert!(!told(some, Some(0)).contains("restoring"));

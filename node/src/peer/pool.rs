@@ -208,7 +208,7 @@ impl Peers {
         let Ok(_opening) = opening.try_acquire() else { return };
         let opened = tokio::time::timeout(OPEN_MAX, client.present(PresentRequest {})).await;
         if !matches!(opened, Ok(Ok(_))) {
-            tracing::debug!(id, "the way to a peer does not open yet");
+            tracing::debug!(id, "cannot connect to a peer yet");
         }
     }
 

@@ -27,7 +27,7 @@ pub(crate) enum NotHandedOver {
     #[error("node-{node} has no vote, so it cannot lead; name one that has: {}", named(voters))]
     NoVote { node: u64, voters: BTreeSet<u64> },
     #[error(
-        "node-{node} has not answered this leader for {SILENCE_MIN:?}; bring it back, or name another"
+        "node-{node} has not answered this leader for {SILENCE_MIN:?}; restart or reconnect it, or name another"
     )]
     Silent { node: u64 },
     #[error("no other node with a vote has answered this leader within {SILENCE_MIN:?}")]
@@ -114,7 +114,7 @@ pub(crate) async fn hand_over(
     let deadline = Instant::now() + HANDOVER_WAIT_MAX;
     for next in order.into_iter().cycle() {
         if lead.lasts(raft) {
-            tracing::info!(to = next, "handing leadership over");
+            tracing::info!(to = next, "transferring leadership");
             if raft.trigger().transfer_leader(next).await.is_err() {
                 break;
             }
@@ -124,7 +124,7 @@ pub(crate) async fn hand_over(
             return Ok(leader);
         }
         if Instant::now() >= deadline {
-            tracing::info!("nobody took the lead in time");
+            tracing::info!("no other node became leader in time");
             break;
         }
     }

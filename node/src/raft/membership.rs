@@ -85,8 +85,8 @@ pub(crate) fn departure(charter: &Charter, node: NodeId) -> Option<Departure> {
 /// What to say to the operator of a node that is gone.
 pub(crate) fn gone(node: NodeId, departure: Departure) -> String {
     format!(
-        "{node} {departure}; it belongs to this cluster no more: wipe its data directory, and if \
-         the machine is to serve again, give it an id that was never used and let it in with \
+        "{node} {departure}; it is no longer a member of this cluster: wipe its data directory, \
+         and if the machine is to serve again, give it an id that was never used and add it with \
          `trine cluster replace`"
     )
 }

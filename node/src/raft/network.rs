@@ -385,7 +385,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let answer = tokio::select! {
             closed = cancel => return Err(closed.into()),
             () = stalled => {
-                let why = format!("{}: snapshot not taken in time", self.target);
+                let why = format!("{}: snapshot not accepted in time", self.target);
                 return Err(NetworkError::from_string(why).into());
             }
             answer = send => answer.map_err(|status| self.failed(&status))?,
@@ -412,7 +412,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 .await;
             match told {
                 Err(error) if Instant::now() + TELL_AGAIN < deadline => {
-                    tracing::debug!(%error, "a node is told again who is to lead");
+                    tracing::debug!(%error, "resending the leadership transfer request");
                     tokio::time::sleep(TELL_AGAIN).await;
                 }
                 told => return told,
@@ -471,7 +471,7 @@ async fn next_answer(
             Err(_) if owed_since.is_none() => continue,
             Err(_) => return Some(Err(Status::deadline_exceeded("no answer to an append"))),
         };
-        let unasked = || Status::internal("an answer came that nobody asked for");
+        let unasked = || Status::internal("received an unexpected answer");
         let asked = unanswered.all().pop_front().ok_or_else(unasked);
         return Some(asked.map(|(_, remembered)| (answer, remembered)));
     }

@@ -214,12 +214,12 @@ impl Service {
         let answer = match tokio::time::timeout_at(deadline, client.forward(request)).await {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) if never_sent(&status) => {
-                let detail = format!("the leader, node-{leader}, is not reached");
+                let detail = format!("the leader, node-{leader}, is unreachable");
                 return Err(NotAnswered::NoQuorum { detail });
             }
             Ok(Err(status)) => {
                 return Err(unknown(format!(
-                    "the way to node-{leader} broke: {}",
+                    "the connection to node-{leader} broke: {}",
                     status.message()
                 )));
             }

@@ -124,7 +124,7 @@ impl NodeStatus {
                 "no quorum confirms this leader",
             ),
             // It may be cut off from the leader alone, which the others still follow.
-            _ => (hears_leader, "the leader is not heard"),
+            _ => (hears_leader, "no contact with the leader"),
         };
         let unready = match () {
             () if is_draining => Some("shutting down"),

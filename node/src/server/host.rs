@@ -72,9 +72,9 @@ pub enum HostError {
     },
     /// The container is sealed to a host that this is not.
     #[error(
-        "the container file {}: {other}. If the data directory was copied here, this is not where it belongs: start it on its own host. \
-         If the host itself has changed, bring back what is gone, or put a new node in its place \
-         (see `trine node traits`, and \"A node says its host has changed\" in the runbook)",
+        "the container file {}: {other}. If the data directory was copied here, start it on its \
+         original host. If the host itself has changed, undo the change or replace the node (see \
+         `trine node traits`, and \"A node says its host has changed\" in the runbook)",
         path.display()
     )]
     OtherHost {
@@ -215,7 +215,7 @@ fn check(config: &Config, clock: &dyn Clock) -> Result<Checked, HostError> {
         let reason = wrong.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
         tracing::error!(
             reason,
-            "by this machine's clock the certificates are out of date; starting all the same, as the clock may be wrong: set it right, or renew them"
+            "by this machine's clock the certificates are outside their validity period; starting anyway, as the clock may be wrong: correct the clock, or renew them"
         );
         Ok(checked)
     })

@@ -124,7 +124,7 @@ pub enum NodeError {
     #[error("raft stopped: {0}")]
     Raft(String),
     /// A bug.
-    #[error("a part of the node ended: {0}; please report it with the log")]
+    #[error("an internal task ended unexpectedly: {0}; please report it with the log")]
     Part(String),
     /// Its certificates are another cluster's.
     #[error(
@@ -133,7 +133,7 @@ pub enum NodeError {
     OtherCa,
     /// Its container is not the one the cluster knows.
     #[error(
-        "{node}'s container is not the one this cluster was formed with: its data directory was replaced; give it back its own"
+        "{node}'s container is not the one this cluster was formed with: its data directory was replaced; restore the original directory"
     )]
     OtherContainer {
         /// This node.
@@ -160,7 +160,7 @@ pub enum NodeError {
     },
     /// S18.
     #[error(
-        "the ledger of {node} differs from that of the two others at log index {index}: this node must not serve; leave it stopped, compare versions, check its disk; the two others go on"
+        "the ledger of {node} differs from that of the two others at log index {index}: this node must not serve; leave it stopped, compare versions, check its disk; the two others keep serving"
     )]
     Contradicted {
         /// This node.
@@ -385,7 +385,7 @@ where
     service.start_draining();
     if ended.is_ok() {
         if let Err(why) = leader_transfer::hand_over(&raft, &service, None).await {
-            tracing::info!(%why, "leadership is not handed over");
+            tracing::info!(%why, "leadership transfer failed");
         }
     } else {
         // Who may not go on neither votes nor leads nor acknowledges while its
@@ -482,7 +482,7 @@ async fn follow_own_lead(raft: &Raft, service: &Service, closer: &crate::net::ht
 async fn stop_raft(raft: &Raft) {
     raft.runtime_config().elect(false);
     if let Err(error) = raft.shutdown().await {
-        tracing::debug!(%error, "raft ended before it was asked to");
+        tracing::debug!(%error, "raft stopped unexpectedly");
     }
 }
 

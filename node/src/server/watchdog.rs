@@ -44,7 +44,10 @@ pub(crate) async fn raft_stopped(raft: &Raft) -> String {
     while metrics.changed().await.is_ok() {}
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
-    metrics.running_state.as_ref().map_or_else(ToString::to_string, |()| "its core is gone".into())
+    metrics
+        .running_state
+        .as_ref()
+        .map_or_else(ToString::to_string, |()| "its core task has ended".into())
 }
 
 /// Resolves when the ledger turns out to be of a cluster this node is not part of.
@@ -106,7 +109,7 @@ pub(crate) async fn contradicted(view: &View, node: NodeId) -> NodeError {
                 tracing::error!(%wrong, "a node's ledger differs from the two others'; it should have stopped");
             }
             Agreement::Undecided { with, index } => {
-                tracing::error!(%with, index, "two ledgers differ and no third is heard: nothing is granted");
+                tracing::error!(%with, index, "two ledgers differ and the third node is unreachable: nothing is granted");
             }
             Agreement::Whole => {}
         }

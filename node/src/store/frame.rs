@@ -35,7 +35,7 @@ pub enum Damaged {
     },
     /// Written under a feature level that this build does not know.
     #[error(
-        "{key} is of feature level {level}, and this build knows levels up to {HIGHEST}; start the newer build again"
+        "{key} has feature level {level}, and this build supports levels up to {HIGHEST}; start the newer build again"
     )]
     Level {
         /// The key in words.

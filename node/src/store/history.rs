@@ -75,7 +75,7 @@ pub struct Missing {
 #[derive(Debug, thiserror::Error)]
 pub enum Unfit {
     /// Altered, or another cluster's.
-    #[error("page {0} is not the page that the one after it names")]
+    #[error("page {0} does not match the hash recorded in the next page")]
     Page(u64),
     /// The disk failed.
     #[error(transparent)]
@@ -229,7 +229,7 @@ impl History {
         match self.read(last..missing.from, usize::MAX).await.as_deref() {
             Ok([page]) if usage::hash(page) == missing.head => None,
             _ => {
-                tracing::warn!(page = last, "the history before this page is fetched anew");
+                tracing::warn!(page = last, "refetching the history before this page");
                 Some(Missing { from: kept, ..missing })
             }
         }

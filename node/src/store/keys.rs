@@ -147,13 +147,13 @@ pub fn describe(key: &[u8]) -> String {
         ([VOTE], ..) => "the vote".to_owned(),
         ([COMMITTED], ..) => "the committed log id".to_owned(),
         ([PURGED], ..) => "the purged log id".to_owned(),
-        ([MISSING], ..) => "the note of missing history".to_owned(),
+        ([MISSING], ..) => "the missing-history marker".to_owned(),
         ([PAGE, number @ ..], ..) if number.len() == 8 => {
             format!("page {} of the history", number_of(number).unwrap_or_default())
         }
         (_, Some(index), _) => format!("log entry {index}"),
         _ if memory_of(key).is_some() => {
-            format!("the memory of node-{}", memory_of(key).unwrap_or_default())
+            format!("the acknowledged watermark of node-{}", memory_of(key).unwrap_or_default())
         }
         (_, _, Some(id)) => format!("the header of snapshot {id}"),
         ([CHUNK, rest @ ..], ..) if rest.len() == 12 => {
@@ -210,6 +210,6 @@ mod tests {
     fn a_key_says_what_it_is() {
         assert_eq!(describe(&entry(17)), "log entry 17");
         assert_eq!(describe(&chunk(2, 3)), "chunk 3 of snapshot 2");
-        assert_eq!(describe(&memory(2)), "the memory of node-2");
+        assert_eq!(describe(&memory(2)), "the acknowledged watermark of node-2");
     }
 }

@@ -123,7 +123,7 @@ impl Front {
     /// # Errors
     /// [`CodecError`] says what is wrong with it.
     pub fn decode(begins: &[u8]) -> Result<Self, CodecError> {
-        let cut_short = || BACKUP.damaged("it is cut short".to_owned());
+        let cut_short = || BACKUP.damaged("it is truncated".to_owned());
         let rest = BACKUP.body(begins)?;
         let (length, rest) = rest.split_first_chunk().ok_or_else(cut_short)?;
         let length = u32::from_le_bytes(*length) as usize;
@@ -157,7 +157,7 @@ impl Backup {
         let found = snapshot.len() as u64;
         if found != header.bytes {
             let bytes = header.bytes;
-            return Err(BACKUP.damaged(format!("it holds {found} bytes of a ledger of {bytes}")));
+            return Err(BACKUP.damaged(format!("it holds {found} of the ledger's {bytes} bytes")));
         }
         if Sha256::digest(&snapshot)[..] != header.digest {
             return Err(BACKUP.damaged("the checksum of its ledger does not match".to_owned()));
@@ -166,7 +166,7 @@ impl Backup {
         let Header { bytes, digest, taken, version, .. } = &header;
         let of_it = Header::of(&ledger.still(), (*bytes, *digest), *taken, version);
         if of_it.as_ref() != Some(&header) {
-            return Err(BACKUP.damaged("its header is of another ledger".to_owned()));
+            return Err(BACKUP.damaged("its header belongs to another ledger".to_owned()));
         }
         Ok(Self { header, ledger, snapshot })
     }

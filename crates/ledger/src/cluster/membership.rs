@@ -93,9 +93,9 @@ impl fmt::Display for Departure {
         match self {
             Self::ReplacedBy(new) => write!(f, "was replaced by {new}"),
             Self::Abandoned { stays } => {
-                write!(f, "was to replace {stays}, which was given up")
+                write!(f, "was to replace {stays}, but the replacement was cancelled")
             }
-            Self::LeftBehind => f.write_str("was left behind when a backup was restored"),
+            Self::LeftBehind => f.write_str("was removed when a backup was restored"),
         }
     }
 }

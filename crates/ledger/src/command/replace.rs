@@ -83,7 +83,7 @@ pub struct RepairShare {
 pub enum ReplacementRefusal {
     /// One at a time.
     #[error(
-        "{old} is being replaced by {new}: go on with `trine cluster replace {} {}`, or give it up with --undo", old.0, new.0
+        "{old} is being replaced by {new}: continue with `trine cluster replace {} {}`, or cancel with --undo", old.0, new.0
     )]
     UnderWay {
         /// The member that is to go.
@@ -109,7 +109,7 @@ pub enum ReplacementRefusal {
     },
     /// A container belongs to one node for ever.
     #[error(
-        "container {container} of {node} was another node's: a data directory was copied; start the new node with an empty one"
+        "container {container} of {node} belonged to another node: a data directory was copied; start the new node with an empty one"
     )]
     ContainerUsed {
         /// The new node.
@@ -135,7 +135,7 @@ pub enum ReplacementRefusal {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum RepairRefusal {
     /// Nothing is lost.
-    #[error("{node} has its share of license {license}: nothing is to be repaired")]
+    #[error("{node} has its share of license {license}: there is nothing to repair")]
     HasShare {
         /// The license.
         license: LicenseId,
@@ -144,7 +144,7 @@ pub enum RepairRefusal {
     },
     /// No operator allowed it.
     #[error(
-        "no operator ordered a share of license {license} for {node}: `trine license repair` does"
+        "no operator requested a repair of {node}'s share of license {license}: run `trine license repair`"
     )]
     NotOrdered {
         /// The license.
@@ -154,7 +154,7 @@ pub enum RepairRefusal {
     },
     /// What was lost was withdrawn, and made again it would be the same share.
     #[error(
-        "the share of license {license} that {node} lacks was withdrawn, and made again it would be the same share: have the vendor issue the license anew (`trine license request`)"
+        "the share of license {license} that {node} lacks was withdrawn, and a repair would recreate the same share: have the vendor reissue the license (`trine license request`)"
     )]
     Withdrawn {
         /// The license.
@@ -164,7 +164,7 @@ pub enum RepairRefusal {
     },
     /// One of the two that would make it may not: its own share was withdrawn.
     #[error(
-        "the share of license {license} that {node} lacks cannot be made again: {helper} would have to help, and its share was withdrawn; have the vendor issue the license anew (`trine license request`)"
+        "the share of license {license} that {node} lacks cannot be repaired: that needs the share of {helper}, which was withdrawn; have the vendor reissue the license (`trine license request`)"
     )]
     HelperWithdrawn {
         /// The license.
@@ -176,7 +176,7 @@ pub enum RepairRefusal {
     },
     /// Fewer than two shares are left to make it from.
     #[error(
-        "the share of license {license} that {node} lacks cannot be made again: that takes two shares, and another member has none either; have the vendor issue the license anew (`trine license request`)"
+        "the share of license {license} that {node} lacks cannot be repaired: that takes two shares, and another member has none either; have the vendor reissue the license (`trine license request`)"
     )]
     TooFewShares {
         /// The license.
@@ -196,7 +196,7 @@ pub enum RepairRefusal {
     },
     /// It is none of this license's shares, another member's, or sealed to another container.
     #[error(
-        "what was offered is no share of license {license} that {node} may hold: ask the vendor for a package made from `trine license request`"
+        "the offered share of license {license} is not valid for {node}: ask the vendor for a package made from `trine license request`"
     )]
     NoFreePlace {
         /// The license.

@@ -116,7 +116,7 @@ impl<'de> Deserialize<'de> for Blob {
 pub enum RestoreRefusal {
     /// Whoever is formed keeps what it has.
     #[error(
-        "this is cluster {cluster} and it is formed: a backup is restored into three nodes that are not (stop all three, put their data directories aside, start them with empty ones)"
+        "cluster {cluster} is already formed: a restore needs three empty nodes (stop all three, move their data directories aside, start them with empty ones)"
     )]
     Formed {
         /// What it is.
@@ -136,13 +136,13 @@ pub enum RestoreRefusal {
         number: u32,
     },
     /// The end came before all parts did.
-    #[error("{missing} parts of the backup are missing; go on with `trine cluster restore`")]
+    #[error("{missing} parts of the backup are missing; continue with `trine cluster restore`")]
     Incomplete {
         /// How many.
         missing: u32,
     },
     /// All parts are there and do not make the backup.
-    #[error("the backup does not hold: {detail}; nothing was restored, take another backup")]
+    #[error("the backup is invalid: {detail}; nothing was restored, use another backup")]
     Damaged {
         /// What is wrong with it.
         detail: String,
@@ -167,7 +167,7 @@ pub enum RestoreRefusal {
     },
     /// So many nodes and containers are gone that no more can be remembered.
     #[error(
-        "the backup's cluster remembers nodes that are gone, up to its limit of {limit}, and has no room for more; form a new cluster with `trine cluster init`, and have the vendor issue for it"
+        "the backup's cluster has reached the limit of {limit} removed nodes; form a new cluster with `trine cluster init`, and have the vendor issue licenses for it"
     )]
     TooManyGone {
         /// The limit.
@@ -175,7 +175,7 @@ pub enum RestoreRefusal {
     },
     /// Epochs rise, and with them tokens.
     #[error(
-        "epoch {asked} is not above {backup}, the highest that the backup's tokens are of; leave --epoch out, or give a higher one"
+        "epoch {asked} is not above {backup}, the highest epoch of the backup's tokens; leave --epoch out, or give a higher one"
     )]
     EpochNotAbove {
         /// The backup's, or that of its last token if that is higher.
@@ -185,7 +185,7 @@ pub enum RestoreRefusal {
     },
     /// Nobody who knows of the earlier attempt would hear who does not.
     #[error(
-        "epoch {asked} is below {begun}, which a restore began with here before: leave --epoch out, or give {begun} or more"
+        "epoch {asked} is below {begun}, the epoch of an earlier restore attempt here: leave --epoch out, or give {begun} or more"
     )]
     EpochBelowBegun {
         /// The highest that any restore began with.
@@ -195,7 +195,7 @@ pub enum RestoreRefusal {
     },
     /// Its tokens would not be safe numbers for every reader of JSON.
     #[error(
-        "epoch {asked} is above the highest, {highest}; see to the nodes' clocks, or give --epoch"
+        "epoch {asked} is above the maximum, {highest}; check the nodes' clocks, or give --epoch"
     )]
     EpochTooHigh {
         /// The plan's.
@@ -205,7 +205,7 @@ pub enum RestoreRefusal {
     },
     /// Longer than any lease may live.
     #[error(
-        "{quiet_ms} ms without grants are more than the longest TTL, {longest_ms} ms; ask for less"
+        "a grant freeze of {quiet_ms} ms exceeds the longest TTL, {longest_ms} ms; use a shorter one"
     )]
     QuietTooLong {
         /// The plan's.
@@ -214,14 +214,16 @@ pub enum RestoreRefusal {
         longest_ms: u64,
     },
     /// Over the stated limit, or empty.
-    #[error("a backup of {bytes} bytes is not restored: it has 1 to {RESTORE_BYTES_MAX} bytes")]
+    #[error(
+        "cannot restore a backup of {bytes} bytes: the size must be 1 to {RESTORE_BYTES_MAX} bytes"
+    )]
     Size {
         /// The plan's.
         bytes: u64,
     },
     /// Ids are never given again.
     #[error(
-        "{node} was a member of this cluster once and was replaced; its id is never given again: configure the node with another"
+        "{node} was a member of this cluster once and was replaced; its id cannot be reused: configure the node with another"
     )]
     Retired {
         /// Who.
@@ -229,7 +231,7 @@ pub enum RestoreRefusal {
     },
     /// A container belongs to one node for ever.
     #[error(
-        "{node} shows container {container}, which is {owner}'s in the backup: put {node}'s own container file into its data directory, or empty that directory and enroll the container it makes then; nothing was restored"
+        "{node} presents container {container}, which is {owner}'s in the backup: put {node}'s own container file into its data directory, or empty that directory and enroll the new container; nothing was restored"
     )]
     ContainerOfAnother {
         /// The node.

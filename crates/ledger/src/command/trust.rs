@@ -50,7 +50,7 @@ pub enum AnchorId {
 pub enum TrustRefusal {
     /// The stated number of vendors or CAs.
     #[error(
-        "{limit} {what} are trusted already, the limit; remove one that is no longer needed (see `trine trust list`)"
+        "the limit of {limit} trusted {what} is reached; remove one that is no longer needed (see `trine trust list`)"
     )]
     Full {
         /// `vendors` or `cluster CAs`.
@@ -67,11 +67,11 @@ pub enum TrustRefusal {
         length: u64,
     },
     /// Nobody could be let in any more.
-    #[error("it is the only cluster CA; add another before with `trine trust rotate`")]
+    #[error("it is the only cluster CA; add another first with `trine trust rotate`")]
     LastCa,
     /// Members' certificates are under it.
     #[error(
-        "the certificates of {} are under it: give each one under another trusted CA, or replace the node (see `trine trust list`)",
+        "the certificates of {} were issued by it: give each node a certificate from another trusted CA, or replace the node (see `trine trust list`)",
         list(nodes)
     )]
     CaInUse {

@@ -24,7 +24,7 @@ use crate::usage::audit::Ends;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
     /// Not this kind of file.
-    #[error("these bytes are not a {what}; the file is another's or damaged")]
+    #[error("these bytes are not a {what}; the file is damaged or of another type")]
     Magic {
         /// What was expected.
         what: &'static str,
@@ -43,7 +43,7 @@ pub enum CodecError {
     },
     /// Written under a feature level that this build does not know.
     #[error(
-        "this {what} is of feature level {found} and this build knows levels up to {known}; start the newer build again"
+        "this {what} has feature level {found} and this build supports levels up to {known}; start the newer build again"
     )]
     Level {
         /// What was read.
@@ -54,7 +54,7 @@ pub enum CodecError {
         known: Level,
     },
     /// Does not decode.
-    #[error("the {what} is damaged, or a development build of another day wrote it: {detail}")]
+    #[error("the {what} is damaged, or an incompatible development build wrote it: {detail}")]
     Damaged {
         /// What was read.
         what: &'static str,
@@ -148,7 +148,9 @@ impl Format {
         }
         let value = self.decode(body)?;
         if level_of(&value) != found {
-            return Err(self.damaged("it states another level than it has".to_owned()));
+            return Err(
+                self.damaged("its declared feature level does not match its contents".to_owned())
+            );
         }
         Ok(value)
     }
@@ -231,7 +233,7 @@ pub(crate) fn snapshot_pieces(state: State) -> impl Iterator<Item = Vec<u8>> {
 /// Reads a state whose checksum and hash hold.
 pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<State, CodecError> {
     SNAPSHOT.body(bytes)?;
-    let cut_short = || SNAPSHOT.damaged("it is cut short".to_owned());
+    let cut_short = || SNAPSHOT.damaged("it is truncated".to_owned());
     let (summed, checksum) = bytes.split_last_chunk::<32>().ok_or_else(cut_short)?;
     if Sha256::digest(summed)[..] != checksum[..] {
         return Err(SNAPSHOT.damaged("its checksum does not match".to_owned()));
@@ -239,7 +241,7 @@ pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<State, CodecError> {
     let (file, hash) = summed.split_last_chunk::<32>().ok_or_else(cut_short)?;
     let state: State = SNAPSHOT.decode_at(file, |state: &State| state.scalars.level)?;
     if state.hash() != *hash {
-        return Err(SNAPSHOT.damaged("its state does not have the hash it says".to_owned()));
+        return Err(SNAPSHOT.damaged("its state does not match its recorded hash".to_owned()));
     }
     Ok(state)
 }

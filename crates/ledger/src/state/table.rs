@@ -153,7 +153,7 @@ where
     type Value = Table<K, V, KIND>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a map with rising keys")
+        f.write_str("a map with ascending keys")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
@@ -161,7 +161,7 @@ where
         while let Some((key, value)) = map.next_entry::<K, V>()? {
             table.sum.add(Self::Value::item(&key, &value));
             if !table.entries.push(key, value) {
-                return Err(A::Error::custom("keys do not rise"));
+                return Err(A::Error::custom("keys are not in ascending order"));
             }
         }
         Ok(table)

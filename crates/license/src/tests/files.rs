@@ -113,7 +113,7 @@ fn a_damaged_file_still_says_what_it_was() {
     let Contents::Unreadable { reason, .. } = inspection.contents else {
         panic!("not readable");
     };
-    assert!(reason.contains("cut short after 100 bytes"), "{reason}");
+    assert!(reason.contains("truncated after 100 bytes"), "{reason}");
 }
 
 #[test]

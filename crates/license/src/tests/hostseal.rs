@@ -98,7 +98,7 @@ fn another_host_is_told_what_is_missing() {
     let sealed = sealed(&mut world, &Traits::of(without_key()), Tolerance::Medium);
     let other = Traits::of([Trait::new(TraitKind::MachineId, "machine id", *b"another")]);
     let said = sealed.open(&other).expect_err("another host").to_string();
-    for part in ["weight 0 of the 9", "gone: machine id, board serial", "new: machine id"] {
+    for part in ["weight 0, and 9 is needed", "gone: machine id, board serial", "new: machine id"] {
         assert!(said.contains(part), "{part:?} is not in {said:?}");
     }
 }

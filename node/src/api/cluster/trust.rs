@@ -26,7 +26,7 @@ pub(super) fn read_id(kind: &str, digest: &str) -> Result<AnchorId, String> {
     match kind {
         VENDOR => Ok(AnchorId::Vendor(digest)),
         CA => Ok(AnchorId::ClusterCa(digest)),
-        other => Err(format!("{other:?} is no kind of trust: it is {VENDOR:?} or {CA:?}")),
+        other => Err(format!("unknown kind of trust root {other:?}: use {VENDOR:?} or {CA:?}")),
     }
 }
 

@@ -73,7 +73,7 @@ impl Arrivals {
                 Stage::Received(theirs) if rank(vote) >= rank(*theirs) => {}
                 // Two of one term have no order, because there is but one.
                 Stage::Received(_) => {
-                    begun = Err(Status::aborted("another leader's snapshot is on its way in"));
+                    begun = Err(Status::aborted("another leader's snapshot is being received"));
                     return false;
                 }
             }
@@ -132,7 +132,7 @@ impl Arrival {
 
     fn stalled(&self, received: usize, announced: u64) -> Status {
         let (from, term) = (self.vote.leader_id().node_id(), self.vote.leader_id().term);
-        tracing::warn!(from, term, received, announced, "a snapshot that stalled is given up");
+        tracing::warn!(from, term, received, announced, "aborting a stalled snapshot transfer");
         Status::aborted(format!("no byte of this snapshot came for {STALL_MAX:?}"))
     }
 

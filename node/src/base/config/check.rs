@@ -196,12 +196,13 @@ impl Config {
     pub(crate) fn data_folder(&self) -> Result<(), ConfigError> {
         let Some(exists) = self.data.ancestors().find(|path| path.exists()) else { return Ok(()) };
         if !exists.is_dir() {
-            let rule = "a file stands in the way of this folder; name another, or move the file";
+            let rule =
+                "a file exists where this directory should be; use another path, or move the file";
             return Err(self.wrong("data", shown(&self.data), rule));
         }
         access(exists, AccessFlags::W_OK | AccessFlags::X_OK).map_err(|errno| {
             let rule = format!(
-                "whoever runs this may not write to {} ({}); run it as the user that the node's \
+                "the current user cannot write to {} ({}); run it as the user that the node's \
                  service runs as (`sudo -u USER trine node …`), and give that user the folder \
                  (`chown -R USER: {}`)",
                 exists.display(),
@@ -232,7 +233,7 @@ impl Config {
         let Ok(metadata) = std::fs::metadata(path) else { return Ok(()) };
         if metadata.permissions().mode() & 0o007 != 0 {
             let rule = format!(
-                "every user of this machine can get at the private key; run `chmod o= {}`",
+                "every user of this machine can access the private key; run `chmod o= {}`",
                 path.display()
             );
             return Err(self.wrong(key, shown(path), rule));

@@ -146,8 +146,8 @@ impl Reader<'_> {
             let Ok(reached_by) = reached.parse::<SocketAddr>() else { continue };
             if listens.ip().is_loopback() && !reached_by.ip().is_loopback() {
                 let rule = format!(
-                    "nobody reaches {reached} there, which is this node's {name} address in \
-                     [[members]]; listen on {} or on 0.0.0.0",
+                    "it does not accept connections to {reached}, which is this node's {name} \
+                     address in [[members]]; listen on {} or on 0.0.0.0",
                     reached_by.ip()
                 );
                 return Err(self.wrong(&format!("listen.{name}"), quoted(listens), rule));
@@ -235,8 +235,8 @@ impl Reader<'_> {
 
     fn vendor_roots(&self, table: TrustTable) -> Result<Vec<PathBuf>, ConfigError> {
         if table.vendor_roots.is_empty() {
-            let rule = "name the trust root of at least one vendor; \
-                        its file comes from whoever sells you licenses";
+            let rule = "name the trust root of at least one vendor; get the file from your license \
+                        vendor";
             return Err(self.wrong("trust.vendor_roots", "[]", rule));
         }
         let count = table.vendor_roots.len();
@@ -285,7 +285,7 @@ impl Reader<'_> {
             && table.connections_per_address.is_some()
         {
             let rule = format!(
-                "more than limits.connections = {}; one address cannot have more than all",
+                "more than limits.connections = {}; the limit per address cannot exceed the total",
                 limits.connections
             );
             let value = limits.connections_per_address;

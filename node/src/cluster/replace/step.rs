@@ -82,33 +82,37 @@ impl Step {
             Self::NeedSurvivor { node } => (
                 "waiting",
                 format!(
-                    "node-{node} is silent, and without {old} only one node would be left: \
-                     bring node-{node} back first; if it is node-{node} that is lost, replace \
-                     that one"
+                    "node-{node} is not responding, and without {old} only one node would be left: \
+                     bring node-{node} back first; if it is node-{node} that is lost, replace that \
+                     one"
                 ),
             ),
-            Self::Begin => ("begun", format!("{new} is asked who it is")),
+            Self::Begin => ("begun", format!("checking the identity of {new}")),
             Self::HandOver { to } => {
-                ("handing-over", format!("{old} leads; node-{to} is to lead instead"))
+                ("handing-over", format!("transferring leadership from {old} to node-{to}"))
             }
-            Self::Teach => ("joining", format!("{new} is sent the log")),
+            Self::Teach => ("joining", format!("replicating the log to {new}")),
             Self::Wait { node, behind } => {
                 ("catching-up", format!("node-{node} is {behind} entries behind"))
             }
             Self::NeedNewcomer { behind } => (
                 "catching-up",
                 format!(
-                    "{new} does not answer (is it started?) and is {behind} entries behind: \
-                     start it, or give it up with --undo"
+                    "{new} does not answer (is it started?) and is {behind} entries behind: start \
+                     it, or cancel with --undo"
                 ),
             ),
             Self::Switch { .. } => ("switching", format!("the vote of {old} goes to {new}")),
-            Self::Settle => ("switching", format!("{new} votes once a quorum knows of it")),
-            Self::Finish => ("switching", format!("{new} votes, which the ledger is to be told")),
-            Self::Done => ("done", format!("{new} has the place of {old}")),
+            Self::Settle => {
+                ("switching", format!("{new} becomes a voter once a quorum commits the change"))
+            }
+            Self::Finish => {
+                ("switching", format!("{new} is a voter; recording that in the ledger"))
+            }
+            Self::Done => ("done", format!("{new} has replaced {old}")),
             Self::TooLate => ("switching", format!("{new} votes already")),
-            Self::Dismiss => ("leaving", format!("{new} is sent the log no more")),
-            Self::Abandon => ("undone", format!("{old} stays, and {new} is gone")),
+            Self::Dismiss => ("leaving", format!("stopping replication to {new}")),
+            Self::Abandon => ("undone", format!("{old} stays, and {new} is removed")),
         }
     }
 }

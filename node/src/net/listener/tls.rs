@@ -51,15 +51,17 @@ pub struct TlsIncoming {
 /// Why a connection was closed at the door.
 #[derive(Debug, thiserror::Error)]
 enum Refused {
-    #[error("nothing came of it within {} ms", .0.as_millis())]
+    #[error("the handshake did not finish within {} ms", .0.as_millis())]
     TooSlow(Duration),
     #[error(transparent)]
     Proxy(#[from] ProxyError),
     #[error("its address has too many connections")]
     TooManyFromAddress,
-    #[error("it showed no certificate, and so have a quarter of all connections there may be")]
+    #[error(
+        "it presented no certificate, and such connections already use a quarter of the connection limit"
+    )]
     TooManyAnonymous,
-    #[error("it is of a node that is gone, which has as many as it takes to be told so")]
+    #[error("it comes from a removed node that has reached its connection limit")]
     TooManyOfGone,
     #[error("its certificate is not a node's")]
     NoNode,

@@ -40,14 +40,14 @@ impl Acquaintances {
             self.known().entry(node).or_default().met = None;
             match unmet {
                 Unmet::OtherCluster { .. } if is_news => {
-                    tracing::warn!(%unmet, "a member is of another cluster");
+                    tracing::warn!(%unmet, "a member belongs to another cluster");
                 }
                 Unmet::BeforeRestore { node, theirs } if is_news => {
-                    tracing::warn!(%node, epoch = theirs, "a node's data is from before the cluster was restored; it is not heard");
+                    tracing::warn!(%node, epoch = theirs, "a node's data is from before the cluster was restored; its messages are ignored");
                 }
                 Unmet::AfterRestore { node: by, theirs } => {
                     if is_news {
-                        tracing::warn!(node = %by, epoch = theirs, "the cluster was restored since this node's data was written, as that member says; nothing is granted or renewed while it is up");
+                        tracing::warn!(node = %by, epoch = theirs, "a member reports that the cluster was restored after this node's data was written; nothing is granted or renewed while that member is up");
                     }
                     self.hear_witnesses();
                     self.ask_again(node);

@@ -103,7 +103,7 @@ impl Acquaintances {
                 let now = Instant::now();
                 let since = *self.known().entry(witness).or_default().objects.get_or_insert(now);
                 if since == now {
-                    tracing::warn!(%by, %address, "another process answers as this node; it is looked for once more");
+                    tracing::warn!(%by, %address, "another process answers as this node; checking again");
                 }
                 let told = format!("another process runs as {node} at {address}");
                 if since.elapsed() >= SECOND_LOOK {
@@ -149,7 +149,7 @@ impl Acquaintances {
         };
         if is_welcome && !is_disputed && self.inner.clearance.give() {
             let kept = self.inner.log.promise();
-            tracing::info!(%kept, "a peer knows this node; it takes part");
+            tracing::info!(%kept, "a peer accepted this node's state; startup fencing is complete");
         }
     }
 

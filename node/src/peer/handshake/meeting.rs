@@ -42,7 +42,7 @@ impl Acquaintances {
         let is_claimed = Incarnation::from_wire(&there.incarnation) == Some(claimed);
         judge(NodeId(node), is_claimed, &address, remembered, kept)?;
         self.known().entry(node).or_default().met = Some(claimed);
-        tracing::debug!(node, %address, %kept, "met a node");
+        tracing::debug!(node, %address, %kept, "peer handshake completed");
         Ok(())
     }
 
@@ -61,7 +61,7 @@ impl Acquaintances {
         let Some((mut client, address)) = self.inner.peers.afresh(node) else {
             return Err(unreached(
                 "an address",
-                "it is not a node of this cluster, as far as is known here".to_owned(),
+                "it is not a known member of this cluster".to_owned(),
             ));
         };
         match tokio::time::timeout(MEET_MAX, client.present(PresentRequest {})).await {
@@ -94,7 +94,7 @@ impl Acquaintances {
         let it = known.entry(node).or_default();
         (it.met, it.rewrote) = (None, Some((process, at)));
         let unmet = Unmet::Rewrote { node: NodeId(node), at };
-        tracing::error!(%unmet, "a leader has forgotten what it wrote; it is told to stop");
+        tracing::error!(%unmet, "a leader has lost log entries that it wrote; it is told to stop");
         Err(unmet)
     }
 }

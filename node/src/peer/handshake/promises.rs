@@ -95,7 +95,7 @@ impl Acquaintances {
         if shown < remembered {
             self.known().entry(node).or_default().met = None;
             let unmet = Unmet::ShowsLess { node: NodeId(node), remembered, shown };
-            tracing::debug!(%unmet, "a message does not count");
+            tracing::debug!(%unmet, "peer message rejected");
             return Err(unmet);
         }
         Ok(())
@@ -116,7 +116,7 @@ impl Acquaintances {
         if (lately..remembered).contains(&shown) {
             self.hear(node, told_of(self.inner.node.0, promises), origin);
             self.require_cleared()?;
-            tracing::debug!(node, %shown, %remembered, "a message was overtaken and does not count");
+            tracing::debug!(node, %shown, %remembered, "out-of-order peer message ignored");
             return Err(Unmet::Overtaken { node: NodeId(node) });
         }
         self.compare(node, message, remembered)

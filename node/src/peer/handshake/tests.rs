@@ -286,7 +286,7 @@ async fn a_leader_that_writes_a_log_id_twice_is_heard_no_more() {
     let leader = Node::cleared().await;
     leader.acquaintances.answered(3, reply).expect("understood");
     let said = leader.denied().expect("it stops").to_string();
-    for part in ["has lost data", "node-3 holds another log entry 1 of term 5", "replace"] {
+    for part in ["has lost data", "node-3 holds a different log entry 1 of term 5", "replace"] {
         assert!(said.contains(part), "{part:?} is not in {said:?}");
     }
 }
@@ -498,9 +498,11 @@ async fn a_node_of_another_cluster_is_called_so_and_is_neither_heard_nor_a_witne
         let remembered = Some(to_wire(held(40, 900)));
         let reply = HelloReply { remembered, origin: origin.clone(), ..HelloReply::default() };
         let said = node.acquaintances.answered(3, reply).unwrap_err();
-        for part in
-            ["node-3 is of cluster 0202", "this node's data is of cluster 0101", "[[members]]"]
-        {
+        for part in [
+            "node-3 belongs to cluster 0202",
+            "this node's data belongs to cluster 0101",
+            "[[members]]",
+        ] {
             assert!(said.contains(part), "{part:?} is not in {said:?}");
         }
         assert!(!node.acquaintances.has_met(3, met), "not even as it was");

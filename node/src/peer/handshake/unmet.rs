@@ -11,11 +11,11 @@ use crate::store::watermark::Promise;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unmet {
     /// It shows no incarnation.
-    #[error("the caller does not say which process it is; run matching versions")]
+    #[error("the caller did not identify its process; run matching versions")]
     Nameless,
     /// Nobody answers where it should be.
     #[error(
-        "{node} is not reached at {address}: {reason}; a node takes part only if the others reach it at its member address"
+        "{node} is unreachable at {address}: {reason}; the other nodes must be able to reach it at its member address"
     )]
     Unreached {
         /// Who.
@@ -35,7 +35,7 @@ pub(crate) enum Unmet {
     },
     /// Another process answers there, and has lost data: it displaces nobody.
     #[error(
-        "the process that answers as {node} at {address} acknowledged {remembered} and keeps {kept}"
+        "the process that answers as {node} at {address} acknowledged {remembered} but has stored {kept}"
     )]
     LostDataThere {
         /// Who.
@@ -48,7 +48,7 @@ pub(crate) enum Unmet {
         kept: Promise,
     },
     /// It has lost data.
-    #[error("{node} acknowledged {remembered} and keeps {kept}")]
+    #[error("{node} acknowledged {remembered} but has stored {kept}")]
     LostData {
         /// Who.
         node: NodeId,
@@ -59,7 +59,9 @@ pub(crate) enum Unmet {
     },
     /// What came from it shows less than it promised. A message that was
     /// overtaken does too, so this is a reason to look and no more.
-    #[error("{node} shows {shown} and promised {remembered}; it is to be met again")]
+    #[error(
+        "{node} reports {shown} but acknowledged {remembered}; the peer handshake must be repeated"
+    )]
     ShowsLess {
         /// Who.
         node: NodeId,
@@ -76,7 +78,7 @@ pub(crate) enum Unmet {
     },
     /// Its data is from before a restore.
     #[error(
-        "{node}'s data is from before the cluster was restored: it is of epoch {theirs}, and a later one is known here"
+        "{node}'s data is from before the cluster was restored: it has epoch {theirs}, and a later one is known here"
     )]
     BeforeRestore {
         /// Who.
@@ -86,7 +88,7 @@ pub(crate) enum Unmet {
     },
     /// It says that this node's data is.
     #[error(
-        "this node's data is of an earlier epoch than {node}'s, {theirs}: the cluster was restored since"
+        "this node's data has an earlier epoch than {node}'s, {theirs}: the cluster was restored since"
     )]
     AfterRestore {
         /// Who.
@@ -97,8 +99,9 @@ pub(crate) enum Unmet {
     /// Its data is of another cluster. Neither is to hear the other, and which of
     /// the two is in the wrong place is not known here.
     #[error(
-        "{node} is of cluster {theirs}, and this node's data is of cluster {ours}; neither hears the other. \
-         Correct the address of {node} in [[members]], or give the one that is in the wrong place the data directory of its own cluster"
+        "{node} belongs to cluster {theirs}, and this node's data belongs to cluster {ours}; they \
+         ignore each other. Correct the address of {node} in [[members]], or start the misplaced \
+         node with the data directory of the right cluster"
     )]
     OtherCluster {
         /// Who.
@@ -109,7 +112,7 @@ pub(crate) enum Unmet {
         theirs: ClusterId,
     },
     /// It wrote a log id twice, so it has forgotten what it wrote first.
-    #[error("{node} sends another {} than it sent before", entry(*at))]
+    #[error("{node} sent a different {} than it sent before", entry(*at))]
     Rewrote {
         /// Who.
         node: NodeId,
@@ -117,7 +120,7 @@ pub(crate) enum Unmet {
         at: LogId,
     },
     /// It was not cleared, or no longer is.
-    #[error("this node takes no part")]
+    #[error("this node is not participating in the cluster")]
     NotCleared,
 }
 

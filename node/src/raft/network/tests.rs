@@ -192,7 +192,7 @@ async fn a_snapshot_that_is_taken_slowly_is_not_given_up() {
     send(limit / 20).await.expect("it goes on");
     assert!(began.elapsed() > 2 * limit);
     let stalled = send(100 * limit).await.expect_err("nothing goes on");
-    assert!(stalled.to_string().contains("not taken in time"), "{stalled}");
+    assert!(stalled.to_string().contains("not accepted in time"), "{stalled}");
 }
 
 /// Raft purges nothing that a stream has yet to bring, so a stream on which the peer never

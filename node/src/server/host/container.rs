@@ -45,8 +45,7 @@ pub(super) async fn open(
     let has_voted = disk.get(keys::vote()).await.map_err(OpenError::from)?.is_some();
     // A node that has voted had one, and its shares are sealed to it.
     if has_voted {
-        let gone =
-            "it is gone, though the log beside it is not; restore it from this node's own backup";
+        let gone = "it is missing, but the data directory has a log; restore it from this node's own backup";
         return Err(failed(gone.to_owned()));
     }
     let container = Container::create(act, &mut EntropyRng(entropy.clone()));

@@ -55,7 +55,7 @@ fn in_words(error: io::Error, id: u64, address: &str) -> io::Error {
         _ => return error,
     };
     let what = format!(
-        "{who} answers at {address}, where node-{id} was looked for: correct the address, or the certificate that is shown there"
+        "{who} answers at {address}, where node-{id} was expected: correct the address, or the certificate of that server"
     );
     io::Error::new(error.kind(), what)
 }
@@ -130,7 +130,7 @@ mod tests {
         let (ours, theirs) = (ours.expect("a CA"), theirs.expect("a CA"));
         assert_eq!(said(&ours, &ours, 2).await, Ok(()));
         let another = said(&ours, &ours, 4).await.unwrap_err();
-        assert!(another.starts_with("node-2 answers at THERE, where node-4 was looked for"));
+        assert!(another.starts_with("node-2 answers at THERE, where node-4 was expected"));
         let stranger = said(&ours, &theirs, 2).await.unwrap_err();
         assert!(stranger.contains("of a CA that this cluster does not trust answers at THERE"));
         assert!(stranger.contains("correct the address"), "{stranger}");

@@ -67,7 +67,7 @@ impl Reload {
             };
             let files = reload.clone().off_the_runtime(Self::digest).await;
             if is_wished {
-                tracing::info!("the certificate files are read again, as asked for");
+                tracing::info!("reloading the certificate files on request");
                 // Whoever asks says that they are in place.
                 settling = Settling::new(files);
             }
@@ -152,7 +152,7 @@ impl Reload {
         self.metrics.certificate_reloaded("refused");
         tracing::error!(
             reason,
-            "the certificate files changed and are not taken; the certificate in use stays. See `trine node --check`"
+            "the changed certificate files were rejected; keeping the current certificate. See `trine node --check`"
         );
     }
 }

@@ -48,7 +48,7 @@ impl Host {
             tracing::warn!(
                 gone = gone.join(", "),
                 new = new.join(", "),
-                "the host has changed; the container is sealed to it as it is today"
+                "the host has changed; the container is resealed to the new host fingerprint"
             );
         }
         if gone.is_empty() && new.is_empty() && *tolerance == self.tolerance {
@@ -66,7 +66,7 @@ impl Host {
     ) -> Result<(), HostError> {
         if self.traits.weight() == 0 {
             tracing::warn!(
-                "this host shows nothing that the container could be sealed to, so a copy of the data directory opens anywhere; name a key file in the configuration (container.key_file)"
+                "this host has no fingerprint to seal the container to, so a copy of the data directory opens anywhere; name a key file in the configuration (container.key_file)"
             );
         }
         let rng = &mut EntropyRng(entropy.clone());
@@ -75,7 +75,7 @@ impl Host {
             failed(path, "it cannot be sealed: the system's randomness is broken".to_owned())
         })?;
         container::keep(path, &sealed.encode()).map_err(|error| {
-            let advice = "see to space and permissions there and start the node again";
+            let advice = "check free space and permissions there and start the node again";
             failed(path, format!("cannot write it: {error}; {advice}"))
         })
     }

@@ -24,7 +24,7 @@ pub enum Fault {
         found: u64,
     },
     /// A page was altered: the one after it, or the ledger, knows another hash.
-    #[error("page {number} was altered: it is not the page that {witness} names before it")]
+    #[error("page {number} was altered: it does not match the hash recorded in {witness}")]
     Altered {
         /// The page.
         number: u64,
@@ -52,7 +52,7 @@ pub enum Fault {
         what: String,
     },
     /// The records do not come to the seats that live now.
-    #[error("the records do not come to the ledger's live seats: {what}")]
+    #[error("the records do not match the ledger's live seats: {what}")]
     Outcome {
         /// What differs.
         what: String,

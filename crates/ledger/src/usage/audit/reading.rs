@@ -116,10 +116,10 @@ impl Auditor {
         }
         // Where the beginning is not kept, nothing else says what may stand here.
         if page.first_record.checked_add(page.records.len() as u64).is_none() {
-            return wrong("there are no numbers for it and the records after it");
+            return wrong("its record numbers overflow");
         }
         if page.number == 0 && page.previous != GENESIS {
-            return wrong("the first page names a page before it");
+            return wrong("the first page refers to a previous page");
         }
         if self.last.is_some_and(|(_, time)| page.time < time) {
             return wrong("cluster time went back");
@@ -151,7 +151,7 @@ impl Auditor {
             }
             Fact::Denied(Denied { times, .. }) => {
                 let denied = self.seats.report.denied.checked_add(*times);
-                let too_many = || format!("it counts {times} denials, more than there can be");
+                let too_many = || format!("it counts {times} denials, more than is possible");
                 self.seats.report.denied = denied.ok_or_else(too_many)?;
                 Ok(())
             }

@@ -96,7 +96,7 @@ impl Seats {
     /// Tokens up to this one were given out before.
     pub(super) fn begin_part(&mut self, last_token: Token) -> Result<(), String> {
         if self.last_token > last_token {
-            return Err(format!("token {} was given out before", self.last_token));
+            return Err(format!("token {} was issued before", self.last_token));
         }
         self.last_token = last_token;
         Ok(())
@@ -116,7 +116,7 @@ impl Seats {
             Some(known) if *again => {
                 let said = (known.serial, known.counting, known.seats, known.serves);
                 if said != (*serial, *counting, u64::from(*seats), serves) {
-                    return Err(format!("license {license} is not as the records before it say"));
+                    return Err(format!("license {license} does not match the earlier records"));
                 }
             }
             Some(known) if known.serial >= *serial => {
@@ -149,7 +149,7 @@ impl Seats {
 
     pub(super) fn grant(&mut self, seat: &Held, time: ClusterTime) -> Result<(), String> {
         if seat.token <= self.last_token {
-            return Err(format!("token {} does not rise above {}", seat.token, self.last_token));
+            return Err(format!("token {} is not greater than {}", seat.token, self.last_token));
         }
         self.last_token = seat.token;
         let before = self.pool(&seat.product);
@@ -163,7 +163,7 @@ impl Seats {
             && taken > licensed
         {
             return Err(format!(
-                "it makes {taken} seats of {} taken, and {licensed} are licensed",
+                "it brings the seats taken of {} to {taken}, but {licensed} are licensed",
                 seat.product
             ));
         }
@@ -201,7 +201,7 @@ impl Seats {
         match self.live.get(&seat.token) {
             None => Err(format!("seat {} was not granted, or has ended", seat.token)),
             Some(known) if *known != Charged::from(seat) => {
-                Err(format!("seat {} is another's by the records before it", seat.token))
+                Err(format!("seat {} has another holder in the earlier records", seat.token))
             }
             Some(_) => Ok(()),
         }
@@ -218,7 +218,7 @@ impl Seats {
             return Err(format!("license {license} is of {}, not of {product}", terms.product));
         }
         if !terms.serves {
-            return Err(format!("license {license} did not serve"));
+            return Err(format!("license {license} was not able to grant seats"));
         }
         *terms.stations.entry(subject.clone()).or_default() += 1;
         terms.leases += 1;
@@ -242,7 +242,9 @@ impl Seats {
         let taken = terms.taken();
         if !terms.is_unlimited() && taken > terms.seats {
             let seats = terms.seats;
-            return Err(format!("it makes {taken} seats of license {license}, which has {seats}"));
+            return Err(format!(
+                "it brings the seats taken of license {license} to {taken}, but the license has {seats}"
+            ));
         }
         let exclusive = |terms: &&Terms| terms.counting == Counting::ExclusivePerStation;
         if exclusive(&terms) {
@@ -267,5 +269,5 @@ impl Seats {
 }
 
 fn unlicensed(license: &LicenseId) -> String {
-    format!("license {license} is not in force by the records before it")
+    format!("license {license} is not in force according to the earlier records")
 }
