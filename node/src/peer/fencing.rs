@@ -50,8 +50,8 @@ pub enum Denial {
         "{node} has lost data: {witness} recorded that it acknowledged {remembered}, but its data \
          directory holds {kept}; the directory was emptied, restored from an older copy, or its \
          disk lost synced writes. It must not vote under this identity again: leave it stopped and \
-         replace it (trine cluster replace {} NEW; see \"A node says it has lost data\" in the \
-         runbook){}",
+         replace it (trine cluster replace {} NEW; see \
+         docs/operate/troubleshooting.md#lost-data){}",
         node.0,
         if_restoring(*witness, kept, *epoch)
     )]
@@ -72,7 +72,7 @@ pub enum Denial {
         "{node} has lost data: {witness} holds a different {at} than this node has, and {node} \
          wrote both; its machine was rolled back to an earlier state while it was leader. It must \
          not vote under this identity again: leave it stopped and replace it (trine cluster \
-         replace {} NEW; see \"A node says it has lost data\" in the runbook)",
+         replace {} NEW; see docs/operate/troubleshooting.md#lost-data)",
         node.0
     )]
     Rewrote {
@@ -89,8 +89,8 @@ pub enum Denial {
          {} and {} have epoch {theirs}. Its contents are obsolete. Move it aside and start with \
          the directory that this node was restored with; if there is none, wipe this one except \
          for the container and its certificate, and start it; if it then says that it has lost \
-         data, replace the node (trine cluster replace {} NEW; see \"A node says its data is from \
-         before the restore\" in the runbook)",
+         data, replace the node (trine cluster replace {} NEW; see \
+         docs/operate/troubleshooting.md#data-from-before-a-restore)",
         by[0], by[1], node.0
     )]
     BeforeRestore {
@@ -107,8 +107,8 @@ pub enum Denial {
     #[error(
         "another process runs as {node} at {address}, where {witness} contacted it: this node's \
          data directory and keys exist twice. Only one of the two may run; leave this one stopped, \
-         find out which is the copy and destroy it (see \"A node says it runs twice\" in the \
-         runbook)"
+         find out which is the copy and destroy it (see \
+         docs/operate/troubleshooting.md#duplicate-node)"
     )]
     RunsElsewhere {
         /// This node.

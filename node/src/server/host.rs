@@ -74,7 +74,7 @@ pub enum HostError {
     #[error(
         "the container file {}: {other}. If the data directory was copied here, start it on its \
          original host. If the host itself has changed, undo the change or replace the node (see \
-         `trine node traits`, and \"A node says its host has changed\" in the runbook)",
+         `trine node traits` and docs/operate/move-node.md)",
         path.display()
     )]
     OtherHost {
