@@ -8,12 +8,12 @@ use crate::{commands, version};
 
 const AFTER_HELP: &str = "\
 Examples:
-  trine demo                               the main job, played on real processes
-  trine up                                 a development cluster, until Ctrl-C
-  trine cluster status                     who leads, who lives, which shares are live
+  trine demo                               show a failover on a local cluster
+  trine up                                 run a development cluster until Ctrl-C
+  trine cluster status                     show the leader, nodes and shares
   trine run cad-pro -- ./render scene.cad  hold a seat while a program runs
-  trine acquire cad-pro --wait 5m          one seat by hand, waiting in the queue
-  trine seats cad-pro                      who holds what since when until when
+  trine acquire cad-pro --wait 5m          acquire a seat, queueing if necessary
+  trine seats cad-pro                      list the seats in use
 
 Finding the server: --host, else TRINE_HOST, else CODEMETER_HOST, else the context.
 A host list works everywhere: 10.0.0.11,10.0.0.12:22450. A bare host means the
@@ -23,8 +23,7 @@ Identity: TRINE_CA with TRINE_CERT and TRINE_KEY, or with TRINE_TOKEN_FILE; else
 the context. The context is the file named by --context or TRINE_CONTEXT, else
 trine/context.toml in the user's configuration directory; `trine up` writes one.";
 
-/// Floating licenses that survive: three nodes, one split license, seats that
-/// outlive a failover.
+/// A high-availability floating-license server
 #[derive(Debug, Parser)]
 #[command(
     name = "trine",

@@ -288,7 +288,7 @@ impl DevCluster {
             operator: Some(self.pair(&Certificate::Operator(OPERATOR.to_owned()))),
         };
         let body = toml::to_string(&context)
-            .map_err(|error| Failure::failed(format!("the context does not encode: {error}")))?;
+            .map_err(|error| Failure::failed(format!("cannot encode the context: {error}")))?;
         Ok(format!("# Written by `trine up`: how clients reach the development cluster.\n{body}"))
     }
 
@@ -308,7 +308,7 @@ impl Death {
 }
 
 fn cannot_end(server: Server, error: &std::io::Error) -> Failure {
-    Failure::failed(format!("cannot end {server}: {error}"))
+    Failure::failed(format!("cannot stop {server}: {error}"))
 }
 
 /// Another base to try, well away from a port in use.
@@ -372,7 +372,7 @@ fn made(layout: &Layout, plan: &Plan) -> Result<Made, Failure> {
             ports: plan.ports.unwrap_or_else(|| Ports::from_base(wire::CLIENT_PORT)),
         };
         let text = toml::to_string(&made)
-            .map_err(|error| Failure::failed(format!("the layout does not encode: {error}")))?;
+            .map_err(|error| Failure::failed(format!("cannot encode the layout: {error}")))?;
         files::write("layout", &path, text.as_bytes(), Access::Shared, Existing::Keep)?;
         return Ok(made);
     }
@@ -381,12 +381,12 @@ fn made(layout: &Layout, plan: &Plan) -> Result<Made, Failure> {
         .ok()
         .filter(|made: &Made| made.format == Made::FORMAT)
         .ok_or_else(|| {
-            Failure::usage(format!("{} is not of this version of trine", path.display()))
+            Failure::usage(format!("{} was not written by this version of trine", path.display()))
                 .next("name another directory with --dir, or remove this one")
         })?;
     let other = |what: &str| {
         Failure::usage(format!(
-            "the development cluster in {} was made with {what}, which it keeps",
+            "the development cluster in {} was created with {what}, which cannot be changed",
             layout.dir().display()
         ))
         .next("leave the flag out, or name another directory with --dir")

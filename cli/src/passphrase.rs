@@ -50,7 +50,7 @@ pub fn find_in(
 
 fn ask(variable: &str, typing: Typing) -> Result<Zeroizing<String>, Failure> {
     let nobody = || {
-        Failure::usage("a passphrase is needed and there is no terminal to ask on")
+        Failure::usage("a passphrase is needed and there is no terminal to prompt on")
             .next(format!("give --passphrase-file, or set {variable}"))
     };
     let terminal = File::options().read(true).write(true).open("/dev/tty").map_err(|_| nobody())?;

@@ -70,7 +70,7 @@ pub fn recipients(named: &[String]) -> Result<Vec<x25519::Recipient>, Failure> {
         let lines = text.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             recipients.push(x25519::Recipient::from_str(line).map_err(|_| {
-                Failure::usage(format!("{name} holds a line that is no age recipient"))
+                Failure::usage(format!("{name} contains a line that is not an age recipient"))
                     .next("a recipient begins with age1; `trine cluster backup-key` prints one")
             })?);
         }
@@ -116,7 +116,7 @@ impl Key {
             .read_to_end(&mut bytes)
             .map_err(|error| refused(path, &DecryptError::Io(error)))?;
         if bytes.len() as u64 > bytes_max {
-            let what = format!("{} holds more than {bytes_max} bytes", path.display());
+            let what = format!("{} is larger than {bytes_max} bytes", path.display());
             return Err(Failure::refused("BACKUP_REFUSED", what));
         }
         Ok(bytes)
@@ -125,18 +125,18 @@ impl Key {
     fn identities(&self, is_scrypt: bool) -> Result<Vec<Box<dyn age::Identity>>, Failure> {
         match self {
             Self::Identity(_) if is_scrypt => {
-                Err(Failure::usage("the backup is sealed with a passphrase, not to a key")
+                Err(Failure::usage("the backup is encrypted with a passphrase, not to a key")
                     .next(format!("give --passphrase, or set {PASSPHRASE}")))
             }
             Self::Passphrase(_) if !is_scrypt => {
-                Err(Failure::usage("the backup is sealed to a key, not with a passphrase")
+                Err(Failure::usage("the backup is encrypted to a key, not with a passphrase")
                     .next("give --identity FILE, the key that `trine cluster backup-key` made"))
             }
             Self::Identity(path) => {
                 let bytes = Zeroizing::new(files::read("key", path, KEYS_BYTES_MAX)?);
                 let no_key = || {
-                    Failure::usage(format!("{} holds no age identity", path.display()))
-                        .next("one begins with AGE-SECRET-KEY-1")
+                    Failure::usage(format!("{} contains no age identity", path.display()))
+                        .next("an identity begins with AGE-SECRET-KEY-1")
                 };
                 let text = std::str::from_utf8(&bytes).map_err(|_| no_key())?;
                 let lines = text.lines().map(str::trim);
@@ -162,20 +162,20 @@ fn secret(text: &Zeroizing<String>) -> SecretString {
 
 fn refused(path: &Path, error: &DecryptError) -> Failure {
     let name = path.display();
-    let damaged = "it is cut short or was altered; take another backup";
+    let damaged = "it is truncated or was altered; use another backup";
     let why = match error {
         DecryptError::NoMatchingKeys | DecryptError::KeyDecryptionFailed => {
-            return Failure::refused("WRONG_KEY", format!("{name} is sealed to another key"))
-                .next("give the key whose recipient it was backed up to");
+            return Failure::refused("WRONG_KEY", format!("{name} is encrypted to another key"))
+                .next("use the key that matches the backup's recipient");
         }
         DecryptError::DecryptionFailed => {
-            return Failure::refused("WRONG_KEY", format!("{name} does not open"))
-                .next(format!("the passphrase is another, or {damaged}"));
+            return Failure::refused("WRONG_KEY", format!("{name} cannot be decrypted"))
+                .next(format!("the passphrase is wrong, or {damaged}"));
         }
         DecryptError::InvalidMac | DecryptError::InvalidHeader => damaged,
-        DecryptError::UnknownFormat => "it is no file of the age format",
+        DecryptError::UnknownFormat => "it is not an age file",
         DecryptError::Io(_) => damaged,
-        DecryptError::ExcessiveWork { .. } => "its passphrase costs more work than is reasonable",
+        DecryptError::ExcessiveWork { .. } => "its passphrase work factor is too high",
     };
     Failure::refused("BACKUP_REFUSED", format!("{name} cannot be opened: {why}"))
 }

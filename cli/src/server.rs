@@ -18,13 +18,13 @@ use tracing_subscriber::EnvFilter;
 /// The flags of every server.
 #[derive(Debug, Args)]
 pub struct ServerArgs {
-    /// The configuration; deploy/ has an example that explains every key
+    /// Configuration file; the examples in deploy/ explain every key
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Check the configuration and what it names, say what is wrong, and exit
+    /// Validate the configuration and the files it refers to, then exit
     #[arg(long)]
     pub check: bool,
-    /// End when stdin does: for a parent that starts servers
+    /// Exit when stdin closes, for use by a parent process
     #[arg(long, hide = true)]
     pub while_stdin_open: bool,
 }
@@ -57,8 +57,8 @@ impl Checked {
         page.line(format_args!("{} is valid", self.config.display()));
         if let Some(certificate) = &self.not_enrolled {
             let line = format!(
-                "The node is not enrolled: there is no certificate of its container at {}. It \
-                 starts, and belongs to no cluster before it has one: `trine node enroll --config {}`",
+                "The node is not enrolled: there is no container certificate at {}. It can \
+                 start, but cannot join a cluster without one: `trine node enroll --config {}`",
                 certificate.display(),
                 self.config.display()
             );
@@ -131,11 +131,11 @@ impl Ending {
     /// one ends the process at once.
     pub async fn wanted(mut self) {
         let first = self.next().await;
-        tracing::info!(cause = first.0, "draining; a second signal ends at once");
+        tracing::info!(cause = first.0, "draining; a second signal exits immediately");
         tokio::spawn(async move {
             self.stdin_closed = None;
             let (cause, code) = self.next().await;
-            tracing::warn!(cause, "ending at once, without draining");
+            tracing::warn!(cause, "exiting without draining");
             std::process::exit(code);
         });
     }

@@ -305,7 +305,7 @@ fn a_vendor_issues_what_inspect_explains() {
     let again = ["--seats", "8", "--from-scratch", "-o", "2d.license"];
     let page = run(dir.path(), &[&issue[..], &again].concat());
     let page = String::from_utf8_lossy(&page.stdout).into_owned();
-    assert!(page.contains("The customer has serial 3; what was in it"), "{page}");
+    assert!(page.contains("The customer has serial 3; the issuance log"), "{page}");
     let other = [
         "vendor",
         "issue",

@@ -14,13 +14,12 @@ use trine_client::{LeaseId, Place, Seat};
 
 use super::Call;
 
-/// Take one seat by hand
+/// Acquire a seat
 ///
-/// Prints the lease id and the token, which renew and release it. The seat ends
-/// by itself when its time to live is over, so renew it before that, or let
-/// `trine run` do so. With --wait the request joins a fair queue when all seats
-/// are taken; its place is shown on stderr, survives a failover, and Ctrl-C
-/// gives it up.
+/// Prints the lease id and token needed to renew and release the seat. The lease
+/// expires after its TTL unless renewed; `trine run` renews automatically. With --wait,
+/// the request joins a fair queue when all seats are taken. Its position is shown on
+/// stderr and survives a failover. Ctrl-C cancels the request.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -29,9 +28,9 @@ Examples:
   trine acquire cad-pro --wait 30s
   trine --json acquire cad-pro | jq -r '.lease, .token'
 
-A request that may have been lost can be sent again with the same id: repeat
-everything, --id and --not-after too, and the answer is the same grant. With
---wait it cannot: give it up by `trine release` without a token.")]
+To retry a request whose response was lost, repeat all arguments, including --id
+and --not-after; this returns the same grant. A request with --wait cannot be
+retried: cancel it with `trine release` without a token.")]
 pub struct Acquire {
     /// The product
     product: String,
@@ -44,7 +43,7 @@ pub struct Acquire {
 /// What makes a request the same when it is sent again.
 #[derive(Debug, Default, Args)]
 pub(super) struct Name {
-    /// Name the lease yourself: 32 hexadecimal digits, random and never reused
+    /// Lease id to use: 32 hexadecimal digits, random and never reused
     #[arg(long, value_name = "HEX")]
     id: Option<LeaseId>,
     /// Cluster time in milliseconds after which the request must have no effect
@@ -55,13 +54,13 @@ pub(super) struct Name {
 /// How a seat is wanted; `trine run` takes the same flags.
 #[derive(Debug, Args)]
 pub(super) struct Wish {
-    /// How long the seat lives without renewal: 1s to 24h
+    /// How long the lease lasts without renewal: 1s to 24h
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
     ttl: Duration,
-    /// Wait so long in the queue when all seats are taken: up to a day
+    /// How long to wait in the queue when all seats are taken: up to 24h
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     wait: Option<Duration>,
-    /// Your word for who holds it, shown to operators [default: user@host]
+    /// Holder name shown to operators [default: user@host]
     #[arg(long, value_name = "NAME")]
     pub(super) holder: Option<String>,
     /// The product version that will run: MAJOR or MAJOR.MINOR
@@ -186,9 +185,9 @@ pub(super) async fn take(
     Err(Failure::signalled(
         given_up,
         if withdrawn {
-            "given up: the request is withdrawn and no seat is held"
+            "canceled: the request is withdrawn and no seat is held"
         } else {
-            "given up; withdrawing the request was not confirmed, so a seat may be held until its time to live is over"
+            "canceled, but the cluster did not confirm it; a seat may be held until its TTL expires"
         },
     ))
 }

@@ -26,14 +26,13 @@ use crate::server::{self, Checked, Ending, LogStyle, ServerArgs};
 
 /// Run one balancer in the foreground
 ///
-/// A balancer takes connections from applications and operators and moves their
-/// bytes to the node that leads. TLS runs end to end, so it holds no keys and no
-/// state and can neither read nor forge a grant. It logs to stderr. SIGTERM or
-/// SIGINT lets connections finish; a second signal ends at once. There is nothing
-/// to read again, so SIGHUP changes nothing.
+/// A balancer forwards connections from applications and operators to the leader. TLS
+/// is end to end, so the balancer holds no keys or state and cannot read or forge a
+/// grant. It logs to stderr. SIGTERM or SIGINT drains connections; a second signal
+/// exits immediately. SIGHUP does not reload the configuration.
 ///
-/// Two balancers share a virtual IP by keepalived: give both a [keepalived]
-/// table and make keepalived's own configuration from it.
+/// Two balancers can share a virtual IP through keepalived: give both a [keepalived]
+/// table and run `trine balancer keepalived-config`.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -67,7 +66,7 @@ impl Balancer {
             (Some(Verb::Check(verb)), _) => verb.run(call),
             (Some(Verb::Guard(verb)), _) => verb.run(),
             (None, Some(server)) => serve(server, call),
-            (None, None) => Err(Failure::usage("say which configuration: --config FILE")),
+            (None, None) => Err(Failure::usage("no configuration is specified; use --config FILE")),
         }
     }
 }
@@ -88,7 +87,7 @@ fn serve(server: ServerArgs, call: &Call) -> Result<Exit, Failure> {
             loop {
                 wishes.notified().await;
                 tracing::info!(
-                    "a balancer reads nothing again: restart it to use a changed configuration"
+                    "a balancer does not reload its configuration; restart it to apply changes"
                 );
             }
         });

@@ -35,82 +35,82 @@ use super::Call;
 use super::up::PRODUCT;
 use crate::devcluster::Ports;
 
-/// Measure how many seats a cluster grants and renews a second, and how soon
+/// Measure a cluster's throughput and latency
 ///
-/// Each step is measured twice: first the clients do as much as they can, which is
-/// what `per second` and the costs are of, then half of that, for latency. With --rate
-/// they are measured once, at that rate. Operations are due at fixed times then, and
-/// latency counts from when one was due, however late it was sent: a server that stalls
-/// is not asked less meanwhile. What was due and not begun at the end (`never begun`)
-/// counts as late as it was by then, and what failed as the slowest there was. What was
-/// refused has no latency. All three are counted beside it. `contended` is measured once:
-/// at half of what there can be nobody would wait.
+/// Each step runs twice: at full load for throughput and cost, then at half that rate
+/// for latency. With --rate, it runs once at that rate. `contended` runs only at full
+/// load, because no client would wait at half.
 ///
-/// The clients are this process and use the client library, as applications do.
-/// Up to 256 have a connection each; more share them, and so do the threads of one
-/// application, which --connections shows. All seats are given back.
+/// At a fixed rate, latency is measured from each operation's scheduled time, so a
+/// server stall is counted in full. Operations still unsent at the end (`never begun`)
+/// count with their delay so far. Failed operations count as the slowest. Refused
+/// operations have no latency. All three are also reported separately.
+///
+/// The clients run in this process and use the client library. Up to 256 clients get a
+/// connection each; more share connections. Use --connections to model threads that
+/// share one. All seats are released afterwards.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine bench --spawn                             a cluster of its own on this machine
+  trine bench --spawn                             start a temporary local cluster
   trine bench --spawn pair renew --clients 64 --secs 10
   trine bench --spawn expire --leases 20000 --clients 16
-  trine bench --spawn --dir /var/lib              on the disk that is to be measured
-  trine bench --product cad-pro --clients 1,16    a cluster that runs, as an application
-  trine bench --product cad-pro --rate 500        500 operations a second, whatever happens
+  trine bench --spawn --dir /var/lib              keep its data on this disk
+  trine bench --product cad-pro --clients 1,16    measure a running cluster
+  trine bench --product cad-pro --rate 500        a fixed 500 operations per second
   trine bench --product cad-pro --server 10.0.0.1:22452,10.0.0.2:22452,10.0.0.3:22452
   trine --json bench --spawn | jq '.runs[] | {mode, clients, per_second, latency_us}'
 
-With --spawn, or --server for each server, the result also says what an operation costs:
-processor time of each server, memory, syncs of the nodes' logs. Work that the servers do
-for others meanwhile counts too. With --spawn clients and servers share the machine, so it
-says more about cost than about speed.
+With --spawn, or --server for each server, the result includes the cost per operation:
+server CPU time, memory and log syncs. Work for other clients during the run is included.
+With --spawn, clients and servers share one machine, so the cost figures are more
+meaningful than the throughput.
 
-Exit code 1 when an operation failed or its outcome is unknown; the result is printed
-all the same. Ctrl-C ends it early, prints what there is, and makes the code 130.
-How Trine compares with a semaphore on etcd and on Redis: benches/RESULTS.md.")]
+Exits with code 1 if an operation failed or its outcome is unknown; the result is still
+printed. Ctrl-C prints partial results and exits with code 130.
+For a comparison with semaphores on etcd and Redis, see docs/reference/performance.md.")]
 pub struct Bench {
-    /// What to measure; several one after the other
+    /// Workloads to measure, in order
     #[arg(value_name = "MODE", default_value = "pair")]
     modes: Vec<Mode>,
-    /// Measure a cluster of its own: five processes on this machine, with TLS, removed at the end
+    /// Measure a temporary cluster: five local processes with TLS, removed afterwards
     #[arg(long)]
     spawn: bool,
     /// The product whose seats are taken [default: demo]
     #[arg(long, conflicts_with = "spawn")]
     product: Option<String>,
-    /// Health listeners of the cluster's nodes and balancers, to tell what an operation costs them
+    /// Health listeners of the nodes and balancers, used to measure the cost per operation
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "spawn")]
     server: Vec<Endpoint>,
-    /// Clients at once; several numbers one after the other
-    /// [default: 1,16,64,256,1024 with --spawn, else 1,16]
+    /// Concurrent clients; a list runs once per value [default: 1,16,64,256,1024 with --spawn, else
+    /// 1,16]
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: Vec<u32>,
-    /// Connections that they share [default: one each, 256 at most]
+    /// Connections shared by the clients [default: one each, 256 at most]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
     connections: Option<u32>,
-    /// How long each is measured, in seconds
+    /// Duration of each measurement, in seconds
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=3_600))]
     secs: u32,
-    /// How long they work before that, in seconds; they connect in that time
+    /// Warm-up before each measurement, in seconds; clients connect during it
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=600))]
     warmup: u32,
-    /// Operations a second, of all clients together [default: as many as there can be, then half of that]
+    /// Total operations per second [default: the maximum, then half of it]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
-    /// Measure once, each client as fast as it can; a server that stalls is then asked less, and its latency flattered
+    /// Measure once, with each client at full speed; this understates latency when a server stalls
     #[arg(long, conflicts_with = "rate")]
     closed_loop: bool,
     /// Leases that `renew` keeps alive [default: one each] or `expire` abandons [default: 10000]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     leases: Option<u32>,
-    /// Make each call alone, as plain gRPC clients do; else a connection's calls share a stream
+    /// Use unary calls, as plain gRPC clients do, instead of one stream per connection
     #[arg(long)]
     alone: bool,
-    /// Take the seats without asking; --spawn never asks
+    /// Do not ask for confirmation; implied by --spawn
     #[arg(long)]
     yes: bool,
-    /// With --spawn: keep its data in a new folder in this one [default: that for temporary files]
+    /// With --spawn: parent directory for the cluster's data [default: the temporary directory]
     #[arg(long, value_name = "DIR", requires = "spawn")]
     dir: Option<PathBuf>,
     /// With --spawn: the storage engine, embedded, or rocksdb in builds that have it
@@ -133,7 +133,7 @@ impl Bench {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         if self.spawn && (call.global.host.is_some() || call.global.context.is_some()) {
             return Err(Failure::usage(
-                "--spawn measures a cluster of its own, and another is named",
+                "--spawn starts its own cluster, but another cluster is specified",
             )
             .next("leave out --spawn, or --host and --context"));
         }
@@ -143,10 +143,8 @@ impl Bench {
         }
         let most = self.clients.iter().max().copied().unwrap_or(1);
         if self.modes.contains(&Mode::Renew) && self.leases.is_some_and(|leases| leases < most) {
-            let why = format!("{most} clients cannot renew fewer leases than that");
-            return Err(
-                Failure::usage(why).next("give --leases a higher number, or --clients a lower")
-            );
+            let why = format!("{most} clients need at least one lease each");
+            return Err(Failure::usage(why).next("raise --leases or lower --clients"));
         }
         // Asked before signals are caught, so that Ctrl-C ends the question.
         let running = (!self.spawn).then(|| self.running(call)).transpose()?;
@@ -166,12 +164,12 @@ impl Bench {
         if let Err(failure) = interrupted().await {
             return failure;
         }
-        call.console.progress("Ending: the clients give their seats back");
+        call.console.progress("Stopping: releasing the clients' seats");
         stop.cancel();
         let left = if self.spawn {
-            "interrupted; the cluster that was measured is gone"
+            "interrupted; the temporary cluster was removed"
         } else {
-            "interrupted; seats that were not given back end by themselves, most in two minutes"
+            "interrupted; unreleased seats will expire, most within two minutes"
         };
         match interrupted().await {
             Ok(signal) => Failure::signalled(signal, left),
@@ -228,7 +226,7 @@ impl Bench {
     /// The cluster that is measured, if whoever runs it agrees.
     fn running(&self, call: &Call) -> Result<Target, Failure> {
         let target = Target::resolve(&call.global, Purpose::Application)
-            .map_err(|failure| failure.or("measure a cluster of its own: `trine bench --spawn`"))?;
+            .map_err(|failure| failure.or("measure a temporary cluster: `trine bench --spawn`"))?;
         self.consent(call, &self.steps())?;
         Ok(target)
     }
@@ -241,11 +239,11 @@ impl Bench {
             return Ok(());
         }
         let question = format!(
-            "Up to {} of {product} are taken while it measures, and given back at its end; \
-             applications may be refused meanwhile, and `trine usage` lists each. Go on?",
+            "Up to {} of {product} are taken during the benchmark and released afterwards; \
+             applications may be refused meanwhile, and `trine usage` lists each. Continue?",
             seats(most.into())
         );
-        call.console.confirm(&question, "add --yes, or measure a cluster of its own: --spawn")
+        call.console.confirm(&question, "add --yes, or measure a temporary cluster: --spawn")
     }
 
     /// One step for each mode and number of clients.
@@ -296,7 +294,7 @@ impl Bench {
         // seats. Its clients connect while they warm up.
         let mut failed = None;
         if ground.spawned.is_none() {
-            say("taking the seats that the clients will need, to see that they suffice".to_owned());
+            say("checking that enough seats are free".to_owned());
             failed = crowd.see_that_seats_suffice(steps).await.err();
         }
         for step in steps {
@@ -418,7 +416,7 @@ impl Measuring<'_> {
             return None;
         }
         let silent = |name| {
-            (self.say)(format!("  {name} was silent or started again, so no cost is told"));
+            (self.say)(format!("  {name} did not respond or restarted, so no cost is reported"));
         };
         before.until(after, tellers).map_err(silent).ok()
     }
@@ -435,15 +433,12 @@ fn tell(call: &Call, report: &Report) -> Result<Exit, Failure> {
     }
     call.console.result(report, |page| report.show(page))?;
     if report.interrupted {
-        return Err(Failure::signalled(
-            2,
-            "interrupted; what is shown is what was measured by then",
-        ));
+        return Err(Failure::signalled(2, "interrupted; the results are partial"));
     }
     match report.troubles() {
         0 => Ok(Exit::Done),
         troubles => Err(Failure::failed(format!(
-            "operations that failed or ended unknown: {troubles}; see the result"
+            "operations that failed or have an unknown outcome: {troubles}; see the result"
         ))),
     }
 }

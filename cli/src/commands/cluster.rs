@@ -23,7 +23,7 @@ use trine_client::{CallError, Endpoint, Outcome, Reason};
 
 use super::Call;
 
-/// Form the cluster, see how it is, back it up and restore it
+/// Form, inspect, maintain, back up and restore the cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -52,10 +52,10 @@ enum Action {
     Restore(restore::Restore),
 }
 
-/// Form the cluster of the configured members, once
+/// Form a new cluster from the configured members
 ///
-/// All three nodes must be up. Give any one of them as --host, not a balancer:
-/// a cluster that is not formed has no leader to be led to.
+/// All three nodes must be up. Pass any node as --host. Do not use a balancer: it has
+/// no leader to route to until the cluster is formed.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -145,7 +145,7 @@ async fn form(connection: &Connection, nodes: &[Endpoint]) -> Result<Formed, Cal
         CallError::NotDone(trine_client::Failure {
             outcome: Outcome::NotDone,
             reason: Reason::Unreachable,
-            message: "no server is named".to_owned(),
+            message: "no server is specified".to_owned(),
             at: None,
             leader: None,
         })

@@ -25,23 +25,23 @@ use super::Call;
 use super::up::PRODUCT;
 use crate::devcluster::{DevCluster, Plan, Ports, Server};
 
-/// Watch a real cluster lose its leader, its quorum and its shares, and no seat
+/// Demonstrate failover, quorum loss and share loss on a local cluster
 ///
-/// Starts three nodes and two balancers as processes on loopback, splits a
-/// license of 50 seats over them, lets 40 clients take, renew and release seats,
-/// and kills what keeps it running. Judges by what was lost or doubled, never by
-/// milliseconds. Takes about half a minute and leaves nothing behind.
+/// Starts three nodes and two balancers on loopback and installs a license with 50
+/// seats. Kills nodes while 40 clients acquire, renew and release seats. The result
+/// depends on whether a seat was lost or granted twice, not on timing. Takes about 30
+/// seconds and cleans up afterwards.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine demo
-  trine demo --keep                 leave the cluster's data to go on with `trine up`
+  trine demo --keep                 keep the cluster's data for `trine up`
   trine demo --json | jq .failover")]
 pub struct Demo {
-    /// Keep the cluster up at the end, until Ctrl-C, and its data after that
+    /// Keep the cluster running until Ctrl-C, and keep its data afterwards
     #[arg(long)]
     keep: bool,
-    /// Where it keeps everything [default: a new directory, removed at the end]
+    /// Directory for the cluster's files [default: a new directory, removed at the end]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Storage engine: embedded, or rocksdb in builds that have it
@@ -114,7 +114,9 @@ impl Demo {
         if report.holds() {
             return Ok(Exit::Done);
         }
-        Err(Failure::failed("a seat was lost or doubled, or a promise was not kept; see the table"))
+        Err(Failure::failed(
+            "a seat was lost or granted twice, or another check failed; see the table",
+        ))
     }
 }
 
@@ -168,7 +170,7 @@ impl Story<'_> {
         self.cluster.start_all()?;
         self.cluster.until_healthy(&Server::NODES, "/livez", PATIENCE).await?;
         let container = self.cluster.ensure_formed().await?;
-        self.say(format_args!("formed: the three containers show as one, {container}"));
+        self.say(format_args!("cluster formed: the three containers appear as one, {container}"));
         let license = self.cluster.ensure_license(PRODUCT, Some(SEATS), SEATS).await?;
         self.say(format_args!(
             "the vendor issued license {} of {SEATS} seats of {PRODUCT}, split 2-of-3; installed",
@@ -196,7 +198,7 @@ impl Story<'_> {
         self.say(format_args!("{leader}, the leader, was killed with SIGKILL"));
         self.until(&mut working, |_| crowd.record.all_succeeded_after(killed, crowd.len())).await?;
         let next = self.leader().await?;
-        self.say(format_args!("{next} leads; every client has been answered again"));
+        self.say(format_args!("{next} is the new leader; every client is being served again"));
 
         let earlier = crowd.record.grants_before(killed, CLIENTS);
         let not_answered = crowd.ask_again(&earlier).await?;
@@ -228,7 +230,7 @@ impl Story<'_> {
     /// 4: exactly the licensed number comes out.
     async fn fill(&mut self, crowd: &Crowd) -> Result<(Fill, Vec<Seat>), Failure> {
         let (seats, refusal) = crowd.fill(SEATS as usize + 1).await?;
-        self.say(format_args!("{} seats came out; the next: {refusal}", seats.len()));
+        self.say(format_args!("{} seats were granted; the next request: {refusal}", seats.len()));
         let lost = self.missing(&seats).await?;
         Ok((Fill { granted: seats.len(), refusal, lost }, seats))
     }
@@ -254,7 +256,7 @@ impl Story<'_> {
         askers.shutdown().await;
         let outage = outage(&crowd, killed, asked_until);
         self.say(format_args!(
-            "{} requests in flight ended as unknown; {} later ones were refused: no quorum",
+            "{} requests in flight had an unknown outcome; {} later ones were refused: no quorum",
             outage.unknown, outage.refused_later
         ));
 
@@ -356,7 +358,7 @@ impl Story<'_> {
                 return Err(death.into_failure(self.cluster.layout()));
             }
             if now() >= deadline {
-                return Err(Failure::failed("some client was never answered again"));
+                return Err(Failure::failed("a client got no response after the failover"));
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -39,16 +39,16 @@ use self::scenario::Scenario;
 use super::Call;
 use crate::version;
 
-/// Break an installation on purpose, under load, and measure what applications feel
+/// Inject failures under load and measure the effect on applications
 ///
-/// --lab drills a whole installation in network namespaces on this machine: five
-/// hosts, real keepalived, real disks (deploy/lab; Linux and root). It is started
-/// if it is not up, and removed again. --cluster drills your own staging cluster
-/// with what does a shared one no harm, and asks before each step.
+/// --lab uses a full installation in network namespaces on this machine: five hosts
+/// with keepalived and real disks (deploy/lab; requires Linux and root). If the lab is
+/// not up, it is started and then removed. --cluster runs only non-destructive
+/// scenarios against your staging cluster and asks before each step.
 ///
-/// Applications hold, renew, take and give back seats all the while. The result
-/// is a table: per scenario the longest time without a new grant and without a
-/// renewal, what failed, and whether a seat was lost or doubled, against limits.
+/// Clients acquire, renew and release seats throughout. For each scenario, the report
+/// shows the longest gaps in grants and renewals, failed requests, and seats lost or
+/// granted twice, and compares them with the limits.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -59,35 +59,35 @@ Examples:
       --restart 'ssh {host} sudo systemctl restart trine-node'
   trine --json drill --lab | jq '.scenarios[] | {scenario, grant_gap_ms, broken}'
 
-A scenario that this machine has not the means for is listed as not played.
+Scenarios that this machine does not support are listed as not run.
 
-Exit code 8 when a limit is broken; another one when a scenario could not be
-played to its end, after the report of what was.")]
+Exits with code 8 if a limit is exceeded. If a scenario cannot finish, prints a
+partial report and exits with another nonzero code.")]
 pub struct Drill {
-    /// Drill the lab on this machine
+    /// Run against the lab on this machine
     #[arg(long, required_unless_present = "cluster", conflicts_with = "cluster")]
     lab: bool,
-    /// Drill the cluster of this context file, gently: such a file as `trine up` writes, with
-    /// hosts, ca, and cert and key under [application] and [operator]
+    /// Run the non-destructive scenarios against the cluster in this context file. The file needs
+    /// hosts, ca, and cert and key under [application] and [operator], as `trine up` writes them
     #[arg(long, value_name = "CONTEXT")]
     cluster: Option<PathBuf>,
-    /// Only these; several separated by commas [default: all that fit]
+    /// Comma-separated scenarios to run [default: all that apply]
     #[arg(long, value_delimiter = ',', value_name = "SCENARIO")]
     scenario: Vec<Scenario>,
-    /// How often each is played
+    /// Number of runs of each scenario
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     repeat: u16,
-    /// What each may cost, a TOML file [default: deploy/lab/limits.toml, as it was built in]
+    /// TOML file with limits for each scenario [default: a built-in copy of deploy/lab/limits.toml]
     #[arg(long, value_name = "FILE")]
     limits: Option<PathBuf>,
-    /// Write the report with pictures to this file
+    /// Write an HTML report with charts to this file
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
-    /// With --cluster: the product whose seats the load takes; 12 of them
+    /// With --cluster: the product to use; the drill takes 12 of its seats
     #[arg(long, required_unless_present = "lab", conflicts_with = "lab")]
     product: Option<String>,
-    /// With --cluster: the command that restarts one node; {host} and {node} are filled in.
-    /// Left out, you are asked to do it
+    /// With --cluster: the command that restarts one node; {host} and {node} are filled in. If
+    /// omitted, you are asked to restart each node
     #[arg(long, value_name = "COMMAND", conflicts_with = "lab")]
     restart: Option<String>,
     /// With --cluster: do not ask before each step
@@ -260,12 +260,12 @@ impl Drill {
         if let Some(file) = &self.html {
             let html = page::render(report);
             files::write("report", file, html.as_bytes(), Access::Shared, Existing::Replace)?;
-            call.console.note(format_args!("the report with pictures: {}", file.display()));
+            call.console.note(format_args!("HTML report: {}", file.display()));
         }
         ended?;
         // Whoever names a scenario relies on it.
         if let (false, Some(not)) = (self.scenario.is_empty(), report.not_played.first()) {
-            return Err(Failure::failed(format!("{} was not played: {}", not.scenario, not.why)));
+            return Err(Failure::failed(format!("{} was not run: {}", not.scenario, not.why)));
         }
         Ok(if report.holds() { Exit::Done } else { Exit::Broken })
     }
@@ -300,7 +300,7 @@ fn repeat(load: &Load, span: Span, marks: Vec<Mark>) -> Repeat {
 
 /// Lets another node lead, and marks it.
 async fn hand_over(operator: &Target, marks: &mut Marks) -> Result<(), Failure> {
-    marks.add(load::now(), "leadership is handed over");
+    marks.add(load::now(), "leadership is transferred");
     let connection = Connection::to(operator.clone()).await?;
     let moved = connection.operator().transfer_leader(None).await;
     let moved = moved.map_err(|error| connection.failed(&error))?;
@@ -313,10 +313,10 @@ async fn require_no_seats_held(operator: &Target) -> Result<(), Failure> {
     match Connection::to(operator.clone()).await?.listed_seats(lab::PRODUCT).await?.len() {
         0 => Ok(()),
         taken => Err(Failure::failed(format!(
-            "{} of the lab's product are held, and the drill counts them all",
+            "{} of the lab's product are held, and the drill needs all seats free",
             seats(taken as u64)
         ))
-        .next("`lab exec client trine seats` says by whom; `lab down` ends them too")),
+        .next("`lab exec client trine seats` lists the holders; `lab down` ends them too")),
     }
 }
 

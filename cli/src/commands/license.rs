@@ -18,11 +18,11 @@ use vendor::directory::FILE_BYTES_MAX;
 
 use super::Call;
 
-/// Request, install and look at licenses
+/// Request, install and inspect licenses
 ///
-/// A license is sold to one cluster: the cluster writes a request, the vendor
-/// answers with a package, split so that each node gets one share and any two
-/// make the license work.
+/// A license is sold to one cluster: the cluster writes a request, the vendor answers
+/// with a package, split so that each node gets one share and any two make the license
+/// work.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -47,18 +47,18 @@ enum Action {
 
 /// Write the cluster's request for a license, to send to the vendor
 ///
-/// All three nodes must be up. Tell the vendor the fingerprint by another way
-/// than the file, so that they know it is yours.
+/// All three nodes must be up. Give the vendor the fingerprint over a separate channel
+/// so that they can verify the request.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine license request
   trine license request -o our-cluster.request")]
 struct Request {
-    /// Where to write it
+    /// Output file
     #[arg(short, long, value_name = "FILE", default_value = "cluster.request")]
     output: PathBuf,
-    /// Replace the file if it is there
+    /// Overwrite an existing file
     #[arg(long)]
     force: bool,
 }
@@ -105,10 +105,10 @@ struct WithdrawShare {
     /// License id: FIRM:PRODUCT:TMR
     #[arg(value_parser = parse_license)]
     license: LicenseId,
-    /// Whose share
+    /// The node whose share to withdraw
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     node: u64,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }
@@ -209,11 +209,17 @@ impl Request {
             page.facts(&[
                 (
                     "fingerprint",
-                    format!("{}  (tell the vendor by another way)", requested.fingerprint),
+                    format!(
+                        "{}  (give it to the vendor over a separate channel)",
+                        requested.fingerprint
+                    ),
                 ),
                 (
                     "CA fingerprint",
-                    format!("{}  (tell the vendor by another way)", requested.ca_fingerprint),
+                    format!(
+                        "{}  (give it to the vendor over a separate channel)",
+                        requested.ca_fingerprint
+                    ),
                 ),
                 ("container", requested.virtual_container.clone()),
             ]);
@@ -272,7 +278,7 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
         }
         if !listed.hidden.is_empty() {
             page.line(format_args!(
-                "Installed, but not there for users with fewer than two live shares: {} (see `trine cluster status`)",
+                "Installed, but unavailable with fewer than two live shares: {} (see `trine cluster status`)",
                 listed.hidden.join(", ")
             ));
         }
@@ -322,6 +328,6 @@ impl WithdrawShare {
             "node-{}'s share of {} stays out of service until the license is updated.\nWithdraw it?",
             self.node, self.license
         );
-        call.console.confirm(&question, "add --yes if that is meant")
+        call.console.confirm(&question, "add --yes to confirm")
     }
 }

@@ -22,11 +22,10 @@ use crate::server::{self, Checked, Ending, LogStyle, ServerArgs};
 
 /// Run one node of a cluster in the foreground
 ///
-/// Three nodes make a cluster. Each holds one share of every license and a copy
-/// of the ledger; any two are enough. It logs to stderr, as its configuration
-/// says. SIGTERM or SIGINT drains: leadership is handed over and what was begun
-/// is finished; a second signal ends at once. SIGHUP has the certificate files
-/// read at once, which otherwise takes some seconds.
+/// Three nodes make a cluster. Each holds one share of every license and a copy of the
+/// ledger; any two are enough. The node logs to stderr. SIGTERM or SIGINT transfers
+/// leadership and finishes requests in flight; a second signal exits immediately.
+/// Changed certificate files are reloaded within seconds, or immediately on SIGHUP.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -108,7 +107,7 @@ impl Entropy for SystemEntropy {
         if let Err(error) = rand::rngs::SysRng.try_fill_bytes(bytes) {
             // A node without randomness would sign with nonces that can be
             // guessed, and so give its share away.
-            tracing::error!(%error, "the operating system gives no randomness; ending");
+            tracing::error!(%error, "the operating system's random number generator failed; exiting");
             std::process::exit(1);
         }
     }

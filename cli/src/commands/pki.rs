@@ -23,13 +23,13 @@ use serde::Serialize;
 use super::Call;
 use crate::world::World;
 
-/// Make a cluster CA and its certificates, renew them, revoke them
+/// Create a cluster CA and issue, renew and revoke certificates
 ///
-/// Nodes, operators and applications prove who they are by certificates of one
-/// cluster CA. This makes a small one in a directory; keys are readable by their
-/// owner only. An organization with a CA of its own may issue the same PEM files
-/// itself: each certificate carries one URI, trine://peer/node-N,
-/// trine://application/NAME or trine://operator/NAME.
+/// Nodes, operators and applications authenticate with certificates from one cluster
+/// CA. These commands keep a small CA in a directory; keys are readable by their owner
+/// only. An organization with a CA of its own may issue the same PEM files itself: each
+/// certificate carries one URI, trine://peer/node-N, trine://application/NAME or
+/// trine://operator/NAME.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -56,7 +56,7 @@ enum Action {
     Revoked(revoke::Revoked),
 }
 
-/// Make the cluster CA: ca.pem to hand out, ca.key to lock away
+/// Create the cluster CA: ca.pem (public) and ca.key (secret)
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -95,7 +95,7 @@ Examples:
         /// The node's id, as in its configuration
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         id: u64,
-        /// A DNS name or IP address it is reached by; may be repeated
+        /// A DNS name or IP address of the node; may be repeated
         #[arg(long, value_name = "HOST")]
         san: Vec<String>,
         #[command(flatten)]
@@ -137,7 +137,7 @@ struct Place {
     /// The CA's directory
     #[arg(long, default_value = "pki", value_name = "DIR")]
     dir: PathBuf,
-    /// Replace files that are already there
+    /// Overwrite existing files
     #[arg(long)]
     force: bool,
 }

@@ -10,18 +10,18 @@ use trine_client::{LeaseId, Ticket};
 
 use super::Call;
 
-/// Give back a seat that `trine acquire` took
+/// Release a seat taken with `trine acquire`
 ///
-/// Giving it back twice is no mistake. Without a token it gives up the request,
-/// whatever became of it: it leaves the queue, gives back its seat, or will never
-/// take one.
+/// Releasing twice is harmless. Without a token, cancels the request in any state: a
+/// queued request leaves the queue, a granted seat is released, and a request that has
+/// not arrived yet will not be granted.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine release 7f3a09c2d4e1485bb02c6f1e9d8a7b65 --token 42
   trine release 7f3a09c2d4e1485bb02c6f1e9d8a7b65               # the answer was lost")]
 pub struct Release {
-    /// The lease id, as `trine acquire` printed it or took it by --id
+    /// The lease id printed by `trine acquire` or passed as its --id
     lease: LeaseId,
     /// The token, as `trine acquire` printed it
     #[arg(long)]
@@ -50,8 +50,8 @@ impl Release {
             let released = Released { token: self.token, released: true };
             call.console.result(&released, |page| {
                 page.line(match released.token {
-                    Some(token) => format!("Seat {token} is given back"),
-                    None => "The request is given up, and no seat is held by it".to_owned(),
+                    Some(token) => format!("Seat {token} is released"),
+                    None => "The request is canceled and holds no seat".to_owned(),
                 });
             })?;
             Ok(Exit::Done)

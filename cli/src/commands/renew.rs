@@ -11,10 +11,10 @@ use trine_client::{LeaseId, Ticket};
 
 use super::Call;
 
-/// Renew a seat that `trine acquire` took
+/// Renew a seat taken with `trine acquire`
 ///
-/// Moves its deadline on by its own time to live. A seat that has ended is not
-/// revived: exit code 3 says to take a new one.
+/// Renews the lease for its TTL. A lease that has ended cannot be renewed: the exit
+/// code is 3, and you must acquire a new seat.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -55,7 +55,7 @@ impl Renew {
             };
             call.console.result(&renewed, |page| {
                 page.line(format_args!(
-                    "Seat {} lives another {}",
+                    "Seat {} is renewed for {}",
                     renewed.token,
                     show_millis(renewed.lasts_ms)
                 ));

@@ -12,10 +12,10 @@ use wire::v1;
 
 use super::Call;
 
-/// List who holds seats and who waits for them, or revoke a seat
+/// List held seats and queued requests, or revoke a seat
 ///
-/// A seat is named by its token. Operators see who holds it, as whom, since when
-/// and until when; never the lease id, which is its holder's alone.
+/// A seat is identified by its token. Operators see its holder, subject, start and
+/// deadline. The lease id is the holder's secret and is never shown.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -27,7 +27,7 @@ Examples:
   trine --json seats | jq '.seats[] | select(.holder | startswith(\"ci-\"))'"
 )]
 pub struct Seats {
-    /// Only this product
+    /// Filter by product
     product: Option<String>,
     #[command(subcommand)]
     action: Option<Action>,
@@ -38,11 +38,11 @@ enum Action {
     Revoke(Revoke),
 }
 
-/// End a seat's renewal: it is free when its holder lets go, or at its deadline
+/// Revoke a seat; it becomes free when it is released or reaches its deadline
 ///
-/// Recorded in the ledger with the operator's name. The holder is told at its
-/// next renewal and may use the seat until the deadline it was granted, so no
-/// seat is ever sold twice.
+/// Recorded in the ledger with the operator's name. The holder is told at its next
+/// renewal and may use the seat until the deadline it was granted, so no seat is ever
+/// granted twice.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -127,7 +127,7 @@ impl Revoke {
         let revoked = Revoked { seat: self.seat, revoked: true };
         call.console.result(&revoked, |page| {
             page.line(format_args!(
-                "Seat {} is not renewed any more; it ends at its deadline at the latest",
+                "Seat {} can no longer be renewed; it ends at its deadline at the latest",
                 revoked.seat
             ));
         })?;
@@ -228,7 +228,7 @@ impl Listed {
                 ]
             });
             page.line("");
-            page.table(&["waits for", "place", "holder", "subject", "since", "gives up"], rows);
+            page.table(&["waits for", "place", "holder", "subject", "since", "times out"], rows);
         }
     }
 }

@@ -13,10 +13,11 @@ use serde::Serialize;
 
 use super::Call;
 
-/// Let applications in by bearer token instead of a certificate
+/// Manage bearer tokens, an alternative to application certificates
 ///
-/// A token is for applications only, works on all nodes at once, expires, and
-/// stops at once when it is revoked. The cluster keeps its digest, not the token.
+/// Tokens are for applications only. A token is valid on all nodes until it expires or
+/// is revoked. Revocation takes effect immediately. The cluster stores only the token's
+/// digest.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -42,14 +43,14 @@ Examples:
   trine token issue ci-runner > ci-runner.token && chmod 600 ci-runner.token
   TRINE_TOKEN_FILE=ci-runner.token trine acquire cad-pro")]
 struct Issue {
-    /// The application it stands for
+    /// Application name
     name: String,
-    /// How long it works
+    /// Days until the token expires
     #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..=365))]
     days: u32,
 }
 
-/// List the tokens in force, without their secrets
+/// List active tokens, without their secrets
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -142,7 +143,7 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
     let listed = Listed { tokens: tokens.into_iter().map(listing).collect() };
     call.console.result(&listed, |page| {
         if listed.tokens.is_empty() {
-            return page.line("No tokens are in force.");
+            return page.line("No active tokens.");
         }
         let row = |token: &Listing| vec![token.name.clone(), token.expires.clone()];
         page.table(&["application", "expires"], listed.tokens.iter().map(row));
@@ -158,13 +159,13 @@ impl Revoke {
         revoked.map_err(|error| connection.failed(&error))?;
         // Revoked all the same: one may have been issued since.
         if !listed.iter().any(|token| token.subject == self.name) {
-            let what = format!("no token of {} was in force", self.name);
+            let what = format!("{} has no active token", self.name);
             return Err(Failure::refused("UNKNOWN_TOKEN", what)
-                .next("see `trine token list` for those that are"));
+                .next("see `trine token list` for the active tokens"));
         }
         let revoked = Revoked { name: self.name, revoked: true };
         call.console.result(&revoked, |page| {
-            page.line(format_args!("No token of {} works any more", revoked.name));
+            page.line(format_args!("All tokens of {} are revoked", revoked.name));
         })?;
         Ok(Exit::Done)
     }

@@ -19,12 +19,12 @@ use wire::v1::TrustAnchor;
 
 use super::Call;
 
-/// See and change whom the cluster trusts: vendors, and its own CAs
+/// Manage trusted vendor roots and cluster CAs
 ///
-/// A vendor's root decides whose licenses may be installed; a cluster CA decides
-/// who is let in. Both are in the cluster's log: every node follows a change at
-/// once, and configurations are not touched. A new one stands beside the old
-/// until nothing needs the old any more.
+/// Vendor roots determine which licenses can be installed. Cluster CAs determine who
+/// can connect. Both are stored in the replicated log, so a change applies to every
+/// node without editing its configuration. During a rotation, both the old and the new
+/// one are trusted.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -46,7 +46,7 @@ enum Action {
     Remove(Remove),
 }
 
-/// List the vendors and cluster CAs that are trusted, and what needs each
+/// List trusted vendor roots and cluster CAs, and what depends on each
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -54,10 +54,10 @@ Examples:
   trine --json trust list | jq '.anchors[] | select(.kind == \"ca\")'")]
 struct List {}
 
-/// Trust one more vendor, beside the others
+/// Trust an additional vendor
 ///
-/// Compare the fingerprint with the vendor before, by another way than the file
-/// came: `trine vendor inspect FILE` shows it.
+/// First confirm the fingerprint with the vendor over a separate channel. `trine vendor
+/// inspect FILE` shows it.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -68,17 +68,17 @@ struct Add {
     file: PathBuf,
 }
 
-/// Replace a vendor's root, or the cluster CA, by a new one; repeat to go on
+/// Rotate a vendor root or the cluster CA; run again to continue
 ///
-/// The first time it trusts the new one beside the old, and says what still
-/// needs the old: licenses, until the vendor has issued them again under the new
-/// root; nodes, until their certificates are under the new CA. When nothing does,
-/// --finish drops the old. To go back, take the new one's certificates or licenses
-/// back and `trine trust remove` it.
+/// The first run trusts the new root or CA alongside the old one and lists what still
+/// depends on the old one: licenses not yet reissued under the new root, or nodes
+/// without a certificate from the new CA. When nothing does, --finish removes the old
+/// one. To roll back, return to certificates or licenses under the old one, then `trine
+/// trust remove` the new one.
 ///
-/// Before a new CA's certificates come into use, give every client the two CA
-/// certificates in one file (TRINE_CA), and before --finish a certificate of the
-/// new CA: afterwards those of the old one are let in no more.
+/// Before using certificates from a new CA, give every client both CA certificates in
+/// one file (TRINE_CA). Before --finish, give every client a certificate from the new
+/// CA; the old certificates are rejected afterwards.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -86,20 +86,21 @@ Examples:
   trine trust rotate new/ca.pem             trust the new CA beside the old
   trine trust rotate new/ca.pem --finish    drop the old")]
 struct Rotate {
-    /// The new one: a vendor's root file, or a CA's certificate (PEM)
+    /// The new vendor root file or CA certificate (PEM)
     file: PathBuf,
-    /// Fingerprint of the old one [default: the vendor's of the same name, or the other CA]
+    /// Fingerprint of the old root or CA [default: the root with the same vendor name, or the other
+    /// CA]
     #[arg(long, value_name = "FINGERPRINT")]
     old: Option<String>,
-    /// Drop the old one, if nothing needs it
+    /// Remove the old root or CA if nothing depends on it
     #[arg(long)]
     finish: bool,
-    /// Do not ask, though the CA looks like one that was dropped
+    /// Do not ask for confirmation, even if the CA appears to have been removed earlier
     #[arg(long)]
     yes: bool,
 }
 
-/// Trust one no more; refused while something needs it
+/// Remove a vendor root or cluster CA; refused while anything depends on it
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -196,10 +197,10 @@ impl Add {
         // A CA that is added by a slip would let its people in.
         if !file.starts_with(b"TRINE") {
             return Err(Failure::usage(format!(
-                "{} is no vendor's root file",
+                "{} is not a vendor root file",
                 self.file.display()
             ))
-            .next("another CA of the cluster is trusted with `trine trust rotate`"));
+            .next("to trust another cluster CA, use `trine trust rotate`"));
         }
         let added = trust(connection, file).await?;
         call.console.result(&added, |page| {
@@ -267,9 +268,9 @@ impl Rotate {
         if self.finish && old.len() > 1 {
             // One of them may be as new, and somebody else's work.
             let which = old.iter().map(|one| one.fingerprint.as_str()).collect::<Vec<_>>();
-            let what = format!("{} others are trusted beside it: {}", old.len(), which.join(", "));
+            let what = format!("{} others are also trusted: {}", old.len(), which.join(", "));
             return Err(Failure::refused("TRUST_REFUSED", what)
-                .next("say which is to go, with --old FINGERPRINT"));
+                .next("select the one to replace with --old FINGERPRINT"));
         }
         Ok(old)
     }
@@ -286,7 +287,7 @@ impl Remove {
         let removed = Removed { removed: anchor };
         call.console.result(&removed, |page| {
             let Anchor { kind, name, .. } = &removed.removed;
-            page.line(format_args!("The {kind} {name} is trusted no more"));
+            page.line(format_args!("The {kind} {name} is no longer trusted"));
         })?;
         Ok(Exit::Done)
     }
@@ -296,11 +297,11 @@ impl Rotated {
     fn show(&self, page: &mut Page) {
         let title = match self.state {
             _ if self.is_alone => format!(
-                "The {} {} is trusted, and no other that it could take the place of",
+                "The {} {} is trusted, and there is no other for it to replace",
                 self.new.kind, self.new.name
             ),
             "done" => {
-                format!("The {} {} has taken the old one's place", self.new.kind, self.new.name)
+                format!("The {} {} has replaced the old one", self.new.kind, self.new.name)
             }
             _ => format!("The {} {} is trusted beside the old one", self.new.kind, self.new.name),
         };
@@ -314,11 +315,11 @@ impl Rotated {
         match self.state {
             "waiting" => page.line(format_args!("Next: {}", next_step(&self.new.kind))),
             "ready" if self.new.kind == "ca" => page.line(
-                "Ready, as far as the nodes are concerned: none of them needs the old CA, and the cluster cannot tell whether a client does.\nNext: give operators and applications certificates of the new CA, then run this again with --finish",
+                "Ready: no node needs the old CA. The cluster cannot tell whether a client does.\nNext: give operators and applications certificates of the new CA, then run this again with --finish",
             ),
             "ready" => page.line("Ready: no license needs the old root.\nNext: run this again with --finish"),
             _ if self.is_alone && self.new.kind == "ca" => page.line(
-                "If no rotation was finished before, this is the CA that the cluster has: give the new one",
+                "Unless a rotation has already finished, this is the cluster's current CA; pass the new one",
             ),
             _ if self.is_alone => page.line(
                 "If the vendor's old root has another name, say which with --old: see `trine trust list`",
@@ -344,7 +345,7 @@ fn ends_before<'a>(digest: &str, end: WallTime, trusted: &'a [Anchor]) -> Option
 fn next_step(kind: &str) -> &'static str {
     match kind {
         "ca" => {
-            "give every client and balancer both CAs to believe, or they are cut off; then those nodes certificates of the new CA (`trine pki issue node N`, and `ca` under [tls]), which they take without a restart. Then run this again"
+            "first make every client and balancer trust both CAs, or they will be disconnected; then give those nodes certificates from the new CA (`trine pki issue node N`, and `ca` under [tls]), which they load without a restart. Then run this again"
         }
         _ => {
             "ask the vendor to issue those licenses again under the new root, and install them. Then run this again"
@@ -393,12 +394,12 @@ fn confirm_age(
         return Ok(());
     };
     let question = format!(
-        "The CA {} ends before {}, which the cluster trusts now: is it an old one that was \
-         dropped?\nTrusted again, it lets in everybody who has a certificate of it. Trust it?",
+        "The CA {} expires before the currently trusted {}, so it may be an old CA that was \
+         removed.\nTrusting it again admits anyone with a certificate from it. Trust it?",
         fingerprint(digest),
         later.fingerprint
     );
-    call.console.confirm(&question, "add --yes if that is meant")
+    call.console.confirm(&question, "add --yes to confirm")
 }
 
 /// A node that is down while the others get certificates of a new CA believes neither when
@@ -412,8 +413,8 @@ async fn confirm_silence(call: &Call, connection: &Connection) -> Result<(), Fai
         return Ok(());
     }
     let question = format!(
-        "Not heard: {}. A node that is down while the others get certificates of a new CA \
-         finds nobody it believes when it comes back.\nTrust the CA all the same?",
+        "No heartbeat from: {}. A node that is down while the others move to a new CA will not \
+         trust them when it returns.\nTrust the CA anyway?",
         silent.join(", ")
     );
     call.console.confirm(&question, "start it first, or add --yes if it does not come back")
@@ -432,7 +433,9 @@ async fn trust(connection: &Connection, file: Vec<u8>) -> Result<Anchor, Failure
     let added = added.map_err(|error| connection.failed(&error))?;
     let listed = anchors(connection).await?.into_iter().find(|one| one.digest == added.digest);
     listed.ok_or_else(|| {
-        Failure::failed("what was added was removed again by somebody else; see `trine trust list`")
+        Failure::failed(
+            "another operator removed the root or CA that was just added; see `trine trust list`",
+        )
     })
 }
 

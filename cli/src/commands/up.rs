@@ -20,13 +20,13 @@ use crate::devcluster::{Death, DevCluster, Plan, Ports, Server, process};
 /// Start a development cluster, until Ctrl-C
 ///
 /// Three nodes and two balancers as processes on this machine's loopback, with
-/// certificates, a development vendor and a license for the product `demo`. The
-/// other commands find it at once in another terminal. Started again, it goes on
-/// with its data. For development only: one machine is one point of failure, and
-/// the vendor's keys lie beside the cluster.
+/// certificates, a development vendor and a license for the product `demo`. Commands in
+/// another terminal find it automatically. Its data is kept between runs. For
+/// development only: the machine is a single point of failure, and the vendor's keys
+/// are stored with the cluster.
 ///
-/// A server that dies is started again after five seconds, so that a failover
-/// can be watched: kill one by the process id shown.
+/// A server that dies is restarted after five seconds. To watch a failover, kill one by
+/// the process id shown.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -36,13 +36,13 @@ Examples:
   trine run demo -- sleep 60        (in another terminal)
   trine cluster status")]
 pub struct Up {
-    /// Where it keeps everything [default: trine/dev in the user's data directory]
+    /// Directory for the cluster's files [default: trine/dev in the user's data directory]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// First of the 33 loopback ports it may use [default: 22450]
     #[arg(long, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=(u16::MAX - Ports::SPAN) as i64))]
     port: Option<u16>,
-    /// Seats of the product `demo` [default: 50, or as it is]
+    /// Seats of the product `demo` [default: 50, or the current number]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     seats: Option<u32>,
     /// Storage engine: embedded, or rocksdb in builds that have it
@@ -209,7 +209,7 @@ pub fn default_dir() -> Result<PathBuf, Failure> {
     let home = || environment("HOME").map(|home| Path::new(&home).join(".local").join("share"));
     let data = environment("XDG_DATA_HOME").map(PathBuf::from).or_else(home);
     data.map(|data| data.join("trine").join("dev")).ok_or_else(|| {
-        Failure::usage("neither XDG_DATA_HOME nor HOME is set, so there is no usual place")
+        Failure::usage("neither XDG_DATA_HOME nor HOME is set, so there is no default directory")
             .next("name a directory with --dir")
     })
 }
@@ -258,5 +258,5 @@ fn show(ready: &Ready, page: &mut Page) {
     page.line("  trine cluster status");
     page.line(format_args!("  trine run {} -- sleep 60", ready.product));
     page.line("  trine seats");
-    page.line("Ctrl-C stops it; `trine up` goes on with its data.");
+    page.line("Ctrl-C stops it; its data is kept for the next `trine up`.");
 }

@@ -21,15 +21,15 @@ use license::product::{ProductName, WallTime};
 
 use super::Call;
 
-/// Show what became of every seat, or check that the records hold
+/// Show, export and verify the usage history
 ///
-/// The cluster keeps a record of every grant, denial, wait, late renewal, move,
-/// release, expiry and revoke, chained so that none can be altered, left out or
-/// added unseen. Every node has the same.
+/// The cluster records every grant, denial, wait, late renewal, move, release, expiry
+/// and revocation. A hash chain makes altered, missing or added records detectable.
+/// Every node has the same history.
 ///
-/// A denial counts as served later when the same subject and holder were granted
-/// a seat within the window: of the same product (same-pool) or of another one
-/// (another-pool). What is left are the denials that cost somebody their work.
+/// A denial counts as served later if the same subject and holder were granted a seat
+/// within the window, of the same product (same-pool) or another (another-pool). The
+/// remaining denials are unmet demand.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -43,8 +43,8 @@ Examples:
   trine usage export history.trine
   trine usage retain --days 730
 
-Dates are the cluster's date (UTC), which licenses run on.
-Times in queues and of holding are in cluster time, which stands still in an outage."
+Dates are the cluster's date (UTC), which also determines license validity.
+Wait and hold times are in cluster time, which pauses during an outage."
 )]
 pub struct Usage {
     #[command(subcommand)]
@@ -62,35 +62,35 @@ enum Action {
 
 #[derive(Debug, Args)]
 struct List {
-    /// From this date or time on: 2026-11-01, or 2026-11-01T18:00:00Z
+    /// Start date or time: 2026-11-01, or 2026-11-01T18:00:00Z
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     from: Option<WallTime>,
-    /// Up to this date or time, which is not included
+    /// End date or time, exclusive
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     to: Option<WallTime>,
-    /// Only this product
+    /// Filter by product
     #[arg(long, value_parser = ProductName::parse)]
     product: Option<ProductName>,
-    /// Only whoever calls themselves so
+    /// Filter by holder
     #[arg(long, value_parser = HolderName::parse)]
     holder: Option<HolderName>,
-    /// Only this subject, as `trine seats` shows it
+    /// Filter by subject, as `trine seats` shows it
     #[arg(long, value_parser = Subject::parse)]
     subject: Option<Subject>,
     /// Comma-separated values with a header, for spreadsheets
     #[arg(long, conflicts_with = "summary")]
     csv: bool,
-    /// What it comes to, product by product: peaks, hours, denials
+    /// Show totals per product: peaks, hours, denials
     #[arg(long)]
     summary: bool,
-    /// Within so long a grant makes a denial good
+    /// Count a denial as served later if a grant follows within this time
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
     window: Duration,
-    /// How many of the latest records to show as a page; --csv and --json give all
+    /// Number of latest records to show; --csv and --json print all
     #[arg(long, value_name = "N", default_value_t = 200)]
     last: usize,
-    /// Read a file of `trine usage export` instead of asking the cluster; one that
-    /// was altered is not shown (exit code 9)
+    /// Read a file from `trine usage export` instead of the cluster; an altered file is rejected
+    /// (exit code 9)
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }

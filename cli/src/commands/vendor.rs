@@ -18,14 +18,13 @@ use vendor::directory::VendorDir;
 use super::Call;
 use crate::passphrase::{self, Typing};
 
-/// The vendor's side, offline: make keys, issue licenses, look into files
+/// Offline vendor tools: create keys, issue licenses, inspect files
 ///
 /// A vendor has two keys, both encrypted under a passphrase: the root key, which
-/// certifies the firm key and can then stay in a safe, and the firm key, which
-/// signs licenses. Customers trust vendor.root, name it in their nodes'
-/// configuration, and send a request made by `trine license request`; the answer
-/// is a package for that one cluster, split so that no single node can use it.
-/// Nothing here uses the network.
+/// certifies the firm key and can then be stored offline, and the firm key, which signs
+/// licenses. Customers trust vendor.root, name it in their nodes' configuration, and
+/// send a request made by `trine license request`; the answer is a package for that one
+/// cluster, split so that no single node can use it. Nothing here uses the network.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -45,7 +44,7 @@ enum Action {
     ClockReset(clock_reset::ClockReset),
 }
 
-/// Make a vendor's keys and the trust root to hand to customers
+/// Create a vendor's keys and the trust root for its customers
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -60,7 +59,7 @@ struct Init {
     /// The vendor's number, part of every license id
     #[arg(long, value_name = "CODE")]
     firm: u32,
-    /// Replace a vendor that is already there: its licenses can never be updated again
+    /// Overwrite an existing vendor; its licenses can never be updated again
     #[arg(long)]
     force: bool,
 }
@@ -129,12 +128,12 @@ impl Init {
                 ("trust root", format!("{}  (give it to customers)", made.root.display())),
                 (
                     "root fingerprint",
-                    format!("{}  (tell them by another way)", made.root_fingerprint),
+                    format!("{}  (give it to them over a separate channel)", made.root_fingerprint),
                 ),
                 (
                     "root key",
                     format!(
-                        "{}  (move it to a safe; issuing does not need it)",
+                        "{}  (store it offline; issuing does not need it)",
                         made.root_key.display()
                     ),
                 ),

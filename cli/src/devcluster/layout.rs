@@ -117,7 +117,7 @@ impl Ports {
                 return Ok(ports);
             }
         }
-        Err(Failure::failed("no thirteen loopback ports are free from 10240 to 31039"))
+        Err(Failure::failed("cannot find 13 free loopback ports between 10240 and 31039"))
     }
 
     /// Thirteen ports in a row.

@@ -113,7 +113,7 @@ fn a_cluster_comes_back_from_its_backup() {
     user.json(&words);
     let another = "0".repeat(64);
     *words.last_mut().expect("the sum") = &another;
-    user.refused(3, &words).says(&["another backup", &sum]);
+    user.refused(3, &words).says(&["not the expected backup", &sum]);
     let other = file("other.key");
     user.json(&["cluster", "backup-key", "-o", text(&other)]);
     let refused = |file: &Path, key: &Path| {

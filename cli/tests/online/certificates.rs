@@ -165,7 +165,7 @@ fn a_revoked_operator_is_refused_on_a_connection_that_stands() {
         cluster.caller().refused(2, &["pki", "revoke", "operator-developer", "--dir", &place]);
     own.says(&["nothing was done", "--yes"]);
     let node = cluster.caller().refused(2, &["pki", "revoke", "node-3", "--dir", &place]);
-    node.says(&["node-3 shows this certificate now", "--superseded"]);
+    node.says(&["node-3 currently uses this certificate", "--superseded"]);
 
     // A node's whose owner lost it: renewed and revoked, it is heard again; and
     // revoked for good, the two others go on without it.

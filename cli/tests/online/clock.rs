@@ -121,7 +121,7 @@ fn a_date_that_is_ahead_is_turned_back_by_the_vendor_once() {
     install(&bench.file("altered", &altered)).says(&["ask the vendor"]);
     install(&bench.license(9, 0)).says(&["not a clock reset"]);
     let shown = bench.vendor.page(&["vendor", "inspect", &first]);
-    assert!(shown.contains("counts once") && shown.contains(&id), "{shown}");
+    assert!(shown.contains("single use") && shown.contains(&id), "{shown}");
 
     // No date is before the license's own issue: the vendor corrects that first.
     install(&first).says(&["was issued at", "later date"]);

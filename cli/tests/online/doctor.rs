@@ -56,7 +56,7 @@ fn a_node_that_is_stopped_is_named_and_then_the_quorum() {
     until_missed();
     let said = caller.run(&["cluster", "status"]);
     let said = String::from_utf8_lossy(&said.stdout).into_owned();
-    assert!(said.contains("No quorum answers"), "{said}");
+    assert!(said.contains("No quorum:"), "{said}");
     assert!(!said.contains("it is not known whether"), "{said}");
 }
 

@@ -390,7 +390,7 @@ fn whoever_answers_in_a_nodes_place_is_not_taken_for_it() {
     let said = eventually("it is noticed", || {
         let output = cluster.caller().run(&["--json", "usage", "verify", "--every-node"]);
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        (output.status.code() == Some(4) && said.contains("in its place")).then_some(said)
+        (output.status.code() == Some(4) && said.contains("responded instead")).then_some(said)
     });
     assert!(said.contains("NODE_NOT_READ") && said.contains("node-3"), "{said}");
 }

@@ -127,7 +127,7 @@ fn another_clusters_ca_is_not_believed() {
     refusal.says(&["certificate"]);
     // That one is the asker's, and the doctor blames no node for it.
     let refusal = foreign_certificate.refused(5, &["cluster", "doctor"]);
-    refusal.says(&["about who asks", "TRINE_CERT"]);
+    refusal.says(&["check your credentials", "TRINE_CERT"]);
 }
 
 #[test]

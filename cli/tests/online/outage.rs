@@ -184,7 +184,7 @@ fn seats_and_queue_survive_what_nodes_do_not() {
     assert_eq!(unreachable, 2, "{status}");
     let page = caller.run(&["cluster", "status"]);
     let page = String::from_utf8_lossy(&page.stdout).into_owned();
-    assert!(page.contains("No quorum answers") && page.contains("unreachable"), "{page}");
+    assert!(page.contains("No quorum:") && page.contains("unreachable"), "{page}");
 
     {
         let mut servers = cluster.servers();

@@ -79,7 +79,7 @@ fn a_dead_node_is_replaced_while_the_pool_is_full() {
     let share = format!("trine license withdraw-share {license} --node {old}");
     let disk = format!("destroy the disk of node-{old}");
     let certificate = format!("trine pki revoke node-{old}");
-    for words in ["trine license repair", &share, "into the configurations", &disk, &certificate] {
+    for words in ["trine license repair", &share, "in the configurations", &disk, &certificate] {
         assert!(page.contains(words), "{words:?} is not in {page}");
     }
     assert_eq!(caller.json(&[&replace[..], &["--status"]].concat())["stage"], "done");
@@ -160,7 +160,7 @@ fn a_replacement_is_given_up_and_another_made() {
     let said = String::from_utf8_lossy(&nobody.stderr);
     assert_eq!(nobody.status.code(), Some(3), "{said}");
     assert!(said.contains("node-4 at 127.0.0.1:1 did not show its container"), "{said}");
-    assert!(!said.contains("handing-over") && !said.contains("go on"), "{said}");
+    assert!(!said.contains("handing-over") && !said.contains("resume"), "{said}");
 
     let refused = Newcomer::start(&cluster, 4, old);
     let mut cut_off = caller.start(&[&first[..], &["--at", &refused.peer]].concat());

@@ -23,7 +23,7 @@ fn a_seat_is_taken_renewed_and_given_back_by_hand() {
     assert!(renewed["deadline_ms"].as_u64() >= seat["deadline_ms"].as_u64(), "{renewed}");
     assert_eq!(renewed["lasts_ms"], 600_000);
     let page = caller.page(&["renew", &lease, "--token", &token]);
-    assert_eq!(page, format!("Seat {token} lives another 10m\n"));
+    assert_eq!(page, format!("Seat {token} is renewed for 10m\n"));
     caller.give_back(&seat);
     caller.give_back(&seat);
     assert!(cluster.held("by-hand").is_empty());

@@ -40,7 +40,7 @@ fn a_hangup_ends_no_server_and_has_a_node_read_its_certificates() {
     until_logged(&cluster, Server::Node(3), "read again, as asked for");
     until_logged(&cluster, Server::Node(3), "a new certificate is in use");
     until_logged(&cluster, Server::Node(1), "read again, as asked for");
-    until_logged(&cluster, Server::Balancer(1), "a balancer reads nothing again");
+    until_logged(&cluster, Server::Balancer(1), "a balancer does not reload");
     let mut servers = cluster.servers();
     assert!(servers.deaths().is_empty(), "somebody died of it");
     let after: Vec<i32> = servers.running().map(|process| process.pid()).collect();

@@ -143,7 +143,9 @@ fn root_who_enrolls_beside_the_services_own_files_is_warned() {
         return;
     }
     let said = enroll("first");
-    for words in ["container is root's", "user 65534", "chown -R 65534: ", "sudo -u '#65534'"] {
+    for words in
+        ["container is owned by root", "user 65534", "chown -R 65534: ", "sudo -u '#65534'"]
+    {
         assert!(said.contains(words), "{words:?} is not in {said}");
     }
     chown(data.join("container"), Some(SERVICE), None).expect("as it was told");

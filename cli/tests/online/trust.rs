@@ -223,7 +223,7 @@ fn the_cluster_ca_is_rotated_while_a_client_renews() {
 
     // The old one does not come back by a slip, and goes again when it was meant.
     let back = ["trust", "rotate", text(&dropped)];
-    ana.refused(2, &back).says(&["dropped", "--yes"]);
+    ana.refused(2, &back).says(&["was removed", "--yes"]);
     assert_eq!(trusted(&ana, "ca").len(), 1);
     let taken = ana.json(&[&back[..], &["--yes"]].concat());
     // Trusted now, it is asked about no more.

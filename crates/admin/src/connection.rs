@@ -118,7 +118,7 @@ impl Connection {
             let reason = match status.licenses.into_iter().find(|found| found.id == license) {
                 Some(found) if found.serving && found.serial == serial => return Ok(None),
                 Some(found) if found.serial != serial => {
-                    format!("serial {} still does", found.serial)
+                    format!("serial {} is still in effect", found.serial)
                 }
                 Some(found) => found.reason,
                 None => "it is not listed".to_owned(),
@@ -168,7 +168,7 @@ impl Connection {
                 let failure = translate(what.outcome, reason, error);
                 if !withdrawn {
                     return failure.next(format!(
-                        "give it up by `trine release {lease}`; one that had --not-after, and no --wait, can be sent again as it was"
+                        "cancel it with `trine release {lease}`; a request with --not-after and without --wait can also be retried unchanged"
                     ));
                 }
                 failure
@@ -190,28 +190,28 @@ impl Connection {
                     dir.display()
                 )),
                 None => {
-                    failure.next(format!("asked {}; see --host and TRINE_HOST", asked.join(", ")))
+                    failure.next(format!("tried {}; see --host and TRINE_HOST", asked.join(", ")))
                 }
             },
-            Reason::NoQuorum => failure.next("`trine cluster doctor` says which nodes are away"),
+            Reason::NoQuorum => failure.next("`trine cluster doctor` shows which nodes are down"),
             Reason::SharesMissing => {
                 failure.next("see `trine cluster status` for which shares are live")
             }
             Reason::IdReused => failure.next(
-                "to repeat an earlier request, repeat everything, its --not-after too: an id alone makes another request of it",
+                "to retry an earlier request, repeat all its arguments, including --not-after; the same id with other arguments is a different request",
             ),
             Reason::NoSeatFree => {
                 failure.next("see `trine seats` for who holds them, or wait with --wait 5m")
             }
             Reason::UnknownProduct => {
-                failure.next("see `trine license list` for the products there are")
+                failure.next("see `trine license list` for the available products")
             }
             Reason::LicenseExpired => failure.next(
-                "that is by the cluster's own date, which `trine cluster status` shows; if it is not today's, `trine cluster doctor` says whose clock is wrong",
+                "validity depends on the cluster's date, shown by `trine cluster status`; if that date is wrong, `trine cluster doctor` shows which clock is at fault",
             ),
             // Who takes seats must not be led to form a cluster that waits for a restore.
             Reason::NotFormed => failure
-                .next("ask whoever runs the cluster; `trine cluster doctor` says how it goes on"),
+                .next("contact the cluster's operator; `trine cluster doctor` shows the next steps"),
             Reason::WrongRole => failure
                 .next("use another identity: operators run the cluster, applications take seats"),
             _ => failure,

@@ -108,7 +108,7 @@ impl Target {
         }
         let path = |name: &str| environment(name).map(PathBuf::from);
         let ca = path("TRINE_CA").or_else(|| context.ca.clone()).ok_or_else(|| {
-            let missing = Failure::usage("no cluster CA is named, so no server can be believed");
+            let missing = Failure::usage("no cluster CA is set, so servers cannot be verified");
             missing.next(if named { HOW_TO_TRUST } else { HOW_TO_CONNECT })
         })?;
         let hosts = hosts(global, &context, environment)?;
@@ -133,8 +133,8 @@ const HOW_TO_CONNECT: &str = "run `trine up` for a development cluster, or set T
      and TRINE_CERT with TRINE_KEY or TRINE_TOKEN_FILE";
 
 /// Where the servers are named already.
-const HOW_TO_TRUST: &str = "set TRINE_CA to the file with the cluster's CA, and name your identity: \
-     TRINE_CERT with TRINE_KEY, or TRINE_TOKEN_FILE";
+const HOW_TO_TRUST: &str = "set TRINE_CA to the cluster's ca.pem, and set your identity: TRINE_CERT with TRINE_KEY, or \
+ TRINE_TOKEN_FILE";
 
 fn hosts(
     global: &Global,
@@ -150,7 +150,7 @@ fn hosts(
         }
     }
     if context.hosts.is_empty() {
-        return Err(Failure::usage("no server is named").next(HOW_TO_CONNECT));
+        return Err(Failure::usage("no server is specified").next(HOW_TO_CONNECT));
     }
     endpoints("the context's hosts", &context.hosts.join(","))
 }
@@ -171,12 +171,14 @@ fn credential(
     match (path("TRINE_CERT"), path("TRINE_KEY"), path("TRINE_TOKEN_FILE")) {
         (Some(_), _, Some(_)) | (_, Some(_), Some(_)) => {
             return Err(Failure::usage("both TRINE_CERT and TRINE_TOKEN_FILE are set")
-                .next("say who you are in one way, and unset the other"));
+                .next("unset one of them"));
         }
         (Some(cert), Some(key), None) => return Ok(Credential::Certificate(Pair { cert, key })),
         (Some(_), None, None) | (None, Some(_), None) => {
-            return Err(Failure::usage("TRINE_CERT and TRINE_KEY belong together; one is missing")
-                .next("set both to PEM files, or set TRINE_TOKEN_FILE alone"));
+            return Err(Failure::usage(
+                "TRINE_CERT and TRINE_KEY must be set together; one is missing",
+            )
+            .next("set both to PEM files, or set TRINE_TOKEN_FILE alone"));
         }
         (None, None, Some(token)) => return Ok(Credential::TokenFile(token)),
         (None, None, None) => {}

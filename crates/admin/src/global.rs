@@ -7,7 +7,7 @@ use clap::Args;
 /// Flags that every verb takes.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
-    /// Servers to ask: HOST[:PORT], several separated by commas
+    /// Servers to connect to: comma-separated HOST[:PORT]
     #[arg(long, global = true, value_name = "HOSTS", help_heading = "Global options")]
     pub host: Option<String>,
     /// Context file with servers and identity [env: TRINE_CONTEXT]

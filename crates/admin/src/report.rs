@@ -131,8 +131,8 @@ impl License {
         let whose = whose.collect::<Vec<_>>().join(" and ");
         (!self.withdrawn.is_empty()).then(|| {
             format!(
-                "the share of {whose} was withdrawn: until the vendor issues the license anew \
-                 (`trine license request`) nobody makes it again"
+                "the share of {whose} was withdrawn and cannot be repaired; have the vendor \
+                 reissue the license (`trine license request`)"
             )
         })
     }

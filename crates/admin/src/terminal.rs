@@ -36,7 +36,7 @@ impl Console {
     ) -> Result<(), Failure> {
         if self.json {
             let mut text = serde_json::to_string_pretty(value)
-                .map_err(|error| Failure::failed(format!("the result does not encode: {error}")))?;
+                .map_err(|error| Failure::failed(format!("cannot encode the result: {error}")))?;
             text.push('\n');
             return self.raw(text.as_bytes());
         }
@@ -105,7 +105,7 @@ impl Console {
             Some(true) => Ok(()),
             Some(false) => Err(Failure::usage("not confirmed; nothing was done")),
             None => {
-                let what = "there is no terminal to ask on; nothing was done";
+                let what = "confirmation needs a terminal; nothing was done";
                 Err(Failure::usage(format!("{question} ({what})")).next(otherwise))
             }
         }

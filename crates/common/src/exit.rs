@@ -66,21 +66,21 @@ impl From<Exit> for ExitCode {
 /// The table in `trine --help`.
 pub const HELP: &str = "\
 Exit codes:
-  0  done
-  1  something else went wrong; the message says what
-  2  usage: the command line, a config file or an input file is wrong
+  0  success
+  1  other error; see the message
+  2  usage: invalid command line, config file or input file
   3  refused: no seat free, unknown product, license refused, seat revoked
-  4  no quorum, no server reached, or a node that was to be read is silent
+  4  no quorum, no server reached, or a required node did not respond
   5  not allowed: no identity, or its role may not do this
-  6  this node must not run as it is: it lost data, a copy of it runs, its host has changed,
+  6  this node cannot run safely: it lost data, a copy of it is running, its host has changed,
      or its build is too old for its cluster
-  7  `trine cluster doctor`: nothing is broken, but there are warnings
-  8  `trine cluster doctor`: something is broken; `trine drill`: a limit is
-  9  what was checked does not hold: `trine usage verify` names what is wrong, and
-     `trine usage --file` shows nothing of it
-  128 + signal number when Ctrl-C or another signal ended it
-  `trine run` ends with its program's code, or 128 + signal number; when the
-  seat is lost it ends with 3 (revoked, license ended) or 4 (not renewed in time).";
+  7  `trine cluster doctor` found only warnings
+  8  `trine cluster doctor` found errors, or `trine drill` exceeded a limit
+  9  the usage history failed verification: `trine usage verify` names the problem, and
+     `trine usage --file` prints no records
+  128 + signal number when interrupted by Ctrl-C or another signal
+  `trine run` exits with its program's code, or 128 + signal number; when the
+  seat is lost it exits with 3 (revoked, license ended) or 4 (not renewed in time).";
 
 #[cfg(test)]
 mod tests {

@@ -106,7 +106,7 @@ impl Failure {
     /// server says of the look is not to be taken for what became of the deed.
     pub fn after(mut self, done: &str) -> Self {
         let reason = &self.reason;
-        self.message = format!("{done}; how things stand now could not be read ({reason})");
+        self.message = format!("{done}; the current status could not be read ({reason})");
         self.next("see `trine cluster status`")
     }
 

@@ -94,8 +94,8 @@ pub fn read(what: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure>
 }
 
 fn already_there(what: &str, path: &Path) -> Failure {
-    Failure::usage(format!("the {what} {} is already there and stays as it is", path.display()))
-        .next("name another place, or add --force to replace it")
+    Failure::usage(format!("the {what} {} already exists", path.display()))
+        .next("choose another path, or add --force to replace it")
 }
 
 fn create(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {

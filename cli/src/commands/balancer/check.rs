@@ -14,15 +14,15 @@ use super::{Call, Exit, Failure, read};
 /// Below keepalived's own timeout of one second.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(800);
 
-/// Say by the exit code whether the balancer on this machine answers
+/// Check that the local balancer responds; the exit code is the result
 ///
-/// keepalived runs it every second. It asks whether the process answers and
-/// takes connections, not whether nodes are up: with no quorum somebody must
-/// still answer, and how many nodes are seen goes into the priority by itself.
+/// keepalived runs this every second. It checks that the process responds and accepts
+/// connections. It does not check the nodes, because a balancer must respond even
+/// without a quorum. The number of reachable nodes affects the priority separately.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine balancer check --config /etc/trine/balancer.toml && echo it answers")]
+  trine balancer check --config /etc/trine/balancer.toml && echo ok")]
 pub(super) struct Check {
     /// The balancer's configuration
     #[arg(long, value_name = "FILE")]
@@ -47,7 +47,7 @@ impl Check {
             match health::get_at(health, "/livez").await {
                 Some(answer) if answer.status == 200 => {}
                 Some(answer) => return Err(format!("{health} answers {}", answer.status)),
-                None => return Err(format!("nobody answers at {health}")),
+                None => return Err(format!("no response from {health}")),
             }
             TcpStream::connect(door).await.map(drop).map_err(|error| format!("{door}: {error}"))
         };

@@ -28,13 +28,13 @@ const SIGN_INTERVAL: Duration = Duration::from_millis(50);
 /// A balancer that is silent for so long counts as frozen.
 const SILENCE_MAX: u16 = 400;
 
-/// Watch the balancer that started it, by the pipe on stdin
+/// Monitor the parent balancer through the pipe on stdin
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine balancer guard --track-file /run/trine/balancer.weight")]
 pub(super) struct Guard {
-    /// Where keepalived reads how well the balancer is
+    /// File from which keepalived reads the balancer's weight
     #[arg(long, value_name = "FILE")]
     track_file: PathBuf,
 }
@@ -83,7 +83,8 @@ fn heard(pipe: BorrowedFd<'_>) -> Result<bool, Errno> {
 
 /// Starts a guard for this process; what is returned gives the signs of life.
 pub(super) fn start(config: &Keepalived) -> Result<AbortOnDropHandle<()>, Failure> {
-    let failed = |error: io::Error| Failure::failed(format!("the guard does not start: {error}"));
+    let failed =
+        |error: io::Error| Failure::failed(format!("cannot start the guard process: {error}"));
     let program = std::env::current_exe().map_err(failed)?;
     let mut command = std::process::Command::new(program);
     command
@@ -99,7 +100,7 @@ pub(super) fn start(config: &Keepalived) -> Result<AbortOnDropHandle<()>, Failur
     let living = tokio::spawn(async move {
         loop {
             if let Err(error) = pipe.write_all(&[0]).await {
-                tracing::warn!(%error, "the guard is gone: keepalived learns of this balancer's death by its check only");
+                tracing::warn!(%error, "the guard process exited; keepalived can now detect this balancer's failure only by its periodic check");
                 drop(guard.wait().await);
                 return;
             }

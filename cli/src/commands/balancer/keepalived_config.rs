@@ -8,11 +8,11 @@ use serde::Serialize;
 
 use super::{Call, Exit, Failure, read_pair};
 
-/// Print keepalived's configuration, made from this balancer's
+/// Generate the keepalived configuration for this balancer
 ///
-/// Run it on both balancers, each with its own configuration: the files differ
-/// in address, peer and priority. VRRP version 3, unicast. The virtual IP stays
-/// where it is when the other balancer comes back, unless preempt = true.
+/// Run it on both balancers, each with its own configuration: the files differ in
+/// address, peer and priority. VRRP version 3, unicast. The virtual IP stays where it
+/// is when the other balancer comes back, unless preempt = true.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -25,7 +25,7 @@ pub(super) struct KeepalivedConfig {
     /// The path of trine on the balancer's machine [default: this program's]
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Write it here, in the place of what is there; an error leaves that as it is
+    /// Write to this file, replacing it; on error the file is unchanged
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
 }
@@ -50,14 +50,14 @@ impl KeepalivedConfig {
             let text = path.to_string_lossy();
             if text.contains(|c: char| c.is_whitespace() || c.is_control() || c == '"') {
                 return Err(Failure::usage(format!(
-                    "{text:?} cannot stand in keepalived's configuration: a path without spaces and quotes can"
+                    "{text:?} is not valid in keepalived's configuration; use a path without spaces or quotes"
                 )));
             }
         }
         if !matches!(nix::unistd::User::from_name(&pair.user), Ok(Some(_))) {
             call.console.note(format_args!(
-                "there is no user {:?} on this machine: where keepalived finds none it tells the \
-                 balancer nothing (user under [keepalived])",
+                "there is no user {:?} on this machine; keepalived cannot notify the balancer \
+                 without it (see user under [keepalived])",
                 pair.user
             ));
         }

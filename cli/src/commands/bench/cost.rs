@@ -80,13 +80,14 @@ impl Teller {
     pub(super) async fn see_that_it_tells(&self) -> Result<(), Failure> {
         let why = match self.page().await.as_deref().map(Told::on) {
             Some(Some(_)) => return Ok(()),
-            Some(None) => "what answers there is no health listener of Trine",
-            None => "nobody speaks HTTP there",
+            Some(None) => "this address is not a Trine health listener",
+            None => "no HTTP response from this address",
         };
-        Err(Failure::usage(format!("{} does not tell what it uses: {why}", self.health)).next(
-            "name a health listener with its port: `listen.health` in a node's configuration, \
+        Err(Failure::usage(format!("cannot read the resource usage of {}: {why}", self.health))
+            .next(
+                "name a health listener with its port: `listen.health` in a node's configuration, \
              `health` in a balancer's",
-        ))
+            ))
     }
 }
 

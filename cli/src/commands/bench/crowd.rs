@@ -105,7 +105,9 @@ impl Crowd {
                 Reason::NoSeatFree.as_str(),
                 format!("only {came_out} of {count} seats of {product} were still free"),
             )
-            .next("somebody else has taken some since the bench began: see `trine seats`"));
+            .next(
+                "another client has taken seats since the benchmark started: see `trine seats`",
+            ));
         }
         Ok(taken)
     }
@@ -185,7 +187,8 @@ impl Crowd {
         let settling = self.connections.iter().map(|one| one.client.settle(SETTLE_MAX));
         let settled = join_all(settling).await.into_iter().all(|settled| settled);
         if !settled || self.left.get() > 0 {
-            console.note("Some seats are not known to be back; each ends by itself in minutes");
+            console
+                .note("Some releases were not confirmed; those seats will expire within minutes");
         }
     }
 }
@@ -198,7 +201,7 @@ fn suffices(step: &Step, came_out: usize, development: bool) -> Result<(), Failu
                 Reason::NoSeatFree.as_str(),
                 format!("\"{step}\" needs {seats} free seats of {product}, and {came_out} are free"),
             );
-            let few = few.next("ask for less with --clients and --leases, name another product with --product, or have a cluster made for it with --spawn");
+            let few = few.next("lower --clients and --leases, choose another --product, or use --spawn");
             Err(match development && product == PRODUCT {
                 true => few.or(&format!(
                     "stop the development cluster and start it with `trine up --seats {seats}`"
@@ -211,7 +214,7 @@ fn suffices(step: &Step, came_out: usize, development: bool) -> Result<(), Failu
              {product} has {}",
             if came_out < seats as usize { "fewer" } else { "more" }
         ))
-        .next("name such a product with --product, give --clients twice its seats, or have one made with --spawn")),
+        .next("choose such a product with --product, set --clients to twice its seats, or use --spawn")),
         Need::AtLeast(_) | Need::Exactly(_) => Ok(()),
     }
 }

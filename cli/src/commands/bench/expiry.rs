@@ -61,7 +61,7 @@ impl Measuring<'_> {
         // few connections it is faster; so the time of so many renewals is enough.
         let taking = Duration::from_secs_f64(f64::from(step.leases) / before.per_second.max(100.0));
         let end = self.now() + taking + 2 * TTL_MIN;
-        (self.say)(format!("  taking {} that will end at once", seats(step.leases.into())));
+        (self.say)(format!("  taking {} that will expire together", seats(step.leases.into())));
         let left = |_| end.saturating_duration_since(self.now()).max(TTL_MIN);
         let abandoned = strangers.take_what_is_free(&step.product, step.leases, left).await?;
         if self.stop.is_cancelled() {
@@ -111,7 +111,7 @@ impl Measuring<'_> {
             }
             if after > FREE_MAX {
                 return Err(Failure::failed(format!(
-                    "{} seats of {} are still held {} s after their end",
+                    "{} seats of {} are still held {} s after their deadline",
                     held - others,
                     step.product,
                     after.as_secs()

@@ -8,18 +8,16 @@ use clap::ValueEnum;
 /// What the clients do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Mode {
-    /// Take a seat and give it back: together one operation
+    /// Acquire and release a seat, counted as one operation
     Pair,
-    /// The same with half as many seats as clients: the others wait in the queue, and
-    /// their wait is in the latency
+    /// Like `pair`, with half as many seats as clients; latency includes time in the queue
     Contended,
     /// Renew a lease; each client has one, or its part of --leases
     Renew,
-    /// As applications do: take a seat, renew it eight times, give it back; each call is
-    /// one operation
+    /// Acquire a seat, renew it eight times and release it; each call is one operation
     Mixed,
-    /// Renew, first as on any day (`expire-before`, for --secs), then while --leases
-    /// abandoned seats end at once, until they are free; says how soon that was
+    /// Measure renewals before (`expire-before`, for --secs) and while --leases abandoned leases
+    /// expire together; reports how soon their seats are free
     Expire,
 }
 

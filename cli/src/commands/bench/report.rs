@@ -309,14 +309,14 @@ impl Report {
             if let Some(Expiry { seats, free_after_ms }) = run.expiry {
                 let seats = admin::report::seats(seats as u64);
                 page.line(format_args!(
-                    "{seats} ended at once; all were free {free_after_ms} ms later"
+                    "{seats} expired together; all were free {free_after_ms} ms later"
                 ));
             }
             if let Load { due_per_second: Some(due), done_per_second: done, .. } = run.latency_at
                 && !run.latency_at.is_kept()
             {
                 let line = format!(
-                    "{} with --clients {}: {due} a second were due and {done:.0} done, so its latency is that of a backlog",
+                    "{} with --clients {}: {due} per second were scheduled and {done:.0} completed, so the latency includes a backlog",
                     run.mode, run.clients
                 );
                 let line = page.tone(Tone::Warning, &line);
@@ -348,10 +348,10 @@ impl Report {
         let priced = || self.runs.iter().filter_map(|run| Some((run, run.cost.as_ref()?)));
         let Some((_, first)) = priced().next() else { return };
         page.line("");
-        page.line("For each operation: processor time (with the memory at the end), syncs of the log; * led, bench is the clients:");
+        page.line("Per operation: CPU time (with final memory use) and log syncs; * marks the leader, bench is the clients:");
         let mut header = vec!["mode", "clients", "all"];
         header.extend(first.processes.iter().map(|process| process.name.as_str()));
-        header.extend(["syncs", "commands an entry"]);
+        header.extend(["syncs", "commands per entry"]);
         page.table(&header, priced().map(|(run, cost)| cost.row(run)));
         if self.data_in_memory {
             let line =

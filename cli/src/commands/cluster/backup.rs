@@ -34,15 +34,14 @@ const ANSWER_MAX: Duration = Duration::from_secs(60);
 /// How long nothing may come of a backup that is on its way.
 const CHUNK_MAX: Duration = Duration::from_secs(30);
 
-/// Back the cluster's ledger up into a file, sealed to a key or a passphrase
+/// Write an encrypted backup of the ledger
 ///
-/// The backup holds licenses, who holds which seat, who waits, bearer tokens as
-/// digests, and whom the cluster trusts. Shares are in it as the vendor sealed
-/// them, each to one node's container, and no private key is: keep every node's
-/// container file, certificate and key, the cluster CA and the vendor's license
-/// files besides. A live cluster goes on meanwhile.
+/// The backup contains licenses, leases, queues, bearer token digests and trust roots.
+/// Each share stays encrypted to its node's container. The backup contains no private
+/// keys, so also keep each node's container file, certificate and key, the cluster CA
+/// and the vendor's license files. The cluster keeps serving during a backup.
 ///
-/// With --verify it reads a backup instead and checks every byte of it, offline.
+/// With --verify, checks an existing backup completely, offline.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -51,15 +50,15 @@ Examples:
   trine cluster backup --verify today.backup --identity backup.key
   trine cluster backup today.backup --passphrase-file secret.txt")]
 pub(super) struct Backup {
-    /// The backup
+    /// Backup file
     file: PathBuf,
-    /// Seal it to this recipient: age1…, or a file of them. May be repeated
+    /// Encrypt to this recipient: age1…, or a file of them. May be repeated
     #[arg(long, value_name = "AGE1|FILE", conflicts_with_all = ["passphrase", "passphrase_file"])]
     recipient: Vec<String>,
-    /// Replace a backup that is there
+    /// Overwrite an existing backup
     #[arg(long)]
     force: bool,
-    /// Check a backup instead, offline
+    /// Verify an existing backup offline
     #[arg(long, conflicts_with_all = ["recipient", "force"])]
     verify: bool,
     #[command(flatten)]
@@ -69,18 +68,19 @@ pub(super) struct Backup {
 /// How a sealed backup is opened.
 #[derive(Debug, Args)]
 pub(super) struct Opening {
-    /// The key that opens it, which `trine cluster backup-key` made
+    /// Decryption key from `trine cluster backup-key`
     #[arg(long, value_name = "FILE", conflicts_with_all = ["passphrase", "passphrase_file"])]
     identity: Option<PathBuf>,
-    /// It is sealed with a passphrase, to be asked for [env: TRINE_BACKUP_PASSPHRASE]
+    /// Use a passphrase and prompt for it [env: TRINE_BACKUP_PASSPHRASE]
     #[arg(long)]
     passphrase: bool,
-    /// It is sealed with the passphrase in this file
+    /// Read the passphrase from this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
-    /// Take no other backup than this: the SHA-256 that was shown when it was taken
+    /// Require this SHA-256, as printed when the backup was taken
     ///
-    /// Whoever knows a recipient can seal a backup of their own making to it.
+    /// Encryption does not prove origin: anyone who knows the recipient can encrypt a
+    /// forged backup to it.
     #[arg(long, value_name = "HEX")]
     sha256: Option<String>,
 }
@@ -134,13 +134,16 @@ impl Opening {
         };
         let bytes = key.open(file, FILE_BYTES_MAX)?;
         let read = Read::decode(bytes).map_err(|error| {
-            let what = format!("{} opens and does not hold: {error}", file.display());
+            let what = format!("{} was decrypted but failed verification: {error}", file.display());
             Failure::refused("BACKUP_REFUSED", what)
         })?;
         let found = hex(&read.header.digest);
         match &self.sha256 {
             Some(wanted) if !wanted.eq_ignore_ascii_case(&found) => {
-                let what = format!("{} is another backup: its SHA-256 is {found}", file.display());
+                let what = format!(
+                    "{} is not the expected backup: its SHA-256 is {found}",
+                    file.display()
+                );
                 Err(Failure::refused("BACKUP_REFUSED", what))
             }
             _ => Ok(read),
@@ -151,8 +154,8 @@ impl Opening {
         let file = self.passphrase_file.as_deref();
         let is_set = admin::context::environment(sealed::PASSPHRASE).is_some();
         if !self.passphrase && file.is_none() && !is_set {
-            return Err(Failure::usage("it is not said how the backup is sealed").next(
-                "give --identity FILE or --passphrase; to take one, --recipient or --passphrase",
+            return Err(Failure::usage("no key or passphrase is specified for the backup").next(
+                "give --identity FILE or --passphrase; to take a backup, --recipient or --passphrase",
             ));
         }
         passphrase::find_in(sealed::PASSPHRASE, file, typing)
@@ -176,7 +179,7 @@ impl Backup {
         };
         let report = Report::of(&read.header, self.file, Some(contents));
         call.console.result(&report, |page| {
-            page.line("The backup holds: every checksum, the state's hash and its laws");
+            page.line("The backup is valid: checksums, state hash and invariants verified");
             report.show(page);
         })?;
         Ok(Exit::Done)
@@ -214,11 +217,11 @@ impl Backup {
 
     fn lock(&self) -> Result<Lock, Failure> {
         if self.opening.sha256.is_some() {
-            return Err(Failure::usage("--sha256 names a backup that was taken before")
+            return Err(Failure::usage("--sha256 applies only to an existing backup")
                 .next("leave it out, or add --verify"));
         }
         if self.opening.identity.is_some() {
-            return Err(Failure::usage("a backup is sealed to a recipient, and opened with a key")
+            return Err(Failure::usage("taking a backup needs a recipient, not a secret key")
                 .next("give --recipient, which `trine cluster backup-key` printed"));
         }
         let recipients = sealed::recipients(&self.recipient)?;
@@ -323,7 +326,7 @@ impl<'a> Unfinished<'a> {
         let (mut checksum, mut arrived) = (Sha256::new(), 0_u64);
         loop {
             let next = tokio::time::timeout(CHUNK_MAX, chunks.message()).await;
-            let next = next.map_err(|_| broken_off("nothing came for too long"))?;
+            let next = next.map_err(|_| broken_off("timed out waiting for data"))?;
             let Some(chunk) = next.map_err(|status| broken_off(status.message()))? else { break };
             output.write_all(&chunk.bytes).map_err(unwritten)?;
             let Some(front) = &front else {
@@ -336,9 +339,12 @@ impl<'a> Unfinished<'a> {
             tell_progress(call, arrived, chunk.bytes.len() as u64, front.header.bytes);
             arrived += chunk.bytes.len() as u64;
         }
-        let header = front.map(|front| front.header).ok_or_else(|| broken_off("nothing came"))?;
+        let header =
+            front.map(|front| front.header).ok_or_else(|| broken_off("no data was received"))?;
         if arrived != header.bytes || checksum.finalize()[..] != header.digest {
-            return Err(broken_off("what came is not what was announced"));
+            return Err(broken_off(
+                "the data received does not match the expected size or checksum",
+            ));
         }
         let mut buffer = output.finish().map_err(unwritten)?;
         buffer.flush().map_err(unwritten)?;
@@ -371,6 +377,6 @@ pub(super) fn tell_progress(call: &Call, before: u64, more: u64, of: u64) {
 }
 
 fn broken_off(why: &str) -> Failure {
-    Failure::unreachable("NO_ANSWER", format!("the backup broke off: {why}"))
+    Failure::unreachable("NO_ANSWER", format!("the backup was interrupted: {why}"))
         .next("nothing was written; try again, and see `trine cluster status`")
 }

@@ -11,22 +11,22 @@ use serde::Serialize;
 use super::Call;
 use crate::sealed::{self, KeyPair};
 
-/// Make a key that backups are sealed to
+/// Generate a backup encryption key
 ///
-/// Writes the secret key into FILE and prints the recipient, which is all that
-/// taking a backup needs. Keep the secret away from the nodes and from the
-/// backups: whoever has both reads who holds which seat. It is an age key; the
-/// standard `age` tool uses it too.
+/// Writes the secret key to FILE and prints the recipient (public key). Taking a backup
+/// needs only the recipient. Store the secret key apart from the nodes and the backups:
+/// anyone with the key and a backup can see who holds which seat. The key also works
+/// with the standard `age` tool.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine cluster backup-key -o backup.key > backup.pub
   trine cluster backup today.backup --recipient backup.pub")]
 pub(super) struct BackupKey {
-    /// Where the secret key goes; only its owner may read it
+    /// File for the secret key; created readable by its owner only
     #[arg(short, long, value_name = "FILE")]
     output: PathBuf,
-    /// Replace a file that is there. Backups sealed to its key will not open again
+    /// Overwrite an existing key. Backups encrypted to that key become unreadable
     #[arg(long)]
     force: bool,
 }
@@ -52,7 +52,7 @@ impl BackupKey {
         let made = Made { key: self.output, recipient };
         // On stderr, so that stdout can go straight into a file.
         call.console.progress(format_args!(
-            "The secret key is in {}. Keep it where neither the nodes nor the backups are.",
+            "The secret key is in {}. Store it apart from the nodes and the backups.",
             made.key.display()
         ));
         call.console.result(&made, |page| page.line(&made.recipient))?;

@@ -16,17 +16,17 @@ use vendor::directory::FILE_BYTES_MAX;
 
 use super::Call;
 
-/// Turn back a date that wrong clocks carried ahead, by a vendor's word
+/// Apply a vendor-signed date reset
 ///
-/// License dates run on the cluster's own date (see `trine cluster status`),
-/// which no node's clock turns back. A vendor's reset does, once, for that
-/// vendor's licenses. Set the nodes' clocks right first: while they would
-/// carry the date ahead again the reset is refused and not spent.
+/// License validity depends on the cluster's date (see `trine cluster status`), which
+/// does not move back when a node's clock does. A reset moves it back once, for that
+/// vendor's licenses. Correct the nodes' clocks first. While they are still ahead, the
+/// reset is refused and remains usable.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine cluster status                 the cluster's id and the wrong date, for the vendor
-  trine cluster doctor                 whose clock is wrong
+  trine cluster doctor                 find the wrong clock
   trine cluster clock-reset customer.clock-reset")]
 pub(super) struct ClockReset {
     /// The reset, made by `trine vendor clock-reset`
@@ -50,10 +50,11 @@ impl ClockReset {
         let done = done.map_err(|error| connection.failed(&error))?;
         let reset = Reset { firm: done.firm, to: show_date(WallTime(done.to_ms)) };
         call.console.result(&reset, |page| {
-            let title = format!("Licenses of firm {} go on from {}", reset.firm, reset.to);
+            let title =
+                format!("The date for licenses of firm {} is reset to {}", reset.firm, reset.to);
             let title = page.tone(Tone::Good, &title);
             page.line(title);
-            page.line("The nodes' clocks carry the date on to today; see `trine cluster status`.");
+            page.line("The nodes' clocks advance the date to today; see `trine cluster status`.");
         })?;
         Ok(Exit::Done)
     }

@@ -15,14 +15,14 @@ use trine_client::Endpoint;
 
 use super::Call;
 
-/// Say what is wrong, with which node, and what to do about it
+/// Diagnose cluster problems and suggest fixes
 ///
-/// Asks every node, every server the context names, and the balancers' health
-/// listeners that are given. Looks at clocks, disks, certificates, builds and
-/// the feature level, shares, ledgers, replication, and ways in. Of the ports it
-/// tries every node's client port itself, and each node says whose peer port it
-/// does not reach; the nodes' health ports only the balancers and your
-/// monitoring try. Works with a node or the quorum gone: it says so.
+/// Queries every node, every server in the context and the given balancer health
+/// listeners. Checks clocks, disks, certificates, builds, the feature level, shares,
+/// ledgers, replication and connectivity. Client ports are tested directly, and each
+/// node reports the peer ports it cannot reach. The nodes' health ports are probed only
+/// by the balancers and your monitoring. Also works when a node is down or there is no
+/// quorum.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -32,14 +32,14 @@ Examples:
 
 Exit codes:
   0  healthy
-  7  nothing is broken, but there are warnings, or something has only just begun
-     and cannot be told yet (verdict not_known_yet): look again in some seconds
-  8  something is broken; 2, 4 and 5 when it could not even ask")]
+  7  warnings only, or it is too early to tell (verdict not_known_yet;
+     retry in a few seconds)
+  8  errors were found; 2, 4 or 5 if the checks could not run")]
 pub(super) struct Doctor {
-    /// A balancer's health listener: which nodes does it see
+    /// A balancer's health listener, to check which nodes it reaches
     #[arg(long, value_name = "HOST:PORT")]
     balancer: Vec<Endpoint>,
-    /// Warn when a node may write less than this; a quarter of it is an error
+    /// Warn when a node has less free disk space than this; below a quarter of it is an error
     #[arg(long, value_name = "MIB", default_value_t = 2048)]
     disk_free: u64,
 }
@@ -63,14 +63,14 @@ impl Doctor {
         let seen = gather::gather(&connection, &seeds, &self.balancer).await;
         if let Some(refused) = seen.turned_away() {
             return Err(Failure::not_allowed(refused.reason.as_str(), &refused.message)
-                .next("this is about who asks, not about the nodes: the doctor needs an operator's identity of this cluster's CA, in date (TRINE_CERT, TRINE_KEY, TRINE_CA)"));
+                .next("check your credentials: this command needs an unexpired operator certificate from this cluster's CA (TRINE_CERT, TRINE_KEY, TRINE_CA)"));
         }
         if seen.is_nobody_there() {
             let asked: Vec<&str> =
                 seen.nodes.iter().chain(&seen.doors).map(Seen::address).collect();
-            let what = format!("nobody takes connections at {}", asked.join(", "));
+            let what = format!("no server accepts connections at {}", asked.join(", "));
             return Err(Failure::unreachable("UNREACHABLE", what)
-                .next("see whether that is where the nodes are (--host, TRINE_HOST, the context); if it is, none of them runs, or a firewall is between"));
+                .next("check the addresses (--host, TRINE_HOST, the context); if they are correct, all nodes are down or a firewall blocks them"));
         }
         let thresholds = Thresholds { disk_free: self.disk_free.saturating_mul(1 << 20) };
         let findings = diagnose(&seen, &thresholds, call.world.wall_time());

@@ -22,42 +22,42 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// How long a step that finds nobody to take it is tried again: an election.
 const LEADERLESS_MAX: Duration = Duration::from_secs(15);
 
-/// Put a new node in the place of a member, dead or alive
+/// Replace a running or failed member with a new node
 ///
-/// The new node has an id that the cluster never had, a certificate of its own,
-/// and a configuration that names itself and the two nodes that stay. Start it,
-/// then run this. Seats are held and granted all the while. Interrupted, run it
-/// again: it goes on where it was. The old node is never let in again.
+/// The new node needs an id that the cluster has never used, its own certificate, and a
+/// configuration that lists itself and the two remaining nodes. Start it, then run this
+/// command. The cluster keeps serving throughout. If interrupted, run the command again
+/// to resume. The old node can never rejoin.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine cluster replace 3 4 --at node4.acme.example:22451
   trine cluster replace 3 4 --at node4.acme.example:22451 --repair-shares
-  trine cluster replace 3 4              # go on after an interruption
-  trine cluster replace 3 4 --status     # how far it is
-  trine cluster replace 3 4 --undo       # give it up, while node 4 has no vote
+  trine cluster replace 3 4              # resume after an interruption
+  trine cluster replace 3 4 --status     # show progress
+  trine cluster replace 3 4 --undo       # cancel, before node 4 becomes a voter
 
-Licenses serve with the two shares that are left. The third comes with the vendor's
-next issue (`trine license request`), or from the other two nodes without the vendor
-(--repair-shares, or `trine license repair` later). If the old node's disk may be in
-others' hands, have the vendor issue anew: a repaired share is the same share.")]
+Licenses keep serving with the two remaining shares. To restore the third, have the
+vendor reissue the license (`trine license request`), or rebuild it from the other two
+nodes (--repair-shares, or `trine license repair` later). If the old node's disk may be
+compromised, have the license reissued: a repaired share is identical to the lost one.")]
 pub(super) struct Replace {
-    /// The member that goes
+    /// The node to remove
     #[arg(value_name = "OLD", value_parser = node)]
     old: u64,
-    /// The node that comes
+    /// The node to add
     #[arg(value_name = "NEW", value_parser = node)]
     new: u64,
-    /// Where the other nodes reach the new one: the peer address of its configuration
+    /// The new node's peer address, as in its configuration
     #[arg(long, value_name = "HOST:PORT")]
     at: Option<String>,
-    /// Have the lost shares made again by the other two nodes, without the vendor
+    /// Rebuild the lost shares from the other two nodes, without the vendor
     #[arg(long, conflicts_with_all = ["undo", "status"])]
     repair_shares: bool,
-    /// Give it up
+    /// Cancel the replacement
     #[arg(long, conflicts_with_all = ["at", "status"])]
     undo: bool,
-    /// Show how far it is, and do nothing
+    /// Show progress without changing anything
     #[arg(long, conflicts_with = "at")]
     status: bool,
 }
@@ -94,8 +94,8 @@ impl Replace {
         let stage = self.drive(call, connection).await?;
         let (old, new) = (self.old, self.new);
         let unread = |failure: Failure| match self.undo {
-            true => failure.after(&format!("node-{old} stays, and node-{new} was sent away")),
-            false => failure.after(&format!("node-{new} has the place of node-{old}")),
+            true => failure.after(&format!("node-{old} stays, and node-{new} was removed")),
+            false => failure.after(&format!("node-{new} has replaced node-{old}")),
         };
         let mut lost = self.lost_shares(connection).await.map_err(unread)?;
         let mut not_repaired = Ok(());
@@ -111,9 +111,9 @@ impl Replace {
         let replaced = Replaced { old, new, stage, detail: String::new(), without_share };
         call.console.result(&replaced, |page| {
             let title = if self.undo {
-                format!("node-{old} stays; node-{new} was sent away, and its id is spent")
+                format!("node-{old} stays; node-{new} was removed, and its id cannot be reused")
             } else {
-                format!("node-{new} has the place of node-{old}")
+                format!("node-{new} has replaced node-{old}")
             };
             let title = page.tone(Tone::Good, &title);
             page.line(title);
@@ -170,7 +170,7 @@ impl Replace {
         let (old, new) = (self.old, self.new);
         let undo = if self.undo { " --undo" } else { "" };
         (passes && began).then(|| {
-            format!("what was done stays: go on with `trine cluster replace {old} {new}{undo}`")
+            format!("progress is saved: resume with `trine cluster replace {old} {new}{undo}`")
         })
     }
 
@@ -197,13 +197,13 @@ impl Replace {
         let shown = Replaced { old, new, stage: stage.to_owned(), detail, without_share };
         call.console.result(&shown, |page| {
             page.line(match stage {
-                "done" => format!("node-{new} has the place of node-{old}"),
+                "done" => format!("node-{new} has replaced node-{old}"),
                 "none" => format!("no replacement of node-{old} by node-{new} is under way"),
                 _ => format!("{}: {}", shown.stage, shown.detail),
             });
             if pending.is_some() && stage != "switching" {
                 page.line(format_args!(
-                    "Go on with `trine cluster replace {old} {new}`, or give it up with --undo"
+                    "Resume with `trine cluster replace {old} {new}`, or cancel with --undo"
                 ));
             }
         })?;
@@ -269,26 +269,26 @@ fn next_steps(page: &mut Page, replaced: &Replaced, lost: &[LostShare]) {
         let with = with.unwrap_or(*old);
         page.line(if *withdrawn {
             format!(
-                "- license {license} serves with two shares; that of node-{with} was withdrawn, \
-                 and nobody makes it again: `trine license request`, and have the vendor issue it \
-                 anew"
+                "- license {license} serves with two shares; the share of node-{with} was \
+                 withdrawn and cannot be repaired: run `trine license request` and have the \
+                 vendor reissue the license"
             )
         } else {
             format!(
-                "- license {license} serves with two shares. If the disk of node-{with} is in \
-                 your hands: `trine license repair {license}`. If it may be in others': `trine \
+                "- license {license} serves with two shares. If the disk of node-{with} is \
+                 secure: `trine license repair {license}`. If it may be compromised: `trine \
                  license withdraw-share {license} --node {with}`, then `trine license request`, \
-                 and have the vendor issue it anew"
+                 and have the vendor reissue the license"
             )
         });
     }
     page.line(format_args!(
-        "- put node-{new} for node-{old} into the configurations of the balancers and of the \
+        "- replace node-{old} with node-{new} in the configurations of the balancers and of the \
          other nodes, and restart the balancers one after the other"
     ));
     page.line(format_args!(
-        "- put it also into TRINE_HOST and into the contexts that name node-{old}, of operators \
-         and of applications (`trine cluster status` shows its address)"
+        "- also update TRINE_HOST and any operator or application contexts that list node-{old} \
+         (`trine cluster status` shows the new address)"
     ));
     page.line(format_args!("- destroy the disk of node-{old}, or wipe its data directory"));
     page.line(format_args!(

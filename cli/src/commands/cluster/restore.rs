@@ -32,38 +32,41 @@ const FINISH_MAX: Duration = Duration::from_secs(600);
 /// Parts on their way at once.
 const PARTS_AT_ONCE: usize = 8;
 
-/// Form a cluster anew from a backup, when all three nodes are lost
+/// Restore a cluster from a backup after losing all three nodes
 ///
-/// All three nodes must be up and not formed: new machines, or the old ones with
-/// empty data directories. Put each node's own container file back into its data
-/// directory first, if there is one: then its shares open again. With one container
-/// lost, licenses serve with the two others; with more, the vendor issues anew.
+/// All three nodes must be up and not yet formed: new machines, or the old ones with
+/// empty data directories. First copy each node's container file, if you have it, into
+/// its data directory so that the node can decrypt its shares. If one container is
+/// lost, licenses serve with the other two. If more are lost, the vendor must reissue
+/// them.
 ///
-/// The cluster is the same cluster, in a new epoch. Licenses, holders, queues and
-/// bearer tokens are as they were when the backup was taken. What happened later is
-/// not known, so nothing is granted for the longest TTL there is, 24 h: by then
-/// every seat granted after the backup has ended. Who holds a seat of the backup
-/// renews it meanwhile. If you know that no application asks for a longer TTL than,
-/// say, ten minutes, say --quiet 10m; said wrongly, seats are held twice. Without --quiet you are asked.
+/// The cluster keeps its identity and starts a new epoch. Licenses, holders, queues and
+/// bearer tokens return to their state in the backup. Seats granted after the backup
+/// may still be in use, so grants are frozen for the maximum TTL, 24h. Leases in the
+/// backup can be renewed meanwhile. To shorten the freeze, set --quiet to the longest
+/// TTL that any application requests. Too short a value can grant a seat twice. Without
+/// --quiet, you are asked to confirm.
 ///
-/// Never restore one node of a cluster that lives: replace it.
+/// Never restore a single node of a running cluster; use `trine cluster replace`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine --host node1,node2,node3 cluster restore today.backup --identity backup.key
   trine --host node1,node2,node3 cluster restore today.backup --identity backup.key --quiet 10m
 
-Interrupted, the same command goes on where it was, or shows once more what it came to.")]
+If interrupted, run the same command again to resume or to see the result.")]
 pub(super) struct Restore {
-    /// The backup
+    /// Backup file
     file: PathBuf,
-    /// Grant nothing for so long: the longest TTL that any application asks for; 24h if left out
+    /// Freeze grants for this long; use the longest TTL that any application requests [default:
+    /// 24h]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     quiet: Option<Duration>,
-    /// Do not ask whether a day without grants is meant, when --quiet is left out
+    /// Accept the default 24h grant freeze without confirmation
     #[arg(long)]
     yes: bool,
-    /// The new restore epoch, if the nodes' clocks are wrong: far above every earlier one
+    /// New restore epoch, for when the nodes' clocks are wrong; must be far above all earlier
+    /// epochs
     #[arg(long)]
     epoch: Option<u64>,
     #[command(flatten)]
@@ -187,12 +190,12 @@ impl Restore {
 /// A day without grants surprises who did not ask for it, and is not taken back.
 fn confirm(call: &Call, backup: &Backup) -> Result<(), Failure> {
     let question = format!(
-        "the cluster is restored as of {}, and grants nothing for 24h of cluster time: seats granted after the backup may be in use until then (renewals by holders who held on, and releases, work).\nBegin?",
+        "the cluster will be restored as of {} and will grant nothing for 24h of cluster time, because seats granted after the backup may still be in use (releases and renewals of unexpired leases work).\nContinue?",
         show_date(backup.header.taken)
     );
     call.console.confirm(
         &question,
-        "add --yes if that is meant, or --quiet with the longest TTL that any application asks for",
+        "add --yes to confirm, or --quiet with the longest TTL that any application asks for",
     )
 }
 
@@ -231,7 +234,7 @@ async fn begin(
 ) -> Result<v1::BeginRestoreReply, Failure> {
     debug_assert!(request.front.len() <= HEADER_BYTES_MAX + 64, "{}", request.front.len());
     debug_assert!(Front::decode(&request.front).is_ok(), "it was encoded a moment ago");
-    let mut answer = Failure::usage("no node is named; give them with --host");
+    let mut answer = Failure::usage("no node is specified; list the nodes with --host");
     let hosts: Vec<Endpoint> = connection.target.hosts.clone();
     for node in hosts {
         match connection.operator().at(node).begin_restore(request.clone()).await {
@@ -267,8 +270,10 @@ async fn hand_over(
 ) -> Result<(), Failure> {
     let part_bytes = begun.part_bytes as usize;
     if part_bytes == 0 || backup.snapshot.len().div_ceil(part_bytes) != begun.parts as usize {
-        return Err(Failure::failed("the node divides the backup otherwise than this trine does")
-            .next("restore with the trine of the nodes' version"));
+        return Err(Failure::failed(
+            "the node and this version of trine split the backup into different chunks",
+        )
+        .next("restore with the same version of trine as the nodes run"));
     }
     let operator = connection.operator();
     let next = begun.next_part as usize;
@@ -289,7 +294,7 @@ async fn hand_over(
         })
         .await
         .map(drop)
-        .map_err(|error| connection.failed(&error).next("give the same command again to go on"))
+        .map_err(|error| connection.failed(&error).next("run the same command again to resume"))
 }
 
 /// Large backups take the nodes longer to read than a call may take: the
@@ -310,7 +315,7 @@ async fn finish(connection: &Connection, backup: [u8; 32]) -> Result<(), Failure
             return Err(if is_decided {
                 failure
             } else {
-                failure.next("give the same command again to see whether it was done")
+                failure.next("run the same command again to see whether it completed")
             });
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -320,7 +325,7 @@ async fn finish(connection: &Connection, backup: [u8; 32]) -> Result<(), Failure
 impl Restored {
     fn show(&self, page: &mut admin::terminal::Page) {
         let title = if self.already {
-            "The cluster was restored from this backup before; nothing was done now"
+            "The cluster was already restored from this backup; nothing was changed"
         } else {
             "The cluster is restored"
         };
@@ -337,28 +342,28 @@ impl Restored {
         for license in &self.with_two_shares {
             let line = format!(
                 "License {license} serves with two shares, because the third is in a container \
-                 that is lost. Next: trine license repair {license}; or, if that container may be \
-                 in others' hands, trine license withdraw-share {license} --node NODE, and have \
-                 the vendor issue the license anew"
+                 that is lost. Next: trine license repair {license}; or, if that container may \
+                 be compromised, trine license withdraw-share {license} --node NODE, and have \
+                 the vendor reissue the license"
             );
             let line = page.tone(Tone::Warning, &line);
             page.line(line);
         }
         if !self.to_reissue.is_empty() {
             let line = format!(
-                "To be issued anew, because fewer than two of their shares are here and in \
-                 service: {}",
+                "These licenses must be reissued, because fewer than two of their shares are \
+                 available: {}",
                 self.to_reissue.join(", ")
             );
             let line = page.tone(Tone::Warning, &line);
             page.line(line);
             page.line("Next: trine license request");
         }
-        let line = "Look at what was changed after the backup and is as it was again: \
-                    revoke seats, tokens and certificates, withdraw shares, change trust, \
-                    install license updates and clock resets once more. Certificates that \
-                    were revoked since work again, whatever `trine pki list` says: \
-                    trine pki revoke --again --dir DIR, where the CA's directory is.";
+        let line = "Changes made after the backup are lost. Repeat any seat, token and certificate \
+         revocations, share withdrawals, trust changes, license updates and clock resets. \
+         Certificates revoked since the backup work again, even if `trine pki list` shows them \
+         as revoked. On the machine with the CA's directory, run: trine pki revoke --again \
+         --dir DIR";
         let line = page.tone(Tone::Warning, line);
         page.line(line);
         if !self.tokens.is_empty() {

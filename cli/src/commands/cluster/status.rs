@@ -21,11 +21,11 @@ use wire::v1;
 
 use super::Call;
 
-/// Show who leads, who lives, and which shares of which license are live
+/// Show the leader, node health and the live shares of each license
 ///
-/// Asks the leader, whose answer is of this moment. Without a quorum it shows
-/// what each node that can be reached says of itself, and ends with exit code 4;
-/// for that it must know the nodes: name them with --host, or in the context.
+/// Reads the current status from the leader. Without a quorum, shows each reachable
+/// node's own status and exits with code 4. That requires the node addresses, from
+/// --host or the context.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -33,9 +33,12 @@ Examples:
   trine --host node1,node2,node3 cluster status
   trine --json cluster status | jq '.nodes[] | {id, role, alive}'
 
-Columns: term is what the node says itself, log the last entry the leader knows the
-node to hold, applied the last it reported applied, heard how long ago it was heard
-(cluster time), offset its wall clock less the leader's.")]
+Columns:
+  term     Raft term reported by the node
+  log      last entry the leader knows the node has
+  applied  last entry the node reported as applied
+  heard    cluster time since its last heartbeat
+  offset   its wall clock minus the leader's")]
 pub(super) struct Status {}
 
 /// `trine cluster status --json`
@@ -206,7 +209,7 @@ impl Status {
             // A leader is waited for, but not where there can be none.
             () = unformed(&connection, &nodes) => {
                 return Err(Failure::refused("NOT_FORMED", "the cluster is not formed")
-                    .next("form a new one with `trine --host NODE cluster init`; or, if one is to come back from a backup, `trine --host NODE,NODE,NODE cluster restore FILE` and no `init`"));
+                    .next("form a new one with `trine --host NODE cluster init`; or, to restore a backup, `trine --host NODE,NODE,NODE cluster restore FILE` without `init`"));
             }
         };
         match status {
@@ -339,9 +342,9 @@ impl Report {
             Some(whole) => whole.show(page),
             None => {
                 let problem = self.problem.as_deref().unwrap_or_default();
-                let title = page.tone(Tone::Bad, &format!("No quorum answers: {problem}"));
+                let title = page.tone(Tone::Bad, &format!("No quorum: {problem}"));
                 page.line(title);
-                page.line("What each node says of itself:");
+                page.line("Status reported by each node:");
             }
         }
         page.table(
@@ -353,7 +356,7 @@ impl Report {
         );
         if self.withholds() {
             let line = format!(
-                "Nothing is granted or renewed now; seats are given back, and who waits keeps its place: {}",
+                "Nothing is granted or renewed now; releases work, and queued requests keep their positions: {}",
                 self.why_withheld()
             );
             let line = page.tone(Tone::Bad, &line);
@@ -364,8 +367,10 @@ impl Report {
             page.line(line);
         }
         for (node, cluster) in &self.other_cluster {
-            let line =
-                format!("node-{node} is of another cluster, {cluster}: {}", other_cluster::ADVICE);
+            let line = format!(
+                "node-{node} belongs to another cluster, {cluster}: {}",
+                other_cluster::ADVICE
+            );
             let line = page.tone(Tone::Bad, &line);
             page.line(line);
         }
@@ -374,8 +379,8 @@ impl Report {
         let unheard: Vec<String> = unheard.map(|id| format!("node-{id}")).collect();
         if self.quorum && !unheard.is_empty() {
             let line = format!(
-                "Not known yet whether {} lives: not heard since the cluster was formed or \
-                 restored, or since it joined; look again in 10 s",
+                "Not known yet whether {} is up: no heartbeat since the cluster was formed or \
+                 restored, or since it joined; check again in 10 s",
                 unheard.join(", ")
             );
             let line = page.tone(Tone::Warning, &line);
@@ -406,7 +411,7 @@ impl Report {
         } else if self.ledgers_differ {
             "the ledgers of two nodes differ, and no third one decides; see `trine cluster doctor`"
         } else {
-            "for a moment after a start the leader has not heard yet whether the cluster was restored since; if it lasts, see `trine cluster doctor`"
+            "the leader has just started and has not yet confirmed the restore epoch; if this persists, see `trine cluster doctor`"
         }
     }
 }
@@ -437,9 +442,9 @@ impl Whole {
         }
         if let Some(Replacement { old, new, at, stage, detail }) = &self.replacement {
             let line = format!(
-                "A replacement is under way: node-{new} (at {at}) is to take the place of \
-                 node-{old} ({stage}: {detail}); go on with `trine cluster replace {old} {new}`, \
-                 or give it up with --undo"
+                "A replacement is under way: node-{new} (at {at}) is replacing node-{old} \
+                 ({stage}: {detail}); resume with `trine cluster replace {old} {new}`, or \
+                 cancel with --undo"
             );
             let line = page.tone(Tone::Warning, &line);
             page.line(line);

@@ -9,18 +9,18 @@ use serde::Serialize;
 
 use super::Call;
 
-/// Let another node lead, without the pause of an election
+/// Transfer leadership to another node without an election timeout
 ///
-/// For work on the leader's machine. Nothing is lost and no request fails;
-/// clients are led to the new leader. A node that is stopped (SIGTERM) does so
-/// by itself.
+/// Use this before maintenance on the leader's machine. No data is lost and no request
+/// fails; clients are routed to the new leader. A leader that receives SIGTERM
+/// transfers leadership automatically.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine cluster transfer-leader              to the voter that answers and holds the most
+  trine cluster transfer-leader              to the most up-to-date reachable voter
   trine cluster transfer-leader --to 2")]
 pub(super) struct TransferLeader {
-    /// The node that is to lead
+    /// The new leader
     #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
     to: Option<u64>,
 }
@@ -48,10 +48,11 @@ impl TransferLeader {
                 Some(to) if leader != from => {
                     format!("node-{to} did not take over in time, and node-{leader} did")
                 }
-                _ => format!("nobody took over within two seconds: node-{leader} leads"),
+                _ => format!("no node took over within two seconds: node-{leader} leads"),
             };
-            return Err(Failure::refused("NOT_TAKEN_OVER", told)
-                .next("see with `trine cluster status` that the others are alive and not behind"));
+            return Err(Failure::refused("NOT_TAKEN_OVER", told).next(
+                "check with `trine cluster status` that the other nodes are up and not lagging",
+            ));
         }
         call.console.result(&transferred, |page| {
             page.line(if leader == from {

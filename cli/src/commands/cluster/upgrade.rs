@@ -11,27 +11,26 @@ use wire::v1::{UpgradeReply, upgrade_reply};
 
 use super::Call;
 
-/// Raise the feature level, once every node runs a build that knows it
+/// Raise the feature level once every node's build supports it
 ///
-/// Two builds in one cluster do the same: what the newer one brings stays
-/// switched off until the level is raised. Before that every node may go back to
-/// the older build; after it none may, so look at the newer build first. Refused
-/// while a node is silent or runs a build that could not follow.
+/// A newer build's features stay disabled until the level is raised. Until then, any
+/// node can be rolled back to the older build. Afterwards none can, so test the new
+/// build first. Refused while a node is unresponsive or its build does not support the
+/// level.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine cluster upgrade --check     what runs where, and what raising would bring
+  trine cluster upgrade --check     show each node's build and the pending changes
   trine cluster upgrade
   trine --json cluster upgrade --check | jq '.nodes[] | select(.obstacle != null)'
 
---check ends with exit code 3 when a node's build stands in the way, and with 4 when a
-node is silent, so that nobody knows what it runs. How to replace the
-builds themselves, one node after the other, is in deploy/RUNBOOK.md, Upgrades.")]
+--check exits with code 3 if a node's build blocks the upgrade, and with 4 if a node
+does not respond. To install a new build node by node, see docs/operate/upgrade.md.")]
 pub(super) struct Upgrade {
-    /// Raise nothing; say what raising would mean, and who could not follow
+    /// Dry run: show what would change and which nodes block it
     #[arg(long)]
     check: bool,
-    /// The level to raise to [default: the highest that any node's build knows]
+    /// Target level [default: the highest that any node's build supports]
     #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u16).range(1..))]
     to: Option<u16>,
 }
@@ -136,7 +135,7 @@ impl Report {
                 page.tone(Tone::Good, &format!("The feature level is {to}, raised from {from}"))
             }
             () if from == to => {
-                format!("The feature level is {from}, the highest that these builds know")
+                format!("The feature level is {from}, the highest that these builds support")
             }
             () if self.is_blocked() => {
                 page.tone(Tone::Bad, &format!("The feature level is {from} and cannot be {to} yet"))
@@ -144,25 +143,23 @@ impl Report {
             () => format!("The feature level is {from} and can be raised to {to}"),
         };
         page.line(title);
-        page.table(
-            &["node", "build", "knows levels to", "alive"],
-            self.nodes.iter().map(Node::row),
-        );
+        page.table(&["node", "build", "highest level", "alive"], self.nodes.iter().map(Node::row));
         for obstacle in self.nodes.iter().filter(|_| from < to && !self.raised) {
             if let Some(obstacle) = &obstacle.obstacle {
                 page.line(obstacle);
             }
         }
         for silent in self.nodes.iter().filter(|node| !node.alive && node.obstacle.is_none()) {
-            let line = format!("node-{} is silent: nobody knows what it runs now", silent.id);
+            let line =
+                format!("node-{} does not respond, so its current build is unknown", silent.id);
             let line = page.tone(Tone::Warning, &line);
             page.line(line);
         }
         for Change { level, what } in &self.changes {
-            page.line(format_args!("Level {level} brings: {what}"));
+            page.line(format_args!("Level {level} adds: {what}"));
         }
         if from < to && !self.raised && !self.is_blocked() {
-            page.line("Raise it with `trine cluster upgrade`; it never falls again.");
+            page.line("Raise it with `trine cluster upgrade`; it cannot be lowered afterwards.");
         }
     }
 }

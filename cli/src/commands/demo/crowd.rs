@@ -176,5 +176,5 @@ fn refused(error: AcquireError) -> Failure {
 }
 
 fn broken(error: CallError) -> Failure {
-    Failure::failed(format!("a client could not keep or give back its seat: {error}"))
+    Failure::failed(format!("a client could not renew or release its seat: {error}"))
 }

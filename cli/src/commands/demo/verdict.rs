@@ -92,9 +92,9 @@ impl Report {
             let verdict = if row.holds { "kept" } else { "BROKEN" };
             vec![row.promise.to_owned(), row.seen, verdict.to_owned()]
         });
-        page.table(&["promise", "what was seen", "verdict"], rows);
+        page.table(&["promise", "observed", "verdict"], rows);
         let (tone, verdict) = if self.holds() {
-            (Tone::Good, "No seat was lost and none was doubled.")
+            (Tone::Good, "No seat was lost or granted twice.")
         } else {
             (Tone::Bad, "A promise was broken.")
         };
@@ -106,7 +106,7 @@ impl Report {
         let Self { failover, fill, outage, shares, .. } = self;
         vec![
             Row {
-                promise: "a new leader goes on",
+                promise: "a new leader takes over",
                 seen: format!(
                     "{} killed, {} leads; grants before {}, after {}; longest gap of any client {} ms",
                     failover.leader,
@@ -120,7 +120,7 @@ impl Report {
             Row {
                 promise: "the same request id gets the same grant",
                 seen: format!(
-                    "{} asked again, {} without a grant, {} doubled",
+                    "{} retried, {} without a grant, {} granted twice",
                     failover.asked_again, failover.not_answered, failover.doubled
                 ),
                 holds: failover.asked_again > 0 && failover.not_answered + failover.doubled == 0,
@@ -131,14 +131,14 @@ impl Report {
                 holds: failover.lost == 0,
             },
             Row {
-                promise: "exactly the licensed seats come out",
+                promise: "exactly the licensed seats are granted",
                 seen: format!("{} granted, then: {}", fill.granted, fill.refusal),
                 holds: fill.granted == self.seats as usize && fill.lost == 0,
             },
             Row {
-                promise: "without a quorum the answer is unknown or no",
+                promise: "nothing is granted without a quorum",
                 seen: format!(
-                    "in flight {} unknown (longest {} ms), {} timed out; later {} refused, {} told anything else",
+                    "in flight {} unknown (longest {} ms), {} timed out; later {} refused, {} other responses",
                     outage.unknown,
                     outage.unknown_max_ms,
                     outage.silent,
@@ -150,7 +150,7 @@ impl Report {
                     && outage.undecided_later == 0,
             },
             Row {
-                promise: "an outage costs no seat",
+                promise: "no seat is lost in an outage",
                 seen: format!("{} held before, {} lost", outage.held, outage.lost),
                 holds: outage.held > 0 && outage.lost == 0,
             },
@@ -160,12 +160,11 @@ impl Report {
                 holds: shares.with_two,
             },
             Row {
-                promise: "one live share serves nobody",
+                promise: "one live share does not serve",
                 seen: match &shares.with_one {
-                    Some(_) => format!(
-                        "refused by name and reason (see above), though {} leads",
-                        shares.leader
-                    ),
+                    Some(_) => {
+                        format!("refused with a reason (see above), though {} leads", shares.leader)
+                    }
                     None => "granted".to_owned(),
                 },
                 holds: shares.with_one.is_some(),

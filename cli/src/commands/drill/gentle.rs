@@ -42,13 +42,13 @@ impl Drill {
         let chosen = if self.scenario.is_empty() { &Scenario::GENTLE[..] } else { &self.scenario };
         if let Some(rough) = chosen.iter().find(|chosen| !Scenario::GENTLE.contains(chosen)) {
             return Err(Failure::usage(format!(
-                "{} is not for a cluster that others use",
+                "{} is not safe on a shared cluster",
                 rough.name()
             ))
-            .next("play it in the lab: trine drill --lab"));
+            .next("run it in the lab: trine drill --lab"));
         }
         if self.yes && self.restart.is_none() && chosen.contains(&Scenario::RollingRestart) {
-            return Err(Failure::usage("with --yes nobody is asked to restart the nodes")
+            return Err(Failure::usage("--yes disables the prompts to restart nodes manually")
                 .next("give the command with --restart, or leave that scenario out: --scenario leader-moved"));
         }
         let operator = Target::resolve(&call.global, Purpose::Operator)?;
@@ -58,7 +58,7 @@ impl Drill {
         let mut round = Round { drill: self, call: &call, operator: &operator, marks };
         round
             .consent(&format!(
-                "{} seats of {product} are taken for the drill, and given back at its end.",
+                "{} seats of {product} are taken for the drill and released afterwards.",
                 GENTLE_CROWD.seats()
             ))
             .await?;
@@ -138,7 +138,7 @@ impl Round<'_> {
     }
 
     async fn move_leader(&mut self) -> Result<(), Failure> {
-        self.consent("Leadership is handed to another node; no request should fail.").await?;
+        self.consent("Leadership is transferred to another node; no request should fail.").await?;
         // Thinking it over is not part of what is measured.
         self.begin();
         hand_over(self.operator, &mut self.marks).await
@@ -152,9 +152,10 @@ impl Round<'_> {
         nodes.sort_by_key(|node| node.leader);
         for node in nodes {
             let host = node.client_address.rsplit_once(':').map_or("", |(host, _)| host);
-            let before = self.process_at(&node.client_address).await.map_err(|why| {
-                Failure::failed(format!("node-{} cannot be asked: {why}", node.id))
-            })?;
+            let before = self
+                .process_at(&node.client_address)
+                .await
+                .map_err(|why| Failure::failed(format!("cannot query node-{}: {why}", node.id)))?;
             match &self.drill.restart {
                 Some(template) => {
                     let command =
@@ -196,7 +197,7 @@ impl Round<'_> {
         loop {
             let missing = match self.process_at(&node.client_address).await {
                 Ok(now) if now != before => return Ok(()),
-                Ok(_) => "the process that ran before goes on".to_owned(),
+                Ok(_) => "the old process is still running".to_owned(),
                 Err(why) => why,
             };
             if load::now() >= deadline {
@@ -204,7 +205,7 @@ impl Round<'_> {
                     "node-{} was not restarted: {missing}",
                     node.id
                 ))
-                .next("see to that node before anything else is restarted"));
+                .next("fix that node before restarting any other"));
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
@@ -215,7 +216,7 @@ impl Round<'_> {
             return Ok(());
         }
         // Applications go on while somebody thinks it over.
-        let (console, question) = (self.call.console, format!("{what} Go on?"));
+        let (console, question) = (self.call.console, format!("{what} Continue?"));
         let asked = tokio::task::spawn_blocking(move || console.ask_whether(&question));
         if asked.await.map_err(Failure::failed)?.ok_or_else(nobody_to_ask)? {
             return Ok(());
@@ -237,7 +238,7 @@ impl Round<'_> {
                     let waits = |node: &&wire::v1::Node| !node.alive || behind(node) > BEHIND_MAX;
                     match status.nodes.iter().find(waits) {
                         None => return Ok(()),
-                        Some(node) if !node.alive => format!("node-{} does not live", node.id),
+                        Some(node) if !node.alive => format!("node-{} is down", node.id),
                         Some(node) => {
                             format!("node-{} is {} entries behind", node.id, behind(node))
                         }
@@ -246,7 +247,7 @@ impl Round<'_> {
                 Err(error) => error.to_string(),
             };
             if load::now() >= deadline {
-                return Err(Failure::failed(format!("the cluster is not whole: {missing}"))
+                return Err(Failure::failed(format!("the cluster is not healthy: {missing}"))
                     .next("`trine cluster doctor` says what is wrong"));
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -255,7 +256,7 @@ impl Round<'_> {
 }
 
 fn nobody_to_ask() -> Failure {
-    Failure::usage("each step is asked for, and there is no terminal to ask on")
+    Failure::usage("each step needs confirmation, and there is no terminal")
         .next("add --yes, and --restart for restarts")
 }
 

@@ -150,7 +150,7 @@ impl Load {
         };
         let rest = tokio::time::timeout(PATIENCE * 2, rested).await;
         rest.map_err(|_| {
-            Failure::failed("a client did not finish what it had begun")
+            Failure::failed("a client did not finish its request")
                 .next("see with `trine cluster status` whether the cluster serves")
         })?;
         let mut seats = Vec::new();

@@ -48,20 +48,22 @@ fn write(page: &mut String, report: &Report) -> fmt::Result {
     }
     writeln!(page, "</table>")?;
     for NotPlayed { scenario, why } in &report.not_played {
-        writeln!(page, "<p>{scenario}: not played: {}</p>", escape(why))?;
+        writeln!(page, "<p>{scenario}: not run: {}</p>", escape(why))?;
     }
     match &report.history_broken {
         None => writeln!(
             page,
-            "<p>The usage history, counted anew: no moment had more seats than were licensed.</p>"
+            "<p>The usage history was verified: seats in use never exceeded the licensed count.</p>"
         )?,
         Some(why) => writeln!(page, "<p class=\"broken\">{}</p>", escape(why))?,
     }
     writeln!(
         page,
-        "<p>The pictures show each scenario's worst repeat: \
-         <svg viewBox=\"0 0 10 10\" style=\"display:inline;width:.7em\"><rect class=\"grants\" width=\"10\" height=\"10\"/></svg> new grants and \
-         <svg viewBox=\"0 0 10 10\" style=\"display:inline;width:.7em\"><rect class=\"renewals\" width=\"10\" height=\"10\"/></svg> renewals over time.</p>"
+        "<p>The charts show each scenario's worst repeat: <svg viewBox=\"0 0 10 10\" \
+         style=\"display:inline;width:.7em\"><rect class=\"grants\" width=\"10\" \
+         height=\"10\"/></svg> new grants and <svg viewBox=\"0 0 10 10\" \
+         style=\"display:inline;width:.7em\"><rect class=\"renewals\" width=\"10\" \
+         height=\"10\"/></svg> renewals over time.</p>"
     )?;
     for outcome in &report.scenarios {
         picture(page, outcome)?;
@@ -170,7 +172,7 @@ mod tests {
         let page = render(&report);
         assert!(page.contains("&lt;worst&gt;") && !page.contains("mild"));
         assert!(page.contains("a &lt;b&gt; &amp; c") && page.contains("1 / 2 / 3"));
-        assert!(page.contains("clock-off: not played: no &lt;cc&gt;"));
+        assert!(page.contains("clock-off: not run: no &lt;cc&gt;"));
         assert_eq!(page.matches("<rect class=\"grants\" x").count(), 1);
         assert!(!page.contains("http"), "the page fetches nothing");
     }

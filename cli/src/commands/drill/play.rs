@@ -29,8 +29,8 @@ const AFTER: Duration = Duration::from_millis(500);
 const SERVES: usize = 10;
 
 /// Where to look when the lab does not come back.
-const LEFT_UP: &str = "`trine drill --lab --keep` leaves it up; what the hosts said is in \
-    *.log below the lab's folder (TRINE_LAB_DIR, else /var/lib/trine-lab)";
+const LEFT_UP: &str = "`trine drill --lab --keep` leaves it up; the hosts' logs are *.log under the lab's directory \
+ (TRINE_LAB_DIR, else /var/lib/trine-lab)";
 
 /// One repeat of a scenario.
 pub(super) struct Play<'a> {
@@ -56,7 +56,7 @@ impl<'a> Play<'a> {
         self.marks = Marks::from(now());
         let judged_from = self.act(scenario).await?;
         self.whole("after it").await?;
-        self.mark("whole again");
+        self.mark("healthy again");
         tokio::time::sleep(AFTER).await;
         Ok((Span { from: judged_from, to: now() }, self.marks.list))
     }
@@ -134,7 +134,7 @@ impl<'a> Play<'a> {
     }
 
     async fn unplug(&mut self, host: Host) -> Result<(), Failure> {
-        self.mark(format_args!("{host}'s cable is pulled"));
+        self.mark(format_args!("{host} is disconnected"));
         self.lab.run(&["unplug", &host.to_string()]).await?;
         self.heal().await
     }
@@ -147,7 +147,7 @@ impl<'a> Play<'a> {
 
     /// Two balancers that both serve are the subject: without them it shows nothing.
     async fn split_balancers(&mut self) -> Result<(), Failure> {
-        self.mark("the balancers do not hear one another");
+        self.mark("the balancers cannot reach each other");
         self.lab.run(&["cut", "balancer-1", "balancer-2"]).await?;
         let until = now() + FAULT;
         let mut masters = self.lab.masters().await;
@@ -239,7 +239,7 @@ impl<'a> Play<'a> {
         self.mark(format_args!("{node}'s disk is full"));
         self.lab.run(&["fill", &node.to_string()]).await?;
         tokio::time::sleep(FAULT).await;
-        self.mark(format_args!("{node}'s disk has room"));
+        self.mark(format_args!("{node}'s disk has free space"));
         self.lab.run(&["empty", &node.to_string()]).await?;
         // A node that cannot write stops, unless it had nothing to write.
         if !self.lab.runs(node).await {
@@ -281,7 +281,7 @@ impl<'a> Play<'a> {
         while let Some(missing) = self.lab.unwell().await {
             if now() >= deadline {
                 return Err(Failure::failed(format!(
-                    "the lab is not whole {when}, {} s later: {missing}",
+                    "the lab is not healthy {when}, {} s later: {missing}",
                     WHOLE_MAX.as_secs()
                 ))
                 .next(LEFT_UP));
@@ -313,7 +313,7 @@ fn both_are_master(masters: &[Host]) -> Result<(), Failure> {
     let missing = Host::BALANCERS.into_iter().find(|balancer| !masters.contains(balancer));
     missing.map_or(Ok(()), |balancer| {
         Err(Failure::failed(format!(
-            "not played right: {balancer} did not take the virtual IP while it was cut off from the other"
+            "invalid run: {balancer} did not take the virtual IP while it was cut off from the other"
         ))
         .next(LEFT_UP))
     })

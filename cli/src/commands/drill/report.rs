@@ -168,10 +168,10 @@ impl Report {
             }
         }
         for NotPlayed { scenario, why } in &self.not_played {
-            page.line(format_args!("{scenario}: not played: {why}"));
+            page.line(format_args!("{scenario}: not run: {why}"));
         }
         match &self.history_broken {
-            None => page.line("history: no moment had more seats than were licensed"),
+            None => page.line("history: seats in use never exceeded the licensed count"),
             Some(why) => page.line(format_args!("history: {why}")),
         }
     }

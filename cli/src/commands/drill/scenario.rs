@@ -8,31 +8,31 @@ use serde::Deserialize;
 pub(super) enum Scenario {
     /// The leader gets SIGKILL, and is started again
     LeaderKilled,
-    /// The leader is stopped in its tracks (SIGSTOP) for five seconds
+    /// The leader is paused (SIGSTOP) for five seconds
     LeaderFrozen,
-    /// The leader's network cable is out for five seconds
+    /// The leader is disconnected from the network for five seconds
     LeaderUnplugged,
     /// A follower gets SIGKILL, and is started again
     FollowerKilled,
-    /// A follower is stopped in its tracks (SIGSTOP) for five seconds
+    /// A follower is paused (SIGSTOP) for five seconds
     FollowerFrozen,
     /// The balancer with the virtual IP gets SIGKILL, and is started again
     BalancerKilled,
-    /// The balancer with the virtual IP is stopped in its tracks for five seconds
+    /// The balancer with the virtual IP is paused for five seconds
     BalancerFrozen,
-    /// The cable of the balancer with the virtual IP is out for five seconds
+    /// The balancer with the virtual IP is disconnected from the network for five seconds
     BalancerUnplugged,
-    /// The balancers do not hear one another for five seconds, and both take the virtual IP
+    /// The balancers cannot reach each other for five seconds, and both take the virtual IP
     SplitBrain,
-    /// No packet from one node reaches another for five seconds; the other way they pass
+    /// Packets between two nodes are dropped in one direction for five seconds
     OneWay,
     /// The leader drains and stops (SIGTERM), and is started again
     LeaderDrained,
     /// The balancer with the virtual IP drains and stops, and is started again
     BalancerDrained,
-    /// An operator hands leadership to another node
+    /// An operator transfers leadership to another node
     LeaderMoved,
-    /// All five servers are restarted one after the other, as an upgrade does; with --cluster the nodes
+    /// All five servers restart one at a time, as in an upgrade; with --cluster, only the nodes
     RollingRestart,
     /// Two nodes get SIGKILL, and are started again after five seconds
     QuorumLost,

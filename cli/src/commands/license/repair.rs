@@ -16,12 +16,12 @@ use super::Call;
 /// Three nodes settle it among themselves in well under a second.
 const REPAIR_MAX: Duration = Duration::from_secs(20);
 
-/// Have a lost share made again by the other two nodes
+/// Rebuild a lost share from the other two nodes
 ///
-/// For a node that took the place of another (`trine cluster replace`) and has no
-/// share of the license yet. Both other nodes must be up. What comes out is the
-/// very share that was lost: if the old node's disk may be in others' hands, have
-/// the vendor issue the license anew instead.
+/// Use this when a replacement node (`trine cluster replace`) has no share of the
+/// license yet. Both other nodes must be up. The rebuilt share is identical to the lost
+/// one. If the old node's disk may be compromised, have the vendor reissue the license
+/// instead.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -83,11 +83,11 @@ pub(crate) async fn repair(
         if Instant::now() >= deadline {
             return Err(Failure::unreachable(
                 "NOT_REPAIRED",
-                format!("the lost share of {license} is ordered and was not made again in time"),
+                format!("the repair of the lost share of {license} was requested but did not finish in time"),
             )
             .next(
-                "both other nodes must be up (see `trine cluster status`); the order stands and \
-                 is carried out as soon as they are",
+                "both other nodes must be up (see `trine cluster status`); the repair stays \
+                 pending and runs as soon as they are",
             ));
         }
         sleep(Duration::from_millis(100)).await;

@@ -18,14 +18,13 @@ use serde::Serialize;
 
 use super::{Call, SystemEntropy};
 
-/// Ask the cluster CA to certify this node's container
+/// Create an enrollment request for this node's container
 ///
-/// Run it on the node, before its first start or any time later, as the user
-/// that the node's service runs as: what is made in the data directory has to be
-/// that user's. The container holds the node's secret identity, which shares of
-/// licenses are sealed to; it is made if it is not there. What is written is not secret: carry it to where
-/// the CA's key is, answer it there with `trine pki enroll`, and put the answer
-/// where the configuration says (tls.container).
+/// Run this on the node, before or after its first start. Run it as the service user,
+/// who must own the files in the data directory. The container holds the node's secret
+/// key, to which license shares are encrypted; it is created if missing. The request is
+/// not secret. Copy it to the machine with the CA key, run `trine pki enroll` there,
+/// and install the certificate at the path in tls.container.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -40,7 +39,7 @@ pub(super) struct Enroll {
     /// Where to write the request [default: node-ID.enroll]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Replace the file if it is there
+    /// Overwrite an existing file
     #[arg(long)]
     force: bool,
 }
@@ -81,25 +80,26 @@ impl Enroll {
             certificate: config.tls.container.clone(),
         };
         call.console.result(&asked, |page| {
-            let title = format!("node-{} asks for a certificate of its container", asked.node);
+            let title = format!("Enrollment request for the container of node-{}", asked.node);
             let title = page.tone(Tone::Strong, &title);
             page.line(title);
             page.facts(&[
                 ("container", asked.container.clone()),
                 ("activation id", asked.activation_id.to_string()),
-                ("fingerprint", format!("{}  (compare it there)", asked.fingerprint)),
+                ("fingerprint", format!("{}  (compare it when signing)", asked.fingerprint)),
                 ("request", format!("{}  (not secret)", asked.request.display())),
             ]);
             page.line(format_args!(
-                "Answer it where the CA's key is with `trine pki enroll`, and put the answer at {}",
+                "Sign it with `trine pki enroll` on the machine with the CA key, and install the certificate at {}",
                 asked.certificate.display()
             ));
         })?;
         if let Some((what, user)) = foreign_owner {
             call.console.note(format_args!(
-                "warning: the container is root's, and {} is user {user}'s. If the node's service \
-                 runs as that user, it cannot open it: `chown -R {user}: {}`, and run this as that \
-                 user from now on: `sudo -u '#{user}' trine node enroll --config {}`",
+                "warning: the container is owned by root, and {} by user {user}. If the node's \
+                 service runs as that user, it cannot open it: `chown -R {user}: {}`, and run \
+                 this as that user from now on: `sudo -u '#{user}' trine node enroll --config \
+                 {}`",
                 what.display(),
                 config.data.display(),
                 self.config.display()

@@ -13,11 +13,11 @@ use serde::Serialize;
 
 use super::Call;
 
-/// Show what this host is known by, and whether the node's container opens on it
+/// Show the host fingerprint and whether the node's container opens on this host
 ///
-/// A container is sealed to the traits of its host, each with a weight; enough
-/// weight opens it. Nothing is changed, and the node may be running. Run it as
-/// the node's user: some traits are readable by root alone.
+/// A container is bound to weighted properties of its host and opens when enough of the
+/// weight matches. This command changes nothing and is safe while the node runs. Run it
+/// as the node's user, because only root can read some properties.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -102,13 +102,13 @@ fn report(seal: Seal) -> Report {
 
 fn show(report: &Report, page: &mut Page) {
     if report.traits.is_empty() {
-        page.line("this host shows nothing that a container could be sealed to");
+        page.line("this host has no fingerprint that a container could be bound to");
     }
     for shown in &report.traits {
         page.line(format_args!("{:<32} weight {}", shown.name, shown.weight));
     }
     page.line(format_args!(
-        "together {}; with tolerance {}, {} of it opens a container sealed here",
+        "total weight {}; with tolerance {}, a container sealed here needs {} to open",
         report.weight, report.tolerance, report.needed
     ));
     let Some(container) = &report.container else {

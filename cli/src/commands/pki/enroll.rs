@@ -15,18 +15,17 @@ use vendor::directory::FILE_BYTES_MAX;
 use super::{Call, open_authority, validity};
 use crate::world::World;
 
-/// Certify the containers of nodes that ask for it
+/// Sign nodes' enrollment requests
 ///
-/// Compare each fingerprint with the one that `trine node enroll` showed on the
-/// node: the vendor relies on the CA's word that these are the nodes' containers.
-/// Writes node-ID.container.pem, which belongs on the node, where its
-/// configuration says (tls.container).
+/// Compare each fingerprint with the one that `trine node enroll` printed on the node:
+/// the vendor relies on the CA to identify the nodes' containers. Writes
+/// node-ID.container.pem. Install it on the node at the path in tls.container.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine pki enroll --dir pki node-1.enroll node-2.enroll node-3.enroll")]
 pub(super) struct Enroll {
-    /// What `trine node enroll` wrote on each node
+    /// Request files from `trine node enroll`
     #[arg(required = true, value_name = "REQUEST")]
     requests: Vec<PathBuf>,
     /// The CA's directory
@@ -35,7 +34,7 @@ pub(super) struct Enroll {
     /// How long the certificates are valid
     #[arg(long, default_value_t = DAYS, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: u32,
-    /// Replace files that are already there
+    /// Overwrite existing files
     #[arg(long)]
     force: bool,
 }

@@ -16,8 +16,8 @@ use crate::commands::Call;
 
 /// List the certificates in the CA's directory, the soonest to expire first
 ///
-/// Those that were revoked from this directory are shown as such; what the
-/// cluster refuses is listed by `trine pki revoked`.
+/// Certificates revoked from this directory are marked. For the cluster's own
+/// revocation list, use `trine pki revoked`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -25,15 +25,15 @@ Examples:
   trine pki list --dir /secure/pki --expiring-within 30d
   trine --json pki list | jq '.certificates[] | {name, days_left}'
 
-With --expiring-within the exit code is 3 when there is such a certificate, for scripts.")]
+With --expiring-within the exit code is 3 if any certificate matches.")]
 pub(super) struct List {
     /// The CA's directory
     #[arg(long, default_value = "pki", value_name = "DIR")]
     dir: PathBuf,
-    /// Only those that expire within this time, such as 30d
+    /// List only certificates that expire within this time, such as 30d
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
     expiring_within: Option<Duration>,
-    /// Also those that a renewal replaced
+    /// Include certificates superseded by a renewal
     #[arg(long)]
     all: bool,
 }

@@ -17,14 +17,13 @@ use super::shelf::{self, Filed};
 use super::{Certificate, Written, issue, open_authority, written};
 use crate::commands::Call;
 
-/// Renew certificates: the same identity and names, until a later date
+/// Renew certificates, keeping their identities and names
 ///
-/// Runs where the CA's key is; no cluster is asked. Each gets a new key: nothing
-/// is pinned to the old one, and so a key that leaked unnoticed ends to matter.
-/// Copy NAME.pem and NAME.key to where they are used; nodes take them within
-/// seconds and applications at their next connection, without a restart. The old
-/// certificate is good until it expires: `trine pki revoke NAME --superseded`
-/// ends it sooner.
+/// Runs offline, on the machine with the CA key. Each certificate gets a new key;
+/// nothing is pinned to the old one. Copy NAME.pem and NAME.key to where they are used.
+/// Nodes load them within seconds and applications at their next connection, without a
+/// restart. The old certificate stays valid until it expires or you run `trine pki
+/// revoke NAME --superseded`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -35,7 +34,7 @@ pub(super) struct Renew {
     /// Names of certificates, as `trine pki list` shows them
     #[arg(value_name = "NAME", required_unless_present = "expiring_within")]
     names: Vec<String>,
-    /// All that expire within this time, such as 30d
+    /// Renew all certificates that expire within this time, such as 30d
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "names")]
     expiring_within: Option<Duration>,
     /// How long they are valid, from now
@@ -101,7 +100,7 @@ impl Renew {
             {
                 call.console.note(format_args!(
                     "The CA {} itself expires within that time; it is not renewed here: see \
-                     `Rotate the cluster CA` in the runbook.",
+                     docs/operate/certificates.md.",
                     ca.path.display()
                 ));
             }
@@ -128,7 +127,7 @@ fn certificate_of(old: &Summary, name: &str) -> Result<Certificate, Failure> {
         Ok(identity) => identity,
         Err(_) if old.is_authority => {
             return Err(Failure::usage(format!("{name} is the CA itself, which is not renewed"))
-                .next("see `Rotate the cluster CA` in the runbook"));
+                .next("see docs/operate/certificates.md"));
         }
         Err(error) => return Err(Failure::usage(format!("{name}: {error}"))),
     };
@@ -139,7 +138,10 @@ fn certificate_of(old: &Summary, name: &str) -> Result<Certificate, Failure> {
     };
     if certificate.file_stem() != name {
         return Err(Failure::usage(format!("{name}.pem holds the certificate of {identity}"))
-            .next(format!("call the file {}.pem, as it was issued", certificate.file_stem())));
+            .next(format!(
+                "rename the file to {}.pem, its original name",
+                certificate.file_stem()
+            )));
     }
     Ok(certificate)
 }

@@ -17,13 +17,13 @@ use wire::v1;
 use super::shelf::{self, Filed};
 use crate::commands::Call;
 
-/// Revoke certificates, at once and on all nodes
+/// Revoke certificates immediately on all nodes
 ///
-/// The cluster refuses them from now on, and ends the connections that stand. A NAME
-/// means every certificate of that name in the CA's directory, with those that
-/// renewals replaced and those that have expired: a node whose clock is behind
-/// would let these in still. A FILE means the one in it. Seats that a revoked application holds end at their deadline. There is no
-/// way back but a new certificate.
+/// The cluster rejects the certificates and closes their open connections. A NAME
+/// selects every certificate of that name in the CA's directory. That includes
+/// superseded ones and expired ones, which a node with a slow clock would still accept.
+/// A FILE selects the certificate in it. A revoked application's leases expire at their
+/// deadlines. Revocation cannot be undone; issue a new certificate instead.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -35,22 +35,22 @@ pub(super) struct Revoke {
     /// A name, as `trine pki list` shows it, or a certificate file (PEM)
     #[arg(value_name = "NAME|FILE", required_unless_present = "again", conflicts_with = "again")]
     which: Option<PathBuf>,
-    /// All that were revoked from the directory before: a restored cluster does not
-    /// know what was revoked after its backup was taken
+    /// Repeat all revocations recorded in the directory; a restore loses those made after the
+    /// backup
     #[arg(long, conflicts_with = "superseded")]
     again: bool,
-    /// Only those that a renewal replaced
+    /// Revoke only certificates superseded by a renewal
     #[arg(long)]
     superseded: bool,
     /// The CA's directory
     #[arg(long, default_value = "pki", value_name = "DIR")]
     dir: PathBuf,
-    /// Do not ask, though a node or the last operator may be cut off
+    /// Do not ask for confirmation, even if a node or the last operator may be locked out
     #[arg(long)]
     yes: bool,
 }
 
-/// List the certificates that the cluster refuses
+/// List the certificates revoked in the cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -129,7 +129,7 @@ impl Revoke {
                 if self.dir.is_dir()
                     && let Err(failure) = shelf::note_revoked(&self.dir, &filed)
                 {
-                    call.console.note(format_args!("it is revoked, and not noted here: {failure}"));
+                    call.console.note(format_args!("the certificate is revoked, but this could not be recorded locally: {failure}"));
                 }
             }
             show(call, Report { revoked }, "Nothing was revoked.")
@@ -144,7 +144,7 @@ impl Revoke {
         }
         for fingerprint in missing {
             call.console.note(format_args!(
-                "{fingerprint} was revoked by its file, which is not here: give that once more"
+                "{fingerprint} was revoked from a file that is not in this directory; revoke that file again"
             ));
         }
         Ok(())
@@ -187,7 +187,7 @@ impl Revoke {
         match identity.role() {
             Role::Application => Ok(None),
             Role::Operator if own == Some(fingerprint) => Ok(Some(format!(
-                "{identity} is whom this command speaks for: nothing more can be done with this certificate"
+                "{identity} is the identity this command uses: you will no longer be able to use this certificate"
             ))),
             Role::Operator => {
                 let known = self.dir.is_dir() && {
@@ -213,11 +213,11 @@ impl Revoke {
                 let shows = shown_by(identity, fingerprint, connection).await?;
                 let what = match shows {
                     Some(false) => return Ok(None),
-                    Some(true) => "shows this certificate now",
-                    None => "could not be asked whether it shows this certificate",
+                    Some(true) => "currently uses this certificate",
+                    None => "is unreachable and may use this certificate",
                 };
                 Ok(Some(format!(
-                    "{} {what}: the others hear it no more, and the cluster runs on those that are left (renew it first and put the files in place, then revoke with --superseded)",
+                    "{} {what}: the other nodes will reject it, and the cluster will run without it (first renew and install its certificate, then revoke with --superseded)",
                     identity.name()
                 )))
             }
@@ -251,8 +251,8 @@ fn own_certificate(connection: &Connection) -> Option<Fingerprint> {
 }
 
 fn confirm(call: &Call, consequences: &[String]) -> Result<(), Failure> {
-    let question = format!("{}.\nRevoke all the same?", consequences.join("; "));
-    call.console.confirm(&question, "add --yes if that is meant")
+    let question = format!("{}.\nRevoke anyway?", consequences.join("; "));
+    call.console.confirm(&question, "add --yes to confirm")
 }
 
 fn show(call: &Call, report: Report, none: &str) -> Result<Exit, Failure> {

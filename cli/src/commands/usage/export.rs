@@ -13,17 +13,17 @@ use serde::Serialize;
 use super::source;
 use crate::commands::Call;
 
-/// Write the whole history to a file, to be verified without the cluster
+/// Export the whole history to a file for offline verification
 ///
-/// The file holds the records as they were written and the hash they come to.
-/// Compare that hash with `trine usage verify` on the cluster by another way.
+/// The file contains the original records and their hash. Over a separate channel,
+/// compare that hash with the one from `trine usage verify` on the cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine usage export history.trine
   trine usage verify --file history.trine")]
 pub(super) struct Export {
-    /// The file to write, which must not be there yet
+    /// Output file; must not exist
     file: PathBuf,
 }
 

@@ -42,7 +42,7 @@ impl List {
         if let (Some(from), Some(to)) = (self.from, self.to)
             && from > to
         {
-            return Err(Failure::usage("--from is later than --to, so no record can be between"));
+            return Err(Failure::usage("--from is later than --to"));
         }
         let source = source(call, self.file.take()).await?;
         let filter = self.filter();
@@ -113,7 +113,7 @@ impl Out {
             return Ok(Self::Kept { rows: VecDeque::new(), matched: 0, most });
         }
         if call.console.json() {
-            return Err(Failure::usage("--csv and --json are two forms of one result; take one"));
+            return Err(Failure::usage("--csv and --json cannot be used together"));
         }
         let mut writer =
             csv::WriterBuilder::new().has_headers(false).from_writer(std::io::stdout());

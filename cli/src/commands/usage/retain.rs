@@ -10,13 +10,13 @@ use serde::Serialize;
 
 use crate::commands::Call;
 
-/// Say how long and in how much space history is kept, or show it
+/// Show or set the history's retention time and size
 ///
-/// Without --days and --mebibytes it shows what is set and changes nothing.
-/// Whichever is reached first. Every node drops the same records, a part of a
-/// day or 16 MiB at a time (a quarter of the space where that is less). What is
-/// dropped is gone: export it before. Days are days of cluster time, so that a
-/// wrong date deletes nothing early.
+/// Without --days or --mebibytes, shows the current settings. Records are deleted when
+/// either limit is reached. Every node deletes the same records, part of a day or 16
+/// MiB at a time (a quarter of the size limit, if that is less). Deletion is permanent,
+/// so export first. Days are measured in cluster time, so a wrong date deletes nothing
+/// early.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -66,6 +66,6 @@ async fn shown(connection: Connection) -> Result<Retained, Failure> {
     let told = cluster.told(Dates::default()).await?;
     let (days, mebibytes) = told
         .retention
-        .ok_or_else(|| Failure::failed("the answer does not say how much history is kept"))?;
+        .ok_or_else(|| Failure::failed("the response does not include the retention settings"))?;
     Ok(Retained { days, mebibytes })
 }

@@ -20,18 +20,19 @@ use self::nodes::{Asked, Node};
 use super::source;
 use crate::commands::Call;
 
-/// Check that the records hold: the chain, the order, and that no grant made
-/// more seats than were licensed
+/// Verify the history's hash chain, order and seat counts
 ///
-/// Reads all records that are kept and counts anew, with none of the server's
-/// counting: every page must be the one the next page names, the last the one
-/// the ledger names; log ids, times and tokens must rise; every seat that ended
-/// must have been granted; no grant may make more seats than were licensed then;
-/// and the seats that come out must be those that are live. The heads of all
-/// members that answer are compared; --every-node reads all pages of each, from
-/// the node itself and not through a balancer. Ends with exit code 9 if anything
-/// does not hold, and names the first page or record that is wrong; with
-/// --every-node and exit code 4 if a node was not read, and names it.
+/// Reads all retained records and recounts them independently of the server. Each page
+/// must match the hash in the next page, and the last page the hash in the ledger. Log
+/// ids, times and tokens must increase. Every seat that ended must have been granted,
+/// no grant may exceed the seats licensed at the time, and the remaining seats must
+/// match the live leases.
+///
+/// The chain heads of all reachable members are compared. --every-node reads all pages
+/// directly from each node, bypassing the balancers.
+///
+/// Exits with code 9 and names the first bad page or record if verification fails. With
+/// --every-node, exits with code 4 and names the node if one could not be read.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -39,10 +40,10 @@ Examples:
   trine usage verify --every-node
   trine usage verify --file history.trine")]
 pub(super) struct Verify {
-    /// A file of `trine usage export`, without asking the cluster
+    /// Verify a file from `trine usage export` offline
     #[arg(long, value_name = "FILE", conflicts_with = "every_node")]
     file: Option<PathBuf>,
-    /// Read all records of every member, not of the leader alone
+    /// Read all records from every member, not only the leader
     #[arg(long)]
     every_node: bool,
 }
@@ -181,7 +182,7 @@ fn verified(told: &Told, report: Report, nodes: Vec<Node>) -> Verified {
 
 impl Verified {
     fn show(&self, page: &mut Page) {
-        let holds = page.tone(Tone::Good, "The history holds.");
+        let holds = page.tone(Tone::Good, "The history is valid.");
         page.line(holds);
         let dates = match (&self.from, &self.to) {
             (Some(from), Some(to)) => format!("{from} to {to}"),

@@ -48,8 +48,9 @@ impl FromBefore {
     pub fn of(&self, epoch: u64) -> String {
         let (latest, restored) = &self.restored;
         format!(
-            "its data is from before the cluster was restored: it is of epoch {epoch}, and {} of epoch {latest}. \
-             It is not heard by them; where it or another from before leads, nothing is granted or renewed",
+            "its data is from before the cluster was restored: it is in epoch {epoch}, and {} \
+             in epoch {latest}. Restored nodes ignore it; a leader with old data grants and \
+             renews nothing",
             are(restored)
         )
     }
@@ -57,19 +58,21 @@ impl FromBefore {
     /// What to do about them.
     pub fn advice(&self) -> String {
         let (_, restored) = &self.restored;
-        let afresh = "put its data directory aside and start the one that it was restored with; if there is none, \
-             an empty one with its container and the container's certificate (see \"A node says its data is from before the restore\" in the runbook)";
+        let afresh = "move its data directory aside and start it with the restored directory; if there is \
+         none, use an empty directory with its container and container certificate (see \
+         docs/operate/troubleshooting.md)";
         if !self.may_live() {
             return format!(
-                "stop it, {afresh}. If it is {} who strayed in, from a restore that was tried out, stop that instead",
+                "stop it, {afresh}. If {} came from a test restore, stop that side instead",
                 names(restored)
             );
         }
         let before: Vec<u64> = self.nodes.keys().copied().collect();
         format!(
-            "first find out whether this cluster was restored on purpose, because the wrong way destroys it. \
-             If nobody restored it, and {} of a restore that was tried out: stop {}, and leave {} alone; they grant again ten seconds later. \
-             If it was restored: stop {}, and of each {afresh}",
+            "first find out whether this cluster was restored on purpose, because the wrong \
+             choice destroys it. If it was not, and {} from a test restore: stop {}, and leave \
+             {} alone; grants resume ten seconds later. If it was restored: stop {}, and for \
+             each node {afresh}",
             are(restored),
             names(restored),
             names(&before),
@@ -88,12 +91,12 @@ impl FromBefore {
         let (latest, restored) = &self.restored;
         let before: Vec<u64> = self.nodes.keys().copied().collect();
         let next = if self.may_live() {
-            "Was this cluster restored on purpose? Stop nothing before you know; `trine cluster doctor` says what to do if it was, and if not"
+            "Was this cluster restored on purpose? Find out before stopping any node; `trine cluster doctor` shows the steps for both cases"
         } else {
-            "Stop what is from before and put its data directory aside; `trine cluster doctor` says how it goes on"
+            "Stop each node with old data and move its data directory aside; `trine cluster doctor` shows the next steps"
         };
         format!(
-            "{} from before the restore of epoch {latest}, which {} of: where a node from before leads, nothing is granted or renewed. {next}",
+            "{} from before the restore of epoch {latest}, and {} restored. A leader with old data grants and renews nothing. {next}",
             are(&before),
             are(restored)
         )
@@ -144,15 +147,19 @@ mod tests {
         let (advice, told) = (from_before.advice(), from_before.told());
         assert!(advice.starts_with("first find out whether this cluster was restored"), "{advice}");
         assert!(told.contains("Was this cluster restored on purpose?"), "{told}");
-        assert!(!told.contains("put its data directory aside"), "{told}");
+        assert!(!told.contains("move its data directory aside"), "{told}");
         for way in ["stop node-3, and leave node-1 and node-2 alone", "stop node-1 and node-2, and"]
         {
             assert!(advice.contains(way), "{way:?} is not in {advice:?}");
         }
         let from_before =
             FromBefore::among([node(1, 0), node(2, 9), node(3, 9)].iter()).expect("two epochs");
-        assert!(from_before.advice().starts_with("stop it, put its data directory aside"));
-        assert!(from_before.told().contains("Stop what is from before"), "{}", from_before.told());
+        assert!(from_before.advice().starts_with("stop it, move its data directory aside"));
+        assert!(
+            from_before.told().contains("Stop each node with old data"),
+            "{}",
+            from_before.told()
+        );
     }
 
     #[test]
@@ -161,7 +168,7 @@ mod tests {
             FromBefore::among([node(1, 0), node(2, 0), node(3, 9)].iter()).expect("two epochs");
         assert_eq!(from_before.nodes, [(1, 0), (2, 0)].into());
         assert!(from_before.told().contains(
-            "node-1 and node-2 are from before the restore of epoch 9, which node-3 is of"
+            "node-1 and node-2 are from before the restore of epoch 9, and node-3 is restored"
         ));
         assert!(from_before.part(1, 3) && !from_before.part(1, 2));
 

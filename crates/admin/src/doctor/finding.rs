@@ -53,7 +53,7 @@ impl Finding {
 
     /// Passes by itself within seconds, or becomes one of the others.
     pub fn not_known_yet(code: &'static str, about: impl ToString, what: impl ToString) -> Self {
-        let finding = Self::error(code, about, what, "nothing yet: look again in 10 s");
+        let finding = Self::error(code, about, what, "no action yet: check again in 10 s");
         Self { severity: Severity::NotKnownYet, ..finding }
     }
 }

@@ -117,9 +117,9 @@ fn members(cluster: Option<&v1::StatusReply>, first: &Answers) -> BTreeMap<Endpo
 
 async fn balancer(endpoint: &Endpoint) -> Seen<BalancerStatus> {
     let answer = match health::get_from(endpoint.host(), endpoint.port(), "/status").await {
-        None => Err("nobody answers there".to_owned()),
+        None => Err("no response from this address".to_owned()),
         Some(answer) => serde_json::from_str(&answer.body)
-            .map_err(|_| "what answers there is no balancer's health listener".to_owned()),
+            .map_err(|_| "this address is not a balancer's health listener".to_owned()),
     };
     let problem = |message| Problem { reason: Reason::Unreachable, message };
     Seen { id: None, address: endpoint.to_string(), answer: answer.map_err(problem) }

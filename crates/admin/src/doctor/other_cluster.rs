@@ -23,7 +23,7 @@ pub fn among<'a>(
 }
 
 /// What to do about one.
-pub const ADVICE: &str = "correct the address in [[members]] and in TRINE_HOST or the context, or give the node back the data directory of this cluster; neither hears the other meanwhile, and nothing is lost by it";
+pub const ADVICE: &str = "correct the address in [[members]] and in TRINE_HOST or the context, or put back the node's data directory for this cluster; meanwhile the two clusters ignore each other and no data is lost";
 
 #[cfg(test)]
 mod tests {

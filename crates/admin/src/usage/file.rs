@@ -27,11 +27,10 @@ impl Writer {
     /// Begins a file, which must not be there yet.
     pub fn create(path: &Path, ends: &Ends) -> Result<Self, Failure> {
         let file = File::create_new(path).map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => Failure::usage(format!(
-                "the history file {} is already there and stays as it is",
-                path.display()
-            ))
-            .next("name another place"),
+            io::ErrorKind::AlreadyExists => {
+                Failure::usage(format!("the history file {} already exists", path.display()))
+                    .next("choose another path")
+            }
             _ => Failure::writing("history file", path, &error),
         })?;
         let mut writer = Self { path: path.to_owned(), out: BufWriter::new(file) };
@@ -109,7 +108,10 @@ fn sized(input: &mut impl Read, bytes_max: u32) -> io::Result<Option<Vec<u8>>> {
     input.read_exact(&mut length[1..])?;
     let length = u32::from_le_bytes(length);
     if length > bytes_max {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("{length} bytes at once")));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("a block of {length} bytes is too large"),
+        ));
     }
     let mut bytes = Vec::new();
     input.take(length.into()).read_to_end(&mut bytes)?;

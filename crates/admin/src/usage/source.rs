@@ -69,7 +69,8 @@ impl Source {
             ..Default::default()
         };
         let reply = self.ask(request).await?;
-        told(&reply).ok_or_else(|| Failure::failed("the answer does not say how far it reaches"))
+        told(&reply)
+            .ok_or_else(|| Failure::failed("the response does not include the history's range"))
     }
 
     /// Hands over the pages of `range` in order.

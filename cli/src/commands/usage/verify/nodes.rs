@@ -65,13 +65,15 @@ async fn reach(
     let node = connection.operator().at(endpoint.clone());
     let who = node.node_status().await.map_err(|error| error.failure().message.clone())?;
     if who.id != id {
-        return Err(format!("node-{} answers in its place", who.id));
+        return Err(format!("node-{} responded instead", who.id));
     }
     let nothing =
         v1::UsagePagesRequest { from_page: Some(0), until_page: Some(0), ..Default::default() };
     let reply = node.usage_pages(nothing).await;
     let reply = reply.map_err(|error| error.failure().message.clone())?;
-    let reach = reply.reach.ok_or_else(|| "it does not say how far it reaches".to_owned())?;
+    let reach = reply
+        .reach
+        .ok_or_else(|| "the response does not include the history's range".to_owned())?;
     Ok((endpoint, reach))
 }
 
@@ -102,7 +104,7 @@ impl Asked {
             Some(_) => Err(Failure::unsound(
                 "HISTORIES_DIFFER",
                 format!(
-                    "{} knows another history than the leader up to page {}",
+                    "the history of {} differs from the leader's up to page {}",
                     node.node, reach.pages
                 ),
             )
@@ -110,7 +112,7 @@ impl Asked {
                 "stop it, leave it stopped and see `trine cluster doctor`; its ledger differs too",
             )),
             None => {
-                let problem = "it is further behind than what is kept".to_owned();
+                let problem = "it lags behind the oldest retained page".to_owned();
                 Ok(Node { problem: Some(problem), ..node })
             }
         }
@@ -154,7 +156,7 @@ pub(super) fn require_all_read(nodes: &[Node]) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::unreachable("NODE_NOT_READ", format!("not read: {}", unread.join(", "))).next(
-        "what was read holds; see `trine cluster doctor`, let this machine reach that client port, and verify again",
+        "the records that were read are valid; see `trine cluster doctor`, let this machine reach that client port, and verify again",
     ))
 }
 

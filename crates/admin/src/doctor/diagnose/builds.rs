@@ -47,10 +47,10 @@ fn too_old(seen: &Observations, status: &v1::StatusReply, member: &v1::Node) -> 
         "BUILD_TOO_OLD",
         name(member.id),
         format!(
-            "its build knows feature levels up to {highest}, and the cluster is at level {}",
+            "its build supports feature levels up to {highest}, and the cluster is at level {}",
             status.level
         ),
-        "install the build that the other nodes run and start it: the level never falls",
+        "install the build that the other nodes run and start it: the level cannot be lowered",
     ))
 }
 
@@ -62,7 +62,7 @@ fn can_rise(seen: &Observations, status: &v1::StatusReply) -> Option<Finding> {
     Some(Finding::warning(
         "LEVEL_CAN_RISE",
         "cluster",
-        format!("the feature level is {}, and all builds know level {common}", status.level),
-        "see what it brings with `trine cluster upgrade --check`, and raise it with `trine cluster upgrade` once no node is to go back to an older build",
+        format!("the feature level is {}, and all builds support level {common}", status.level),
+        "review the changes with `trine cluster upgrade --check`, and run `trine cluster upgrade` once you no longer need to roll back",
     ))
 }

@@ -22,11 +22,11 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
                 "CERTIFICATE_REFUSED",
                 name(node.id),
                 format!(
-                    "its certificate files changed and are not taken: {refused}. It goes on with \
-                     those before, and may not start again"
+                    "its changed certificate files were rejected: {refused}. It still uses the \
+                     previous ones and may fail to restart"
                 ),
-                "put right what `trine node --check` says of them there; the node takes them \
-                 without a restart",
+                "fix the problems that `trine node --check` reports on that node; it reloads \
+                 the files without a restart",
             ));
         }
         for certificate in &node.certificates {
@@ -35,7 +35,7 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
                 continue;
             }
             let which = match certificate.which.as_str() {
-                "ca" => "the cluster CA it believes",
+                "ca" => "the cluster CA it trusts",
                 "peer" => "the certificate of its peer listener",
                 _ => "the certificate of its client listener",
             };
@@ -45,8 +45,8 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
                 _ => format!("{which} expires at {until}, in {}", show_millis(left.unsigned_abs())),
             };
             let advice = match certificate.which.as_str() {
-                "ca" => "rotate the cluster CA (`trine trust`), before it ends",
-                _ => "renew it with `trine pki renew`; the node takes it without a restart",
+                "ca" => "rotate the cluster CA (`trine trust`) before it expires",
+                _ => "renew it with `trine pki renew`; the node reloads it without a restart",
             };
             findings.push(if left <= ERROR_MILLIS {
                 Finding::error("CERTIFICATE_ENDING", name(node.id), what, advice)

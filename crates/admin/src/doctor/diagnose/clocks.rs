@@ -62,7 +62,7 @@ fn here(clocks: &[Clock], now: WallTime) -> Option<Finding> {
         "CLOCK_HERE_DIFFERS",
         "cluster",
         what,
-        "one of the two is wrong. If it is this machine's, set it right and ask again; if it is the nodes', licenses begin and end by wrong dates: set all three right, and if the date is ahead then (DATE_AHEAD), ask each vendor for a clock reset",
+        "if this machine's clock is wrong, correct it and retry. If the nodes' clocks are wrong, licenses start and expire on the wrong dates: correct all three, and if DATE_AHEAD is then reported, ask each vendor for a clock reset",
     ))
 }
 
@@ -119,7 +119,7 @@ fn wrong_clock(make: Make, code: &'static str, (clock, off, which): (Clock, i64,
         apart(off)
     );
     let advice = format!(
-        "set the clock of {} right and run NTP there (timedatectl, chronyc tracking)",
+        "correct the clock of {} and run NTP there (timedatectl, chronyc tracking)",
         name(clock.node)
     );
     make(code, name(clock.node), what, advice)
@@ -136,7 +136,7 @@ fn date(clocks: &[Clock]) -> Option<Finding> {
         return None;
     }
     let what = format!(
-        "license dates go by {}, and the nodes' clocks agree on {}, {} it",
+        "the date used for licenses is {}, and the nodes' clocks agree on {}, {} it",
         show_date(WallTime(first.floor?)),
         show_date(WallTime(first.shows)),
         apart(ahead)
@@ -146,14 +146,14 @@ fn date(clocks: &[Clock]) -> Option<Finding> {
             "DATE_AHEAD",
             "cluster",
             what,
-            "if the clocks are right, wrong ones carried the date ahead: ask each vendor for a clock reset and install it with `trine cluster clock-reset`",
+            "if the clocks are correct now, an earlier clock error advanced the date: ask each vendor for a clock reset and install it with `trine cluster clock-reset`",
         )
     } else {
         Finding::warning(
             "DATE_LATE",
             "cluster",
             what,
-            "after an outage the date waits for all three nodes, or ten minutes for one that is down; if it stays, see whether a third node's clock is behind",
+            "after an outage the date advances once all three nodes are up, or after ten minutes if one is down; if this persists, check whether the third node's clock is behind",
         )
     })
 }

@@ -26,7 +26,7 @@ pub(super) fn findings(seen: &Observations, thresholds: &Thresholds) -> Vec<Find
                 disk.bytes_free >> 20,
                 disk.bytes_total >> 20
             );
-            let advice = "make room on it or make it larger: a node whose disk is full stops";
+            let advice = "free up space or enlarge the disk: a node stops when its disk is full";
             findings.push(if disk.bytes_free < thresholds.disk_free / 4 {
                 Finding::error("DISK_FULL", &about, what, advice)
             } else {
@@ -42,7 +42,7 @@ pub(super) fn findings(seen: &Observations, thresholds: &Thresholds) -> Vec<Find
                 "DISK_SLOW",
                 &about,
                 format!(
-                    "of the last {} syncs of its log half took over {} ms and one in a hundred over {} ms",
+                    "its last {} log syncs took {} ms at the median and {} ms at p99",
                     syncs.count,
                     syncs.median_us / 1_000,
                     syncs.p99_us / 1_000

@@ -33,7 +33,7 @@ fn of_door(seen: &Observations, door: &Seen<v1::NodeStatusReply>) -> Option<Find
                 return Some(Finding::error(
                     "DOOR_TO_ANOTHER_CLUSTER",
                     &door.address,
-                    format!("it leads to cluster {theirs}, and this is cluster {ours}"),
+                    format!("it routes to cluster {theirs}, and this is cluster {ours}"),
                     "correct the addresses under [[nodes]] in that balancer's configuration, or the host list",
                 ));
             }
@@ -47,29 +47,26 @@ fn of_door(seen: &Observations, door: &Seen<v1::NodeStatusReply>) -> Option<Find
                 "DOOR_TO_ANOTHER_CLUSTER",
                 &door.address,
                 format!(
-                    "it leads to {} of this cluster with the restore epoch {epoch}, and here it is {as_of}: a node from before a restore, or another set of nodes restored from a backup of this cluster",
+                    "it routes to {} of this cluster with restore epoch {epoch}, but the epoch here is {as_of}: either a node from before a restore, or a second set of nodes restored from this cluster's backup",
                     name(behind.id)
                 ),
-                "decide first which of the two is meant (the runbook's *A node says its data is from before the restore*); where a license serves in both, its seats are held twice",
+                "first decide which of the two to keep (see docs/operate/troubleshooting.md); a license that serves in both can grant each seat twice",
             ))
         }
         Err(problem) if nodes_answer && breaks_in_tls(problem.reason) => Some(Finding::error(
             NOT_TRUSTED,
             &door.address,
             format!(
-                "no TLS connection comes about there, though nodes answer: {}",
+                "the TLS handshake fails at this address, though nodes respond: {}",
                 problem.message
             ),
-            "if it is a balancer, list the address it dials from under [proxy] trusted in every node's configuration, and see that its [[nodes]] name client ports; else it is another service's port",
+            "if it is a balancer, add its source address to [proxy] trusted in every node's configuration, and check that its [[nodes]] list client ports; otherwise the port belongs to another service",
         )),
         Err(problem) if problem.reason.is_not_allowed() => Some(Finding::error(
             NOT_TRUSTED,
             &door.address,
-            format!(
-                "what answers there and this doctor do not trust each other: {}",
-                problem.message
-            ),
-            "if no node is trusted either, this is one matter with theirs: see to the nodes first",
+            format!("certificate verification fails at this address: {}", problem.message),
+            "if verification also fails for the nodes, fix that first: the cause is the same",
         )),
         Err(problem) => Some(Finding::error(
             "DOOR_CLOSED",
@@ -139,18 +136,18 @@ fn of_balancer(seen: &Observations, balancer: &Seen<BalancerStatus>) -> Vec<Find
             None => findings.push(Finding::error(
                 "BALANCER_KNOWS_A_STRANGER",
                 &about,
-                format!("it names {}, which is no member", name(node.id)),
+                format!("it lists {}, which is not a member", name(node.id)),
                 "correct the [[nodes]] in its configuration and restart it",
             )),
             Some(address) if *address != node.client => findings.push(Finding::warning(
                 "BALANCER_ADDRESS_DIFFERS",
                 &about,
                 format!(
-                    "it dials {} at {}, and the members say {address}",
+                    "it connects to {} at {}, but the member's address is {address}",
                     name(node.id),
                     node.client
                 ),
-                "if that is not the same place, correct [[nodes]] in its configuration",
+                "if these are different endpoints, correct [[nodes]] in its configuration",
             )),
             Some(_) => {}
         }
@@ -159,7 +156,7 @@ fn of_balancer(seen: &Observations, balancer: &Seen<BalancerStatus>) -> Vec<Find
                 "BALANCER_SEES_NO_NODE",
                 &about,
                 format!("its probe of {} at {} fails, though the node answers here: {error}", name(node.id), node.health),
-                "see that it is the node's health listener (listen.health) and that the balancer may reach it",
+                "check that this is the node's health listener (listen.health) and that the balancer can reach it",
             ));
         }
     }
@@ -167,7 +164,7 @@ fn of_balancer(seen: &Observations, balancer: &Seen<BalancerStatus>) -> Vec<Find
         findings.push(Finding::warning(
             "BALANCER_LACKS_A_NODE",
             &about,
-            format!("it does not know {}", name(*id)),
+            format!("it does not list {}", name(*id)),
             "add it to the [[nodes]] in its configuration and restart it",
         ));
     }
@@ -186,8 +183,8 @@ fn of_balancer(seen: &Observations, balancer: &Seen<BalancerStatus>) -> Vec<Find
         findings.push(Finding::warning(
             "BALANCER_OTHER_LEADER",
             &about,
-            format!("it leads clients to {}, and {} leads", name(theirs), name(cluster.leader)),
-            "right after an election it follows within a second; if it stays, see that it reaches the health listener of the node that leads",
+            format!("it routes clients to {}, but the leader is {}", name(theirs), name(cluster.leader)),
+            "this is normal for a second after an election; if it persists, check that the balancer can reach the leader's health listener",
         ));
     }
     findings

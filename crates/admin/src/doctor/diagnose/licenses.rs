@@ -38,14 +38,14 @@ fn of_license(
                 "NOT_SERVING_YET",
                 about,
                 format!(
-                    "it does not serve yet, as for a moment after every start and election: {reason}"
+                    "it does not serve yet, which is normal just after a start or an election: {reason}"
                 ),
             ));
         }
         let advice = if live < 2 {
-            "shares that are silent come back with their nodes; others with the vendor's update of the license"
+            "silent shares return when their nodes do; other missing shares need a license update from the vendor"
         } else {
-            "its shares are live. If its time is over or has not come, and the date that `trine cluster status` shows is right, the vendor issues it anew (`trine license request`)"
+            "its shares are live. If it is expired or not yet active, and the date in `trine cluster status` is correct, have the vendor reissue it (`trine license request`)"
         };
         let what = format!("it does not serve: {reason}");
         return Some(Finding::error("LICENSE_NOT_SERVING", about, what, advice));
@@ -62,7 +62,7 @@ fn of_license(
     }
     let lost = lost_place(status, license);
     let each = missing.iter().map(|share| {
-        let of = |place: &v1::Place| format!(" (that of {} is lost)", name(place.node));
+        let of = |place: &v1::Place| format!(" (the share of {} is lost)", name(place.node));
         let whose = lost.filter(|_| share.state == WITHOUT_SHARE).map(of).unwrap_or_default();
         format!("{} is {}{whose}", name(share.node), share.state)
     });
@@ -89,20 +89,23 @@ fn advice(
 ) -> String {
     let is = |state: &str| missing.iter().any(|share| share.state == state);
     let id = &license.id;
-    let mut advice = vec!["two are enough, and the next failure leaves one".to_owned()];
+    let mut advice =
+        vec!["two shares are enough, but another failure would stop the license".to_owned()];
     if is_withdrawn || is(WITHDRAWN) {
         advice.push(
-            "a withdrawn share is made again by nobody: `trine license request`, and have the vendor issue the license anew"
+            "a withdrawn share cannot be repaired: run `trine license request` and have the vendor reissue the license"
                 .to_owned(),
         );
     } else if is(WITHOUT_SHARE) {
         let with = lost.map_or_else(|| "N".to_owned(), |place| place.node.to_string());
         advice.push(format!(
-            "`trine license repair {id}` makes a lost share again; if its disk may be in others' hands, `trine license withdraw-share {id} --node {with}`, and have the vendor issue the license anew"
+            "`trine license repair {id}` rebuilds a lost share; if its disk may be compromised, run `trine license withdraw-share {id} --node {with}` and have the vendor reissue the license"
         ));
     }
     if is("silent") {
-        advice.push("a silent share comes back when the leader hears its node again".to_owned());
+        advice.push(
+            "a silent share returns when its node's heartbeats reach the leader again".to_owned(),
+        );
     }
     if is("not proved") {
         advice.push(

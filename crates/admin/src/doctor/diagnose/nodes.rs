@@ -47,8 +47,8 @@ fn cluster(seen: &Observations) -> Option<Finding> {
         return Some(Finding::error(
             "RESTORING",
             "cluster",
-            "a restore has begun and not ended: the cluster is not formed and serves nothing",
-            "give the same `trine cluster restore` again: it goes on where it was",
+            "a restore is incomplete: the cluster is not formed and serves nothing",
+            "run the same `trine cluster restore` again to resume",
         ));
     }
     let answering: Vec<_> = seen.answering().collect();
@@ -69,7 +69,7 @@ fn cluster(seen: &Observations) -> Option<Finding> {
         // Whether there is one nobody says; each node has a finding of its own.
         return None;
     }
-    let what = format!("no quorum answers: {}", problem.message);
+    let what = format!("no quorum: {}", problem.message);
     Some(Finding::error(
         "NO_QUORUM",
         "cluster",
@@ -85,13 +85,9 @@ fn replacement(seen: &Observations) -> Option<Finding> {
     Some(Finding::warning(
         "REPLACEMENT_UNDER_WAY",
         "cluster",
+        format!("{} is replacing {}, at {new_address}; {detail}", name(*new_node), name(*old_node)),
         format!(
-            "{} is to take the place of {}, at {new_address}; {detail}",
-            name(*new_node),
-            name(*old_node)
-        ),
-        format!(
-            "if nobody is about it: go on with `trine cluster replace {old_node} {new_node}`, or give it up with --undo, as long as {} has no vote",
+            "unless the command is still running, resume with `trine cluster replace {old_node} {new_node}`, or cancel with --undo before {} becomes a voter",
             name(*new_node)
         ),
     ))
@@ -104,8 +100,8 @@ fn revoked(seen: &Observations) -> Vec<Finding> {
         Finding::error(
             "NODE_REVOKED",
             name(node.id),
-            "its certificate was revoked: the other nodes do not hear it, nor does it hear them",
-            "if it is to serve, give it a new one (`trine pki renew`; its files are taken without a restart); if its key was in wrong hands, replace it (`trine cluster replace`)",
+            "its certificate was revoked: it cannot communicate with the other nodes",
+            "to keep the node, give it a new certificate (`trine pki renew`; no restart is needed); if its key was compromised, replace the node (`trine cluster replace`)",
         )
     };
     shown.map(finding).collect()
@@ -118,10 +114,10 @@ fn quiet(seen: &Observations) -> Option<Finding> {
         "RESTORED",
         "cluster",
         format!(
-            "it was restored from a backup, and nothing is granted for another {} of cluster time: applications that ask for a seat hear RESTORED, and so does a holder whose own hold had ended; seats are renewed for who held on, and released",
+            "it was restored from a backup, and nothing is granted for another {} of cluster time: new requests get RESTORED, as do holders whose lease had already lapsed locally; other renewals and releases work",
             show_millis(left)
         ),
-        "nothing: it ends by itself, and who waits in a queue is served then",
+        "no action is needed: the freeze ends automatically, and queued requests are then served",
     ))
 }
 
@@ -138,21 +134,21 @@ fn absent(seen: &Observations, node: &Seen<v1::NodeStatusReply>) -> Option<Findi
         return Some(Finding::error(
             "NODE_NOT_TRUSTED",
             about,
-            format!("it and this doctor do not trust each other at {}: {message}", node.address),
-            "one of two: its certificates are over or of another CA (see its log, and `trine pki renew`), or the identity that the doctor uses is (TRINE_CA, TRINE_CERT, TRINE_KEY; then ask from another machine). See also that the address is its client port",
+            format!("certificate verification fails at {}: {message}", node.address),
+            "either the node's certificates (see its log and `trine pki renew`) or yours (TRINE_CA, TRINE_CERT, TRINE_KEY; try another machine) are expired or from another CA. Also check that the address is its client port",
         ));
     }
     let what = format!("it does not answer at {}: {message}", node.address);
     let advice = match reason {
         Reason::NoAnswer => {
-            "something takes connections there and says nothing: is the process stopped, or its disk stuck? See `systemctl status trine-node` on it and its log, and restart it"
+            "the port accepts connections but does not respond: the process may be paused or its disk stuck. Check `systemctl status trine-node` and its log, then restart it"
                 .to_owned()
         }
         _ if reached => format!(
-            "the other nodes reach it, so it runs: see that {} is its client port and that no firewall is between it and this machine",
+            "the other nodes reach it, so it is running: check that {} is its client port and that no firewall blocks this machine",
             node.address
         ),
-        _ => "the other nodes do not reach it either: see whether it runs (systemctl status trine-node) and read its log. A process that ended with exit code 6 is left stopped, and its log says what to do; otherwise start it, or restart it if it is stopped or stuck".to_owned(),
+        _ => "the other nodes do not reach it either: check that it is running (systemctl status trine-node) and read its log. After exit code 6, leave it stopped and follow the instructions in its log; otherwise start or restart it".to_owned(),
     };
     Some(Finding::error("NODE_DOWN", about, what, advice))
 }
@@ -181,15 +177,15 @@ fn of_other_clusters(seen: &Observations) -> Option<(String, BTreeMap<u64, Strin
 fn strangers(known: Option<&(String, BTreeMap<u64, String>)>, seen: &Observations) -> Vec<Finding> {
     let Some((ours, others)) = known else { return Vec::new() };
     let of_another = others.iter().map(|(node, theirs)| {
-        let what = format!("it is of cluster {theirs}, and this is cluster {ours}");
+        let what = format!("it belongs to cluster {theirs}, and this is cluster {ours}");
         Finding::error("OTHER_CLUSTER", name(*node), what, other_cluster::ADVICE)
     });
     let of_none = seen.answering().filter(|node| !node.formed).map(|node| {
         Finding::warning(
             "NOT_CAUGHT_UP",
             name(node.id),
-            "it does not know the cluster yet",
-            "it learns of it from the others within seconds; if it does not, see that its peer port is reachable",
+            "it has not joined the cluster yet",
+            "it should join within seconds; if it does not, check that its peer port is reachable",
         )
     });
     of_another.chain(of_none).collect()
@@ -216,7 +212,7 @@ fn unreached(seen: &Observations) -> Vec<Finding> {
                     member.problem
                 ),
                 format!(
-                    "let {} through between the nodes, and see that the [[members]] of both configurations agree",
+                    "allow traffic to {} between the nodes, and check that [[members]] matches in both configurations",
                     member.peer_address
                 ),
             ));
@@ -237,7 +233,7 @@ fn as_the_leader_sees(
         findings.push(Finding::error(
             "LEDGER_DIFFERS",
             name(node.id),
-            format!("its ledger is not that of the leader, {}", name(status.leader)),
+            format!("its ledger differs from that of the leader, {}", name(status.leader)),
             "one of the two is damaged: compare versions, check both disks, and replace the one that the third node contradicts (`trine cluster replace`)",
         ));
     }
@@ -245,14 +241,14 @@ fn as_the_leader_sees(
         findings.push(Finding::not_known_yet(
             "NOT_HEARD_YET",
             name(node.id),
-            "it answers here, and the leader has not heard it since the cluster was formed or restored, or since it joined: its shares do not count before",
+            "it responds here, but the leader has had no heartbeat from it since the cluster was formed or restored, or since it joined: its shares do not count yet",
         ));
     } else if answers && !node.alive && !seen.shows_revoked(node.id) {
         findings.push(Finding::error(
             "NODE_SILENT",
             name(node.id),
-            "it answers here, but the leader has not heard it for three seconds or more: its shares do not count",
-            "see that it reaches the peer port of the others, and that it is not out of memory or disk",
+            "it responds here, but the leader has had no heartbeat from it for three seconds or more: its shares do not count",
+            "check that it can reach the other nodes' peer ports and is not out of memory or disk space",
         ));
     }
     let last = status.nodes.iter().filter_map(|node| node.matched_index).max();
@@ -264,7 +260,7 @@ fn as_the_leader_sees(
             "LAGGING",
             name(node.id),
             format!("its log is {} entries behind the leader's", last - matched),
-            "it catches up by itself; if the distance grows, its disk or its network is too slow",
+            "it catches up by itself; if the lag grows, its disk or its network is too slow",
         ));
     }
     findings

@@ -202,7 +202,7 @@ fn a_node_that_only_we_do_not_reach_is_behind_a_firewall() {
     seen.nodes[1].answer = Err(problem(Reason::Unreachable, "no answer in time"));
     let findings = findings(&seen);
     assert_eq!((findings[0].code, findings.len()), ("NODE_DOWN", 1));
-    assert!(findings[0].advice.contains("so it runs"), "{findings:?}");
+    assert!(findings[0].advice.contains("so it is running"), "{findings:?}");
 }
 
 #[test]
@@ -265,8 +265,8 @@ fn nodes_from_before_a_restore_are_named_with_the_way_out() {
     let mut seen = healthy();
     change(&mut seen);
     let first = findings(&seen).remove(0);
-    assert!(first.what.contains("node-3 is of epoch 216864000"), "{}", first.what);
-    for part in ["restored on purpose", "stop node-3", "put its data directory aside"] {
+    assert!(first.what.contains("node-3 is in epoch 216864000"), "{}", first.what);
+    for part in ["restored on purpose", "stop node-3", "move its data directory aside"] {
         assert!(first.advice.contains(part), "{part:?} is not in {:?}", first.advice);
     }
 }

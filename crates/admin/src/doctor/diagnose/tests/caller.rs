@@ -67,7 +67,10 @@ fn nodes_whose_certificates_are_at_fault_are_named_with_all_else() {
         let last = codes(&behind).pop();
         assert_eq!(last, Some(("DOOR_NOT_TRUSTED", "10.0.0.5:22450".to_owned())));
         let advice = &findings(&seen)[1].advice;
-        assert!(advice.contains("its certificates") && advice.contains("TRINE_CA"), "{advice}");
+        assert!(
+            advice.contains("the node's certificates") && advice.contains("TRINE_CA"),
+            "{advice}"
+        );
     }
     // Two of three ended: the third tells that it is alone.
     let mut seen = answered(Untrusted, Untrusted, Reason::NoQuorum);

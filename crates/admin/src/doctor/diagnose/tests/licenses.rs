@@ -69,7 +69,7 @@ fn nobody_is_told_to_withdraw_a_share_that_is_only_silent() {
     seen.cluster().licenses[0].shares[2].state = "silent".into();
     let advice = findings(&seen).remove(0).advice;
     assert!(!advice.contains("withdraw") && !advice.contains("repair"), "{advice}");
-    assert!(advice.contains("comes back"), "{advice}");
+    assert!(advice.contains("silent share returns"), "{advice}");
 }
 
 /// Node 3 went, and node 4 came without a share: whose it was is told, and what
