@@ -115,13 +115,13 @@ fn a_node_that_lost_data_stops_and_says_what_to_do() {
     replace(&stage.data(), &old);
     stage.start();
     let name = stage.node.to_string();
-    let lost = ["has lost data", "remembers that it acknowledged", "trine cluster replace", &name];
+    let lost = ["has lost data", "recorded that it acknowledged", "trine cluster replace", &name];
     stage.until_it_must_not_run(&lost);
     stage.serves();
 
     fs::remove_dir_all(stage.data()).expect("removed");
     stage.start();
-    stage.until_it_must_not_run(&["has lost data", "keeps nothing"]);
+    stage.until_it_must_not_run(&["has lost data", "holds nothing"]);
     stage.serves();
 
     replace(&stage.data(), &own);
@@ -169,8 +169,8 @@ fn a_node_with_data_from_before_a_restore_stops_and_stops_nobody() {
 
     replace(&stage.data(), &old);
     stage.start();
-    let epoch = format!("of epoch {}", restored["epoch"]);
-    let said = ["is from before the cluster was restored", "of epoch 0", &epoch, "wipe this one"];
+    let epoch = format!("have epoch {}", restored["epoch"]);
+    let said = ["is from before the cluster was restored", "has epoch 0", &epoch, "wipe this one"];
     stage.until_it_must_not_run(&said);
     stage.serves();
     let now = term(&stage);
@@ -179,7 +179,7 @@ fn a_node_with_data_from_before_a_restore_stops_and_stops_nobody() {
     // It took part in the restored cluster before, so wiping is not enough.
     wipe(&stage.data());
     stage.start();
-    stage.until_it_must_not_run(&["has lost data", "keeps nothing", "trine cluster replace"]);
+    stage.until_it_must_not_run(&["has lost data", "holds nothing", "trine cluster replace"]);
     stage.serves();
 
     replace(&stage.data(), &own);
@@ -366,7 +366,7 @@ fn a_node_without_a_peer_waits_and_says_so() {
         servers.until_healthy(&[stage.node], "/livez", PATIENCE).await.expect("it lives");
         let answer = health::get(health, "/readyz").await.expect("an answer");
         assert_eq!(answer.status, 503);
-        assert!(answer.body.contains("waits for a peer to say what it remembers"));
+        assert!(answer.body.contains("waits for a peer to confirm"));
         for node in Server::NODES.into_iter().filter(|node| *node != stage.node).take(1) {
             servers.start(node).expect("started");
         }

@@ -135,9 +135,9 @@ fn a_date_that_is_ahead_is_turned_back_by_the_vendor_once() {
 
     // Once: neither the same again nor, while the date is right, another.
     install(&first).says(&["has been used"]);
-    install(&bench.reset("second", &id, &[])).says(&["nothing to turn back"]);
+    install(&bench.reset("second", &id, &[])).says(&["nothing to reset"]);
     let backward = ["--to", "2000-01-01", "--serial", "7"];
-    install(&bench.reset("third", &id, &backward)).says(&["nothing to turn back"]);
+    install(&bench.reset("third", &id, &backward)).says(&["nothing to reset"]);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_strangers_reset_is_refused_and_a_vendor_cannot_turn_time_forward() {
     stranger.json(&["vendor", "init", "--name", "Stranger", "--firm", "6000010"]);
     let id = word(&cluster.caller().json(&["cluster", "status"])["cluster"], "id");
     let words = ["vendor", "clock-reset", "--cluster", &id, "-o", "reset"];
-    stranger.refused(2, &[&words[..], &["--from", "2001-01-01"]].concat()).says(&["not back"]);
+    stranger.refused(2, &[&words[..], &["--from", "2001-01-01"]].concat()).says(&["not earlier"]);
     stranger.refused(2, &["vendor", "clock-reset", "--cluster", "7", "--from", "2040-01-01"]);
     stranger.json(&[&words[..], &["--from", "2040-01-01"]].concat());
     let file = files.path().join("reset");

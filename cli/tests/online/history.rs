@@ -419,7 +419,7 @@ fn a_node_fetches_the_history_it_missed_and_rot_on_one_disk_is_named() {
     cluster.block_on(async { cluster.servers().start(away) }).expect("started");
     until_all_have_it(caller);
     let log = fs::read_to_string(cluster.servers().layout().log(away)).expect("its log");
-    assert!(log.contains("fetching history") && log.contains("history is whole"), "{log}");
+    assert!(log.contains("fetching history") && log.contains("history is complete"), "{log}");
 
     let file = caller.dir().join("whole.trine");
     caller.json(&["usage", "export", &file.to_string_lossy()]);

@@ -129,8 +129,8 @@ fn a_leader_that_drains_hands_over_to_a_voter_though_a_newcomer_has_caught_up() 
     assert!(next != leader && next <= 3, "node-{next} leads");
     let log = cluster.servers().layout().log(Server::Node(leader));
     let said = fs::read_to_string(log).expect("its log");
-    let asked = said.contains("handing leadership over");
-    assert!(asked && !said.contains("handing leadership over to=4"), "{said}");
+    let asked = said.contains("transferring leadership");
+    assert!(asked && !said.contains("transferring leadership to=4"), "{said}");
 }
 
 /// The command, once there is a leader to take its steps.

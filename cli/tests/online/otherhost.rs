@@ -97,7 +97,7 @@ fn a_host_may_change_by_a_part_and_not_by_most_of_it() {
 
     let mut node = at(&card).start(&start);
     let said = node.until_said("the host has changed");
-    for part in ["address of eth0", "address of ens3", "sealed to it as it is today"] {
+    for part in ["address of eth0", "address of ens3", "resealed to the new host fingerprint"] {
         assert!(said.contains(part), "{part:?} is not in {said}");
     }
     node.until_said("node is up");
@@ -109,7 +109,7 @@ fn a_host_may_change_by_a_part_and_not_by_most_of_it() {
     let refusal = at(&board).refused(6, &start);
     refusal.says(&[
         "the host has changed too much",
-        "traits of weight 2 of the 5 that are needed are there",
+        "its fingerprint matches with weight 2, and 5 is needed",
         "gone: machine id, address of ens3",
         "new: machine id, address of ens5",
         "trine node traits",

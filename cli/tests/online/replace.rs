@@ -159,7 +159,7 @@ fn a_replacement_is_given_up_and_another_made() {
     let nobody = caller.run(&[&first[..], &["--at", "127.0.0.1:1"]].concat());
     let said = String::from_utf8_lossy(&nobody.stderr);
     assert_eq!(nobody.status.code(), Some(3), "{said}");
-    assert!(said.contains("node-4 at 127.0.0.1:1 did not show its container"), "{said}");
+    assert!(said.contains("node-4 at 127.0.0.1:1 did not present its container"), "{said}");
     assert!(!said.contains("handing-over") && !said.contains("resume"), "{said}");
 
     let refused = Newcomer::start(&cluster, 4, old);
@@ -189,7 +189,7 @@ fn a_replacement_is_given_up_and_another_made() {
     caller.json(&["acquire", "mill"]);
     let late = ["cluster", "replace", &old_word, "5", "--undo"];
     let too_late = caller.refused(3, &late);
-    too_late.says(&["too late to undo: node-5 has the place of"]);
+    too_late.says(&["too late to undo: node-5 has replaced"]);
     assert!(!too_late.text.contains("trine cluster replace"), "{}", too_late.text);
 }
 
@@ -204,7 +204,7 @@ fn a_new_node_that_is_stopped_is_said_to_be_and_is_given_up_after_it_caught_up()
     let replace = ["cluster", "replace", "3", "4"];
     let first = |words: &[&'static str]| [words, &["--at"]].concat();
     let swapped = first(&["cluster", "replace", "4", "3"]);
-    let hint = "the member that goes comes first: `trine cluster replace 3 4`";
+    let hint = "name the member to replace first: `trine cluster replace 3 4`";
     caller.refused(3, &[&swapped[..], &[&newcomer.peer]].concat()).says(&[hint]);
 
     let mut driving = caller.start(&[&first(&replace)[..], &[&newcomer.peer]].concat());
@@ -259,7 +259,7 @@ fn a_replacement_goes_on_after_its_leader_died() {
         cluster.block_on(servers.kill(Server::Node(leader))).expect("it is gone");
     }
     drop(cut_off);
-    caller.refused(3, &replace).says(&["silent", &format!("node-{leader}")]);
+    caller.refused(3, &replace).says(&["not responding", &format!("node-{leader}")]);
     let stands = caller.json(&[&replace[..], &["--status"]].concat());
     assert_eq!(stands["stage"], "waiting", "{stands}");
     {

@@ -37,9 +37,9 @@ fn a_hangup_ends_no_server_and_has_a_node_read_its_certificates() {
     for server in Server::all() {
         hang_up(&cluster, server);
     }
-    until_logged(&cluster, Server::Node(3), "read again, as asked for");
+    until_logged(&cluster, Server::Node(3), "certificate files on request");
     until_logged(&cluster, Server::Node(3), "a new certificate is in use");
-    until_logged(&cluster, Server::Node(1), "read again, as asked for");
+    until_logged(&cluster, Server::Node(1), "certificate files on request");
     until_logged(&cluster, Server::Balancer(1), "a balancer does not reload");
     let mut servers = cluster.servers();
     assert!(servers.deaths().is_empty(), "somebody died of it");
@@ -84,7 +84,7 @@ fn a_certificate_that_ends_is_told_of_everywhere_until_it_is_renewed() {
     renew("20");
     // One for each listener that shows it.
     until_found(caller, &[], 7, &[ending, ending]);
-    until_logged(&cluster, node, "expires within so many days");
+    until_logged(&cluster, node, "expires soon");
     renew("2");
     until_found(caller, &[], 8, &[ending, ending]);
     until_logged(&cluster, node, "days=7");

@@ -98,7 +98,7 @@ fn a_data_directory_is_made_unless_a_file_is_in_the_way() {
     fs::write(bench.home.join("file"), "").expect("a file");
     bench.configure("\"deep/down/data\"", "\"file/data\"");
     for refusal in [bench.refused(2), bench.check_refused()] {
-        refusal.says(&["data", "file", "name another"]);
+        refusal.says(&["data", "file", "use another path"]);
     }
 }
 
@@ -118,9 +118,9 @@ fn a_data_directory_that_may_not_be_written_to_is_refused_by_check_start_and_enr
     }
     let node = ["node", "--config", "node.toml"];
     for words in [&node[..], &["node", "--config", "node.toml", "--check"]] {
-        caller.refused(2, words).says(&["data", "may not write", "sudo -u", "chown -R"]);
+        caller.refused(2, words).says(&["data", "cannot write", "sudo -u", "chown -R"]);
     }
-    caller.refused(2, &["node", "enroll", "--config", "node.toml"]).says(&["may not write"]);
+    caller.refused(2, &["node", "enroll", "--config", "node.toml"]).says(&["cannot write"]);
     assert!(!bench.home.join("node-1.enroll").exists());
     fs::set_permissions(&data, fs::Permissions::from_mode(0o700)).expect("permissions");
     caller.json(&["node", "--config", "node.toml", "--check"]);
