@@ -177,7 +177,7 @@ fn a_rate_that_no_cluster_can_keep_is_measured_all_the_same() {
 fn ctrl_c_ends_the_question() {
     let caller = shared().caller();
     let Some(mut bench) = Terminal::open(&caller.command(&["bench"])) else {
-        eprintln!("skipped: a terminal needs script(1) of util-linux");
+        crate::skip("a terminal needs script(1) of util-linux");
         return;
     };
     bench.until("[y/N]");

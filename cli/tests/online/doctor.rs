@@ -291,7 +291,7 @@ fn a_disk_that_fills_is_told_of_before_it_is_full() {
     let servers = prepared_on(Some("embedded"), &dir.path().join("cluster"));
     let data = servers.layout().home(Server::Node(2)).join("data");
     let Some(_disk) = SmallDisk::mount(&data, "200M") else {
-        eprintln!("skipped: mounting a small disk needs root");
+        crate::skip("mounting a small disk needs root");
         return;
     };
     let cluster = Cluster::start(servers, None);

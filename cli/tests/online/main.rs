@@ -43,3 +43,9 @@ mod usage;
 mod vendor;
 mod walls;
 mod wrong_clock;
+
+/// Reports a test that this machine cannot run. Fails if `TRINE_NO_SKIP` is set.
+fn skip(reason: &str) {
+    assert!(std::env::var_os("TRINE_NO_SKIP").is_none(), "must not be skipped: {reason}");
+    eprintln!("skipped: {reason}");
+}

@@ -86,7 +86,7 @@ fn a_full_disk_stops_one_node_and_loses_nothing() {
     let aside = data.with_extension("aside");
     std::fs::rename(&data, &aside).expect("the data can be moved");
     let Some(disk) = SmallDisk::mount(&data, "64M") else {
-        eprintln!("skipped: mounting a small disk needs root");
+        crate::skip("mounting a small disk needs root");
         return;
     };
     copy(&aside, &data);

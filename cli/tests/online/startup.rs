@@ -235,7 +235,7 @@ fn a_disk_without_space_is_named_and_the_start_can_be_repeated() {
     let data = bench.home.join("data");
     for bytes in ["4k", "8k"] {
         let Some(disk) = SmallDisk::mount(&data, bytes) else {
-            eprintln!("skipped: mounting a small disk needs root");
+            crate::skip("mounting a small disk needs root");
             return;
         };
         bench.refused(1).says(&["data", "No space left on device", "start the node again"]);

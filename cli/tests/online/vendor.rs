@@ -175,7 +175,7 @@ fn the_vendor_is_asked_to_compare_the_fingerprints() {
     refusal.says(&["no terminal", &told]);
     desk.nothing_was_issued();
     let Some(mut no) = Terminal::open(&desk.vendor.command(&Desk::words(&[]))) else {
-        eprintln!("skipped: a terminal needs script(1) of util-linux");
+        crate::skip("a terminal needs script(1) of util-linux");
         return;
     };
     let asked = no.until("[y/N]");
