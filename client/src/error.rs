@@ -191,6 +191,10 @@ reasons! {
     ConnectionLost "CONNECTION_LOST",
     /// The answer makes no sense.
     BadAnswer "BAD_ANSWER",
+    /// The seat has a release lock, and its key was not shown.
+    ReleaseLocked "RELEASE_LOCKED",
+    /// The firm is bound to another vendor root than the one that signed the file.
+    FirmBound "FIRM_BOUND",
 }
 
 impl Reason {

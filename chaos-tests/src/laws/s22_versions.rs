@@ -21,7 +21,9 @@ impl Law for Versions {
 
     fn step(&mut self, sight: &Sight<'_>) -> Held {
         for (node, entry) in sight.newly_applied {
-            let now = node.view.look(|ledger| ledger.level());
+            // A node that has not applied genesis yet is at level 1 whatever its cluster is at.
+            let formed = node.view.look(|ledger| ledger.charter().map(|_| ledger.level()));
+            let Some(now) = formed else { continue };
             if now < self.level {
                 return Err(format!("node-{} is at level {now} after {}", node.node, self.level));
             }

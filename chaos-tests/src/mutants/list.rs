@@ -383,7 +383,7 @@ pub const MUTANTS: &[Mutant] = &[
             (
                 "crates/ledger/src/level.rs",
                 "            Self::Genesis(_)\n",
-                "            Self::Release(_) if MUTANT => Level::new(2).expect(\"a level\"),\n            Self::Genesis(_)\n",
+                "            Self::Release(_) if MUTANT => Level::new(HIGHEST.number() + 1).expect(\"a level\"),\n            Self::Genesis(_)\n",
             ),
             // Else it is marked, and who reads it stops.
             (

@@ -3,6 +3,7 @@
 //! These types are the log format: a rule never changes under an old command,
 //! so a changed rule is a new variant at the end (S22).
 
+mod options;
 mod replace;
 mod restore;
 mod trust;
@@ -17,6 +18,7 @@ use license::product::{
 use license::share::{ShareProof, TermSignature};
 use license::terms::Feature;
 use license::trust::VendorRoot;
+pub use options::{AcquireOption, AcquireWith, Unlock};
 pub use replace::{
     AbandonReplacement, BeginReplacement, FinishReplacement, OrderRepair, RepairRefusal,
     RepairShare, ReplacementRefusal,
@@ -133,6 +135,10 @@ pub enum Command {
     Trust(Trust),
     /// Trusts one no more.
     Distrust(Distrust),
+    /// An acquire with options.
+    AcquireWith(AcquireWith),
+    /// Releases or cancels a lease that has a release lock.
+    Unlock(Unlock),
 }
 
 /// Who forms the cluster, and whom it trusts.

@@ -147,6 +147,7 @@ impl Ledger {
         let log_id = entry.log_id();
         let outcome = self.run(command, log_id, entry);
         if let Outcome::Refused(refusal) = &outcome {
+            assert!(refusal.level() <= self.level(), "S22: a refusal above the cluster's level");
             *self.state.scalars.counters.refused.entry(refusal.reason()).or_default() += 1;
         }
         self.hand_on(entry);
@@ -167,10 +168,12 @@ impl Ledger {
                 return done(formed);
             }
             _ if self.charter().is_none() => Err(Refusal::Genesis(GenesisRefusal::NotFormed)),
-            Command::Acquire(body) => self.acquire(body, log_id, entry),
+            Command::Acquire(body) => self.acquire(body, &[], log_id, entry),
+            Command::AcquireWith(body) => self.acquire_with(body, log_id, entry),
             Command::Renew(body) => self.renew(body, entry),
-            Command::Release(body) => self.release(body, entry),
-            Command::Cancel(body) => self.cancel(body, entry),
+            Command::Release(body) => self.release(body, None, entry),
+            Command::Cancel(body) => self.cancel(body, None, entry),
+            Command::Unlock(body) => self.unlock(body, entry),
             Command::Revoke(body) => return done(self.revoke(body, entry)),
             Command::Install(body) => return done(self.install(body, entry)),
             Command::Attest(body) => return done(self.attest(body, entry)),
@@ -270,6 +273,12 @@ impl Ledger {
         let last = self.index.seats.last_key_value();
         if last.is_some_and(|(token, _)| token.0 > self.state.scalars.last_token) {
             return Err("S5: a live token is ahead of the counter");
+        }
+        if self.state.level_needed() > self.level() {
+            return Err("S22: the state holds data above its feature level");
+        }
+        if self.state.tagged.options.iter().any(|(id, _)| self.state.requests.get(id).is_none()) {
+            return Err("S26: options outlive their request");
         }
         Ok(())
     }

@@ -18,12 +18,19 @@ use license::product::NodeId;
 
 use crate::command::{Batch, Command, RaiseLevel, Refusal};
 use crate::ledger::Ledger;
+use crate::usage::Fact;
 
 /// The highest level this build knows.
-pub const HIGHEST: Level = Level::LOWEST;
+pub const HIGHEST: Level = Level::TWO;
 
 /// What each level brings, in the words an operator reads before raising it.
-pub const CHANGES: &[(Level, &str)] = &[(Level::LOWEST, "all that Trine 0.1 does")];
+pub const CHANGES: &[(Level, &str)] = &[
+    (Level::LOWEST, "all that Trine 0.1 does"),
+    (
+        Level::TWO,
+        "grant proofs, protected content, firms bound to their vendor root, and license removal",
+    ),
+];
 
 /// What the levels above `from`, up to `to`, bring, as far as this build knows.
 pub fn changes(from: Level, to: Level) -> impl Iterator<Item = (Level, &'static str)> {
@@ -60,6 +67,80 @@ impl Command {
             | Self::Trust(_)
             | Self::Distrust(_)
             | Self::RaiseLevel(_) => Level::LOWEST,
+            Self::AcquireWith(body) => body.level(),
+            Self::Unlock(_) => Level::TWO,
+        }
+    }
+}
+
+impl Refusal {
+    /// The level from which it may be given. Refusals are stored with their requests and
+    /// sent between nodes, so every build at that level must be able to decode it.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::NoSeatFree { .. }
+            | Self::UnknownProduct { .. }
+            | Self::SharesMissing { .. }
+            | Self::TermUnsigned { .. }
+            | Self::NotYetActive { .. }
+            | Self::LicenseExpired { .. }
+            | Self::VersionTooHigh { .. }
+            | Self::StationHolds { .. }
+            | Self::TooManySeats { .. }
+            | Self::QueueFull { .. }
+            | Self::WaitedInVain { .. }
+            | Self::Withdrawn
+            | Self::TooLate { .. }
+            | Self::TooFarAhead { .. }
+            | Self::IdReused
+            | Self::NoSuchLease
+            | Self::LeaseEnded { .. }
+            | Self::SeatRevoked { .. }
+            | Self::LicenseGone { .. }
+            | Self::NoSuchSeat { .. }
+            | Self::Genesis(_)
+            | Self::Package(_)
+            | Self::ProofInvalid { .. }
+            | Self::UnknownLicense { .. }
+            | Self::OtherSerial { .. }
+            | Self::UnknownNode { .. }
+            | Self::LedgerFull { .. }
+            | Self::StaleStamp
+            | Self::TokenInUse { .. }
+            | Self::TermSignatureInvalid { .. }
+            | Self::SignerNotInService { .. }
+            | Self::HeartbeatStale { .. }
+            | Self::Restored { .. }
+            | Self::Restore(_)
+            | Self::Replacement(_)
+            | Self::Repair(_)
+            | Self::ClockReset(_)
+            | Self::LevelTooLow { .. }
+            | Self::LevelNeverFalls { .. }
+            | Self::BuildUnknown { .. }
+            | Self::BuildTooOld { .. }
+            | Self::Trust(_) => Level::LOWEST,
+            Self::ReleaseLocked | Self::OptionsInvalid => Level::TWO,
+        }
+    }
+}
+
+impl Fact {
+    /// The level from which it may be written to the history.
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::Denied(denied) => denied.denial.reason.level(),
+            Self::GaveUp { reason, .. } => reason.level(),
+            Self::Formed { .. }
+            | Self::Licensed(_)
+            | Self::ServiceChanged { .. }
+            | Self::Granted { .. }
+            | Self::RenewedLate { .. }
+            | Self::Moved { .. }
+            | Self::RevokeOrdered { .. }
+            | Self::Ended { .. }
+            | Self::RetentionSet { .. }
+            | Self::PartBegun { .. } => Level::LOWEST,
         }
     }
 }

@@ -3,9 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use crate::command::Refusal;
+use crate::level::Level;
 
 macro_rules! reasons {
-    ($($reason:ident $label:literal $pattern:pat),* $(,)?) => {
+    ($($reason:ident $label:literal $pattern:pat $(=> $level:expr)?),* $(,)?) => {
         /// Why a command was refused, without the particulars of the case.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum Reason {
@@ -20,6 +21,11 @@ macro_rules! reasons {
             pub fn label(self) -> &'static str {
                 match self { $(Self::$reason => $label),* }
             }
+
+            /// The level from which it may be stored in counters and history.
+            pub(crate) fn level(self) -> Level {
+                match self { $(Self::$reason => Level::LOWEST$(.max($level))?),* }
+            }
         }
 
         impl Refusal {
@@ -31,7 +37,7 @@ macro_rules! reasons {
     };
 }
 
-// The order is the log format's: new reasons go at the end.
+// The order is the log format's: new reasons go at the end, followed by `=> LEVEL`.
 reasons! {
     NoSeatFree "no_seat_free" Self::NoSeatFree { .. },
     UnknownProduct "unknown_product" Self::UnknownProduct { .. },
@@ -47,8 +53,8 @@ reasons! {
     Withdrawn "withdrawn" Self::Withdrawn,
     TooLate "too_late" Self::TooLate { .. },
     TooFarAhead "too_far_ahead" Self::TooFarAhead { .. },
-    IdReused "id_reused" Self::IdReused,
-    NoSuchLease "no_such_lease" Self::NoSuchLease,
+    IdReused "id_reused" Self::IdReused | Self::OptionsInvalid,
+    NoSuchLease "no_such_lease" Self::NoSuchLease | Self::ReleaseLocked,
     LeaseEnded "lease_ended" Self::LeaseEnded { .. },
     SeatRevoked "seat_revoked" Self::SeatRevoked { .. },
     LicenseGone "license_gone" Self::LicenseGone { .. },

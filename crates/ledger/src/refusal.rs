@@ -340,6 +340,14 @@ pub enum Refusal {
         /// How it stands.
         state: ShareState,
     },
+    /// The lease has a release lock, and its key was not shown.
+    #[error(
+        "the seat can be released only with the key of the process that acquired it; stop that process, or wait until the lease expires"
+    )]
+    ReleaseLocked,
+    /// The options of an acquire are not canonical.
+    #[error("the request's options are repeated or out of order; send each option once")]
+    OptionsInvalid,
 }
 
 /// A share's state on one node, as operators and refusals name it.

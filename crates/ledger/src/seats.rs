@@ -3,6 +3,7 @@
 
 pub mod counters;
 pub(crate) mod lease;
+mod options;
 pub(crate) mod pool;
 pub(crate) mod queue;
 pub(crate) mod requests;

@@ -5,6 +5,7 @@ pub(crate) mod cow_map;
 pub(crate) mod encoding;
 pub(crate) mod index;
 pub(crate) mod table;
+mod tagged;
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -20,15 +21,19 @@ use crate::cluster::membership::Charter;
 use crate::command::{Blob, LeaseId, RestorePlan};
 use crate::name::Subject;
 use crate::seats::counters::Counters;
-use crate::seats::requests::Request;
+use crate::seats::requests::{Request, RequestState};
 use crate::state::table::{Sum, Table};
+use crate::state::tagged::Tagged;
 use crate::time::ClusterTime;
 use crate::time::calendar::Calendar;
 use crate::usage::Denial;
 use crate::usage::history::{History, Part, Tally};
 use crate::view::PackageView;
 
-/// The replicated state. Copies share what neither has changed (`leaves.rs`).
+/// The replicated state. Copies share what neither has changed (`cow_map.rs`).
+///
+/// The encoding is positional, so the fields of level 1 and their types are frozen. New
+/// state goes into [`Tagged`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub(crate) struct State {
     pub(crate) scalars: Scalars,
@@ -44,6 +49,9 @@ pub(crate) struct State {
     pub(crate) history_parts: Table<u64, Part, 7>,
     /// Denials of the present minute.
     pub(crate) denials: Table<Denial, Tally, 8>,
+    /// Decoded separately, from what follows the fields above.
+    #[serde(skip)]
+    pub(crate) tagged: Tagged,
 }
 
 /// All that there is one of.
@@ -220,6 +228,7 @@ impl State {
             revoked,
             history_parts,
             denials,
+            tagged,
         } = self;
         iter::once_with(move || encoding::encode(Vec::new(), &scalars))
             .chain(vitals.into_pieces())
@@ -230,16 +239,27 @@ impl State {
             .chain(revoked.into_pieces())
             .chain(history_parts.into_pieces())
             .chain(denials.into_pieces())
+            .chain(tagged.into_pieces())
+    }
+
+    /// The lowest level that can hold everything stored.
+    pub(crate) fn level_needed(&self) -> Level {
+        let refusals = self.requests.iter().filter_map(|(_, request)| match &request.state {
+            RequestState::Refused { refusal, .. } => Some(refusal.level()),
+            _ => None,
+        });
+        let counted = self.scalars.counters.refused.keys().map(|reason| reason.level());
+        refusals.chain(counted).fold(self.tagged.level(), Level::max)
     }
 
     /// The hash of everything, from the kept sums.
     pub(crate) fn hash(&self) -> [u8; 32] {
-        self.hash_of(self.sums())
+        self.hash_of(self.sums(), &self.tagged.sums())
     }
 
     /// The same from scratch.
     pub(crate) fn recomputed_hash(&self) -> [u8; 32] {
-        self.hash_of([
+        let sums = [
             self.vitals.recomputed(),
             self.licenses.recomputed(),
             self.bearers.recomputed(),
@@ -248,7 +268,8 @@ impl State {
             self.revoked.recomputed(),
             self.history_parts.recomputed(),
             self.denials.recomputed(),
-        ])
+        ];
+        self.hash_of(sums, &self.tagged.recomputed())
     }
 
     fn sums(&self) -> [Sum; 8] {
@@ -264,8 +285,13 @@ impl State {
         ]
     }
 
-    fn hash_of(&self, sums: [Sum; 8]) -> [u8; 32] {
-        encoding::digest(&("trine ledger 1", &self.scalars, sums))
+    fn hash_of(&self, sums: [Sum; 8], tagged: &[(u8, Sum)]) -> [u8; 32] {
+        let fixed = ("trine ledger 1", &self.scalars, sums);
+        if tagged.is_empty() {
+            encoding::digest(&fixed)
+        } else {
+            encoding::digest(&(fixed, tagged))
+        }
     }
 
     /// The common wall floor now, if anything has set it.

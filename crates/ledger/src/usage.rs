@@ -344,8 +344,7 @@ impl Page {
 
     /// The feature level from which its facts may be written.
     pub(crate) fn level(&self) -> Level {
-        // A fact that a later level adds raises it here.
-        Level::LOWEST
+        self.records.iter().map(|record| record.fact.level()).max().unwrap_or_default()
     }
 
     /// The log id of one of its records.

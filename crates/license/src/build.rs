@@ -18,6 +18,12 @@ impl Level {
     /// The level of the first build, which every build knows.
     pub const LOWEST: Self = Self(NonZeroU16::MIN);
 
+    /// Level 2.
+    pub const TWO: Self = Self(NonZeroU16::MIN.saturating_add(1));
+
+    /// Above every real level: selects all the rules this build knows.
+    pub(crate) const ANY: Self = Self(NonZeroU16::MAX);
+
     /// Level `number`; there is no level 0.
     pub const fn new(number: u16) -> Option<Self> {
         match NonZeroU16::new(number) {

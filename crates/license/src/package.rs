@@ -9,6 +9,7 @@ use std::array;
 
 use serde::{Deserialize, Serialize};
 
+use crate::build::Level;
 use crate::codec::{self, DecodeError, FileKind};
 use crate::container::{ContainerIdentity, ContainerSerial};
 use crate::frost::{self, SHARES};
@@ -209,9 +210,23 @@ impl Package {
         cluster: &ClusterId,
         members: &[ContainerIdentity],
     ) -> Result<License, PackageRefusal> {
+        self.verify_at(Level::ANY, roots, cluster, members)
+    }
+
+    /// [`Package::verify`] for a cluster at a feature level; see [`Terms::validate_at`].
+    ///
+    /// # Errors
+    /// As [`Package::verify`].
+    pub fn verify_at(
+        &self,
+        level: Level,
+        roots: &[VendorRoot],
+        cluster: &ClusterId,
+        members: &[ContainerIdentity],
+    ) -> Result<License, PackageRefusal> {
         self.verify_signatures(roots)?;
         let terms = &self.statement.terms;
-        terms.validate()?;
+        terms.validate_at(level)?;
         if terms.cluster != *cluster {
             let (licensed, here) = (terms.cluster, *cluster);
             return Err(PackageRefusal::OtherCluster { licensed, here });
@@ -225,7 +240,21 @@ impl Package {
         })
     }
 
-    fn verify_signatures(&self, roots: &[VendorRoot]) -> Result<(), PackageRefusal> {
+    /// Whether `license` is exactly what this package states, once the `repaired` shares
+    /// have taken their places. Checks no signature.
+    pub fn states(&self, license: &License, repaired: &[RepairedShare]) -> bool {
+        let LicenseStatement { terms, group, shares, .. } = self.statement.clone();
+        let Ok(shares) = shares.try_into() else { return false };
+        let issued = License { terms, vendor: self.certificate.vendor().to_owned(), group, shares };
+        let reseat = |license: License, share| Some(license.reseat(share)?.0);
+        repaired.iter().try_fold(issued, reseat).as_ref() == Some(license)
+    }
+
+    /// Checks that one of `roots` certified the firm, and that the firm signed the package.
+    ///
+    /// # Errors
+    /// The first signature that does not hold.
+    pub fn verify_signatures(&self, roots: &[VendorRoot]) -> Result<(), PackageRefusal> {
         let certificate = &self.certificate;
         let root = roots.iter().find(|root| root.key.digest() == *certificate.issuer());
         let Some(root) = root else {

@@ -2,7 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::build::Level;
 use crate::product::{ActId, ClusterId, LicenseId, LicenseSerial, ProductName, Version, WallTime};
+
+/// The critical extensions this build knows, each with the feature level that enforces it.
+const CRITICAL: &[(u16, Level)] = &[];
 
 /// The terms of one license, in one update of it.
 ///
@@ -166,6 +170,15 @@ impl Terms {
     /// # Errors
     /// The first rule that is broken.
     pub fn validate(&self) -> Result<(), TermsRefusal> {
+        self.validate_at(Level::ANY)
+    }
+
+    /// Checks the rules of a cluster at `level`. A critical extension of a later level is
+    /// refused exactly as an older build refuses it, so that replicas agree.
+    ///
+    /// # Errors
+    /// The first rule that is broken.
+    pub fn validate_at(&self, level: Level) -> Result<(), TermsRefusal> {
         match (self.counting, self.seats) {
             (Counting::Unlimited, 0) => {}
             (Counting::Unlimited, seats) => return Err(TermsRefusal::SeatsOfUnlimited { seats }),
@@ -183,10 +196,10 @@ impl Terms {
         if self.feature.text.chars().any(char::is_control) {
             return Err(TermsRefusal::TextNotPrintable);
         }
-        self.validate_extensions()
+        self.validate_extensions(level)
     }
 
-    fn validate_extensions(&self) -> Result<(), TermsRefusal> {
+    fn validate_extensions(&self, level: Level) -> Result<(), TermsRefusal> {
         if self.extensions.len() > Self::EXTENSIONS_MAX {
             return Err(TermsRefusal::TooManyExtensions { count: self.extensions.len() as u64 });
         }
@@ -204,11 +217,28 @@ impl Terms {
             if length > Extension::VALUE_MAX {
                 return Err(TermsRefusal::ExtensionTooLong { tag, length: length as u64 });
             }
-            // This build knows no extension, so every critical one is unknown.
-            if extension.is_critical() {
+            if extension.is_critical() && !is_enforced(CRITICAL, tag, level) {
                 return Err(TermsRefusal::UnknownExtension { tag });
             }
         }
         Ok(())
+    }
+}
+
+fn is_enforced(known: &[(u16, Level)], tag: u16, level: Level) -> bool {
+    known.iter().any(|(known, since)| *known == tag && *since <= level)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_critical_extension_is_unknown_below_its_level() {
+        let known = [(3, Level::TWO)];
+        assert!(!is_enforced(&known, 3, Level::LOWEST));
+        assert!(is_enforced(&known, 3, Level::TWO));
+        assert!(!is_enforced(&known, 5, Level::ANY));
+        assert!(CRITICAL.iter().all(|(_, since)| *since > Level::LOWEST), "level 1 is frozen");
     }
 }

@@ -112,6 +112,8 @@ pub(super) fn verdict(refusal: &Refusal) -> (Code, &'static str) {
         Refusal::LevelNeverFalls { .. } => (Code::FailedPrecondition, "LEVEL_NEVER_FALLS"),
         Refusal::BuildUnknown { .. } => (Code::FailedPrecondition, "BUILD_UNKNOWN"),
         Refusal::BuildTooOld { .. } => (Code::FailedPrecondition, "BUILD_TOO_OLD"),
+        Refusal::ReleaseLocked => (Code::FailedPrecondition, "RELEASE_LOCKED"),
+        Refusal::OptionsInvalid => (Code::InvalidArgument, "INVALID"),
     }
 }
 

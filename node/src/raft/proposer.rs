@@ -405,6 +405,7 @@ fn is_vital(command: &Command) -> bool {
 fn is_for_a_seat(ledger: &Ledger, command: &Command) -> bool {
     match command {
         Command::Acquire(body) => !ledger.is_waiting(body.lease),
+        Command::AcquireWith(body) => !ledger.is_waiting(body.acquire.lease),
         Command::Renew(_) => true,
         _ => false,
     }

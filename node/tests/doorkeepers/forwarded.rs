@@ -77,6 +77,8 @@ table! {
     Command::SetRetention(_) => "SetRetention" Nobody,
     Command::Trust(_) => "Trust" Nobody,
     Command::Distrust(_) => "Distrust" Nobody,
+    Command::AcquireWith(_) => "AcquireWith" OnBehalf,
+    Command::Unlock(_) => "Unlock" OnBehalf,
 }
 
 /// The same command in this subject's name.
@@ -88,6 +90,8 @@ fn in_the_name_of(command: &Command, subject: &str) -> Command {
         Command::Renew(renew) => renew.subject = subject,
         Command::Release(release) => release.subject = subject,
         Command::Cancel(cancel) => cancel.subject = subject,
+        Command::AcquireWith(with) => with.acquire.subject = subject,
+        Command::Unlock(unlock) => unlock.subject = subject,
         other => panic!("{other:?} is in nobody's name"),
     }
     command

@@ -100,7 +100,12 @@ impl Ledger {
         let containers: Vec<_> = charter.members.iter().map(|m| m.container.clone()).collect();
         Package::decode(package)
             .and_then(|package| {
-                package.verify(&charter.vendor_roots, &charter.cluster, &containers)
+                package.verify_at(
+                    self.level(),
+                    &charter.vendor_roots,
+                    &charter.cluster,
+                    &containers,
+                )
             })
             .map_err(Refusal::Package)
     }

@@ -4,8 +4,8 @@ use license::product::LicenseId;
 use license::terms::Counting;
 
 use crate::command::{
-    Acquire, Bound, Cancel, Ending, LeaseId, LogId, Outcome, Refusal, Release, Renew, Revoke,
-    Standing, Token,
+    Acquire, AcquireOption, Bound, Cancel, Ending, LeaseId, LogId, Outcome, Refusal, Release,
+    Renew, Revoke, Standing, Token,
 };
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
@@ -21,16 +21,21 @@ impl Ledger {
     pub(crate) fn acquire(
         &mut self,
         body: &Acquire,
+        options: &[AcquireOption],
         log_id: LogId,
         entry: &mut Entry,
     ) -> Result<Outcome, Refusal> {
         self.settle(body.lease, entry);
-        if let Some(known) = self.remembered(body)? {
+        if let Some(known) = self.remembered(body, options)? {
             return Ok(known);
         }
         self.check_times(body)?;
         self.check_room_for_one_more(body.lease)
             .inspect_err(|full| self.note_denial(body, full.reason(), entry))?;
+        // From here on the request is remembered, whatever its outcome.
+        if !options.is_empty() {
+            self.state.tagged.options.insert(body.lease, options.to_vec());
+        }
         let wanted = self.wanted(body);
         match self.admit_subject(body) {
             Ok(license) => {
@@ -60,12 +65,18 @@ impl Ledger {
     }
 
     /// What is remembered of the id, if it settles the matter.
-    fn remembered(&mut self, body: &Acquire) -> Result<Option<Outcome>, Refusal> {
+    fn remembered(
+        &mut self,
+        body: &Acquire,
+        options: &[AcquireOption],
+    ) -> Result<Option<Outcome>, Refusal> {
         let Some(known) = self.state.requests.get(&body.lease) else { return Ok(None) };
         if known.subject != body.subject {
             return Err(Refusal::IdReused);
         }
-        if known.digest.is_some_and(|digest| digest != BodyDigest::of(body)) {
+        let differs =
+            |digest| digest != BodyDigest::of(body) || self.options(body.lease) != options;
+        if known.digest.is_some_and(differs) {
             return Err(Refusal::IdReused);
         }
         match &known.state {
@@ -283,11 +294,13 @@ impl Ledger {
     pub(crate) fn release(
         &mut self,
         body: &Release,
+        key: Option<&[u8; 32]>,
         entry: &mut Entry,
     ) -> Result<Outcome, Refusal> {
         self.settle(body.lease, entry);
         match self.own(body.lease, &body.subject, body.token)? {
             RequestState::Live(_) => {
+                self.check_key(body.lease, key)?;
                 self.end(body.lease, Ending::Released, entry);
                 Ok(Outcome::Released)
             }
@@ -298,7 +311,12 @@ impl Ledger {
     }
 
     /// Withdraws a request, whatever became of it.
-    pub(crate) fn cancel(&mut self, body: &Cancel, entry: &mut Entry) -> Result<Outcome, Refusal> {
+    pub(crate) fn cancel(
+        &mut self,
+        body: &Cancel,
+        key: Option<&[u8; 32]>,
+        entry: &mut Entry,
+    ) -> Result<Outcome, Refusal> {
         self.settle(body.lease, entry);
         let Some(known) = self.state.requests.get(&body.lease) else {
             return self.cancel_unseen(body);
@@ -307,7 +325,10 @@ impl Ledger {
             return Err(Refusal::NoSuchLease);
         }
         match known.state {
-            RequestState::Live(_) => self.end(body.lease, Ending::Released, entry),
+            RequestState::Live(_) => {
+                self.check_key(body.lease, key)?;
+                self.end(body.lease, Ending::Released, entry);
+            }
             RequestState::Waiting(_) => self.end_wait(body.lease, Refusal::Withdrawn, entry),
             RequestState::Open => self.refuse_known(body.lease, Refusal::Withdrawn),
             RequestState::Ended { .. } | RequestState::Refused { .. } => {}
@@ -433,6 +454,12 @@ impl Ledger {
         self.take(id);
         self.index.link(id, &request);
         self.state.requests.insert(id, request);
+    }
+
+    /// Drops a request and its options; its id may be used again.
+    pub(crate) fn forget(&mut self, id: LeaseId) {
+        self.take(id);
+        self.state.tagged.options.remove(&id);
     }
 
     /// Takes a request out of the state and every index.

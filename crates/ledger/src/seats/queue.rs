@@ -84,9 +84,9 @@ impl Ledger {
     pub(crate) fn forget_due(&mut self) {
         for _ in 0..FORGETS_PER_ENTRY {
             match self.index.forgets.first() {
-                Some((due, id)) if *due <= self.clock() => self.take(*id),
+                Some((due, id)) if *due <= self.clock() => self.forget(*id),
                 _ => break,
-            };
+            }
         }
         self.forget_bearers();
     }
@@ -96,9 +96,7 @@ impl Ledger {
         let Some(known) = self.state.requests.get(&id) else { return };
         let now = self.clock();
         match (known.due(), &known.state) {
-            (Due::Forgotten(due), _) if due <= now => {
-                self.take(id);
-            }
+            (Due::Forgotten(due), _) if due <= now => self.forget(id),
             (Due::Ends(due), RequestState::Live(_)) if due <= now => {
                 self.end(id, Ending::Expired, entry);
             }

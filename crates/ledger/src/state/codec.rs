@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 use crate::command::Batch;
 use crate::level::{HIGHEST, Level};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, PAGE_RECORDS_MAX};
+use crate::state::tagged::Tagged;
 use crate::state::{State, encoding};
 use crate::usage::Page;
 use crate::usage::audit::Ends;
@@ -129,10 +130,18 @@ impl Format {
         self.encode(&(level, body))
     }
 
-    /// The level a file stands under, and its body.
+    /// The level a file stands under, which this build must know, and its body.
     fn level<'a>(&self, bytes: &'a [u8]) -> Result<(Level, &'a [u8]), CodecError> {
-        let leveled = postcard::take_from_bytes(self.body(bytes)?);
-        leveled.map_err(|error| self.damaged(error.to_string()))
+        let (found, body) = self.take(self.body(bytes)?)?;
+        if found > HIGHEST {
+            return Err(CodecError::Level { what: self.what, found, known: HIGHEST });
+        }
+        Ok((found, body))
+    }
+
+    /// Reads one value and returns what follows it.
+    fn take<'a, T: Deserialize<'a>>(&self, bytes: &'a [u8]) -> Result<(T, &'a [u8]), CodecError> {
+        postcard::take_from_bytes(bytes).map_err(|error| self.damaged(error.to_string()))
     }
 
     /// Reads what stands under a level this build knows. `level_of` says which
@@ -142,17 +151,17 @@ impl Format {
         bytes: &'a [u8],
         level_of: impl FnOnce(&T) -> Level,
     ) -> Result<T, CodecError> {
-        let (found, body) = self.level(bytes)?;
-        if found > HIGHEST {
-            return Err(CodecError::Level { what: self.what, found, known: HIGHEST });
-        }
+        let (declared, body) = self.level(bytes)?;
         let value = self.decode(body)?;
-        if level_of(&value) != found {
-            return Err(
-                self.damaged("its declared feature level does not match its contents".to_owned())
-            );
-        }
+        self.check_level(declared, level_of(&value))?;
         Ok(value)
+    }
+
+    fn check_level(&self, declared: Level, actual: Level) -> Result<(), CodecError> {
+        if declared == actual {
+            return Ok(());
+        }
+        Err(self.damaged("its declared feature level does not match its contents".to_owned()))
     }
 
     pub(crate) fn damaged(&self, detail: String) -> CodecError {
@@ -239,7 +248,10 @@ pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<State, CodecError> {
         return Err(SNAPSHOT.damaged("its checksum does not match".to_owned()));
     }
     let (file, hash) = summed.split_last_chunk::<32>().ok_or_else(cut_short)?;
-    let state: State = SNAPSHOT.decode_at(file, |state: &State| state.scalars.level)?;
+    let (declared, body) = SNAPSHOT.level(file)?;
+    let (mut state, rest) = SNAPSHOT.take::<State>(body)?;
+    state.tagged = Tagged::decode(rest).map_err(|detail| SNAPSHOT.damaged(detail))?;
+    SNAPSHOT.check_level(declared, state.scalars.level)?;
     if state.hash() != *hash {
         return Err(SNAPSHOT.damaged("its state does not match its recorded hash".to_owned()));
     }

@@ -13,6 +13,8 @@ pub(super) fn may_be_forwarded(command: &Command) -> bool {
     match command {
         // Nodes take no seats: such a command is always some caller's.
         Command::Acquire(acquire) => is_caller(&acquire.subject),
+        Command::AcquireWith(with) => is_caller(&with.acquire.subject) && with.is_canonical(),
+        Command::Unlock(unlock) => is_caller(&unlock.subject),
         Command::Renew(renew) => is_caller(&renew.subject),
         Command::Release(release) => is_caller(&release.subject),
         Command::Cancel(cancel) => is_caller(&cancel.subject),

@@ -1,0 +1,87 @@
+//! The tables added after level 1.
+//!
+//! In a snapshot they follow the level-1 state, each behind its tag, in ascending order.
+//! An empty table is neither written nor hashed, so adding one changes no existing
+//! snapshot or hash.
+
+use std::iter;
+
+use crate::command::{AcquireOption, LeaseId};
+use crate::level::Level;
+use crate::state::table::{Sum, Table};
+
+macro_rules! tables {
+    ($($(#[$doc:meta])* $tag:literal, $level:expr, $name:ident: $key:ty => $value:ty;)*) => {
+        #[derive(Debug, Clone, Default, PartialEq, Eq)]
+        pub(crate) struct Tagged {
+            $($(#[$doc])* pub(crate) $name: Table<$key, $value, $tag>,)*
+        }
+
+        impl Tagged {
+            /// The lowest level that has every table in use.
+            pub(crate) fn level(&self) -> Level {
+                let used = [$((self.$name.len() > 0).then_some($level)),*];
+                used.into_iter().flatten().max().unwrap_or_default()
+            }
+
+            /// The tag and kept sum of every table in use.
+            pub(crate) fn sums(&self) -> Vec<(u8, Sum)> {
+                let used = [$((self.$name.len() > 0).then(|| ($tag, self.$name.sum()))),*];
+                used.into_iter().flatten().collect()
+            }
+
+            /// The same from scratch.
+            pub(crate) fn recomputed(&self) -> Vec<(u8, Sum)> {
+                let used = [$((self.$name.len() > 0).then(|| ($tag, self.$name.recomputed()))),*];
+                used.into_iter().flatten().collect()
+            }
+
+            pub(crate) fn into_pieces(self) -> impl Iterator<Item = Vec<u8>> {
+                iter::empty()$(.chain({
+                    let used = Some(self.$name).filter(|table| table.len() > 0).into_iter();
+                    used.flat_map(|table| iter::once(vec![$tag]).chain(table.into_pieces()))
+                }))*
+            }
+
+            /// Reads the rest of a snapshot. Strict, so that a state has one encoding.
+            pub(crate) fn decode(mut bytes: &[u8]) -> Result<Self, String> {
+                let mut tables = Self::default();
+                $(if let [$tag, rest @ ..] = bytes {
+                    (tables.$name, bytes) =
+                        postcard::take_from_bytes(rest).map_err(|error| error.to_string())?;
+                    if tables.$name.len() == 0 {
+                        return Err(format!("table {} is present but empty", $tag));
+                    }
+                })*
+                match bytes.first() {
+                    None => Ok(tables),
+                    Some(tag) => Err(format!("table {tag} is unknown or out of order")),
+                }
+            }
+        }
+    };
+}
+
+// Tag, level, name, key and value. Tags ascend and are never reused; 1 to 8 are level 1's.
+tables! {
+    /// The options of each remembered request that has any.
+    9, Level::TWO, options: LeaseId => Vec<AcquireOption>;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_have_one_encoding() {
+        let mut tables = Tagged::default();
+        assert_eq!(tables.clone().into_pieces().count(), 0);
+        tables.options.insert(LeaseId(1), vec![AcquireOption::ReleaseLock([7; 32])]);
+        let bytes: Vec<u8> = tables.clone().into_pieces().flatten().collect();
+        assert_eq!(Tagged::decode(&bytes), Ok(tables));
+        let (empty, unknown, repeated) = (vec![9, 0], vec![200, 0], bytes.repeat(2));
+        for wrong in [empty, unknown, repeated, bytes[..10].to_vec()] {
+            assert!(Tagged::decode(&wrong).is_err(), "{wrong:?}");
+        }
+    }
+}
