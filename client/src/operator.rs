@@ -3,6 +3,8 @@
 //! Answered by the leader; others name it and are followed there. What a
 //! single node says of itself is asked [`at`](Operator::at) that node.
 
+mod v2;
+
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -387,12 +389,23 @@ impl Operator {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
+        self.ask_over(patience, |connection| call(cluster(connection))).await
+    }
+
+    async fn ask_over<T, F>(
+        &self,
+        patience: Patience,
+        call: impl Fn(Connection) -> F,
+    ) -> Result<T, CallError>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
         let call = &call;
         self.core
             .persist(patience, |endpoint, within| async move {
                 self.core
                     .exchange(&endpoint, within, |connection| async move {
-                        call(cluster(connection)).await.map(Response::into_inner)
+                        call(connection).await.map(Response::into_inner)
                     })
                     .await
             })

@@ -4,7 +4,12 @@
 use prost::Message as _;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let files = ["trine/v1/licensing.proto", "trine/v1/cluster.proto", "trine/peer/v1/peer.proto"];
+    let files = [
+        "trine/v1/licensing.proto",
+        "trine/v1/cluster.proto",
+        "trine/v2/cluster.proto",
+        "trine/peer/v1/peer.proto",
+    ];
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(files, ["proto"])?;
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);

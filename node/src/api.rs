@@ -34,6 +34,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Status};
 use wire::v1::cluster_server::ClusterServer;
 use wire::v1::licensing_server::LicensingServer;
+use wire::v2::cluster_server::ClusterServer as ClusterServerV2;
 
 use crate::base::certificates::Certificates;
 use crate::base::config::Limits;
@@ -83,7 +84,7 @@ pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
     let bytes_max = usize::try_from(limits.request_bytes).unwrap_or(usize::MAX);
     let answers = Answers { metrics: metrics.clone() };
     let seats = Seats { service: service.clone(), answers: answers.clone() };
-    let cluster = cluster::Cluster {
+    let cluster = Arc::new(cluster::Cluster {
         service: service.clone(),
         formation,
         engine,
@@ -94,13 +95,14 @@ pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
         answers,
         replacer,
         backups: Arc::new(Semaphore::new(1)),
-    };
+    });
     // There may be thousands of these at once, each with as much of its message as has come.
     let seat_bytes_max = bytes_max.min(SEAT_REQUEST_BYTES as usize);
     let routes = tonic::service::Routes::new(
         LicensingServer::new(grpc::Licensing(seats)).max_decoding_message_size(seat_bytes_max),
     )
-    .add_service(ClusterServer::new(cluster).max_decoding_message_size(bytes_max))
+    .add_service(ClusterServerV2::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
+    .add_service(ClusterServer::from_arc(cluster).max_decoding_message_size(bytes_max))
     .into_axum_router();
     let calls = Calls::new(limits.request_bytes)
         .expect("the stubs were generated from the same descriptors");

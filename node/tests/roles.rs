@@ -29,7 +29,7 @@ const SECRET: &str = "trine_0123456789abcdef";
 /// service and name.
 fn declared() -> BTreeSet<(String, String)> {
     let files = FileDescriptorSet::decode(wire::DESCRIPTORS).expect("descriptors").file;
-    let ours = files.iter().filter(|file| file.package() == "trine.v1");
+    let ours = files.iter().filter(|file| matches!(file.package(), "trine.v1" | "trine.v2"));
     let calls = ours.flat_map(|file| {
         file.service.iter().flat_map(|service| {
             let name = format!("{}.{}", file.package(), service.name());

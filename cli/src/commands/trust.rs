@@ -1,5 +1,6 @@
 //! `trine trust`: whom the cluster trusts, changed while it serves.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use admin::connection::{self, Connection};
@@ -14,6 +15,7 @@ use common::files;
 use license::product::WallTime;
 use pki::{Ca, Pem, Summary};
 use serde::Serialize;
+use trine_client::Reason;
 use vendor::directory::FILE_BYTES_MAX;
 use wire::v1::TrustAnchor;
 
@@ -57,7 +59,8 @@ struct List {}
 /// Trust an additional vendor
 ///
 /// First confirm the fingerprint with the vendor over a separate channel. `trine vendor
-/// inspect FILE` shows it.
+/// inspect FILE` shows it. The root cannot sign for a firm that already has, or had,
+/// licenses here under another root; use `trine trust rotate` for that.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -74,7 +77,7 @@ struct Add {
 /// depends on the old one: licenses not yet reissued under the new root, or nodes
 /// without a certificate from the new CA. When nothing does, --finish removes the old
 /// one. To roll back, return to certificates or licenses under the old one, then `trine
-/// trust remove` the new one.
+/// trust remove` the new one. A new vendor root may sign for every firm of the old one.
 ///
 /// Before using certificates from a new CA, give every client both CA certificates in
 /// one file (TRINE_CA). Before --finish, give every client a certificate from the new
@@ -144,6 +147,8 @@ struct Rotated {
     new: Anchor,
     /// Those that are still trusted and are to go; empty when it is done.
     old: Vec<Anchor>,
+    /// The firms of the old root, for which the new one may now sign.
+    firms: Vec<u32>,
     /// waiting (something needs the old), ready (for --finish), done.
     state: &'static str,
     /// There was no old one, or it is gone already.
@@ -231,9 +236,10 @@ impl Rotate {
         }
         let new = trust(connection, file).await?;
         let mut old = self.old(&new, anchors(connection).await?)?;
+        let firms = self.move_firms(connection, &new, &old).await?;
         let is_needed = old.iter().any(|anchor| anchor.needed_by().is_some());
-        let is_alone = old.is_empty();
-        let state = match (is_alone, is_needed, self.finish) {
+        let is_alone = old.is_empty() && firms.is_empty();
+        let state = match (old.is_empty(), is_needed, self.finish) {
             (true, ..) => "done",
             (_, true, true) => {
                 let needed = old.iter().filter_map(Anchor::needed_by).collect::<Vec<_>>();
@@ -249,9 +255,34 @@ impl Rotate {
                 "done"
             }
         };
-        let rotated = Rotated { new, old, state, is_alone };
+        let rotated = Rotated { new, old, firms, state, is_alone };
         call.console.result(&rotated, |page| rotated.show(page))?;
         Ok(Exit::Done)
+    }
+
+    /// Lets a new vendor root sign for the firms of the old ones, and returns those firms.
+    async fn move_firms(
+        &self,
+        connection: &Connection,
+        new: &Anchor,
+        old: &[Anchor],
+    ) -> Result<Vec<u32>, Failure> {
+        let old = match &self.old {
+            _ if new.kind != "vendor" => Vec::new(),
+            // A firm stays bound to its last root even if that is no longer trusted.
+            Some(named) if !new.is(named) => vec![named],
+            _ => old.iter().map(|anchor| &anchor.digest).collect(),
+        };
+        let mut firms = BTreeSet::new();
+        for old in old {
+            match connection.operator().rotate_root(old, &new.digest).await {
+                Ok(rotated) => firms.extend(rotated.firms),
+                // A server of release 0.1.0 binds no firm to a root.
+                Err(error) if error.reason() == Reason::UnknownCall => {}
+                Err(error) => return Err(connection.failed(&error)),
+            }
+        }
+        Ok(firms.into_iter().collect())
     }
 
     /// Which are to go.

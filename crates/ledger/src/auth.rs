@@ -2,5 +2,6 @@
 //! vendor roots.
 
 pub(crate) mod bearer;
+pub(crate) mod firm;
 pub(crate) mod revoked;
 pub(crate) mod trust;

@@ -44,6 +44,11 @@ impl Bound {
     }
 }
 
+/// Whether a table that is kept for the life of the cluster may grow to `entries`.
+pub(crate) fn check_table(what: &str, entries: u64, limit: u64) -> Result<(), Refusal> {
+    if entries <= limit { Ok(()) } else { Err(Refusal::TableFull { what: what.to_owned(), limit }) }
+}
+
 impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -3,6 +3,7 @@
 //! These types are the log format: a rule never changes under an old command,
 //! so a changed rule is a new variant at the end (S22).
 
+mod firm;
 mod options;
 mod replace;
 mod restore;
@@ -10,6 +11,7 @@ mod trust;
 
 use std::fmt;
 
+pub use firm::{FirmRefusal, RemoveLicense, RotateRoot};
 use license::build::Level;
 use license::container::SignedHeartbeat;
 use license::product::{
@@ -139,6 +141,10 @@ pub enum Command {
     AcquireWith(AcquireWith),
     /// Releases or cancels a lease that has a release lock.
     Unlock(Unlock),
+    /// Lets a new vendor root sign for the firms of an old one.
+    RotateRoot(RotateRoot),
+    /// Takes a license out of service.
+    RemoveLicense(RemoveLicense),
 }
 
 /// Who forms the cluster, and whom it trusts.

@@ -196,6 +196,8 @@ impl Ledger {
             }
             Command::Trust(body) => return done(self.trust(body)),
             Command::Distrust(body) => return done(self.distrust(body)),
+            Command::RotateRoot(body) => return done(self.rotate_root(body)),
+            Command::RemoveLicense(body) => return done(self.remove_license(body, entry)),
         };
         answer.unwrap_or_else(Outcome::Refused)
     }

@@ -68,7 +68,7 @@ impl Command {
             | Self::Distrust(_)
             | Self::RaiseLevel(_) => Level::LOWEST,
             Self::AcquireWith(body) => body.level(),
-            Self::Unlock(_) => Level::TWO,
+            Self::Unlock(_) | Self::RotateRoot(_) | Self::RemoveLicense(_) => Level::TWO,
         }
     }
 }
@@ -120,7 +120,9 @@ impl Refusal {
             | Self::BuildUnknown { .. }
             | Self::BuildTooOld { .. }
             | Self::Trust(_) => Level::LOWEST,
-            Self::ReleaseLocked | Self::OptionsInvalid => Level::TWO,
+            Self::ReleaseLocked | Self::OptionsInvalid | Self::Firm(_) | Self::TableFull { .. } => {
+                Level::TWO
+            }
         }
     }
 }
@@ -192,6 +194,9 @@ impl Ledger {
             return Err(refusal);
         }
         self.state.scalars.level = asked;
+        if level < Level::TWO {
+            self.bind_installed();
+        }
         Ok(())
     }
 

@@ -7,6 +7,8 @@
 //! | live and waiting requests of one subject | 100,000 | `TooManySeats` |
 //! | requests waiting for one product | 10,000 | `QueueFull` |
 //! | licenses | 64 | `LedgerFull` |
+//! | removed licenses | 1,024 | `TableFull` |
+//! | pairs of a firm and a vendor root | 4,096 | `TableFull` |
 //! | bearer tokens | 10,000 | `LedgerFull` |
 //! | vendors trusted | 16 | `TrustRefusal` |
 //! | cluster CAs trusted | 4 of 4,096 bytes | `TrustRefusal` |
@@ -52,6 +54,10 @@ pub const SUBJECT_SEATS_MAX: u32 = 100_000;
 pub const QUEUE_MAX: u32 = 10_000;
 /// Installed licenses.
 pub const LICENSES_MAX: u64 = 64;
+/// Removed licenses that are remembered, so that installing one again resets nothing.
+pub const REMOVED_LICENSES_MAX: u64 = 1_024;
+/// Pairs of a firm and a vendor root that signs, or once signed, for it.
+pub const FIRM_ROOTS_MAX: u64 = 4_096;
 /// Vendors whose licenses may be installed.
 pub const VENDOR_ROOTS_MAX: u32 = 16;
 /// CAs of the cluster trusted at once.

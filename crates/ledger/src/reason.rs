@@ -65,7 +65,7 @@ reasons! {
     UnknownLicense "unknown_license" Self::UnknownLicense { .. },
     OtherSerial "other_serial" Self::OtherSerial { .. },
     UnknownNode "unknown_node" Self::UnknownNode { .. },
-    LedgerFull "ledger_full" Self::LedgerFull { .. },
+    LedgerFull "ledger_full" Self::LedgerFull { .. } | Self::TableFull { .. },
     StaleStamp "stale_stamp" Self::StaleStamp,
     TokenInUse "token_in_use" Self::TokenInUse { .. },
     TermSignatureInvalid "term_signature_invalid" Self::TermSignatureInvalid { .. },
@@ -80,5 +80,5 @@ reasons! {
     LevelNeverFalls "level_never_falls" Self::LevelNeverFalls { .. },
     BuildUnknown "build_unknown" Self::BuildUnknown { .. },
     BuildTooOld "build_too_old" Self::BuildTooOld { .. },
-    Trust "trust" Self::Trust(_),
+    Trust "trust" Self::Trust(_) | Self::Firm(_),
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::bound::Bound;
 use crate::command::{
-    Ending, RepairRefusal, ReplacementRefusal, RestoreRefusal, Token, TrustRefusal,
+    Ending, FirmRefusal, RepairRefusal, ReplacementRefusal, RestoreRefusal, Token, TrustRefusal,
 };
 use crate::limits;
 use crate::name::Subject;
@@ -348,6 +348,19 @@ pub enum Refusal {
     /// The options of an acquire are not canonical.
     #[error("the request's options are repeated or out of order; send each option once")]
     OptionsInvalid,
+    /// A vendor root may not act for a firm.
+    #[error("{0}")]
+    Firm(Box<FirmRefusal>),
+    /// A table that is kept for the life of the cluster is full (S26).
+    #[error(
+        "the cluster keeps at most {limit} {what}; ask the vendor to update an installed license under its current root instead"
+    )]
+    TableFull {
+        /// What the table holds.
+        what: String,
+        /// The limit.
+        limit: u64,
+    },
 }
 
 /// A share's state on one node, as operators and refusals name it.

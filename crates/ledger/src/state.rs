@@ -17,6 +17,7 @@ use license::product::{FirmCode, LicenseId, LicenseSerial, NodeId, WallTime};
 use license::repair::RepairedShare;
 use serde::{Deserialize, Serialize};
 
+use crate::auth::firm::Root;
 use crate::cluster::membership::Charter;
 use crate::command::{Blob, LeaseId, RestorePlan};
 use crate::name::Subject;
@@ -173,6 +174,19 @@ pub(crate) struct Edition {
 }
 
 impl Edition {
+    /// The vendor root that it is signed under. An installed package always decodes.
+    pub(crate) fn root(&self) -> Root {
+        let package = Package::decode(&self.package);
+        package.map(|package| *package.claimed_certificate().issuer()).unwrap_or_default()
+    }
+
+    /// Makes the nodes prove their shares and sign the term again.
+    pub(crate) fn unprove(&mut self) {
+        self.attested.clear();
+        self.signed_term = None;
+        self.repairs.clear();
+    }
+
     /// Whether the share in this container was withdrawn.
     pub(crate) fn is_withdrawn(&self, container: ContainerSerial) -> bool {
         let place = self.license.signer(container);

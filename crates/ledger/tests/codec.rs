@@ -9,10 +9,10 @@ use std::fs;
 use std::path::PathBuf;
 
 use ledger::command::{
-    AbandonReplacement, Acquire, Anchor, AnchorId, Batch, Cancel, Command, Distrust,
-    FinishReplacement, IssueToken, LeaseId, OrderRepair, RaiseLevel, Release, Renew, Restore,
-    RestoreFinish, Revoke, RevokeCertificate, RevokeToken, SetRetention, Token, Trust,
-    WithdrawShare,
+    AbandonReplacement, Acquire, AcquireOption, AcquireWith, Anchor, AnchorId, Batch, Cancel,
+    Command, Distrust, FinishReplacement, IssueToken, LeaseId, OrderRepair, RaiseLevel, Release,
+    RemoveLicense, Renew, Restore, RestoreFinish, Revoke, RevokeCertificate, RevokeToken,
+    RotateRoot, SetRetention, Token, Trust, Unlock, WithdrawShare,
 };
 use ledger::level::{HIGHEST, Level};
 use ledger::limits::BATCH_COMMANDS_MAX;
@@ -38,7 +38,7 @@ fn acquire(id: u128, wait_until: Option<u64>) -> Command {
     })
 }
 
-/// One batch with every kind of command.
+/// One batch with every command of level 1.
 fn batch() -> Batch {
     let mut world = World::new(3);
     let issued = world.issue(terms("cad", 1, 1, 1, 2));
@@ -135,6 +135,45 @@ fn a_snapshot_has_the_bytes_it_always_had() {
     let bytes = ledger().snapshot();
     golden("snapshot-2.bin", &bytes);
     assert_eq!(Ledger::restore(&bytes), Ok(ledger()));
+}
+
+/// A batch with every command of level 2, and the snapshot with every table of it.
+#[test]
+fn level_2_has_the_bytes_it_always_had() {
+    let mut world = World::new(3);
+    let Command::Genesis(mut genesis) = world.genesis() else { panic!("genesis") };
+    genesis.level = Level::TWO;
+    let Command::Acquire(acquire) = acquire(1, None) else { panic!("an acquire") };
+    let issued = world.issue(terms("cad", 1, 1, 1, 2));
+    let [old, new] = ["acme", "beta"].map(|name| world.root_of(name).key.digest());
+    let ops = || subject("ops");
+    let commands = vec![
+        Command::Genesis(genesis),
+        World::install(&issued),
+        Command::AcquireWith(AcquireWith {
+            acquire,
+            options: vec![AcquireOption::ReleaseLock([6; 32])],
+        }),
+        Command::Unlock(Unlock {
+            lease: LeaseId(1),
+            subject: subject("line-7"),
+            token: Some(Token(1)),
+            key: [7; 32],
+        }),
+        Command::Trust(Trust { anchor: Anchor::Vendor(world.root_of("beta")), by: ops() }),
+        Command::RotateRoot(RotateRoot { old, new, by: ops() }),
+        Command::RemoveLicense(RemoveLicense {
+            license: issued.license.terms().license,
+            by: ops(),
+        }),
+    ];
+    let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
+    let (batch, mut ledger) = (Batch { stamp, commands }, Ledger::new());
+    ledger.apply(1, 1, &batch);
+    golden("batch-2-level-2.bin", &batch.encode().unwrap());
+    golden("snapshot-2-level-2.bin", &ledger.snapshot());
+    assert_eq!(Batch::decode(&batch.encode().unwrap()), Ok(batch));
+    assert_eq!(Ledger::restore(&ledger.snapshot()), Ok(ledger));
 }
 
 /// The page that the batch writes: seats, a place given up, an operator's word.

@@ -7,6 +7,12 @@ pub mod v1 {
     tonic::include_proto!("trine.v1");
 }
 
+/// Calls added after release 0.1.0: `trine.v2`.
+pub mod v2 {
+    #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
+    tonic::include_proto!("trine.v2");
+}
+
 /// What nodes speak with one another: `trine.peer.v1`.
 pub mod peer {
     #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]

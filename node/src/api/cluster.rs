@@ -6,6 +6,7 @@ mod history;
 mod show;
 mod trust;
 mod upgrade;
+mod v2;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -67,7 +67,9 @@ pub(super) fn verdict(refusal: &Refusal) -> (Code, &'static str) {
         Refusal::NoSeatFree { .. } => (Code::ResourceExhausted, "NO_SEAT_FREE"),
         Refusal::QueueFull { .. } => (Code::ResourceExhausted, "QUEUE_FULL"),
         Refusal::TooManySeats { .. } => (Code::ResourceExhausted, "TOO_MANY_SEATS"),
-        Refusal::LedgerFull { .. } => (Code::ResourceExhausted, "LEDGER_FULL"),
+        Refusal::LedgerFull { .. } | Refusal::TableFull { .. } => {
+            (Code::ResourceExhausted, "LEDGER_FULL")
+        }
         Refusal::UnknownProduct { .. } => (Code::NotFound, "UNKNOWN_PRODUCT"),
         Refusal::NoSuchLease => (Code::NotFound, "NO_SUCH_LEASE"),
         Refusal::NoSuchSeat { .. } => (Code::NotFound, "NO_SUCH_SEAT"),
@@ -113,6 +115,7 @@ pub(super) fn verdict(refusal: &Refusal) -> (Code, &'static str) {
         Refusal::BuildUnknown { .. } => (Code::FailedPrecondition, "BUILD_UNKNOWN"),
         Refusal::BuildTooOld { .. } => (Code::FailedPrecondition, "BUILD_TOO_OLD"),
         Refusal::ReleaseLocked => (Code::FailedPrecondition, "RELEASE_LOCKED"),
+        Refusal::Firm(_) => (Code::FailedPrecondition, "FIRM_BOUND"),
         Refusal::OptionsInvalid => (Code::InvalidArgument, "INVALID"),
     }
 }

@@ -18,6 +18,7 @@ pub(crate) const SEAT_REQUEST_BYTES: u32 = 4_096;
 
 const LICENSING: &str = "trine.v1.Licensing";
 const CLUSTER: &str = "trine.v1.Cluster";
+const CLUSTER_V2: &str = "trine.v2.Cluster";
 
 /// Operators may take seats too: by hand, to try a license out.
 const ANYONE: &[Role] = &[Role::Application, Role::Operator];
@@ -64,6 +65,9 @@ pub const CALLS: &[Call] = &[
     call(CLUSTER, "ListTrust", OPERATORS),
     call(CLUSTER, "AddTrust", OPERATORS),
     call(CLUSTER, "RemoveTrust", OPERATORS),
+    call(CLUSTER_V2, "ListLicenseRoots", OPERATORS),
+    call(CLUSTER_V2, "RemoveLicense", OPERATORS),
+    call(CLUSTER_V2, "RotateRoot", OPERATORS),
 ];
 
 impl Call {

@@ -83,7 +83,7 @@ fn expected(service: &str, at: Listener, caller: Caller) -> Heard {
     use Caller::{Anonymous, Certificate, Guesser, Stranger, Token};
     use pki::Role::{Application, Operator, Peer};
     let home = match service {
-        "trine.v1.Licensing" | "trine.v1.Cluster" => Listener::Clients,
+        "trine.v1.Licensing" | "trine.v1.Cluster" | "trine.v2.Cluster" => Listener::Clients,
         "trine.peer.v1.Peer" => Listener::Peers,
         other => panic!("nobody has said who may call {other}"),
     };

@@ -17,8 +17,11 @@ use wire::peer::{ForwardRequest, Packed, PresentRequest};
 
 use super::bed::{self, Doors, connect};
 
-/// Every kind of command, once each or more: a format's golden file holds them all.
-const EVERY_COMMAND: &[u8] = include_bytes!("../../../crates/ledger/tests/golden/batch-2.bin");
+/// Every kind of command, once each or more: the golden files of the levels hold them all.
+const EVERY_COMMAND: [&[u8]; 2] = [
+    include_bytes!("../../../crates/ledger/tests/golden/batch-2.bin"),
+    include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
+];
 
 /// How commands are packed; another format is refused in other words.
 pub(crate) const FORMAT: u32 = 2;
@@ -79,6 +82,8 @@ table! {
     Command::Distrust(_) => "Distrust" Nobody,
     Command::AcquireWith(_) => "AcquireWith" OnBehalf,
     Command::Unlock(_) => "Unlock" OnBehalf,
+    Command::RotateRoot(_) => "RotateRoot" Nobody,
+    Command::RemoveLicense(_) => "RemoveLicense" Nobody,
 }
 
 /// The same command in this subject's name.
@@ -145,7 +150,8 @@ async fn a_member_hands_on_what_callers_asked_and_cannot_act_as_an_operator() {
     let nodes = bed::nodes();
     bed::form(&nodes).await;
     let mut member = Member::second_of(&nodes).await;
-    let every = Batch::decode(EVERY_COMMAND).expect("the ledger's golden batch").commands;
+    let every =
+        EVERY_COMMAND.map(|file| Batch::decode(file).expect("a golden batch").commands).concat();
     let mut met = BTreeSet::new();
     for command in &every {
         let (name, hand) = classified(command);

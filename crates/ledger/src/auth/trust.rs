@@ -3,7 +3,6 @@
 //! The new one stands beside the old until nothing needs the old any more, so a
 //! rotation interrupts nobody and can stop, go on or go back at any step.
 
-use license::package::Package;
 use license::product::{LicenseId, NodeId};
 use license::trust::VendorRoot;
 
@@ -66,6 +65,7 @@ impl Ledger {
             return Err(TrustRefusal::VendorNeeded { licenses });
         }
         self.charter_mut().vendor_roots.retain(|root| root.key.digest() != *digest);
+        self.retire_root(*digest);
         Ok(())
     }
 
@@ -87,11 +87,7 @@ impl Ledger {
 
     /// The licenses that stand on a vendor's root, an update on its way too.
     fn licenses_under(&self, root: &[u8; 32]) -> Vec<LicenseId> {
-        let stands_on = |edition: &Edition| {
-            // An installed package was read before it was installed.
-            Package::decode(&edition.package)
-                .is_ok_and(|package| package.claimed_certificate().issuer() == root)
-        };
+        let stands_on = |edition: &Edition| edition.root() == *root;
         let licenses = self.state.licenses.iter();
         licenses
             .filter(|(_, installed)| installed.editions().any(stands_on))

@@ -13,10 +13,11 @@ use crate::command::{
     GenesisRefusal, Refusal, Restore, RestoreFinish, RestorePart, RestorePlan, RestoreRefusal,
 };
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::{CA_BYTES_MAX, DEPARTED_MAX, EPOCH_MAX, RESTORE_BYTES_MAX, TOKENS_PER_EPOCH};
 use crate::state::codec::CodecError;
 use crate::state::index::Index;
-use crate::state::{Restored, State};
+use crate::state::{Edition, Restored, State};
 use crate::time::{ClusterTime, Ttl};
 
 impl Ledger {
@@ -162,6 +163,11 @@ impl Ledger {
         if charter.gone() + 7 > DEPARTED_MAX {
             return Err(RestoreRefusal::TooManyGone { limit: DEPARTED_MAX });
         }
+        // Level-1 builds do not check this, so for their backups the leader does, before
+        // it proposes this step: see `Still::check_restore`.
+        if backup.level() >= Level::TWO {
+            backup.state.verify_licenses().map_err(damaged)?;
+        }
         Ok(backup.state)
     }
 
@@ -279,12 +285,6 @@ fn join(state: &mut State, plan: RestorePlan) {
 fn unprove(state: &mut State) {
     let licenses: Vec<_> = state.licenses.iter().map(|(id, _)| *id).collect();
     for id in licenses {
-        state.licenses.update(&id, |installed| {
-            installed.each_edition(|edition| {
-                edition.attested.clear();
-                edition.signed_term = None;
-                edition.repairs.clear();
-            });
-        });
+        state.licenses.update(&id, |installed| installed.each_edition(Edition::unprove));
     }
 }

@@ -1,4 +1,4 @@
-//! Licenses and their shares: installing, proving, signing, withdrawing, and
+//! Licenses and their shares: proving, signing, withdrawing, and
 //! whether each license serves.
 //!
 //! An update takes over only when it would serve itself, so it interrupts
@@ -7,13 +7,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use license::container::ContainerIdentity;
-use license::package::{License, Package, PackageRefusal};
-use license::product::{Epoch, LicenseId, LicenseSerial, NodeId, ProductName};
+use license::product::{Epoch, LicenseId, LicenseSerial, NodeId};
 use license::terms::{Counting, Terms};
 
 use crate::command::{
-    Attest, Bound, Install, LeaseId, ProofKind, Refusal, RepairRefusal, ShareState, SignTerm,
-    WithdrawShare,
+    Attest, LeaseId, ProofKind, Refusal, RepairRefusal, ShareState, SignTerm, WithdrawShare,
 };
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
@@ -21,7 +19,7 @@ use crate::limits::SILENCE_MILLIS;
 use crate::name::Subject;
 use crate::seats::requests::RequestState;
 use crate::state::index::LicenseStanding;
-use crate::state::{Edition, Installed, State};
+use crate::state::{Edition, State};
 use crate::usage::Fact;
 use crate::view::Service;
 
@@ -29,87 +27,6 @@ use crate::view::Service;
 pub(crate) const SHARES_NEEDED: usize = 2;
 
 impl Ledger {
-    pub(crate) fn install(&mut self, body: &Install, entry: &mut Entry) -> Result<(), Refusal> {
-        let license = self.believed(&body.package)?;
-        let (id, serial) = (license.terms().license, license.terms().serial);
-        let issued = license.terms().issued;
-        let edition = Edition {
-            package: body.package.clone(),
-            license,
-            repaired: Vec::new(),
-            repairs: BTreeSet::new(),
-            attested: BTreeSet::new(),
-            withdrawn: BTreeSet::new(),
-            signed_term: None,
-        };
-        match self.state.licenses.get(&id).map(Installed::newest) {
-            None => {
-                self.check_name_is_the_firms(id, &edition.license.terms().name)?;
-                Bound::Licenses.check_room(self.state.licenses.len())?;
-                self.state.licenses.insert(id, Installed { current: edition, next: None });
-                self.come_into_force(id, entry);
-                self.mark_surplus(&[id]);
-            }
-            // Installing the same package twice is a retry.
-            Some(newest) if newest.package == edition.package => return Ok(()),
-            Some(newest) if newest.license.terms().serial >= serial => {
-                let installed = newest.license.terms().serial;
-                let not_newer = PackageRefusal::NotNewer { installed, offered: serial };
-                return Err(Refusal::Package(not_newer));
-            }
-            // Seats and queues are the product's: under another name they would be nobody's.
-            Some(newest) if newest.license.terms().name != edition.license.terms().name => {
-                return Err(Refusal::Package(PackageRefusal::OtherProduct {
-                    license: id,
-                    installed: newest.license.terms().name.clone(),
-                    offered: edition.license.terms().name.clone(),
-                }));
-            }
-            Some(_) => {
-                self.state.licenses.update(&id, |installed| installed.next = Some(edition));
-            }
-        }
-        let clock = self.clock();
-        self.state.scalars.calendar.issued(id.firm, issued, clock);
-        self.refresh_service(entry);
-        Ok(())
-    }
-
-    /// A pool is one product's: a license of another firm would add its seats to it.
-    fn check_name_is_the_firms(
-        &self,
-        offered: LicenseId,
-        product: &ProductName,
-    ) -> Result<(), Refusal> {
-        let mut licenses = self.state.licenses.iter();
-        let anothers = licenses.find(|(id, installed)| {
-            id.firm != offered.firm && installed.current.license.terms().name == *product
-        });
-        match anothers {
-            None => Ok(()),
-            Some((installed, _)) => Err(Refusal::Package(PackageRefusal::NameOfAnotherFirm {
-                product: product.clone(),
-                installed: *installed,
-                offered,
-            })),
-        }
-    }
-
-    fn believed(&self, package: &[u8]) -> Result<License, Refusal> {
-        let charter = self.chartered()?;
-        let containers: Vec<_> = charter.members.iter().map(|m| m.container.clone()).collect();
-        Package::decode(package)
-            .and_then(|package| {
-                package.verify_at(
-                    self.level(),
-                    &charter.vendor_roots,
-                    &charter.cluster,
-                    &containers,
-                )
-            })
-            .map_err(Refusal::Package)
-    }
-
     pub(crate) fn attest(&mut self, body: &Attest, entry: &mut Entry) -> Result<(), Refusal> {
         let cluster = self.chartered()?.cluster;
         let container = self.member(body.node)?.container.serial();
@@ -271,18 +188,19 @@ impl Ledger {
                 installed.current = next;
             }
         });
-        self.come_into_force(id, entry);
+        self.come_into_force(id, false, entry);
         true
     }
 
-    fn come_into_force(&mut self, id: LicenseId, entry: &mut Entry) {
+    /// `again` says that the history has recorded this serial before.
+    pub(super) fn come_into_force(&mut self, id: LicenseId, again: bool, entry: &mut Entry) {
         self.index.arrange_licenses(&self.state);
         self.mark_freed(id, entry);
         if let Some(terms) = self.terms(id) {
             let (serial, product) = (terms.serial, terms.name.clone());
             entry.events.push(Event::LicenseInForce { license: id, serial, product });
         }
-        if let Some(fact) = self.licensed(id, false) {
+        if let Some(fact) = self.licensed(id, again) {
             entry.note(fact);
         }
     }
@@ -300,7 +218,7 @@ impl Ledger {
     /// They live until their deadlines and are renewed only on another license
     /// with room. One pass over all seats, however many licenses change at one time, and
     /// none where nobody has a seat on them.
-    fn mark_surplus(&mut self, changed: &[LicenseId]) {
+    pub(super) fn mark_surplus(&mut self, changed: &[LicenseId]) {
         let is_used =
             |id: &LicenseId| self.index.pools.values().any(|pool| pool.charges.contains_key(id));
         let tally = |id: &LicenseId| Some((*id, Tally::of(self.terms(*id)?)));

@@ -268,7 +268,9 @@ impl Ledger {
         // The room on another license may be taken by seats that a restore forgot.
         let moved = self.check_not_quiet().and_then(|()| {
             let (from, version) = (Some(lease.charged), lease.wanted.version);
-            self.admit_from(from, &product, &request.subject, version)
+            let to = self.admit_from(from, &product, &request.subject, version)?;
+            let gone = Refusal::LicenseGone { deadline: lease.deadline };
+            if self.may_move(id, lease.charged, to) { Ok(to) } else { Err(gone) }
         });
         let deadline = lease.deadline;
         if let Ok(license) = moved {

@@ -1,5 +1,6 @@
 //! The options of an acquire, and the release lock among them.
 
+use license::product::LicenseId;
 use sha2::{Digest, Sha256};
 
 use crate::command::{
@@ -36,6 +37,12 @@ impl Ledger {
             Some(token) => self.release(&Release { lease, subject, token }, Some(&key), entry),
             None => self.cancel(&Cancel { lease, subject }, Some(&key), entry),
         }
+    }
+
+    /// A locked lease moves only within its vendor root. Parked on a self-issued license,
+    /// it would leave its real seat free while its holder runs.
+    pub(crate) fn may_move(&self, id: LeaseId, from: LicenseId, to: LicenseId) -> bool {
+        self.release_lock(id).is_none() || self.license_root(from) == self.license_root(to)
     }
 
     /// Whether a caller that shows `key` may end a live lease before its deadline.

@@ -335,12 +335,13 @@ impl Ledger {
         self.state.licenses.get(&id).map(|installed| installed.current.license.terms())
     }
 
+    /// How a license counts; a removed one still counts the seats left on it.
     pub(crate) fn counting(&self, id: LicenseId) -> Option<Counting> {
-        self.terms(id).map(|terms| terms.counting)
+        self.known_license(id).map(|known| known.current.license.terms().counting)
     }
 
     fn holds_exclusively(&self, pool: &Pool, station: &Subject) -> bool {
-        pool.licenses.iter().any(|id| {
+        pool.charges.keys().any(|id| {
             self.counting(*id) == Some(Counting::ExclusivePerStation) && pool.holds(*id, station)
         })
     }

@@ -257,3 +257,10 @@ pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<State, CodecError> {
     }
     Ok(state)
 }
+
+/// Reads the start of a snapshot, up to its licenses. Checks neither checksum nor hash.
+pub(crate) fn decode_licenses(start: &[u8]) -> Result<State, CodecError> {
+    let (_, body) = SNAPSHOT.level(start)?;
+    let ((scalars, vitals, licenses), _) = SNAPSHOT.take(body)?;
+    Ok(State { scalars, vitals, licenses, ..State::default() })
+}

@@ -6,8 +6,12 @@
 
 use std::iter;
 
+use license::product::{FirmCode, LicenseId};
+
+use crate::auth::firm::{Binding, Root};
 use crate::command::{AcquireOption, LeaseId};
 use crate::level::Level;
+use crate::state::Installed;
 use crate::state::table::{Sum, Table};
 
 macro_rules! tables {
@@ -66,6 +70,10 @@ macro_rules! tables {
 tables! {
     /// The options of each remembered request that has any.
     9, Level::TWO, options: LeaseId => Vec<AcquireOption>;
+    /// The vendor roots that sign, or once signed, for each firm.
+    10, Level::TWO, firm_roots: (FirmCode, Root) => Binding;
+    /// Removed licenses as they were, until they are installed again.
+    11, Level::TWO, removed: LicenseId => Installed;
 }
 
 #[cfg(test)]

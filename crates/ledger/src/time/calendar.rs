@@ -112,8 +112,10 @@ impl Ledger {
         entry: &mut Entry,
     ) -> Result<(), Refusal> {
         let charter = self.chartered()?;
-        let believed = self.believed_reset(charter, &body.reset);
+        let file = ClockReset::decode(&body.reset).map_err(Refusal::ClockReset)?;
+        let believed = self.believed_reset(charter, &file);
         let (firm, reset) = believed.map_err(Refusal::ClockReset)?;
+        self.admit_reset(firm, *file.claimed_certificate().issuer())?;
         let clock = self.clock();
         self.state.scalars.calendar.reset(firm, &reset, clock);
         self.refresh_service(entry);
@@ -123,10 +125,9 @@ impl Ledger {
     fn believed_reset(
         &self,
         charter: &Charter,
-        file: &[u8],
+        file: &ClockReset,
     ) -> Result<(FirmCode, ResetTerms), ResetRefusal> {
-        let (firm, reset) =
-            ClockReset::decode(file)?.verify(&charter.vendor_roots, &charter.cluster)?;
+        let (firm, reset) = file.verify(&charter.vendor_roots, &charter.cluster)?;
         let ResetTerms { serial, from, to, .. } = reset;
         let known = self.state.scalars.calendar.firms.get(&firm);
         let FirmDate { floor, last_reset: last } =

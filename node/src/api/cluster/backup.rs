@@ -75,6 +75,10 @@ impl Cluster {
         by: &Subject,
     ) -> Result<Reply, Status> {
         let backup = self.digest(&request.backup)?;
+        let (_, ledger) = self.read(Ledger::still).await?;
+        ledger.check_restore().map_err(|why| self.answers.tell(error::refused_here(&why)))?;
+        // It shares the parts, which the ledger frees as it reads them.
+        drop(ledger);
         let finish = RestoreFinish { backup };
         let reply = self.command(Command::Restore(Restore::Finish(finish))).await?;
         tracing::info!(%by, epoch = reply.log_id.epoch, "backup restored");

@@ -41,6 +41,8 @@ pub(super) fn may_be_forwarded(command: &Command) -> bool {
         | Command::RaiseLevel(_)
         | Command::SetRetention(_)
         | Command::Trust(_)
-        | Command::Distrust(_) => false,
+        | Command::Distrust(_)
+        | Command::RotateRoot(_)
+        | Command::RemoveLicense(_) => false,
     }
 }

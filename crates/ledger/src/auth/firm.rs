@@ -1,0 +1,144 @@
+//! Binds each firm to the vendor root of its first license (level 2).
+//!
+//! Any root can certify any firm code, so trusting a root is not enough to let it sign
+//! for a firm. Only a rotation adds a root, and a firm never loses its last one.
+
+use std::collections::BTreeSet;
+
+use license::product::{FirmCode, LicenseId};
+use serde::{Deserialize, Serialize};
+
+use crate::bound::check_table;
+use crate::command::{FirmRefusal, Refusal, RotateRoot};
+use crate::ledger::Ledger;
+use crate::level::Level;
+use crate::limits::FIRM_ROOTS_MAX;
+use crate::time::wall::WallFloor;
+
+/// The digest of a vendor root's key.
+pub(crate) type Root = [u8; 32];
+
+/// What is known of one root of one firm.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Binding {
+    /// The root may sign for the firm.
+    active: bool,
+    /// A license of the firm was installed under it.
+    used: bool,
+    /// The firm's date before another root lowered it. It returns with this root's next
+    /// license, so rotating to another root and back revives nothing.
+    date: Option<WallFloor>,
+}
+
+impl Ledger {
+    /// The digest of the vendor root that a license, installed or removed, is signed under.
+    pub fn license_root(&self, id: LicenseId) -> Option<[u8; 32]> {
+        self.known_license(id).map(|known| known.current.root())
+    }
+
+    /// Every firm with the digest of each root that may sign for it. Empty at level 1.
+    pub fn firm_roots(&self) -> impl Iterator<Item = (FirmCode, [u8; 32])> + '_ {
+        let bindings = self.state.tagged.firm_roots.iter();
+        bindings.filter(|(_, binding)| binding.active).map(|(key, _)| *key)
+    }
+
+    /// Whether `offered` may sign for the firm: it is bound to it, or no root is yet.
+    pub(crate) fn check_root(&self, firm: FirmCode, offered: Root) -> Result<(), Refusal> {
+        if self.firm_roots().any(|bound| bound == (firm, offered)) {
+            return Ok(());
+        }
+        match self.firm_roots().find(|(other, _)| *other == firm) {
+            Some((_, bound)) => Err(refuse(FirmRefusal::OtherRoot { firm, bound, offered })),
+            None => self.check_room_for_bindings(1),
+        }
+    }
+
+    /// Records that a license of the firm is installed under `root`.
+    pub(crate) fn bind(&mut self, firm: FirmCode, root: Root) {
+        if self.level() < Level::TWO {
+            return;
+        }
+        let clock = self.clock();
+        let bindings = &mut self.state.tagged.firm_roots;
+        if let Some(date) = bindings.get(&(firm, root)).and_then(|binding| binding.date) {
+            self.state.scalars.calendar.issued(firm, date.at(clock), clock);
+        }
+        bindings.insert((firm, root), Binding { active: true, used: true, date: None });
+    }
+
+    /// Binds the firms of the licenses that were installed at level 1.
+    pub(crate) fn bind_installed(&mut self) {
+        for (id, root) in self.installed_roots() {
+            self.bind(id.firm, root);
+        }
+    }
+
+    pub(crate) fn rotate_root(&mut self, body: &RotateRoot) -> Result<(), Refusal> {
+        if !self.is_trusted(body.new) {
+            return Err(refuse(FirmRefusal::Untrusted { root: body.new }));
+        }
+        let moving = self.firm_roots().filter(|(_, root)| *root == body.old);
+        let keys: Vec<_> = moving.map(|(firm, _)| (firm, body.new)).collect();
+        let added = keys.iter().filter(|key| self.state.tagged.firm_roots.get(key).is_none());
+        self.check_room_for_bindings(added.count() as u64)?;
+        let bindings = &mut self.state.tagged.firm_roots;
+        for key in keys {
+            let known = bindings.get(&key).copied().unwrap_or_default();
+            bindings.insert(key, Binding { active: true, ..known });
+        }
+        if !self.is_trusted(body.old) {
+            self.retire_root(body.old);
+        }
+        Ok(())
+    }
+
+    /// Unbinds a distrusted root from every firm that has another.
+    pub(crate) fn retire_root(&mut self, root: Root) {
+        let others = self.firm_roots().filter(|(_, other)| *other != root);
+        for firm in others.map(|(firm, _)| firm).collect::<BTreeSet<_>>() {
+            self.state.tagged.firm_roots.update(&(firm, root), |binding| binding.active = false);
+        }
+    }
+
+    /// Admits a clock reset under `signer`, and saves the firm's date for its other roots.
+    pub(crate) fn admit_reset(&mut self, firm: FirmCode, signer: Root) -> Result<(), Refusal> {
+        if self.level() < Level::TWO {
+            return Ok(());
+        }
+        self.check_root(firm, signer)?;
+        let is_other = |(of, root): (FirmCode, Root)| of == firm && root != signer;
+        let mut installed = self.installed_roots().into_iter();
+        if let Some((license, root)) = installed.find(|(id, root)| is_other((id.firm, *root))) {
+            return Err(refuse(FirmRefusal::ResetOfOtherRoot { license, root }));
+        }
+        let (clock, date) = (self.clock(), self.date_of(firm));
+        let bindings = &mut self.state.tagged.firm_roots;
+        let others = bindings.iter().filter(|(key, binding)| binding.used && is_other(**key));
+        for key in others.map(|(key, _)| *key).collect::<Vec<_>>() {
+            bindings.update(&key, |binding| {
+                binding.date = date.map(|date| WallFloor::raised(binding.date, date, clock));
+            });
+        }
+        Ok(())
+    }
+
+    /// The root of every installed license and pending update.
+    fn installed_roots(&self) -> Vec<(LicenseId, Root)> {
+        let editions = self.state.licenses.iter().flat_map(|(_, installed)| installed.editions());
+        editions.map(|edition| (edition.license.terms().license, edition.root())).collect()
+    }
+
+    fn is_trusted(&self, root: Root) -> bool {
+        let mut roots = self.charter().into_iter().flat_map(|charter| &charter.vendor_roots);
+        roots.any(|trusted| trusted.key.digest() == root)
+    }
+
+    fn check_room_for_bindings(&self, added: u64) -> Result<(), Refusal> {
+        let entries = self.state.tagged.firm_roots.len() + added;
+        check_table("pairs of a firm and a vendor root", entries, FIRM_ROOTS_MAX)
+    }
+}
+
+fn refuse(refusal: FirmRefusal) -> Refusal {
+    Refusal::Firm(Box::new(refusal))
+}

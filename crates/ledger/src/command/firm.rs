@@ -1,0 +1,65 @@
+//! Changing a firm's vendor root, and removing a license (level 2).
+
+use license::key::fingerprint;
+use license::product::{FirmCode, LicenseId};
+use serde::{Deserialize, Serialize};
+
+use crate::name::Subject;
+
+/// Lets a new vendor root sign for every firm of an old one, until either is distrusted.
+/// Repeating it is harmless.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RotateRoot {
+    /// Digest of the old root's key. It need not be trusted any more.
+    pub old: [u8; 32],
+    /// Digest of the new root's key, which must be trusted.
+    pub new: [u8; 32],
+    /// The operator.
+    pub by: Subject,
+}
+
+/// Takes a license out of service. Its seats count until they end or move to another
+/// license. Repeating it is harmless.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RemoveLicense {
+    /// The license.
+    pub license: LicenseId,
+    /// The operator.
+    pub by: Subject,
+}
+
+/// Why a vendor root may not act for a firm. Roots are named by the digest of their key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum FirmRefusal {
+    /// The firm is bound to another root.
+    #[error(
+        "firm {} is bound to vendor root {}, but the file is signed under root {}; if the vendor has changed its root, run `trine trust rotate NEW_ROOT_FILE --old {}`",
+        firm.0, fingerprint(bound), fingerprint(offered), fingerprint(bound)
+    )]
+    OtherRoot {
+        /// The firm.
+        firm: FirmCode,
+        /// A root that may sign for it.
+        bound: [u8; 32],
+        /// The root of the file.
+        offered: [u8; 32],
+    },
+    /// A clock reset would lower the date of a license signed under another root.
+    #[error(
+        "license {license} is signed under vendor root {}, so a clock reset under another root cannot lower its date; ask the vendor for a reset under that root, or first remove the license with `trine license remove`",
+        fingerprint(root)
+    )]
+    ResetOfOtherRoot {
+        /// The license.
+        license: LicenseId,
+        /// Its root.
+        root: [u8; 32],
+    },
+    /// The new root of a rotation is not trusted.
+    #[error("vendor root {} is not trusted; add it with `trine trust add`", fingerprint(root))]
+    Untrusted {
+        /// The root.
+        root: [u8; 32],
+    },
+}

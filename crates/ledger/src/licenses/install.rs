@@ -1,0 +1,176 @@
+//! Installing, updating and removing licenses.
+//!
+//! A removed license is kept aside whole, so that installing it again resets neither its
+//! serial nor its withdrawn shares. Its firm's date and root stay too.
+
+use std::collections::BTreeSet;
+
+use license::package::{License, Package, PackageRefusal};
+use license::product::{LicenseId, ProductName};
+use license::terms::Terms;
+
+use crate::bound::check_table;
+use crate::command::{Bound, Install, Refusal, RemoveLicense};
+use crate::ledger::{Entry, Ledger};
+use crate::limits::REMOVED_LICENSES_MAX;
+use crate::state::{Edition, Installed};
+use crate::usage::Fact;
+use crate::view::Service;
+
+impl Ledger {
+    pub(crate) fn install(&mut self, body: &Install, entry: &mut Entry) -> Result<(), Refusal> {
+        if let Some(removed) = self.removed_with(&body.package) {
+            return self.reinstall(removed, entry);
+        }
+        let edition = Edition {
+            package: body.package.clone(),
+            license: self.believed(&body.package)?,
+            repaired: Vec::new(),
+            repairs: BTreeSet::new(),
+            attested: BTreeSet::new(),
+            withdrawn: BTreeSet::new(),
+            signed_term: None,
+        };
+        let id = edition.license.terms().license;
+        self.check_root(id.firm, edition.root())?;
+        match self.known_license(id).map(Installed::newest) {
+            // Installing the same package twice is a retry.
+            Some(newest) if newest.package == edition.package => return Ok(()),
+            Some(newest) => check_update(newest.license.terms(), edition.license.terms())?,
+            None => {}
+        }
+        if self.state.licenses.get(&id).is_some() {
+            self.state.licenses.update(&id, |installed| installed.next = Some(edition.clone()));
+        } else {
+            self.add_license(Installed { current: edition.clone(), next: None }, entry)?;
+        }
+        self.note_issue(&edition);
+        self.refresh_service(entry);
+        Ok(())
+    }
+
+    pub(crate) fn remove_license(
+        &mut self,
+        body: &RemoveLicense,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
+        let license = body.license;
+        let mut known =
+            self.known_license(license).ok_or(Refusal::UnknownLicense { license })?.clone();
+        let removed = &mut self.state.tagged.removed;
+        // Removing twice is a retry.
+        if removed.get(&license).is_some() {
+            return Ok(());
+        }
+        check_table("removed licenses", removed.len() + 1, REMOVED_LICENSES_MAX)?;
+        known.each_edition(Edition::unprove);
+        removed.insert(license, known);
+        self.state.licenses.remove(&license);
+        self.index.standing.remove(&license);
+        self.index.arrange_licenses(&self.state);
+        // The history's nearest status, which readers of level 1 understand too.
+        entry.note(Fact::ServiceChanged { license, service: Service::Expired });
+        Ok(())
+    }
+
+    /// A license, installed or removed.
+    pub(crate) fn known_license(&self, id: LicenseId) -> Option<&Installed> {
+        self.state.licenses.get(&id).or_else(|| self.state.tagged.removed.get(&id))
+    }
+
+    /// The removed license that has this very package, from that package on: a removal
+    /// does not shed a pending update.
+    fn removed_with(&self, package: &[u8]) -> Option<Installed> {
+        self.state.tagged.removed.iter().find_map(|(_, removed)| {
+            let mut editions = removed.editions().skip_while(|known| known.package != package);
+            Some(Installed { current: editions.next()?.clone(), next: editions.next().cloned() })
+        })
+    }
+
+    /// The members are not checked again: one may have been replaced since the issue.
+    fn reinstall(&mut self, removed: Installed, entry: &mut Entry) -> Result<(), Refusal> {
+        let roots = &self.chartered()?.vendor_roots;
+        for edition in removed.editions() {
+            Package::decode(&edition.package)
+                .and_then(|package| package.verify_signatures(roots))
+                .map_err(Refusal::Package)?;
+            self.check_root(edition.license.terms().license.firm, edition.root())?;
+        }
+        self.add_license(removed.clone(), entry)?;
+        removed.editions().for_each(|edition| self.note_issue(edition));
+        self.refresh_service(entry);
+        Ok(())
+    }
+
+    fn add_license(&mut self, license: Installed, entry: &mut Entry) -> Result<(), Refusal> {
+        let terms = license.current.license.terms();
+        let id = terms.license;
+        self.check_name_is_the_firms(id, &terms.name)?;
+        Bound::Licenses.check_room(self.state.licenses.len())?;
+        let removed = self.state.tagged.removed.remove(&id);
+        let again = removed.is_some_and(|removed| removed.current == license.current);
+        self.state.licenses.insert(id, license);
+        self.come_into_force(id, again, entry);
+        self.mark_surplus(&[id]);
+        Ok(())
+    }
+
+    /// Raises the firm's date to the time of issue, and binds the firm to the root.
+    fn note_issue(&mut self, edition: &Edition) {
+        let (terms, clock) = (edition.license.terms(), self.clock());
+        self.state.scalars.calendar.issued(terms.license.firm, terms.issued, clock);
+        self.bind(terms.license.firm, edition.root());
+    }
+
+    /// A pool is one product's: a license of another firm would add its seats to it.
+    fn check_name_is_the_firms(
+        &self,
+        offered: LicenseId,
+        product: &ProductName,
+    ) -> Result<(), Refusal> {
+        let mut licenses = self.state.licenses.iter();
+        let anothers = licenses.find(|(id, installed)| {
+            id.firm != offered.firm && installed.current.license.terms().name == *product
+        });
+        match anothers {
+            None => Ok(()),
+            Some((installed, _)) => Err(Refusal::Package(PackageRefusal::NameOfAnotherFirm {
+                product: product.clone(),
+                installed: *installed,
+                offered,
+            })),
+        }
+    }
+
+    fn believed(&self, package: &[u8]) -> Result<License, Refusal> {
+        let charter = self.chartered()?;
+        let containers: Vec<_> = charter.members.iter().map(|m| m.container.clone()).collect();
+        Package::decode(package)
+            .and_then(|package| {
+                package.verify_at(
+                    self.level(),
+                    &charter.vendor_roots,
+                    &charter.cluster,
+                    &containers,
+                )
+            })
+            .map_err(Refusal::Package)
+    }
+}
+
+/// Whether `offered` may follow `known`.
+fn check_update(known: &Terms, offered: &Terms) -> Result<(), Refusal> {
+    if known.serial >= offered.serial {
+        let (installed, offered) = (known.serial, offered.serial);
+        return Err(Refusal::Package(PackageRefusal::NotNewer { installed, offered }));
+    }
+    // Seats and queues are the product's: under another name they would be nobody's.
+    if known.name != offered.name {
+        return Err(Refusal::Package(PackageRefusal::OtherProduct {
+            license: known.license,
+            installed: known.name.clone(),
+            offered: offered.name.clone(),
+        }));
+    }
+    Ok(())
+}

@@ -1,0 +1,8 @@
+//! The rules of feature level 2.
+
+mod cluster;
+mod firms;
+mod locks;
+mod removal;
+#[path = "../support/mod.rs"]
+mod support;

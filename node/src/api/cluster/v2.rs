@@ -1,0 +1,67 @@
+//! `trine.v2.Cluster`: removing licenses, and the vendor roots of firms.
+
+use ledger::Ledger;
+use ledger::command::{Command, RemoveLicense, RotateRoot};
+use license::key::fingerprint;
+use tonic::{Request, Response, Status};
+use wire::v2::{self, cluster_server};
+
+use super::trust::unhex;
+use super::{Cluster, envelope};
+
+#[tonic::async_trait]
+impl cluster_server::Cluster for Cluster {
+    async fn list_license_roots(
+        &self,
+        request: Request<v2::ListLicenseRootsRequest>,
+    ) -> Result<Response<v2::ListLicenseRootsReply>, Status> {
+        self.operator(&request)?;
+        let (as_of, roots) = self.read(license_roots).await?;
+        Ok(Response::new(v2::ListLicenseRootsReply { as_of, roots }))
+    }
+
+    async fn remove_license(
+        &self,
+        request: Request<v2::RemoveLicenseRequest>,
+    ) -> Result<Response<v2::RemoveLicenseReply>, Status> {
+        let by = self.operator(&request)?;
+        let license = self.license_id(&request.get_ref().license)?;
+        let remove = RemoveLicense { license, by: by.clone() };
+        let reply = self.command(Command::RemoveLicense(remove)).await?;
+        tracing::info!(%by, %license, "license removed");
+        Ok(Response::new(v2::RemoveLicenseReply { envelope: envelope(&reply) }))
+    }
+
+    async fn rotate_root(
+        &self,
+        request: Request<v2::RotateRootRequest>,
+    ) -> Result<Response<v2::RotateRootReply>, Status> {
+        let by = self.operator(&request)?;
+        let v2::RotateRootRequest { old_root, new_root } = request.into_inner();
+        let new = unhex(&new_root).ok_or_else(|| {
+            self.invalid("name the new root by its digest: 64 hexadecimal digits")
+        })?;
+        let (as_of, mut bound) =
+            self.read(|ledger| ledger.firm_roots().collect::<Vec<_>>()).await?;
+        bound.retain(|(_, root)| {
+            unhex(&old_root) == Some(*root) || fingerprint(root).eq_ignore_ascii_case(&old_root)
+        });
+        let firms = bound.iter().map(|(firm, _)| firm.0).collect();
+        let Some(&(_, old)) = bound.first() else {
+            return Ok(Response::new(v2::RotateRootReply { envelope: as_of, firms }));
+        };
+        let rotate = RotateRoot { old, new, by: by.clone() };
+        let reply = self.command(Command::RotateRoot(rotate)).await?;
+        tracing::info!(%by, old_root, new_root, ?firms, "vendor root rotated");
+        Ok(Response::new(v2::RotateRootReply { envelope: envelope(&reply), firms }))
+    }
+}
+
+fn license_roots(ledger: &Ledger) -> Vec<v2::LicenseRoot> {
+    let ids = ledger.licenses().into_iter().map(|license| license.terms.license);
+    ids.filter_map(|id| {
+        let fingerprint = fingerprint(&ledger.license_root(id)?);
+        Some(v2::LicenseRoot { license: id.to_string(), fingerprint })
+    })
+    .collect()
+}
