@@ -65,7 +65,9 @@ impl Failure {
     pub fn reading(what: &str, path: &Path, error: &io::Error) -> Self {
         let message = format!("cannot read the {what} {}: {error}", path.display());
         match error.kind() {
-            io::ErrorKind::NotFound | io::ErrorKind::IsADirectory => Self::usage(message),
+            io::ErrorKind::NotFound | io::ErrorKind::IsADirectory | io::ErrorKind::FileTooLarge => {
+                Self::usage(message)
+            }
             _ => Self::failed(message),
         }
     }

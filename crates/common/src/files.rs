@@ -1,6 +1,6 @@
 //! Writing files: secrets stay their owner's, nothing is overwritten unasked.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -77,20 +77,39 @@ pub fn private_dir(what: &str, path: &Path) -> Result<(), Failure> {
         .map_err(|error| Failure::writing(what, path, &error))
 }
 
-/// Reads a whole file of at most `bytes_max`.
-pub fn read(what: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure> {
-    use std::io::Read;
-    let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(bytes_max + 1).read_to_end(&mut bytes))
-        .map_err(|error| Failure::reading(what, path, &error))?;
-    if bytes.len() as u64 > bytes_max {
-        return Err(Failure::usage(format!(
-            "{} is larger than {bytes_max} bytes; it is not a {what}",
-            path.display()
-        )));
+/// Adds a `.gitignore` for `*.key` to a directory of private keys, unless it has one.
+pub fn ignore_keys_in_git(dir: &Path) -> Result<(), Failure> {
+    let path = dir.join(".gitignore");
+    match create(&path, b"*.key\n", Access::Shared) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            Err(Failure::writing("file", &path, &error))
+        }
+        _ => Ok(()),
     }
-    Ok(bytes)
+}
+
+/// Reads a whole file of at most `bytes_max`. A Trine file in the text form is converted
+/// to the binary form.
+pub fn read(what: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure> {
+    input::to_binary(&read_raw(what, path, bytes_max)?)
+        .map(Vec::from)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+}
+
+/// Reads a UTF-8 or UTF-16 text file of at most `bytes_max`. Invalid bytes, such as those
+/// of a Latin-1 comment, become U+FFFD.
+pub fn read_text(what: &str, path: &Path, bytes_max: u64) -> Result<String, Failure> {
+    Ok(String::from_utf8_lossy(&input::to_utf8(&read_raw(what, path, bytes_max)?)).into_owned())
+}
+
+/// Reads a whole file of at most `bytes_max` without converting it.
+pub fn read_raw(what: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure> {
+    input::read(path, bytes_max).map_err(|error| Failure::reading(what, path, &error))
+}
+
+/// What to write for a binary Trine file: its text form if `armor` is set.
+pub fn armored_if(armor: bool, binary: &[u8]) -> Vec<u8> {
+    if armor { input::to_armor(binary).into_bytes() } else { binary.to_vec() }
 }
 
 fn already_there(what: &str, path: &Path) -> Failure {

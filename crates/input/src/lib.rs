@@ -1,7 +1,16 @@
 //! Files and paths that users supply.
+//!
+//! [`read`] is the bounded reader for all of them. The other functions are pure: they undo
+//! what editors and mail do to a file, so that the decoders behind them can stay strict.
 
 #![forbid(unsafe_code)]
 
+mod armor;
+mod file;
 mod place;
+mod text;
 
+pub use armor::{ArmorError, to_armor, to_binary};
+pub use file::{read, read_text};
 pub use place::place;
+pub use text::{BOM, to_pem, to_utf8};
