@@ -36,6 +36,9 @@ pub use {
 
 /// Parses the command line, does what it asks, says how it went.
 pub fn main(world: World) -> ExitCode {
+    if let Some(exit) = commands::run::internal_main() {
+        return exit;
+    }
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return not_understood(&error),

@@ -25,6 +25,16 @@ impl Hold {
         Self { counted_from: sent, whole }
     }
 
+    /// When the request that granted or renewed the lease was sent.
+    pub fn start(&self) -> Moment {
+        self.counted_from
+    }
+
+    /// How long the lease lasts from [`start`](Self::start), with no margin for clock drift.
+    pub fn length(&self) -> Duration {
+        self.whole
+    }
+
     /// When the application must have stopped: at 90 % of the hold.
     pub fn until(&self) -> Moment {
         self.counted_from + self.whole.mul_f64(0.9)

@@ -102,6 +102,7 @@ pub struct Seat {
     core: Arc<Core>,
     grant: Grant,
     standing: watch::Receiver<Standing>,
+    hold: watch::Receiver<Hold>,
     keeper: Option<AbortOnDropHandle<()>>,
     /// Whether dropping it gives it back.
     owed: bool,
@@ -111,9 +112,10 @@ impl Seat {
     pub(crate) fn take(core: Arc<Core>, grant: Grant, hold: Hold) -> Self {
         let (tell, standing) = watch::channel(Standing::Held { until: hold.until() });
         let ticket = Ticket { lease: grant.lease, token: grant.token };
-        let keeper = Keeper { core: Arc::clone(&core), ticket, hold, why: None, tell };
+        let (renewed, latest_hold) = watch::channel(hold);
+        let keeper = Keeper { core: Arc::clone(&core), ticket, hold, why: None, tell, renewed };
         let keeper = Some(core.spawn(keeper.keep()));
-        Self { core, grant, standing, keeper, owed: true }
+        Self { core, grant, standing, hold: latest_hold, keeper, owed: true }
     }
 
     /// Returns at once if the hold is good. An answer that took longer than the
@@ -153,6 +155,12 @@ impl Seat {
     /// The fencing token: rises with every grant, names the seat to operators.
     pub fn token(&self) -> u64 {
         self.grant.token
+    }
+
+    /// The time covered by the grant or the latest renewal, for planning a shutdown.
+    /// [`standing`](Self::standing) says whether the seat may be used.
+    pub fn hold(&self) -> Hold {
+        *self.hold.borrow()
     }
 
     /// How the seat stands at this moment.
@@ -277,6 +285,7 @@ struct Keeper {
     /// What the last renewal met, until one succeeds.
     why: Option<Failure>,
     tell: watch::Sender<Standing>,
+    renewed: watch::Sender<Hold>,
 }
 
 impl Keeper {
@@ -293,6 +302,7 @@ impl Keeper {
             match renewed {
                 Ok(hold) => {
                     self.hold = self.hold.or_later(hold);
+                    self.renewed.send_replace(self.hold);
                     self.why = None;
                     failures = 0;
                     due = self.hold.renew_at(self.core.bits());

@@ -10,7 +10,8 @@ use common::dates::{parse_duration, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
-use trine_client::{LeaseId, Place, Seat};
+use trine_client::clock::{BootClock, Clock};
+use trine_client::{AcquireError, LeaseId, Place, Reason, Seat};
 
 use super::Call;
 
@@ -52,14 +53,14 @@ pub(super) struct Name {
 }
 
 /// How a seat is wanted; `trine run` takes the same flags.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub(super) struct Wish {
     /// How long the lease lasts without renewal: 1s to 24h
     #[arg(long, default_value = "60s", value_parser = parse_duration)]
-    ttl: Duration,
-    /// How long to wait in the queue when all seats are taken: up to 24h
+    pub(super) ttl: Duration,
+    /// Wait this long for a free seat or for the cluster to come back: up to a day
     #[arg(long, value_name = "TIME", value_parser = parse_duration)]
-    wait: Option<Duration>,
+    pub(super) wait: Option<Duration>,
     /// Holder name shown to operators [default: user@host]
     #[arg(long, value_name = "NAME")]
     pub(super) holder: Option<String>,
@@ -96,9 +97,16 @@ impl Acquire {
         connection::runtime()?.block_on(async {
             let connection = Connection::find(&call.global, Purpose::Application).await?;
             let holder = self.wish.holder.clone().unwrap_or_else(default_holder);
-            let seat =
-                take(&connection, call.console, &self.product, &self.wish, &holder, &self.name)
-                    .await?;
+            let seat = take(
+                &connection,
+                call.console,
+                &self.product,
+                &self.wish,
+                &holder,
+                &self.name,
+                connection::interrupted(),
+            )
+            .await?;
             let acquired = Acquired::of(&seat);
             // It outlives this process: that is what `acquire` is for.
             let _ = seat.detach();
@@ -139,7 +147,8 @@ impl Acquired {
     }
 }
 
-/// Takes a seat, showing the place while it waits. A signal gives it up.
+/// Acquires a seat, showing the queue position. Withdraws the request when `cancel`
+/// returns a signal number.
 pub(super) async fn take(
     connection: &Connection,
     console: Console,
@@ -147,22 +156,10 @@ pub(super) async fn take(
     wish: &Wish,
     holder: &str,
     name: &Name,
+    cancel: impl Future<Output = Result<i32, Failure>>,
 ) -> Result<Seat, Failure> {
-    let mut request = connection.client.acquire(product).ttl(wish.ttl).holder(holder);
-    if let Some(version) = &wish.version {
-        request = request.version(version);
-    }
-    if let Some(wait) = wish.wait {
-        request = request.wait(wait).on_place(move |place| show_place(console, place));
-    }
-    if let Some(id) = name.id {
-        request = request.id(id);
-    }
-    if let Some(not_after) = name.not_after {
-        request = request.not_after_ms(not_after);
-    }
     let given_up = tokio::select! {
-        taken = request.send() => {
+        taken = request(connection, console, product, wish, holder, name) => {
             return match taken {
                 Ok(seat) => Ok(seat),
                 Err(error) => {
@@ -172,7 +169,7 @@ pub(super) async fn take(
                 }
             };
         }
-        signal = connection::interrupted() => signal?,
+        signal = cancel => signal?,
     };
     let withdrawn = match name.id {
         // The library leaves a request alone that it did not name.
@@ -190,6 +187,61 @@ pub(super) async fn take(
             "canceled, but the cluster did not confirm it; a seat may be held until its TTL expires"
         },
     ))
+}
+
+/// Sends the request, and repeats it during an outage until `--wait` has passed.
+async fn request(
+    connection: &Connection,
+    console: Console,
+    product: &str,
+    wish: &Wish,
+    holder: &str,
+    name: &Name,
+) -> Result<Seat, AcquireError> {
+    const PAUSE: Duration = Duration::from_secs(1);
+    const ATTEMPT_MAX: Duration = Duration::from_secs(10);
+    let mut wait = wish.wait.unwrap_or_default();
+    let end = BootClock.now() + wait;
+    let mut is_retry = false;
+    loop {
+        let mut request = connection.client.acquire(product).ttl(wish.ttl).holder(holder);
+        request = request.wait(wait).on_place(move |place| show_place(console, place));
+        if let Some(version) = &wish.version {
+            request = request.version(version);
+        }
+        if let Some(id) = name.id {
+            request = request.id(id);
+        }
+        if let Some(not_after) = name.not_after {
+            request = request.not_after_ms(not_after);
+        }
+        if is_retry {
+            request = request.patience(wait.clamp(PAUSE, ATTEMPT_MAX));
+        }
+        let error = match request.send().await {
+            Ok(seat) => return Ok(seat),
+            Err(error) => error,
+        };
+        // An id that may have reached the ledger cannot be used with another deadline.
+        let may_repeat = name.id.is_none() || matches!(error, AcquireError::NotDone(_));
+        let failure = connection.not_acquired(&error);
+        let left = end.since(BootClock.now());
+        if left.is_zero() || !may_repeat || !is_outage(&failure) {
+            return Err(error);
+        }
+        if !is_retry {
+            console.progress(format_args!("trine: {}; retrying", failure.message()));
+        }
+        tokio::time::sleep(PAUSE.min(left)).await;
+        (wait, is_retry) = (end.since(BootClock.now()), true);
+    }
+}
+
+/// Whether the cluster is down, or is starting and does not serve yet.
+pub(super) fn is_outage(failure: &Failure) -> bool {
+    let starting = [Reason::SharesMissing, Reason::NotFormed, Reason::Restoring, Reason::Restored];
+    failure.exit() == Exit::Unreachable
+        || starting.iter().any(|reason| reason.as_str() == failure.reason())
 }
 
 /// How long a command waits at its end for releases and withdrawals in the background.

@@ -1,168 +1,264 @@
-//! `trine run`: a program that runs while a seat is held.
+//! `trine run`: runs a program while a seat is held.
+//!
+//! Two processes share the work. The wrapper, which the user started, holds the seat
+//! and receives signals. Its child, the supervisor, starts the program and tracks the
+//! job: the program and all its descendants. Each kills the job if the other dies.
 
-mod program;
+mod job;
+mod lease;
+mod protocol;
+mod signals;
+mod supervisor;
+mod tree;
 
 use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
+use std::pin::pin;
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::terminal::Console;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use common::dates::parse_duration;
 use common::exit::Exit;
 use common::failure::Failure;
 use nix::sys::signal::Signal;
-use tokio::time::Instant;
-use trine_client::{Loss, Seat, Standing};
+use trine_client::Reason;
+use trine_client::clock::{BootClock, Clock};
 
-use self::program::{Program, Signals};
+use self::job::{Control, Job, Program};
+use self::lease::Lease;
+use self::protocol::Report;
+use self::signals::Signals;
+pub(crate) use self::supervisor::internal_main;
 use super::Call;
-use super::acquire::{self, Name, SETTLE_MAX, Wish};
+use super::acquire::{self, Name, Wish};
+
+const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 
 /// Hold a seat while a program runs
 ///
-/// Takes a seat, keeps it renewed, runs the program, and gives the seat back
-/// whatever way the program ends. If the seat is lost, the program is asked to
-/// end (SIGTERM) and, after a grace, made to (SIGKILL).
+/// Acquires a seat, runs the program, renews the seat, and releases it when the
+/// program ends. If the seat is lost, the program and all its descendants get
+/// SIGTERM, then SIGKILL before the lease expires. They are also killed if
+/// `trine` itself is killed.
 ///
-/// The program finds in its environment: TRINE_PRODUCT, TRINE_LICENSE,
-/// TRINE_TOKEN (the seat's number, which rises with every grant),
-/// TRINE_FEATURE_MAP and TRINE_FEATURE_TEXT.
+/// The program's environment has TRINE_PRODUCT, TRINE_LICENSE, TRINE_TOKEN (the
+/// seat number, which increases with every grant), TRINE_FEATURE_MAP and
+/// TRINE_FEATURE_TEXT.
 ///
-/// SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on. On a
-/// terminal the program is in the foreground as if it had been started alone:
-/// Ctrl-C reaches it from the terminal, once. Without a terminal it gets a
-/// process group of its own, and signals go to the whole group. Should `trine`
-/// itself be killed with SIGKILL, the program goes on and the seat ends by its
-/// time to live.
+/// Signals are forwarded to the program. Ctrl-C, Ctrl-Z and nohup work as usual.
+/// A job that was stopped for longer than the TTL continues once it has a seat
+/// again.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine run cad-pro -- ./render scene.cad
-  trine run cad-pro --wait 10m -- ./nightly-build.sh
+  trine run cad-pro --wait 10m --no-seat-exit-code 75 -- ./nightly-build.sh
   trine run cad-pro --ttl 5m --grace 30s -- ./solver --save-on-term
+  trine run cad-pro --on-loss suspend -- ./solver
+  trine run cad-pro --wait-descendants -- ./launcher
   trine run cad-pro -- sh -c 'echo seat $TRINE_TOKEN'
 
 The exit code is the program's, or 128 + signal; 3 or 4 when the seat was lost;
-2, 3, 4 or 5 when no seat was taken and the program did not run.")]
+2, 3, 4 or 5 when no seat was acquired and the program did not run.")]
 pub struct Run {
     /// The product
     product: String,
     #[command(flatten)]
     wish: Wish,
-    /// How long the program may take to end after the seat is lost
-    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = parse_duration)]
-    grace: Duration,
+    /// Time between SIGTERM and SIGKILL; at most a quarter of the TTL when the seat is lost
+    /// [default: 10s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    grace: Option<Duration>,
+    /// What to do with the job when its seat is lost
+    #[arg(long, value_enum, default_value_t = OnLoss::Terminate, value_name = "ACTION")]
+    on_loss: OnLoss,
+    /// Hold the seat until all descendants of the program have ended
+    #[arg(long)]
+    wait_descendants: bool,
+    /// Exit with this code (0 to 255) if the program did not start because no seat was free
+    /// or the cluster was unavailable
+    #[arg(long, value_name = "CODE")]
+    no_seat_exit_code: Option<u8>,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum OnLoss {
+    /// Send SIGTERM, then SIGKILL
+    Terminate,
+    /// Stop the job until it has a seat again; --wait, if given, limits the time
+    Suspend,
 }
 
 impl Run {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         connection::runtime()?.block_on(async {
             let connection = Connection::find(&call.global, Purpose::Application).await?;
-            // Caught from before the seat is taken: from then on nothing may
-            // end this process without giving it back.
-            let mut signals = Signals::catch()?;
-            let holder = self.wish.holder.clone().unwrap_or_else(|| self.holder());
-            let wish = &self.wish;
-            let seat = acquire::take(
-                &connection,
-                call.console,
-                &self.product,
-                wish,
-                &holder,
-                &Name::default(),
-            )
-            .await?;
-            let ended = self.while_held(&seat, &mut signals, call.console).await;
-            give_back(seat, call.console).await;
-            ended
+            let signals = Signals::block()?;
+            let result = self.with_seat(&connection, &signals, call.console).await;
+            // A shell leaves a loop or script only if its child died by SIGINT.
+            signals::unblock_interrupt();
+            match result {
+                Ok(status) => {
+                    if status.signal() == Some(Signal::SIGINT as i32) {
+                        signals::raise_interrupt();
+                    }
+                    Ok(exit_of(status))
+                }
+                Err(failure)
+                    if failure.reason() == "SIGNAL"
+                        && failure.exit() == Exit::of_signal(Signal::SIGINT as i32) =>
+                {
+                    call.console.failure(&failure);
+                    signals::raise_interrupt();
+                    Ok(failure.exit())
+                }
+                Err(failure) => Err(failure),
+            }
         })
     }
 
-    async fn while_held(
+    async fn with_seat(
         &self,
-        seat: &Seat,
-        signals: &mut Signals,
+        connection: &Connection,
+        signals: &Signals,
         console: Console,
-    ) -> Result<Exit, Failure> {
-        let mut program = Program::start(&self.command, seat.grant())?;
-        let mut standings = seat.watch();
-        let mut loss: Option<(Failure, Instant)> = None;
-        let mut killed = false;
-        let status = loop {
-            let grace_over = loss.as_ref().map(|(_, at)| *at);
+    ) -> Result<ExitStatus, Failure> {
+        lease::warn_of_short_ttl(self, console);
+        let (holder, name) = (self.holder(), Name::default());
+        let cancel = signals.termination();
+        let seat =
+            acquire::take(connection, console, &self.product, &self.wish, &holder, &name, cancel)
+                .await
+                .map_err(|failure| self.no_seat(failure))?;
+        let program = Program { executable: &self.command[0], argv: &self.command };
+        let started = signals.discard_pending().and_then(|()| Job::start(&program, &seat, signals));
+        let mut lease = Lease::new(self, connection, console, seat);
+        let result = match started {
+            Ok((mut job, control)) => {
+                let result = self.follow(&mut job, &control, &mut lease, signals, console).await;
+                job.finish(control).await;
+                result
+            }
+            Err(failure) => Err(failure),
+        };
+        lease.release().await;
+        result
+    }
+
+    /// Forwards signals and enforces the lease until the job is over.
+    async fn follow(
+        &self,
+        job: &mut Job,
+        control: &Control,
+        lease: &mut Lease<'_>,
+        signals: &Signals,
+        console: Console,
+    ) -> Result<ExitStatus, Failure> {
+        let mut enforcing = pin!(lease.enforce(control));
+        let (mut status, mut loss, mut cancelled_by) = (None, None, None);
+        let (mut started, mut shutting_down, mut only_descendants) = (false, false, false);
+        loop {
             tokio::select! {
-                status = program.wait() => break status?,
-                signal = signals.next() => program.pass_on(signal),
-                standing = seat.must_stop(), if loss.is_none() => {
-                    let failure = lost(&self.product, &standing);
-                    console.note(format_args!("trine: {failure}; asking the program to end"));
-                    program.signal(Signal::SIGTERM);
-                    loss = Some((failure, Instant::now() + self.grace));
-                }
-                () = until(grace_over), if !killed => {
-                    console.note("trine: the grace is over; killing the program");
-                    program.signal(Signal::SIGKILL);
-                    killed = true;
-                }
-                Ok(()) = standings.changed(), if loss.is_none() => {
-                    if let Standing::AtRisk { why, .. } = &*standings.borrow_and_update() {
-                        console.note(format_args!("trine: the seat is not renewed ({}); still trying", why.message));
+                // A signal is handled before the exit that it caused.
+                biased;
+                received = signals.next() => {
+                    let received = received?;
+                    let signal = received.signal;
+                    let terminates = signals.terminates(signal);
+                    if signal == Signal::SIGCHLD {
+                        tree::reap();
+                    } else if terminates && control.is_suspended() {
+                        // Without a seat the job may not run its signal handlers.
+                        cancelled_by = Some(signal);
+                        control.terminate(BootClock.now());
+                    } else if terminates && only_descendants {
+                        cancelled_by = Some(signal);
+                        control.terminate(BootClock.now() + self.grace());
+                    } else {
+                        shutting_down |= terminates && signal == Signal::SIGTERM;
+                        control.forward(signal, started && received.from_terminal);
                     }
                 }
+                report = job.report() => match report? {
+                    Report::Starting => started = true,
+                    Report::CannotStart { errno } => {
+                        return Err(job::cannot_start(&self.command[0], errno));
+                    }
+                    Report::Exited { wait_status, has_descendants } => {
+                        let exited = *status.insert(ExitStatus::from_raw(wait_status));
+                        if !has_descendants || loss.is_some() {
+                            continue;
+                        }
+                        if shutting_down || exited.signal().is_some() || control.is_suspended() {
+                            control.terminate(BootClock.now() + self.grace());
+                        } else if self.wait_descendants {
+                            only_descendants = true;
+                        } else {
+                            control.detach();
+                            console.progress("trine: the program left processes running without a seat; use --wait-descendants to hold the seat for them");
+                        }
+                    }
+                    Report::GraceOver => {
+                        console.note("trine: the grace period is over; killing the job");
+                    }
+                    Report::Done => break,
+                },
+                failure = &mut enforcing, if loss.is_none() => loss = Some(failure),
             }
-        };
-        match loss {
-            Some((failure, _)) => Err(failure),
-            None => Ok(program::exit_of(status)),
+        }
+        match (loss, cancelled_by) {
+            (Some(failure), _) => Err(failure),
+            (None, Some(signal)) => Ok(ExitStatus::from_raw(signal as i32)),
+            (None, None) => status.ok_or_else(|| Failure::failed("the program has no exit status")),
         }
     }
 
-    /// `user@host: program`, cut to what the protocol takes.
+    /// Applies `--no-seat-exit-code` to failures that a later attempt may not meet.
+    fn no_seat(&self, failure: Failure) -> Failure {
+        let is_busy = [
+            Reason::NoSeatFree,
+            Reason::WaitedInVain,
+            Reason::QueueFull,
+            Reason::TooManySeats,
+            Reason::StationHolds,
+            Reason::LedgerFull,
+        ]
+        .iter()
+        .any(|reason| reason.as_str() == failure.reason());
+        match self.no_seat_exit_code {
+            Some(code) if is_busy || acquire::is_outage(&failure) => {
+                failure.with_exit(Exit::Program(code))
+            }
+            _ => failure,
+        }
+    }
+
+    fn grace(&self) -> Duration {
+        self.grace.unwrap_or(GRACE_DEFAULT)
+    }
+
+    /// `--holder`, or `user@host: program` cut to the protocol's limit.
     fn holder(&self) -> String {
-        let program = self.command.first().map(|word| word.to_string_lossy()).unwrap_or_default();
-        let mut holder = format!("{}: {program}", acquire::default_holder());
-        while holder.len() > 128 {
-            holder.pop();
-        }
-        holder
+        self.wish.holder.clone().unwrap_or_else(|| {
+            let mut holder =
+                format!("{}: {}", acquire::default_holder(), self.command[0].display());
+            holder.truncate(holder.floor_char_boundary(128));
+            holder
+        })
     }
 }
 
-async fn until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
-    }
-}
-
-fn lost(product: &str, standing: &Standing) -> Failure {
-    match standing {
-        Standing::Lost(loss @ (Loss::Revoked(why) | Loss::Ended(why))) => {
-            Failure::refused(why.reason.as_str(), format!("the seat of {product} is lost: {loss}"))
-        }
-        Standing::Overdue { why: Some(why) } => Failure::unreachable(
-            why.reason.as_str(),
-            format!("the seat of {product} could not be renewed in time: {}", why.message),
-        ),
-        _ => Failure::unreachable(
-            "NO_ANSWER",
-            format!("the seat of {product} could not be renewed in time"),
-        ),
-    }
-}
-
-async fn give_back(seat: Seat, console: Console) {
-    let token = seat.token();
-    if matches!(seat.standing(), Standing::Lost(_)) {
-        return;
-    }
-    let released = tokio::time::timeout(SETTLE_MAX, seat.release()).await;
-    if !matches!(released, Ok(Ok(()))) {
-        console.note(format_args!("trine: giving back seat {token} was not confirmed; it ends by its time to live at the latest"));
+fn exit_of(status: ExitStatus) -> Exit {
+    match (status.code(), status.signal()) {
+        (Some(code), _) => Exit::Program(u8::try_from(code).unwrap_or(u8::MAX)),
+        (None, Some(signal)) => Exit::of_signal(signal),
+        (None, None) => Exit::Failed,
     }
 }

@@ -1,5 +1,10 @@
 //! `trine run`: a seat is held exactly while a program runs.
 
+mod descendants;
+mod no_seat;
+mod shell;
+mod support;
+
 use nix::sys::signal::Signal;
 
 use super::caller::{Running, eventually};
@@ -89,7 +94,7 @@ fn the_seat_is_renewed_while_the_program_runs() {
 fn a_program_whose_seat_is_revoked_is_asked_to_end_and_then_made_to() {
     let cluster = shared();
     cluster.license("taken-away", 2);
-    let flags = ["taken-away", "--ttl", "3s", "--grace", "1s", "--holder"];
+    let flags = ["taken-away", "--ttl", "4s", "--grace", "1s", "--holder"];
     let polite = "trap 'echo saved; exit 0' TERM; echo ready; while :; do sleep 0.05; done";
     let deaf = "trap '' TERM; echo ready; while :; do sleep 0.05; done";
     let polite = script(cluster, &[&flags[..], &["polite"]].concat(), polite);
@@ -103,7 +108,7 @@ fn a_program_whose_seat_is_revoked_is_asked_to_end_and_then_made_to() {
     assert!(!polite.said.contains("killing"), "{}", polite.said);
     let deaf = deaf.finish();
     assert_eq!(deaf.code, 3, "{}", deaf.said);
-    assert!(deaf.said.contains("the grace is over; killing the program"), "{}", deaf.said);
+    assert!(deaf.said.contains("killing the job"), "{}", deaf.said);
     eventually("both seats are free", || cluster.held("taken-away").is_empty().then_some(()));
 }
 

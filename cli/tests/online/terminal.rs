@@ -2,10 +2,14 @@
 
 use std::io::{Read, Write};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+
+use super::caller::PATIENCE;
 
 /// A command on a terminal of its own, which script(1) makes.
 pub(crate) struct Terminal {
     child: Child,
+    output: Receiver<String>,
     /// All that it has shown.
     pub(crate) seen: String,
 }
@@ -14,25 +18,38 @@ impl Terminal {
     /// None where there is no script(1).
     pub(crate) fn open(typed: &Command) -> Option<Self> {
         let words = [typed.get_program()].into_iter().chain(typed.get_args());
-        let line: Vec<String> = words.map(|word| format!("'{}'", word.to_string_lossy())).collect();
+        let line: Vec<String> = words
+            .map(|word| format!("'{}'", word.to_string_lossy().replace('\'', r"'\''")))
+            .collect();
         // Tests that run in the background have Ctrl-C ignored, and hand that on.
         let line = format!("exec env --default-signal=INT {}", line.join(" "));
         let mut command = Command::new("script");
         command.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
         command.env_clear().current_dir(typed.get_current_dir().expect("a directory"));
         command.envs(typed.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
-        Some(Self { child: child.ok()?, seen: String::new() })
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().ok()?;
+        let mut screen = child.stdout.take().expect("it is piped");
+        let (sender, output) = channel();
+        std::thread::spawn(move || {
+            let mut buffer = [0; 4096];
+            while let Ok(read @ 1..) = screen.read(&mut buffer) {
+                let _ = sender.send(String::from_utf8_lossy(&buffer[..read]).into_owned());
+            }
+        });
+        Some(Self { child, output, seen: String::new() })
+    }
+
+    /// Waits for more output. False once the terminal has closed.
+    fn read(&mut self) -> bool {
+        let text = self.output.recv_timeout(PATIENCE);
+        assert_ne!(text, Err(RecvTimeoutError::Timeout), "no output after: {}", self.seen);
+        text.map(|text| self.seen.push_str(&text)).is_ok()
     }
 
     /// Reads until it shows this; gives all it has shown.
     pub(crate) fn until(&mut self, words: &str) -> String {
-        let mut some = [0; 256];
         while !self.seen.contains(words) {
-            let screen = self.child.stdout.as_mut().expect("it is piped");
-            let read = screen.read(&mut some).expect("a terminal shows");
-            assert!(read > 0, "it ended without {words:?}: {}", self.seen);
-            self.seen.push_str(&String::from_utf8_lossy(&some[..read]));
+            assert!(self.read(), "it ended without {words:?}: {}", self.seen);
         }
         self.seen.clone()
     }
@@ -47,10 +64,7 @@ impl Terminal {
 
     /// Its exit code.
     pub(crate) fn ends(&mut self) -> i32 {
-        let mut rest = Vec::new();
-        let screen = self.child.stdout.as_mut().expect("it is piped");
-        screen.read_to_end(&mut rest).expect("a terminal shows");
-        self.seen.push_str(&String::from_utf8_lossy(&rest));
+        while self.read() {}
         self.child.wait().expect("it ends").code().expect("by itself")
     }
 }

@@ -83,6 +83,11 @@ impl Failure {
         self
     }
 
+    /// Replaces the exit code.
+    pub fn with_exit(self, exit: Exit) -> Self {
+        Self { exit, ..self }
+    }
+
     /// Adds another way out, beside what is to be done next.
     pub fn or(mut self, way: &str) -> Self {
         self.next = Some(match self.next {

@@ -1,0 +1,145 @@
+//! The wrapper's handle on the job: starts the supervisor and exchanges messages with it.
+
+use std::cell::Cell;
+use std::ffi::{OsStr, OsString};
+use std::io::{self, PipeWriter};
+use std::os::fd::AsRawFd;
+use std::process::Child;
+use std::time::Duration;
+
+use common::failure::Failure;
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
+use nix::sys::prctl;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use trine_client::Seat;
+use trine_client::clock::{BootClock, Clock, Moment};
+
+use super::protocol::{self, Order, Receiver, Report, SUPERVISE, Setup};
+use super::signals::Signals;
+use super::tree;
+
+/// What to execute. It inherits every descriptor that is not close-on-exec.
+pub(super) struct Program<'a> {
+    /// Looked up in `PATH` unless it contains a slash.
+    pub(super) executable: &'a OsStr,
+    /// The arguments, starting with `argv[0]`.
+    pub(super) argv: &'a [OsString],
+}
+
+pub(super) struct Job {
+    supervisor: Child,
+    reports: Receiver,
+    /// Processes inherited from a shell that executed the wrapper. They are not part of the job.
+    unrelated: Vec<Pid>,
+    done: bool,
+}
+
+/// Sends orders to the supervisor. Dropping it kills the job.
+pub(super) struct Control {
+    orders: PipeWriter,
+    run_until: Cell<Moment>,
+}
+
+impl Job {
+    pub(super) fn start(
+        program: &Program,
+        seat: &Seat,
+        signals: &Signals,
+    ) -> Result<(Self, Control), Failure> {
+        Self::spawn(program, seat, signals)
+            .map_err(|error| Failure::failed(format!("cannot start the job's supervisor: {error}")))
+    }
+
+    fn spawn(program: &Program, seat: &Seat, signals: &Signals) -> io::Result<(Self, Control)> {
+        prctl::set_child_subreaper(true)?;
+        let unrelated = if tree::reap() { tree::descendants() } else { Vec::new() };
+        let (their_orders, orders) = io::pipe()?;
+        let (reports, their_reports) = io::pipe()?;
+        fcntl(&their_orders, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        fcntl(&their_reports, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        let reports = Receiver::new(reports)?;
+        let (grant, run_until) = (seat.grant(), seat.hold().until());
+        let setup = Setup {
+            orders: their_orders.as_raw_fd(),
+            reports: their_reports.as_raw_fd(),
+            run_until: run_until.0,
+            unblock: signals.newly_blocked.clone(),
+        };
+        let supervisor = setup
+            .command(SUPERVISE)?
+            .arg(program.executable)
+            .args(program.argv)
+            .env("TRINE_PRODUCT", &grant.product)
+            .env("TRINE_LICENSE", &grant.license)
+            .env("TRINE_TOKEN", grant.token.to_string())
+            .env("TRINE_FEATURE_MAP", grant.feature_map.to_string())
+            .env("TRINE_FEATURE_TEXT", &grant.feature_text)
+            .spawn()?;
+        let control = Control { orders, run_until: Cell::new(run_until) };
+        Ok((Self { supervisor, reports, unrelated, done: false }, control))
+    }
+
+    /// The supervisor's next report. Cancel safe.
+    pub(super) async fn report(&mut self) -> Result<Report, Failure> {
+        let report = self.reports.next().await;
+        self.done |= matches!(report, Some(Report::Done));
+        report.ok_or_else(|| Failure::failed("the job's supervisor died, so the job was killed"))
+    }
+
+    /// Kills what is left of the job, unless it was detached, and waits until it is gone.
+    pub(super) async fn finish(mut self, control: Control) {
+        drop(control);
+        while !self.done && self.report().await.is_ok() {}
+        // It may have been reaped already.
+        let _ = self.supervisor.wait();
+        // The processes of a supervisor that died are our children now.
+        while !self.done
+            && tree::signal(tree::descendants_except(&self.unrelated), Signal::SIGKILL) > 0
+        {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            tree::reap();
+        }
+    }
+}
+
+impl Control {
+    /// Lets the job run until `until`, and keeps it stopped afterwards.
+    pub(super) fn run_until(&self, until: Moment) {
+        if self.run_until.replace(until) != until {
+            protocol::send(&self.orders, &Order::RunUntil(until.0));
+        }
+    }
+
+    pub(super) fn suspend(&self) {
+        self.run_until(Moment(Duration::ZERO));
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        BootClock.now() >= self.run_until.get()
+    }
+
+    pub(super) fn forward(&self, signal: Signal, from_terminal: bool) {
+        protocol::send(&self.orders, &Order::Forward { signal: signal as i32, from_terminal });
+    }
+
+    pub(super) fn terminate(&self, kill_at: Moment) {
+        protocol::send(&self.orders, &Order::Terminate { kill_at: kill_at.0 });
+    }
+
+    pub(super) fn detach(&self) {
+        protocol::send(&self.orders, &Order::Detach);
+    }
+}
+
+pub(super) fn cannot_start(program: &OsStr, errno: i32) -> Failure {
+    let error = io::Error::from_raw_os_error(errno);
+    let failure = Failure::usage(format!("cannot start {}: {error}", program.display()));
+    match error.kind() {
+        io::ErrorKind::NotFound => {
+            failure.next("check its path; the program and its arguments follow --")
+        }
+        io::ErrorKind::PermissionDenied => failure.next("check that it is an executable file"),
+        _ => failure,
+    }
+}

@@ -1,0 +1,88 @@
+//! Messages between the wrapper and the supervisor: JSON lines over two pipes.
+//!
+//! Both ends are the same executable, so the format is not versioned. Times are readings
+//! of the boot clock, which keeps counting while the machine sleeps.
+
+use std::io::{self, Write};
+use std::os::fd::{OwnedFd, RawFd};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::net::unix::pipe;
+
+/// The first argument of the supervisor.
+pub(super) const SUPERVISE: &str = "__supervise";
+/// The first argument of the process that becomes the program.
+pub(super) const EXEC: &str = "__exec";
+/// The supervisor's process name. It lacks "trine" so that it survives `pkill -9 trine`.
+pub(super) const PROCESS_NAME: &str = "seat-supervisor";
+
+/// The second argument of both. The executable and its argv follow.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) orders: RawFd,
+    pub(super) reports: RawFd,
+    pub(super) run_until: Duration,
+    /// The signals to unblock for the program.
+    pub(super) unblock: Vec<i32>,
+}
+
+impl Setup {
+    /// Runs this executable again, even if its file has been replaced since.
+    pub(super) fn command(&self, role: &str) -> io::Result<Command> {
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0(PROCESS_NAME).arg(role).arg(serde_json::to_string(self)?);
+        Ok(command)
+    }
+}
+
+/// From the wrapper. Closing the pipe kills the job.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Order {
+    /// Let the job run until this time, and keep it stopped afterwards.
+    RunUntil(Duration),
+    /// Forward a signal, unless the program got it from the terminal too.
+    Forward { signal: i32, from_terminal: bool },
+    /// Send SIGTERM now and SIGKILL at `kill_at`.
+    Terminate { kill_at: Duration },
+    /// Exit and leave the remaining processes running.
+    Detach,
+}
+
+/// To the wrapper.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Report {
+    /// The program's process exists and receives the terminal's signals.
+    Starting,
+    /// The program could not be executed.
+    CannotStart { errno: i32 },
+    /// The program has ended.
+    Exited { wait_status: i32, has_descendants: bool },
+    /// The job outlasted its grace period and was sent SIGKILL.
+    GraceOver,
+    /// Nothing is left to supervise.
+    Done,
+}
+
+/// Sends a message in one atomic write. A dead peer is noticed on the other pipe.
+pub(super) fn send(mut pipe: impl Write, message: &impl Serialize) {
+    let line = serde_json::to_string(message).expect("messages are plain data") + "\n";
+    let _ = pipe.write_all(line.as_bytes());
+}
+
+pub(super) struct Receiver(Lines<BufReader<pipe::Receiver>>);
+
+impl Receiver {
+    pub(super) fn new(pipe: impl Into<OwnedFd>) -> io::Result<Self> {
+        Ok(Self(BufReader::new(pipe::Receiver::from_owned_fd(pipe.into())?).lines()))
+    }
+
+    /// The next message, or `None` once the peer is gone. Cancel safe.
+    pub(super) async fn next<T: DeserializeOwned>(&mut self) -> Option<T> {
+        serde_json::from_str(&self.0.next_line().await.ok()??).ok()
+    }
+}

@@ -1,0 +1,127 @@
+//! Receives signals through a signalfd.
+//!
+//! Handlers would replace the dispositions that the program must inherit, such as the
+//! ignored SIGHUP of nohup. Linux queues a blocked signal even if it is ignored, and
+//! even for PID 1.
+
+use std::fmt::Display;
+use std::io;
+
+use common::failure::Failure;
+use nix::libc::SI_KERNEL;
+use nix::sys::signal::Signal::{
+    self, SIGALRM, SIGCHLD, SIGHUP, SIGINT, SIGPWR, SIGQUIT, SIGTERM, SIGURG, SIGUSR1, SIGUSR2,
+    SIGWINCH, SIGXCPU,
+};
+use nix::sys::signal::{SigSet, SigmaskHow, raise};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::{getpid, getsid};
+use procfs::process::Process;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::signal::unix::SignalKind;
+
+use super::tree;
+
+/// Forwarded signals that ask a job to end.
+pub(super) const TERMINATING: [Signal; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
+/// Forwarded signals whose meaning is up to the program.
+const NOTIFYING: [Signal; 7] = [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGPWR, SIGURG, SIGWINCH];
+
+/// The forwarded signals and SIGCHLD.
+pub(super) struct Signals {
+    fd: AsyncFd<SignalFd>,
+    /// Bit N - 1 is set if signal N was ignored at start.
+    ignored: u64,
+    /// The signals that were not already blocked at start.
+    pub(super) newly_blocked: Vec<i32>,
+}
+
+pub(super) struct Received {
+    pub(super) signal: Signal,
+    /// Whether the terminal sent it to the whole process group.
+    pub(super) from_terminal: bool,
+}
+
+impl Signals {
+    /// Call this before any other thread exists: threads inherit the signal mask.
+    #[expect(
+        deprecated,
+        reason = "the replacement for `with_interest` is unsafe; SignalFd owns its descriptor"
+    )]
+    pub(super) fn block() -> Result<Self, Failure> {
+        let status = Process::myself().and_then(|process| process.status()).map_err(|error| {
+            Failure::failed(format!("cannot read /proc/self/status: {error}"))
+                .next("mount /proc; `trine run` needs it to track the job")
+        })?;
+        // While SIGCHLD is ignored the kernel discards exit statuses. A handler undoes that.
+        drop(tokio::signal::unix::signal(SignalKind::child()).map_err(failed)?);
+        let set: SigSet = TERMINATING.into_iter().chain(NOTIFYING).chain([SIGCHLD]).collect();
+        let before = set.thread_swap_mask(SigmaskHow::SIG_BLOCK).map_err(failed)?;
+        let newly_blocked = set.iter().filter(|signal| !before.contains(*signal));
+        let fd = SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC);
+        Ok(Self {
+            fd: AsyncFd::with_interest(fd.map_err(failed)?, Interest::READABLE).map_err(failed)?,
+            ignored: status.sigign,
+            newly_blocked: newly_blocked.map(|signal| signal as i32).collect(),
+        })
+    }
+
+    pub(super) async fn next(&self) -> Result<Received, Failure> {
+        self.fd.async_io(Interest::READABLE, read).await.map_err(failed)
+    }
+
+    /// Whether `signal` asks the job to end and was not ignored at start.
+    pub(super) fn terminates(&self, signal: Signal) -> bool {
+        TERMINATING.contains(&signal) && self.ignored & (1 << (signal as i32 - 1)) == 0
+    }
+
+    /// Waits for a terminating signal and discards all others.
+    pub(super) async fn termination(&self) -> Result<i32, Failure> {
+        loop {
+            let signal = self.next().await?.signal;
+            tree::reap();
+            if self.terminates(signal) {
+                return Ok(signal as i32);
+            }
+        }
+    }
+
+    /// Discards the signals received so far. Fails if one of them is terminating.
+    pub(super) fn discard_pending(&self) -> Result<(), Failure> {
+        while let Ok(Received { signal, .. }) = read(self.fd.get_ref()) {
+            tree::reap();
+            if self.terminates(signal) {
+                let message = "interrupted before the program started";
+                return Err(Failure::signalled(signal as i32, message));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Lets SIGINT end this process again, including one that arrived during the release.
+pub(super) fn unblock_interrupt() {
+    let _ = SigSet::from(SIGINT).thread_unblock();
+}
+
+/// Ends this process by SIGINT. Returns if SIGINT is blocked or ignored, or this is PID 1.
+pub(super) fn raise_interrupt() {
+    let _ = raise(SIGINT);
+}
+
+fn read(fd: &SignalFd) -> io::Result<Received> {
+    let info = fd.read_signal()?.ok_or(io::ErrorKind::WouldBlock)?;
+    let signal = Signal::try_from(info.ssi_signo.cast_signed())?;
+    let reaches_group = match signal {
+        SIGINT | SIGQUIT | SIGWINCH => true,
+        // A hangup goes to the session leader alone, and to the group when the leader exits.
+        SIGHUP => getsid(None) != Ok(getpid()),
+        _ => false,
+    };
+    Ok(Received { signal, from_terminal: reaches_group && info.ssi_code == SI_KERNEL })
+}
+
+fn failed(error: impl Display) -> Failure {
+    Failure::failed(format!("cannot receive signals: {error}"))
+}

@@ -1,0 +1,218 @@
+//! The supervisor process: the parent of the program and the subreaper of the job.
+//!
+//! It runs in a session of its own and does no network or terminal IO, so it meets its
+//! deadlines while the wrapper is stopped, blocked or dead.
+
+use std::error::Error;
+use std::ffi::{CString, OsString};
+use std::fs::File;
+use std::io;
+use std::os::fd::RawFd;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, ExitCode};
+use std::time::Duration;
+
+use admin::connection;
+use nix::errno::Errno;
+use nix::sys::prctl;
+use nix::sys::signal::{SigSet, Signal, killpg};
+use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
+use nix::unistd::{Pid, close, getpgid, getpgrp, setsid};
+use trine_client::clock::{BootClock, Clock, Moment};
+
+use super::protocol::{self, EXEC, Order, PROCESS_NAME, Receiver, Report, SUPERVISE, Setup};
+use super::signals::{Signals, TERMINATING};
+use super::tree;
+
+/// Timers do not count while the machine sleeps, so the clock is read at least this often.
+const SLEEP_MAX: Duration = Duration::from_secs(1);
+/// How often SIGKILL is repeated, for processes that were forked during a scan.
+const KILL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Runs the internal role that the first argument names. `None` for any other command line.
+pub(crate) fn internal_main() -> Option<ExitCode> {
+    let mut arguments = std::env::args_os().skip(1);
+    let role = match arguments.next()?.to_str()? {
+        SUPERVISE => supervise,
+        EXEC => exec,
+        _ => return None,
+    };
+    let setup = serde_json::from_str(arguments.next()?.to_str()?).ok()?;
+    Some(role(&setup, &arguments.collect::<Vec<_>>()).unwrap_or_else(|error| {
+        eprintln!("trine: {PROCESS_NAME}: {error}");
+        ExitCode::FAILURE
+    }))
+}
+
+fn supervise(setup: &Setup, program: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
+    prctl::set_name(&CString::new(PROCESS_NAME)?)?;
+    prctl::set_child_subreaper(true)?;
+    connection::runtime()?.block_on(async {
+        let signals = Signals::block()?;
+        let orders = Receiver::new(File::open(path_of(setup.orders))?)?;
+        let reports = File::options().write(true).open(path_of(setup.reports))?;
+        close(setup.orders)?;
+        let mut command = setup.command(EXEC)?;
+        // On a terminal the program shares the wrapper's process group, for job control.
+        // Elsewhere it gets its own, so that a signal to the wrapper's group arrives once.
+        if File::open("/dev/tty").is_err() {
+            command.process_group(0);
+        }
+        let wrapper_group = getpgrp();
+        let program = command.args(program).spawn()?;
+        setsid()?;
+        let supervisor = Supervisor {
+            program: Some(program),
+            wrapper_group,
+            reports,
+            run_until: Moment(setup.run_until),
+            kill_at: Moment::NEVER,
+            suspended: false,
+            in_grace: false,
+        };
+        supervisor.run(orders, &signals).await?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Becomes the program. These steps would need unsafe code between fork and exec.
+fn exec(setup: &Setup, program: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
+    let [executable, name, arguments @ ..] = program else {
+        return Err("no program is given".into());
+    };
+    // In case the wrapper and the supervisor are killed together.
+    prctl::set_pdeathsig(Signal::SIGKILL)?;
+    let reports = File::options().write(true).open(path_of(setup.reports))?;
+    close(setup.reports)?;
+    protocol::send(&reports, &Report::Starting);
+    let unblock = setup.unblock.iter().map(|signal| Signal::try_from(*signal));
+    unblock.collect::<Result<SigSet, _>>()?.thread_unblock()?;
+    let error = Command::new(executable).arg0(name).args(arguments).exec();
+    protocol::send(&reports, &Report::CannotStart { errno: error.raw_os_error().ok_or(error)? });
+    Ok(ExitCode::FAILURE)
+}
+
+/// Opening this path gives an owned, close-on-exec copy of an inherited pipe.
+fn path_of(fd: RawFd) -> String {
+    format!("/proc/self/fd/{fd}")
+}
+
+struct Supervisor {
+    /// `None` once it has been reaped.
+    program: Option<Child>,
+    wrapper_group: Pid,
+    reports: File,
+    run_until: Moment,
+    kill_at: Moment,
+    suspended: bool,
+    in_grace: bool,
+}
+
+impl Supervisor {
+    async fn run(mut self, mut orders: Receiver, signals: &Signals) -> Result<(), Box<dyn Error>> {
+        let mut wrapper_lives = true;
+        while self.reap()? {
+            let next_check = self.enforce();
+            tokio::select! {
+                order = orders.next(), if wrapper_lives => match order {
+                    Some(Order::RunUntil(until)) => self.run_until = Moment(until),
+                    Some(Order::Forward { signal, from_terminal }) => {
+                        self.forward(Signal::try_from(signal)?, from_terminal);
+                    }
+                    Some(Order::Terminate { kill_at }) => self.terminate(Moment(kill_at)),
+                    Some(Order::Detach) => break,
+                    None => {
+                        wrapper_lives = false;
+                        self.kill_at = BootClock.now();
+                    }
+                },
+                // SIGCHLD also arrives when a shell continues a program that must stay stopped.
+                received = signals.next() => { received?; }
+                () = tokio::time::sleep(next_check.since(BootClock.now())) => {}
+            }
+        }
+        protocol::send(&self.reports, &Report::Done);
+        Ok(())
+    }
+
+    /// Kills, stops or continues the job as the deadlines require. Returns when to check again.
+    fn enforce(&mut self) -> Moment {
+        let now = BootClock.now();
+        if now >= self.kill_at {
+            tree::signal(self.pid(), Signal::SIGKILL);
+            tree::signal(tree::descendants(), Signal::SIGKILL);
+            if std::mem::take(&mut self.in_grace) {
+                protocol::send(&self.reports, &Report::GraceOver);
+            }
+            return now + KILL_INTERVAL;
+        }
+        let next_check = self.kill_at.min(now + SLEEP_MAX);
+        if now >= self.run_until {
+            tree::signal(self.pid(), Signal::SIGSTOP);
+            tree::stop_all();
+            self.suspended = true;
+            return next_check;
+        }
+        if std::mem::take(&mut self.suspended) {
+            tree::continue_all();
+        }
+        next_check.min(self.run_until)
+    }
+
+    fn terminate(&mut self, kill_at: Moment) {
+        if self.kill_at == Moment::NEVER && BootClock.now() < kill_at {
+            // A stopped job cannot fork a process that misses the signal. `enforce` continues it.
+            tree::stop_all();
+            tree::signal(tree::descendants(), Signal::SIGTERM);
+            (self.suspended, self.in_grace) = (true, true);
+        }
+        self.kill_at = self.kill_at.min(kill_at);
+    }
+
+    fn forward(&self, signal: Signal, from_terminal: bool) {
+        let in_wrapper_group = |pid: &Pid| getpgid(Some(*pid)) == Ok(self.wrapper_group);
+        let targets = match self.pid() {
+            Some(pid) if getpgid(Some(pid)) == Ok(pid) => {
+                // The group may have just ended.
+                let _ = killpg(pid, signal);
+                return;
+            }
+            _ if from_terminal => return,
+            // A shell does not pass these on to the command that it waits for.
+            Some(pid) if TERMINATING.contains(&signal) && in_wrapper_group(&pid) => {
+                tree::descendants().into_iter().filter(in_wrapper_group).collect()
+            }
+            Some(pid) => vec![pid],
+            None => tree::descendants(),
+        };
+        tree::signal(targets, signal);
+    }
+
+    /// Reaps children and reports the end of the program. Returns whether any child is left.
+    fn reap(&mut self) -> io::Result<bool> {
+        while let Some(program) = &mut self.program {
+            if let Some(status) = program.try_wait()? {
+                self.program = None;
+                let (wait_status, has_descendants) = (status.into_raw(), tree::reap());
+                protocol::send(&self.reports, &Report::Exited { wait_status, has_descendants });
+                break;
+            }
+            // Only `try_wait` may reap the program: nix cannot decode a real-time signal.
+            let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+            let candidates = match waitid(Id::All, peek).map(|status| status.pid()) {
+                Ok(None) => return Ok(true),
+                Ok(Some(pid)) => vec![pid],
+                Err(Errno::EINVAL) => tree::descendants(),
+                Err(error) => return Err(error.into()),
+            };
+            for orphan in candidates.into_iter().filter(|pid| Some(*pid) != self.pid()) {
+                let _ = waitpid(orphan, Some(WaitPidFlag::WNOHANG));
+            }
+        }
+        Ok(tree::reap())
+    }
+
+    fn pid(&self) -> Option<Pid> {
+        self.program.as_ref().map(|program| Pid::from_raw(program.id().cast_signed()))
+    }
+}

@@ -1,0 +1,84 @@
+//! Finds, signals and reaps the descendants of this process.
+//!
+//! A subreaper adopts orphans, so neither a double fork nor setsid leaves its tree.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nix::errno::Errno;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
+use nix::unistd::Pid;
+use procfs::ProcResult;
+use procfs::process::{Process, all_processes};
+
+/// Limits the scans of one [`stop_all`]: a process that we may not signal can fork for ever.
+const SCANS_MAX: usize = 16;
+
+/// All descendants, parents before their children.
+pub(super) fn descendants() -> Vec<Pid> {
+    descendants_except(&[])
+}
+
+/// The same without the subtrees of `excluded`.
+pub(super) fn descendants_except(excluded: &[Pid]) -> Vec<Pid> {
+    // /proc was readable at start, and the callers that stop or kill scan repeatedly.
+    scan(excluded).unwrap_or_default()
+}
+
+fn scan(excluded: &[Pid]) -> ProcResult<Vec<Pid>> {
+    let myself = Process::myself()?;
+    // /proc may belong to an outer PID namespace, which numbers processes differently.
+    let depth = myself.status()?.nspid.map_or(0, |ids| ids.len().saturating_sub(1));
+    let local_id = |id| match depth {
+        0 => Some(id),
+        _ => Process::new(id).ok()?.status().ok()?.nspid?.get(depth).copied(),
+    };
+    let mut children = BTreeMap::<i32, Vec<i32>>::new();
+    for stat in all_processes()?.flatten().filter_map(|process| process.stat().ok()) {
+        children.entry(stat.ppid).or_default().push(stat.pid);
+    }
+    let (mut found, mut parents) = (Vec::new(), vec![myself.pid]);
+    while let Some(parent) = parents.pop() {
+        for child in children.remove(&parent).unwrap_or_default() {
+            let pid = local_id(child).filter(|id| *id > 0).map(Pid::from_raw);
+            if let Some(pid) = pid.filter(|pid| !excluded.contains(pid)) {
+                found.push(pid);
+                parents.push(child);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns how many processes were signalled. The others have ended or belong to another user.
+pub(super) fn signal(processes: impl IntoIterator<Item = Pid>, signal: Signal) -> usize {
+    processes.into_iter().filter(|pid| kill(*pid, signal).is_ok()).count()
+}
+
+/// Stops all descendants, including those that are forked meanwhile.
+pub(super) fn stop_all() {
+    let mut stopped = BTreeSet::new();
+    for _ in 0..SCANS_MAX {
+        let new = descendants().into_iter().filter(|pid| stopped.insert(*pid));
+        if signal(new, Signal::SIGSTOP) == 0 {
+            break;
+        }
+    }
+}
+
+/// Continues children first, so that a shell in the job never sees them stopped.
+pub(super) fn continue_all() {
+    signal(descendants().into_iter().rev(), Signal::SIGCONT);
+}
+
+/// Reaps all children that have ended. Returns whether any child is left.
+pub(super) fn reap() -> bool {
+    loop {
+        match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
+            Ok(WaitStatus::StillAlive) => return true,
+            // nix reports EINVAL after reaping a child that died by a real-time signal.
+            Ok(_) | Err(Errno::EINVAL) => {}
+            Err(_) => return false,
+        }
+    }
+}
