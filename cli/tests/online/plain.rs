@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use nix::sys::signal::Signal;
 use pki::{Credentials, Pem, Shown, Trust};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -309,4 +311,73 @@ fn a_no_in_json_says_why_and_what_became_of_the_request() {
     }
     let (code, reason, ..) = asked("Reserve", json!({}));
     assert_eq!([code, reason], ["unimplemented", "UNKNOWN_CALL"]);
+}
+
+#[test]
+fn a_request_that_is_neither_grpc_nor_json_gets_an_http_error() {
+    let cluster = shared();
+    let port = cluster.servers().ports().client(Server::Balancer(1));
+    let way = Way { doors: [port; 2], tls: tls(cluster, Speech::Json), dialed: Arc::default() };
+    let acquire = "/trine.v1.Licensing/Acquire";
+    cluster.block_on(async {
+        let stream = way.dial().await.expect("a connection");
+        let (mut sender, driver) = http1::handshake(stream).await.expect("HTTP");
+        tokio::spawn(driver);
+        for (method, path, content_type, status, remedy) in [
+            ("POST", acquire, Some("application/x-www-form-urlencoded"), 415, "application/json"),
+            ("POST", acquire, Some("application/grpc-web"), 415, "application/json"),
+            ("POST", acquire, None, 415, "application/json"),
+            ("GET", acquire, Some("application/json"), 405, "POST"),
+            ("PUT", acquire, Some("application/grpc"), 405, "POST"),
+            ("GET", "/readyz", None, 404, "path"),
+        ] {
+            let mut request = http::Request::builder().method(method).uri(path);
+            if let Some(content_type) = content_type {
+                request = request.header("content-type", content_type);
+            }
+            let request = request.header("host", "trine").body("{}".to_owned()).expect("a request");
+            sender.ready().await.expect("the connection stays open");
+            let response = sender.send_request(request).await.expect("a response");
+            assert_eq!(response.status(), status, "{method} {path} {content_type:?}");
+            assert_eq!(response.headers().contains_key("allow"), status == 405);
+            let body = response.into_body().collect().await.expect("a body").to_bytes();
+            let body: Value = serde_json::from_slice(&body).expect("JSON");
+            assert!(body["message"].to_string().contains(remedy), "{body}");
+        }
+    });
+}
+
+/// Both followers freeze, and requests queue on a leader that has not noticed yet.
+#[test]
+fn stalled_replication_is_unavailable_and_not_overloaded() {
+    let cluster = Cluster::alone();
+    let tls = tls(&cluster, Speech::Json);
+    let release = json!({"lease": "000000000000000000000A==", "token": 7});
+    let stalled = (0..20).find_map(|_| {
+        let leader = Server::Node(cluster.leader());
+        let port = cluster.servers().ports().client(leader);
+        let way = Way { doors: [port; 2], tls: tls.clone(), dialed: Arc::default() };
+        let signal_others = |signal| {
+            for process in cluster.servers().running().filter(|it| it.server() != leader) {
+                process.signal(signal).expect("a signal");
+            }
+        };
+        let mut clients: [_; 12] = Default::default();
+        let mut call_all = || {
+            let (way, release) = (&way, &release);
+            cluster.block_on(join_all(clients.iter_mut().zip(0..).map(|(open, turn)| async move {
+                tokio::time::sleep(Duration::from_millis(3 * turn)).await;
+                call(way, open, "Release", release).await.expect_err("no such lease")
+            })))
+        };
+        call_all();
+        signal_others(Signal::SIGSTOP);
+        let errors = call_all();
+        signal_others(Signal::SIGCONT);
+        assert!(!errors.iter().any(|error| error.contains("OVERLOADED")), "{errors:?}");
+        errors.into_iter().find(|error| error.contains("stalled"))
+    });
+    let error: Value = serde_json::from_str(&stalled.expect("a stalled request")).expect("JSON");
+    let fields = ["code", "reason", "outcome"].map(|field| &error[field]);
+    assert_eq!(fields, ["unavailable", "NO_QUORUM", "not-done"]);
 }

@@ -284,8 +284,9 @@ pub(super) fn wrong_role(role: Role, call: &str) -> No {
 /// No such call.
 pub(super) fn no_such_call(path: &str) -> No {
     let path: String = path.chars().take(80).collect();
-    let message =
-        format!("this node does not know the call {path:?}; is it older than its caller?");
+    let message = format!(
+        "this node does not know the call {path:?}; check the path, and whether the node is older than its caller"
+    );
     No::new((Code::Unimplemented, "UNKNOWN_CALL"), message, NOT_DONE, [])
 }
 

@@ -6,14 +6,17 @@
 //! reason. It becomes that very call before the gate, so that who may make it, what
 //! it means and what became of it are the same.
 
+mod body;
+
 use std::sync::{Arc, OnceLock};
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use futures_util::{StreamExt as _, stream};
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use futures_util::stream;
+use http::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE};
+use http::request::Parts;
 use http::{HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt as _;
 use prost_reflect::prost::Message as _;
@@ -25,16 +28,13 @@ use serde_json::{Map, Value};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+use self::body::SharedBody;
 use super::error;
 use super::roles::Call;
 use crate::api::auth::code_name;
 
 /// In front of each message of gRPC: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
-
-/// Bytes beyond the limit that are still heard out: who is cut off while it still sends
-/// may never read why.
-const HEARD_OUT_BYTES: usize = 4 << 20;
 
 /// Every call there is, as its messages are described.
 pub(super) struct Calls {
@@ -62,17 +62,43 @@ impl Calls {
     }
 }
 
-/// Lets gRPC pass, and makes gRPC of a call in JSON.
+/// Lets gRPC pass, and answers any other request with an HTTP status and JSON.
 pub(super) async fn pass(
     State(calls): State<Arc<Calls>>,
     request: Request,
     next: Next,
 ) -> Response {
-    let is_json = request.headers().get(CONTENT_TYPE).is_some_and(is_json);
-    if !is_json || request.method() != Method::POST {
-        return next.run(request).await;
+    let (head, body) = request.into_parts();
+    if posts(&head, "application/grpc") || posts(&head, "application/grpc+proto") {
+        return next.run(Request::from_parts(head, body)).await;
     }
-    let path = request.uri().path();
+    let body = SharedBody::new(body);
+    let response = match posts(&head, "application/json") {
+        true => translate(&calls, head, body.clone(), next).await,
+        false => not_a_call(&head),
+    };
+    body.discard().await;
+    response
+}
+
+/// Refuses a request that is neither gRPC nor JSON. A gRPC error would have status 200.
+fn not_a_call(head: &Parts) -> Response {
+    let path = head.uri.path();
+    let invalid = |why: &str| told(&error::invalid(format!("{path} {why}")).status);
+    if Call::of_path(path).is_none() {
+        (StatusCode::NOT_FOUND, told(&error::no_such_call(path).status)).into_response()
+    } else if head.method != Method::POST {
+        let why = invalid("accepts only POST");
+        (StatusCode::METHOD_NOT_ALLOWED, [(ALLOW, "POST")], why).into_response()
+    } else {
+        let why = invalid("needs the header `content-type: application/json`, or a gRPC client");
+        (StatusCode::UNSUPPORTED_MEDIA_TYPE, why).into_response()
+    }
+}
+
+/// Makes the gRPC call that a JSON request stands for.
+async fn translate(calls: &Calls, head: Parts, body: SharedBody, next: Next) -> Response {
+    let path = head.uri.path();
     let call = match calls.call(path) {
         Some(call) if streams(&call) => {
             let why = format!("{path} is a stream, which the JSON API does not support: use gRPC");
@@ -83,7 +109,7 @@ pub(super) async fn pass(
     };
     let unreadable = Arc::new(OnceLock::new());
     let bytes_max = calls.bytes_max(path);
-    let request = to_grpc(request, call.input(), bytes_max, unreadable.clone());
+    let request = to_grpc(head, body, call.input(), bytes_max, unreadable.clone());
     let response = next.run(request).await;
     match unreadable.get() {
         Some(why) => told(&error::invalid(why).status),
@@ -95,21 +121,21 @@ fn streams(call: &MethodDescriptor) -> bool {
     call.is_client_streaming() || call.is_server_streaming()
 }
 
-fn is_json(content: &HeaderValue) -> bool {
-    let content = content.to_str().unwrap_or_default();
-    let kind = content.split(';').next().unwrap_or_default().trim();
-    kind.eq_ignore_ascii_case("application/json")
+fn posts(head: &Parts, media_type: &str) -> bool {
+    let content = head.headers.get(CONTENT_TYPE).and_then(|content| content.to_str().ok());
+    let kind = content.and_then(|content| content.split(';').next()).unwrap_or_default();
+    head.method == Method::POST && kind.trim().eq_ignore_ascii_case(media_type)
 }
 
 /// The gRPC call. Its body is read only when somebody asks for it: the gate decides
 /// first who is heard. What is wrong with it goes to `unreadable`.
 fn to_grpc(
-    request: Request,
+    mut parts: Parts,
+    body: SharedBody,
     input: MessageDescriptor,
     bytes_max: usize,
     unreadable: Arc<OnceLock<String>>,
 ) -> Request {
-    let (mut parts, body) = request.into_parts();
     parts.headers.remove(CONTENT_LENGTH);
     parts.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     let message = async move {
@@ -119,8 +145,12 @@ fn to_grpc(
     Request::from_parts(parts, Body::from_stream(stream::once(message)))
 }
 
-async fn read(body: Body, input: MessageDescriptor, bytes_max: usize) -> Result<Vec<u8>, String> {
-    let json = collect(body, bytes_max).await?;
+async fn read(
+    body: SharedBody,
+    input: MessageDescriptor,
+    bytes_max: usize,
+) -> Result<Vec<u8>, String> {
+    let json = body.collect(bytes_max).await?;
     let name = input.name().to_owned();
     let mut reader = serde_json::Deserializer::from_slice(&json);
     let message = DynamicMessage::deserialize(input, &mut reader)
@@ -131,26 +161,6 @@ async fn read(body: Body, input: MessageDescriptor, bytes_max: usize) -> Result<
     framed.extend(length.to_be_bytes());
     framed.extend(message.encode_to_vec());
     Ok(framed)
-}
-
-/// All of a body that is not too long; nothing of one that is.
-async fn collect(body: Body, bytes_max: usize) -> Result<Vec<u8>, String> {
-    let mut pieces = body.into_data_stream();
-    let (mut collected, mut length) = (Vec::new(), 0);
-    while length <= bytes_max.saturating_add(HEARD_OUT_BYTES)
-        && let Some(piece) = pieces.next().await
-    {
-        let piece = piece.map_err(|why| format!("the request was interrupted: {why}"))?;
-        length += piece.len();
-        match length <= bytes_max {
-            true => collected.extend_from_slice(&piece),
-            false => collected = Vec::new(),
-        }
-    }
-    match length <= bytes_max {
-        true => Ok(collected),
-        false => Err(format!("the request is longer than {bytes_max} bytes, the limit")),
-    }
 }
 
 /// The reply in JSON.
@@ -215,7 +225,41 @@ fn http_code(code: Code) -> StatusCode {
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+    use tower::ServiceExt as _;
+
     use super::*;
+
+    /// How long a refusal that does not read `body` takes, in simulated time.
+    async fn time_to_refuse(body: Body) -> Duration {
+        let calls = Arc::new(Calls::new(4_096).expect("descriptors"));
+        let routes = axum::Router::new()
+            .fallback(async || Status::unauthenticated("").into_http::<Body>())
+            .layer(axum::middleware::from_fn_with_state(calls, pass));
+        let request = http::Request::post("/trine.v1.Licensing/Clock");
+        let request = request.header(CONTENT_TYPE, "application/json").body(body);
+        let start = Instant::now();
+        let response = routes.oneshot(request.expect("a request")).await.expect("a response");
+        assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
+        start.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refusal_waits_for_the_request_body_within_limits() {
+        let piece = Ok::<_, Infallible>(&[0_u8; 1_024][..]);
+        for (body_ms, response_ms) in [(300, 300), (60_000, 1_000)] {
+            let late = stream::once(async move {
+                sleep(Duration::from_millis(body_ms)).await;
+                piece
+            });
+            assert_eq!(time_to_refuse(Body::from_stream(late)).await.as_millis(), response_ms);
+        }
+        let endless = Body::from_stream(stream::repeat(piece));
+        assert_eq!(time_to_refuse(endless).await, Duration::ZERO);
+    }
 
     #[test]
     fn every_call_is_there_and_no_other() {

@@ -76,6 +76,8 @@ pub(crate) struct Proposer {
     /// since this node's data was written (S21).
     has_asked_around: bool,
     last_stamp: Instant,
+    /// When a batch last had no space for all waiting commands.
+    last_full_batch: Option<Instant>,
     in_flight: InFlight,
     /// What the ledger had applied when the last batch left, if that batch ends something.
     ending_from: Option<u64>,
@@ -113,6 +115,7 @@ impl Proposer {
             differs_from: None,
             has_asked_around: false,
             last_stamp: Instant::now(),
+            last_full_batch: None,
             in_flight: InFlight::default(),
             ending_from: None,
         }
@@ -185,7 +188,16 @@ impl Proposer {
             self.propose(place);
         }
         // What is on its way does not come home: shed what waits too long.
-        self.refuse_those_who_waited(&NotAnswered::Overloaded);
+        self.refuse_those_who_waited(&self.cause_of_delay());
+    }
+
+    /// A command waits too long either behind full batches, or because no batch can leave.
+    fn cause_of_delay(&self) -> NotAnswered {
+        if self.last_full_batch.is_some_and(|left| left.elapsed() < TAKE_IN_MAX) {
+            return NotAnswered::Overloaded;
+        }
+        let detail = "replication has stalled because a node or its disk is down or slow";
+        NotAnswered::NoQuorum { detail: detail.into() }
     }
 
     /// Whether somebody waits for a batch to come home.
@@ -349,6 +361,9 @@ impl Proposer {
             bytes += roughly_bytes(&submission.command);
             commands.push(submission.command);
             answers.push(submission.answer);
+        }
+        if self.waiting() > 0 {
+            self.last_full_batch = Some(self.last_stamp);
         }
         self.metrics.observe_batch(commands.len());
         place.carries(commands.len());

@@ -1,0 +1,53 @@
+//! The body of a request that is not gRPC: read on demand, or discarded before the response.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::body::Body;
+use futures_util::StreamExt as _;
+
+/// Bytes beyond the limit that are read and discarded. A client that is cut off while it
+/// sends may never read the response.
+const DISCARD_BYTES_MAX: usize = 4 << 20;
+
+/// How long a response waits for a request body that nothing needs.
+const DISCARD_MAX: Duration = Duration::from_secs(1);
+
+/// A request body. The first clone to read it gets it; for the others it is empty.
+#[derive(Clone)]
+pub(super) struct SharedBody(Arc<Mutex<Body>>);
+
+impl SharedBody {
+    pub(super) fn new(body: Body) -> Self {
+        Self(Arc::new(Mutex::new(body)))
+    }
+
+    /// The whole body, unless it is longer than `bytes_max`.
+    pub(super) async fn collect(self, bytes_max: usize) -> Result<Vec<u8>, String> {
+        let body = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut pieces = body.into_data_stream();
+        let (mut collected, mut length) = (Vec::new(), 0);
+        while length <= bytes_max.saturating_add(DISCARD_BYTES_MAX)
+            && let Some(piece) = pieces.next().await
+        {
+            let piece = piece.map_err(|why| format!("the request was interrupted: {why}"))?;
+            length += piece.len();
+            match length <= bytes_max {
+                true => collected.extend_from_slice(&piece),
+                false => collected = Vec::new(),
+            }
+        }
+        match length <= bytes_max {
+            true => Ok(collected),
+            false => Err(format!("the request is longer than {bytes_max} bytes, the limit")),
+        }
+    }
+
+    /// Reads an unread body to its end and keeps none of it.
+    ///
+    /// An HTTP/2 response that ends before its request is followed by `RST_STREAM`, and
+    /// curl 7.88 then reports error 92 instead of the response.
+    pub(super) async fn discard(self) {
+        drop(tokio::time::timeout(DISCARD_MAX, self.collect(0)).await);
+    }
+}
