@@ -395,6 +395,27 @@ fn whoever_answers_in_a_nodes_place_is_not_taken_for_it() {
     assert!(said.contains("NODE_NOT_READ") && said.contains("node-3"), "{said}");
 }
 
+/// As behind a firewall: only the balancers reach the nodes' client ports.
+#[test]
+fn verification_fails_when_no_node_can_be_compared() {
+    let cluster = Cluster::alone();
+    for server in Server::all() {
+        let path = cluster.servers().layout().config(server);
+        let config = fs::read_to_string(&path).expect("its configuration");
+        // A node's first client address is its listener; the advertised ones stay.
+        let count = if matches!(server, Server::Node(_)) { 1 } else { 3 };
+        let moved = config.replacen("client = \"127.0.0.1", "client = \"127.0.0.9", count);
+        fs::write(&path, moved).expect("its configuration");
+        cluster.restart_as(server, trine());
+    }
+    let verify = ["--json", "--host", &at_balancer(&cluster), "usage", "verify"];
+    let output = eventually("a verified history", || {
+        Some(cluster.caller().run(&verify)).filter(|output| !output.stdout.is_empty())
+    });
+    assert_eq!(output.status.code(), Some(4), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("NO_NODE_COMPARED"), "{output:?}");
+}
+
 fn at_balancer(cluster: &Cluster) -> String {
     format!("127.0.0.1:{}", cluster.servers().ports().client(Server::Balancer(1)))
 }

@@ -31,8 +31,8 @@ use crate::commands::Call;
 /// The chain heads of all reachable members are compared. --every-node reads all pages
 /// directly from each node, bypassing the balancers.
 ///
-/// Exits with code 9 and names the first bad page or record if verification fails. With
-/// --every-node, exits with code 4 and names the node if one could not be read.
+/// Exits with code 9 and names the first bad page or record if verification fails. Exits
+/// with code 4 if no node could be compared or, with --every-node, if one could not be read.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -105,7 +105,9 @@ impl Verify {
         let verified = verified(&told, report, nodes);
         call.console.result(&verified, |page| verified.show(page))?;
         if self.every_node {
-            nodes::require_all_read(&verified.nodes)?
+            nodes::require_all_read(&verified.nodes)?;
+        } else if self.file.is_none() {
+            nodes::require_any_compared(&verified.nodes)?;
         }
         Ok(Exit::Done)
     }

@@ -145,6 +145,18 @@ impl Node {
     }
 }
 
+/// Fails if no member's history could be compared with the one that was verified.
+pub(super) fn require_any_compared(nodes: &[Node]) -> Result<(), Failure> {
+    if nodes.iter().any(|node| node.same.is_some()) {
+        return Ok(());
+    }
+    let addresses: Vec<&str> = nodes.iter().map(|node| node.address.as_str()).collect();
+    let what = format!("no node's history could be compared (tried {})", addresses.join(", "));
+    Err(Failure::unreachable("NO_NODE_COMPARED", what).next(
+        "the leader's records are valid; verify again from a machine that reaches the nodes' client ports",
+    ))
+}
+
 /// Every member was read, or the ones that were not are named.
 pub(super) fn require_all_read(nodes: &[Node]) -> Result<(), Failure> {
     let unread = nodes.iter().filter(|node| !node.read).map(|node| {
