@@ -284,3 +284,78 @@ tests:
       - eval_time: 18m
         alertname: TrineEpochsDiffer
         exp_alerts: []
+
+  - name: an expired add-on is quiet, and a license that ends within 28 days is a warning
+    interval: 5s
+    input_series:
+      - {series: 'trine_license_serving{cluster="p",license="1:2:3"}', values: "0x60"}
+      - {series: 'trine_license_required{cluster="p",license="1:2:3"}', values: "0x60"}
+      - {series: 'trine_shares_live{cluster="p",license="1:2:3"}', values: "2x60"}
+      - {series: 'trine_license_remaining_seconds{cluster="p",license="1:2:3",product="cad"}', values: "-5+0x60"}
+      - {series: 'trine_license_remaining_seconds{cluster="p",license="1:2:4",product="cad"}', values: "2419200+0x60"}
+      - {series: 'trine_license_remaining_seconds{cluster="p",license="1:2:5",product="cad"}', values: "2419201+0x60"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TrineLicenseNotServing, exp_alerts: []}
+      - {eval_time: 4m, alertname: TrineShareMissing, exp_alerts: []}
+      - eval_time: 4m
+        alertname: TrineLicenseExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, license: "1:2:4", product: cad}
+            exp_annotations:
+              summary: "License 1:2:4 of cad expires within 28 days"
+              runbook: docs/operate/alerts.md#trinelicenseexpiring
+
+  - name: one dead server is a warning, and all of a kind are critical
+    interval: 5s
+    input_series:
+      - {series: 'up{job="trine-balancer",cluster="p",instance="x"}', values: "0x40"}
+      - {series: 'up{job="trine-balancer",cluster="p",instance="y"}', values: "1x20 0x20"}
+      - {series: 'up{job="trine-node",cluster="p",instance="a"}', values: "0x40"}
+      - {series: 'up{job="trine-node",cluster="p",instance="b"}', values: "1x20 0x20"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: TrineAllNodesDown, exp_alerts: []}
+      - {eval_time: 1m, alertname: TrineAllBalancersDown, exp_alerts: []}
+      - eval_time: 1m
+        alertname: TrineBalancerDown
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, instance: x, job: trine-balancer}
+            exp_annotations:
+              summary: "Balancer x is unreachable"
+              runbook: docs/operate/alerts.md#trinebalancerdown
+      - eval_time: 3m
+        alertname: TrineAllNodesDown
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: p}
+            exp_annotations:
+              summary: "No node is reachable"
+              runbook: docs/operate/alerts.md#trineallnodesdown
+      - eval_time: 3m
+        alertname: TrineAllBalancersDown
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: p}
+            exp_annotations:
+              summary: "No balancer is reachable"
+              runbook: docs/operate/alerts.md#trineallbalancersdown
+
+  - name: an event from before the first scrape alerts for 15 minutes
+    interval: 5s
+    input_series:
+      - {series: 'trine_clock_alarms_total{instance="a",kind="jump"}', values: "1x240"}
+      - {series: 'trine_certificate_reloads_total{instance="a",result="refused"}', values: "1x240"}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TrineClock
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: jump}
+            exp_annotations:
+              summary: "a: a clock jumped or differs (jump)"
+              runbook: docs/operate/alerts.md#trineclock
+      - eval_time: 1m
+        alertname: TrineCertificateRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, result: refused}
+            exp_annotations:
+              summary: "a: new certificate files were rejected; the old certificate is in use"
+              runbook: docs/operate/alerts.md#trinecertificaterefused
+      - {eval_time: 16m, alertname: TrineClock, exp_alerts: []}
+      - {eval_time: 16m, alertname: TrineCertificateRefused, exp_alerts: []}

@@ -19,16 +19,36 @@ groups:
           summary: "{{ $labels.instance }} is unreachable; another node failure loses the quorum"
           runbook: docs/operate/alerts.md#trinenodedown
 
+      - alert: TrineAllNodesDown
+        expr: max by (cluster) (up{job="trine-node"}) == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "No node is reachable"
+          runbook: docs/operate/alerts.md#trineallnodesdown
+
       - alert: TrineLicenseNotServing
-        expr: max by (cluster, license) (trine_license_serving) == 0
+        expr: |
+          max by (cluster, license) (trine_license_serving) == 0
+            unless max by (cluster, license) (trine_license_required) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "License {{ $labels.license }} is not serving"
           runbook: docs/operate/alerts.md#trinelicensenotserving
 
+      - alert: TrineLicenseExpiring
+        expr: min by (cluster, license, product) (trine_license_remaining_seconds) > 0 <= 28 * 24 * 3600
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "License {{ $labels.license }} of {{ $labels.product }} expires within 28 days"
+          runbook: docs/operate/alerts.md#trinelicenseexpiring
+
       - alert: TrineShareMissing
-        expr: min by (cluster, license) (trine_shares_live) == 2
+        expr: |
+          min by (cluster, license) (trine_shares_live) == 2
+            unless max by (cluster, license) (trine_license_required) == 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -102,8 +122,12 @@ groups:
           summary: "{{ $labels.instance }} is more than 50,000 entries behind"
           runbook: docs/operate/alerts.md#trinelagging
 
+      # The second clause catches an event from before the first scrape, which increase() misses.
       - alert: TrineClock
-        expr: increase(trine_clock_alarms_total[15m]) > 0
+        expr: |
+          increase(trine_clock_alarms_total[15m]) > 0
+            or (trine_clock_alarms_total > 0
+              unless last_over_time(trine_clock_alarms_total[1d] offset 15m))
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a clock jumped or differs ({{ $labels.kind }})"
@@ -124,7 +148,10 @@ groups:
           runbook: docs/operate/alerts.md#trinecertificateending
 
       - alert: TrineCertificateRefused
-        expr: increase(trine_certificate_reloads_total{result="refused"}[15m]) > 0
+        expr: |
+          increase(trine_certificate_reloads_total{result="refused"}[15m]) > 0
+            or (trine_certificate_reloads_total{result="refused"} > 0
+              unless last_over_time(trine_certificate_reloads_total{result="refused"}[1d] offset 15m))
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: new certificate files were rejected; the old certificate is in use"
@@ -137,6 +164,22 @@ groups:
         annotations:
           summary: More than one call a second ends without a known outcome
           runbook: docs/operate/alerts.md#trinecallsunknown
+
+      - alert: TrineBalancerDown
+        expr: up{job="trine-balancer"} == 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "Balancer {{ $labels.instance }} is unreachable"
+          runbook: docs/operate/alerts.md#trinebalancerdown
+
+      - alert: TrineAllBalancersDown
+        expr: max by (cluster) (up{job="trine-balancer"}) == 0
+        for: 15s
+        labels: {severity: critical}
+        annotations:
+          summary: "No balancer is reachable"
+          runbook: docs/operate/alerts.md#trineallbalancersdown
 
       - alert: TrineBalancerBlind
         expr: trine_balancer_node_up == 0

@@ -19,6 +19,7 @@ mod json;
 mod seats;
 mod session;
 mod session_auth;
+mod validity;
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -8,6 +8,7 @@ use admin::connection::{self, Connection, SERVING_MAX};
 use admin::context::Purpose;
 use admin::report;
 use admin::terminal::Tone;
+use admin::validity::{self, PendingUpdate};
 use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
@@ -139,6 +140,10 @@ struct Installed {
     license: String,
     /// Which update.
     serial: u64,
+    /// By its dates: not-yet-active, active or expired; null if the leader does not say.
+    phase: Option<&'static str>,
+    /// Why it does not serve, or null.
+    reason: Option<String>,
 }
 
 /// `trine license list --json`
@@ -149,6 +154,8 @@ struct Listed {
     /// Ids of those that are installed and not there for users, because fewer
     /// than two of their shares are live.
     hidden: Vec<String>,
+    /// Installed updates that have not taken effect.
+    pending_updates: Vec<PendingUpdate>,
 }
 
 /// `trine license show --json`
@@ -156,6 +163,8 @@ struct Listed {
 struct Shown {
     /// By product and id.
     licenses: Vec<report::License>,
+    /// Installed updates that have not taken effect.
+    pending_updates: Vec<PendingUpdate>,
 }
 
 /// `trine license withdraw-share --json`
@@ -234,21 +243,53 @@ impl Install {
         let installed = connection.operator().install_license(package).await;
         let installed = installed.map_err(|error| connection.failed(&error))?;
         let (license, serial) = (installed.license, installed.serial);
-        let reason = connection.serving(&license, serial, SERVING_MAX).await;
-        let reason = reason.map_err(|failure| {
+        let outcome = Installed::await_outcome(connection, license.clone(), serial).await;
+        let installed = outcome.map_err(|failure| {
             failure.after(&format!("license {license} serial {serial} is installed"))
         })?;
-        let installed = Installed { license, serial, serving: reason.is_none() };
         call.console.result(&installed, |page| {
-            let Installed { license, serial, .. } = &installed;
             page.line(format_args!("License {license} serial {serial} is installed"));
-            page.line(match &reason {
+            page.line(match &installed.reason {
                 None => "and serves".to_owned(),
-                Some(reason) => format!("and does not serve yet: {reason}"),
+                Some(reason) => format!("and does not serve: {reason}"),
             });
         })?;
         Ok(Exit::Done)
     }
+}
+
+impl Installed {
+    /// Waits for the revision to serve, unless its dates rule that out.
+    async fn await_outcome(
+        connection: &Connection,
+        license: String,
+        serial: u64,
+    ) -> Result<Self, Failure> {
+        let all = validity::fetch(connection).await.map_err(|error| connection.unread(&error))?;
+        let own = all.into_iter().find(|found| found.license == license).unwrap_or_default();
+        let revision = own.current.into_iter().chain(own.pending).find(|it| it.serial == serial);
+        let starts_soon = revision.and_then(|revision| {
+            let millis = revision.activation_ms?.checked_sub(own.date_ms?)?;
+            Some(u128::try_from(millis).ok()? < SERVING_MAX.as_millis())
+        });
+        let reason = match revision.as_ref().and_then(validity::why_inactive) {
+            Some(why) if starts_soon != Some(true) => Some(match own.current {
+                Some(current) if current.serial != serial => {
+                    format!("it {why}; serial {} is still in effect", current.serial)
+                }
+                _ => format!("it {why}"),
+            }),
+            _ => connection.serving(&license, serial, SERVING_MAX).await?,
+        };
+        let serving = reason.is_none();
+        let phase =
+            if serving { Some("active") } else { revision.as_ref().map(validity::phase_name) };
+        Ok(Self { serving, license, serial, phase, reason })
+    }
+}
+
+async fn pending_updates(connection: &Connection) -> Result<Vec<PendingUpdate>, Failure> {
+    PendingUpdate::list(connection).await.map_err(|error| connection.unread(&error))
 }
 
 /// All that are installed, those too that are not there for users.
@@ -267,7 +308,7 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
     let (licenses, hidden): (Vec<_>, Vec<_>) =
         installed(connection).await?.into_iter().partition(|license| there(&license.id));
     let hidden = hidden.into_iter().map(|license| license.id).collect();
-    let listed = Listed { licenses, hidden };
+    let listed = Listed { licenses, hidden, pending_updates: pending_updates(connection).await? };
     call.console.result(&listed, |page| {
         match (&listed.licenses[..], &listed.hidden[..]) {
             ([], []) => page.line(
@@ -276,6 +317,7 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
             ([], _) => {}
             (licenses, _) => report::license_table(licenses, false, page),
         }
+listed.pending_updates.iter().for_each(|update| update.show(page));
         if !listed.hidden.is_empty() {
             page.line(format_args!(
                 "Installed, but unavailable with fewer than two live shares: {} (see `trine cluster status`)",
@@ -297,9 +339,12 @@ impl Show {
             )
             .next("see `trine license list`"));
         }
-        let shown = Shown { licenses };
+        let mut pending_updates = pending_updates(connection).await?;
+        pending_updates.retain(|update| licenses.iter().any(|shown| shown.id == update.license));
+        let shown = Shown { licenses, pending_updates };
         call.console.result(&shown, |page| {
             shown.licenses.iter().for_each(|license| license.show(page));
+            shown.pending_updates.iter().for_each(|update| update.show(page));
         })?;
         Ok(Exit::Done)
     }

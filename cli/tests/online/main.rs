@@ -15,6 +15,7 @@ mod disk;
 mod doctor;
 mod drill;
 mod enroll;
+mod external;
 mod findings;
 mod history;
 mod hosts;
@@ -22,6 +23,7 @@ mod identity;
 mod interrupted;
 mod leadership;
 mod licenses;
+mod lifecycle;
 #[path = "../upgrade/load.rs"]
 mod load;
 mod newcomer;

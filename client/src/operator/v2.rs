@@ -19,6 +19,17 @@ impl Operator {
         .await
     }
 
+    /// When each installed license ends, and its pending update.
+    ///
+    /// # Errors
+    /// No answer before the retry deadline, or not allowed.
+    pub async fn list_validity(&self) -> Result<v2::ListValidityReply, CallError> {
+        self.ask_over(self.core.patiently(), |connection| async move {
+            cluster(connection).list_validity(v2::ListValidityRequest {}).await
+        })
+        .await
+    }
+
     /// Takes a license (FIRM:PRODUCT:TMR) out of service. Removing it twice is harmless.
     ///
     /// # Errors

@@ -11,3 +11,4 @@ pub mod health;
 pub mod report;
 pub mod terminal;
 pub mod usage;
+pub mod validity;

@@ -25,6 +25,7 @@ use ledger::view::{Comparison, Service as LicenseService};
 use license::product::NodeId;
 use serde::Serialize;
 
+use super::validity;
 use crate::base::config::Limits;
 use crate::base::telemetry::{Counts, LicenseReading, Metrics, PoolReading, Reading};
 use crate::cluster::diagnostics;
@@ -150,10 +151,15 @@ fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
         held: pool.seats,
         waiting: u64::from(pool.waiting),
     });
-    let licenses = ledger.licenses().into_iter().map(|license| {
+    let licenses = ledger.licenses().into_iter().zip(validity::of_licenses(ledger));
+    let licenses = licenses.map(|(license, validity)| {
+        let dates = validity.end_ms.zip(validity.date_ms);
         let live = license.shares.iter().filter(|share| share.state == ShareState::Live);
         LicenseReading {
-            license: license.terms.license.to_string(),
+            license: validity.license,
+            product: validity.product,
+            required: validity.required,
+            remaining_seconds: dates.map(|(end, date)| end.saturating_sub(date) / 1_000),
             shares_live: live.count() as u64,
             serving: license.service == LicenseService::Serving,
         }

@@ -68,6 +68,7 @@ pub const CALLS: &[Call] = &[
     call(CLUSTER_V2, "ListLicenseRoots", OPERATORS),
     call(CLUSTER_V2, "RemoveLicense", OPERATORS),
     call(CLUSTER_V2, "RotateRoot", OPERATORS),
+    call(CLUSTER_V2, "ListValidity", OPERATORS),
 ];
 
 impl Call {

@@ -19,6 +19,8 @@
 //! | `trine_requests_waiting` | gauge | product | cluster | requests in the queue |
 //! | `trine_shares_live` | gauge | license | cluster | shares live, of 3; 2 are needed |
 //! | `trine_license_serving` | gauge | license | cluster | 1 when it grants, else 0 |
+//! | `trine_license_required` | gauge | license | cluster | 0 before its activation, and after its expiration while the product has an active license; else 1 |
+//! | `trine_license_remaining_seconds` | gauge | license, product | cluster | time to its end by the cluster date, counting an installed renewal; absent without an end |
 //! | `trine_cluster_time_seconds` | gauge | | cluster | cluster time |
 //! | `trine_calls_turned_away_total` | counter | reason | node | calls that never reached the ledger, by reason of trine.v1 |
 //! | `trine_calls_unknown_total` | counter | | node | calls whose outcome could not be told |
@@ -57,8 +59,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use labels::{
-    Build, Call, CallCode, Kind, License, ListenerLabel, ListenerReason, Product, Reason,
-    ReloadResult, Which,
+    Build, Call, CallCode, Kind, License, LicenseProduct, ListenerLabel, ListenerReason, Product,
+    Reason, ReloadResult, Which,
 };
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -108,6 +110,9 @@ pub enum ClockAlarm {
 }
 
 impl ClockAlarm {
+    const ALL: [Self; 4] =
+        [Self::Jump, Self::WallDisagreement, Self::BelowFloor, Self::FloorBehind];
+
     fn name(self) -> &'static str {
         match self {
             Self::Jump => "jump",
@@ -134,6 +139,8 @@ pub struct Metrics {
     waiting: Family<Product, Gauge>,
     shares_live: Family<License, Gauge>,
     serving: Family<License, Gauge>,
+    required: Family<License, Gauge>,
+    remaining: Family<LicenseProduct, Gauge>,
     cluster_time: Gauge<f64, AtomicU64>,
     turned_away: Family<Reason, Counter>,
     unknown: Counter,
@@ -172,7 +179,7 @@ impl Metrics {
         let r = registry.sub_registry_with_prefix("trine");
         let build = Build { version: env!("CARGO_PKG_VERSION"), engine };
         r.register("build", "This build", Info::new(build));
-        Self {
+        let metrics = Self {
             seats_granted: named(r, "seats_granted", "Seats granted by the cluster"),
             seats_released: named(r, "seats_released", "Seats released"),
             seats_expired: named(r, "seats_expired", "Seats whose deadline passed"),
@@ -185,6 +192,13 @@ impl Metrics {
             waiting: named(r, "requests_waiting", "Requests in the queue"),
             shares_live: named(r, "shares_live", "Shares live, of 3; 2 are needed"),
             serving: named(r, "license_serving", "1 when the license grants, else 0"),
+            required: named(r, "license_required", "1 when it is an outage if it does not serve"),
+            remaining: seconds(
+                r,
+                "license_remaining",
+                "Time until the license ends, counting an installed renewal",
+                Family::default(),
+            ),
             cluster_time: seconds(r, "cluster_time", "Cluster time", Gauge::default()),
             turned_away: named(
                 r,
@@ -246,7 +260,15 @@ impl Metrics {
             ),
             certificate_reloads: named(r, "certificate_reloads", "Certificate reloads, by result"),
             registry,
+        };
+        // `increase()` misses the first event of a counter that first appears at 1.
+        for alarm in ClockAlarm::ALL {
+            drop(metrics.clock_alarms.get_or_create(&Kind { kind: alarm.name() }));
         }
+        for result in ["taken", "refused"] {
+            drop(metrics.certificate_reloads.get_or_create(&ReloadResult { result }));
+        }
+        metrics
     }
 
     /// How long the latest syncs took; `None` before the first.
@@ -381,6 +403,20 @@ where
 mod tests {
     use super::*;
 
+    #[test]
+    fn counters_that_alerts_use_start_at_zero() {
+        let text = Metrics::new("embedded").text();
+        for series in [
+            r#"trine_clock_alarms_total{kind="jump"} 0"#,
+            r#"trine_clock_alarms_total{kind="floor_behind"} 0"#,
+            r#"trine_certificate_reloads_total{result="refused"} 0"#,
+            "trine_leader_changes_total 0",
+            "trine_calls_unknown_total 0",
+        ] {
+            assert!(text.lines().any(|line| line == series), "{series}");
+        }
+    }
+
     /// The table above and the registry name the same figures.
     #[test]
     fn the_table_names_every_figure() {
@@ -393,6 +429,9 @@ mod tests {
                 license: "1:2:3".into(),
                 shares_live: 2,
                 serving: true,
+                product: "cad".into(),
+                required: true,
+                remaining_seconds: Some(1),
             }],
             ..Reading::default()
         });

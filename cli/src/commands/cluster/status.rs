@@ -9,6 +9,7 @@ use admin::doctor::other_cluster;
 use admin::doctor::settling::is_unheard;
 use admin::report;
 use admin::terminal::{Cell, Page, Tone};
+use admin::validity::PendingUpdate;
 use clap::Args;
 use common::dates::{show_date, show_millis};
 use common::exit::Exit;
@@ -64,6 +65,8 @@ struct Report {
     other_cluster: BTreeMap<u64, String>,
     /// The installed licenses.
     licenses: Vec<report::License>,
+    /// Installed updates that have not taken effect.
+    pending_updates: Vec<PendingUpdate>,
 }
 
 #[derive(Debug, Serialize)]
@@ -204,8 +207,10 @@ impl Status {
         let connection = Connection::to(target).await?;
         let nodes = super::nodes(&connection.target, call);
         let operator = connection.operator();
-        let status = tokio::select! {
-            status = operator.status() => status,
+        let status =
+            async { Ok((operator.status().await?, PendingUpdate::list(&connection).await?)) };
+        let status: Result<_, CallError> = tokio::select! {
+            status = status => status,
             // A leader is waited for, but not where there can be none.
             () = unformed(&connection, &nodes) => {
                 return Err(Failure::refused("NOT_FORMED", "the cluster is not formed")
@@ -213,8 +218,8 @@ impl Status {
             }
         };
         match status {
-            Ok(status) => {
-                let report = Report::whole(&connection, status).await;
+            Ok((status, pending_updates)) => {
+                let report = Report::whole(&connection, status, pending_updates).await;
                 call.console.result(&report, |page| report.show(page, call.world.wall_time()))?;
                 Ok(Exit::Done)
             }
@@ -235,7 +240,11 @@ impl Status {
 }
 
 impl Report {
-    async fn whole(connection: &Connection, status: v1::StatusReply) -> Self {
+    async fn whole(
+        connection: &Connection,
+        status: v1::StatusReply,
+        pending_updates: Vec<PendingUpdate>,
+    ) -> Self {
         let endpoints: Vec<Endpoint> = status
             .nodes
             .iter()
@@ -317,6 +326,7 @@ impl Report {
             from_before,
             other_cluster,
             licenses: status.licenses.into_iter().map(report::License::from).collect(),
+            pending_updates,
         }
     }
 
@@ -334,6 +344,7 @@ impl Report {
             // Which is the right one nobody can say who leads none.
             other_cluster: BTreeMap::new(),
             licenses: Vec::new(),
+            pending_updates: Vec::new(),
         }
     }
 
@@ -391,6 +402,7 @@ impl Report {
         }
         if !self.licenses.is_empty() {
             report::license_table(&self.licenses, self.withholds(), page);
+            self.pending_updates.iter().for_each(|update| update.show(page));
         } else if self.quorum {
             page.line(
                 "No licenses are installed. Ask the vendor for one with `trine license request`.",

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use trine_client::{Endpoint, Reason};
-use wire::v1;
+use trine_client::{CallError, Endpoint, Reason};
+use wire::{v1, v2};
 
 use super::observations::{BalancerStatus, Observations, Problem, Seen};
 use crate::connection::Connection;
-use crate::health;
+use crate::{health, validity};
 
 /// How long a leader is looked for: a cluster that has one finds it in less.
 const CLUSTER_MAX: Duration = Duration::from_secs(4);
@@ -22,6 +22,10 @@ pub async fn gather(
     balancers: &[Endpoint],
 ) -> Observations {
     let (cluster, first) = join(status(connection), checkups(connection, seeds)).await;
+    let (cluster, validity) = match cluster {
+        Ok((status, validity)) => (Ok(status), validity),
+        Err(problem) => (Err(problem), Vec::new()),
+    };
     // Without a leader there is nobody to ask.
     let revoked = match &cluster {
         Ok(_) => revoked(connection).await,
@@ -57,7 +61,7 @@ pub async fn gather(
     let mut nodes: Vec<_> = nodes.into_iter().map(seen).collect();
     nodes.sort_by_key(|node| (node.id, node.address.clone()));
     let doors = doors.into_iter().map(seen).collect();
-    Observations { cluster, nodes, doors, balancers, revoked }
+    Observations { cluster, validity, nodes, doors, balancers, revoked }
 }
 
 async fn revoked(connection: &Connection) -> BTreeSet<String> {
@@ -68,9 +72,12 @@ async fn revoked(connection: &Connection) -> BTreeSet<String> {
     }
 }
 
-async fn status(connection: &Connection) -> Result<v1::StatusReply, Problem> {
+async fn status(connection: &Connection) -> Result<(v1::StatusReply, Vec<v2::Validity>), Problem> {
     let operator = connection.operator();
-    match tokio::time::timeout(CLUSTER_MAX, operator.status()).await {
+    let both = async {
+        Ok::<_, CallError>((operator.status().await?, validity::fetch(connection).await?))
+    };
+    match tokio::time::timeout(CLUSTER_MAX, both).await {
         Ok(status) => status.map_err(|error| Problem::from(&error)),
         Err(_) => Err(Problem {
             reason: Reason::NoQuorum,

@@ -4,13 +4,15 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 use trine_client::{CallError, Reason};
-use wire::v1;
+use wire::{v1, v2};
 
 /// Everything that was seen.
 #[derive(Debug, Clone)]
 pub struct Observations {
     /// The cluster as its leader sees it.
     pub cluster: Result<v1::StatusReply, Problem>,
+    /// The dates of its licenses; empty if the leader does not report them.
+    pub validity: Vec<v2::Validity>,
     /// Every node that anybody named, asked itself.
     pub nodes: Vec<Seen<v1::NodeStatusReply>>,
     /// The ways in that are no nodes, such as balancers: which node answered there.

@@ -1,4 +1,4 @@
-//! `trine.v2.Cluster`: removing licenses, and the vendor roots of firms.
+//! `trine.v2.Cluster`: license dates and removal, and the vendor roots of firms.
 
 use ledger::Ledger;
 use ledger::command::{Command, RemoveLicense, RotateRoot};
@@ -8,6 +8,7 @@ use wire::v2::{self, cluster_server};
 
 use super::trust::unhex;
 use super::{Cluster, envelope};
+use crate::api::validity;
 
 #[tonic::async_trait]
 impl cluster_server::Cluster for Cluster {
@@ -18,6 +19,15 @@ impl cluster_server::Cluster for Cluster {
         self.operator(&request)?;
         let (as_of, roots) = self.read(license_roots).await?;
         Ok(Response::new(v2::ListLicenseRootsReply { as_of, roots }))
+    }
+
+    async fn list_validity(
+        &self,
+        request: Request<v2::ListValidityRequest>,
+    ) -> Result<Response<v2::ListValidityReply>, Status> {
+        self.operator(&request)?;
+        let (_, licenses) = self.read(validity::of_licenses).await?;
+        Ok(Response::new(v2::ListValidityReply { licenses }))
     }
 
     async fn remove_license(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 
 use super::Metrics;
-use super::labels::{License, Product, Reason};
+use super::labels::{License, LicenseProduct, Product, Reason};
 
 /// One look at the node.
 #[derive(Debug, Default)]
@@ -56,6 +56,10 @@ pub(crate) struct LicenseReading {
     pub(crate) license: String,
     pub(crate) shares_live: u64,
     pub(crate) serving: bool,
+    pub(crate) product: String,
+    pub(crate) required: bool,
+    /// Negative after its end; `None` if it has none.
+    pub(crate) remaining_seconds: Option<i64>,
 }
 
 impl Metrics {
@@ -85,10 +89,18 @@ impl Metrics {
         }
         self.shares_live.clear();
         self.serving.clear();
+        self.required.clear();
+        self.remaining.clear();
         for license in licenses {
             let label = License { license: license.license.clone() };
             self.shares_live.get_or_create(&label).set(figure(license.shares_live));
             self.serving.get_or_create(&label).set(i64::from(license.serving));
+            self.required.get_or_create(&label).set(i64::from(license.required));
+            if let Some(seconds) = license.remaining_seconds {
+                let label =
+                    LicenseProduct { license: label.license, product: license.product.clone() };
+                self.remaining.get_or_create(&label).set(seconds);
+            }
         }
         self.cluster_time.set(reading.cluster_time.as_secs_f64());
         self.is_leader.set(i64::from(reading.is_leader));

@@ -1,18 +1,60 @@
-//! Licenses that do not serve, and shares that are missing.
+//! Licenses that do not serve or end soon, and shares that are missing.
 
-use wire::v1;
+use common::dates::show_date;
+use license::product::WallTime;
+use wire::v2::revision::Phase;
+use wire::{v1, v2};
 
 use super::super::finding::Finding;
 use super::super::observations::{Observations, name};
 use crate::doctor::lost_share::{WITHOUT_SHARE, lost_place};
 use crate::doctor::settling::{has_new_leader, has_new_members};
+use crate::validity::why_inactive;
+
+/// How long before its end a license gets a warning, as in the alert `TrineLicenseExpiring`.
+const EXPIRY_WARNING_MILLIS: i64 = 28 * 24 * 3_600_000;
 
 /// What the cluster calls a share that an operator withdrew.
 const WITHDRAWN: &str = "withdrawn";
 
 pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     let Ok(status) = &seen.cluster else { return Vec::new() };
-    status.licenses.iter().filter_map(|license| of_license(seen, status, license)).collect()
+    let is_required = |license: &&v1::License| {
+        let validity = seen.validity.iter().find(|validity| validity.license == license.id);
+        validity.is_none_or(|validity| validity.required)
+    };
+    let required = status.licenses.iter().filter(is_required);
+    required
+        .filter_map(|license| of_license(seen, status, license))
+        .chain(seen.validity.iter().filter_map(expiring))
+        .chain(seen.validity.iter().filter_map(|validity| not_active(seen, validity)))
+        .collect()
+}
+
+fn expiring(validity: &v2::Validity) -> Option<Finding> {
+    let end = validity.end_ms?;
+    if !(1..=EXPIRY_WARNING_MILLIS).contains(&end.saturating_sub(validity.date_ms?)) {
+        return None;
+    }
+    let mut what = format!("it expires on {}", show_date(WallTime(end)));
+    if let Some(why) = validity.pending.as_ref().and_then(why_inactive) {
+        what = format!("{what}; its installed update {why}");
+    }
+    let about = format!("{} ({})", validity.product, validity.license);
+    let advice = "run `trine license request` and ask the vendor for a renewal that starts by then";
+    Some(Finding::warning("LICENSE_EXPIRING", about, what, advice))
+}
+
+/// A license installed ahead of time, for a product that has no other.
+fn not_active(seen: &Observations, validity: &v2::Validity) -> Option<Finding> {
+    let current = validity.current.filter(|current| current.phase() == Phase::NotYetActive)?;
+    if seen.validity.iter().any(|other| other.product == validity.product && other.required) {
+        return None;
+    }
+    let about = format!("{} ({})", validity.product, validity.license);
+    let what = format!("the product is unavailable until this license {}", why_inactive(&current)?);
+    let advice = "if that date has passed, check the date in `trine cluster status`";
+    Some(Finding::warning("LICENSE_NOT_ACTIVE", about, what, advice))
 }
 
 fn of_license(

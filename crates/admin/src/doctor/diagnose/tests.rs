@@ -112,6 +112,7 @@ fn healthy() -> Observations {
     };
     Observations {
         cluster: Ok(cluster),
+        validity: Vec::new(),
         nodes: vec![node(1), node(2), node(3)],
         doors: vec![behind],
         balancers: vec![Seen { id: None, address: "10.0.0.5:22453".into(), answer: Ok(balancer) }],

@@ -1,0 +1,95 @@
+//! License dates and pending updates, as operator commands report them.
+
+use common::dates::show_date;
+use license::product::WallTime;
+use serde::Serialize;
+use trine_client::{CallError, Reason};
+use wire::v2::revision::Phase;
+use wire::v2::{Revision, Validity};
+
+use crate::connection::Connection;
+use crate::report;
+use crate::terminal::Page;
+
+/// The validity of each license. Empty if the leader's build does not report it.
+pub async fn fetch(connection: &Connection) -> Result<Vec<Validity>, CallError> {
+    match connection.operator().list_validity().await {
+        Ok(reply) => Ok(reply.licenses),
+        Err(error) if error.failure().reason == Reason::UnknownCall => Ok(Vec::new()),
+        Err(error) => Err(error),
+    }
+}
+
+/// `expired on DATE` or `becomes active on DATE`; `None` for an active revision.
+pub fn why_inactive(revision: &Revision) -> Option<String> {
+    match revision.phase() {
+        Phase::Expired => Some(format!("expired on {}", date(revision.expiration_ms)?)),
+        Phase::NotYetActive => Some(format!("becomes active on {}", date(revision.activation_ms)?)),
+        Phase::Active | Phase::Unspecified => None,
+    }
+}
+
+/// The revision's phase in JSON output: `not-yet-active`, `active` or `expired`.
+pub fn phase_name(revision: &Revision) -> &'static str {
+    match revision.phase() {
+        Phase::NotYetActive => "not-yet-active",
+        Phase::Active => "active",
+        Phase::Expired => "expired",
+        Phase::Unspecified => "unknown",
+    }
+}
+
+fn date(millis: Option<i64>) -> Option<String> {
+    millis.map(|millis| show_date(WallTime(millis)))
+}
+
+/// An installed update that has not taken effect.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct PendingUpdate {
+    /// FIRM:PRODUCT:TMR
+    pub license: String,
+    product: String,
+    serial: u64,
+    /// 0 when counting is unlimited.
+    seats: u64,
+    activation: Option<String>,
+    expiration: Option<String>,
+    phase: &'static str,
+    /// Why it has not taken effect.
+    reason: String,
+}
+
+impl PendingUpdate {
+    /// The pending updates of all licenses.
+    pub async fn list(connection: &Connection) -> Result<Vec<Self>, CallError> {
+        Ok(fetch(connection).await?.into_iter().filter_map(Self::of).collect())
+    }
+
+    fn of(validity: Validity) -> Option<Self> {
+        let update = validity.pending?;
+        Some(Self {
+            license: validity.license,
+            product: validity.product,
+            serial: update.serial,
+            seats: update.seats,
+            activation: date(update.activation_ms),
+            expiration: date(update.expiration_ms),
+            phase: phase_name(&update),
+            reason: why_inactive(&update)
+                .unwrap_or_else(|| "is waiting for two shares to sign".to_owned()),
+        })
+    }
+
+    /// Writes one line about it.
+    pub fn show(&self, page: &mut Page) {
+        let Self { license, product, serial, reason, .. } = self;
+        let seats = match self.seats {
+            0 => "unlimited seats".to_owned(),
+            seats => report::seats(seats),
+        };
+        let end = self.expiration.as_ref().map_or("no end".into(), |end| format!("until {end}"));
+        page.line(format_args!(
+            "{product} ({license}): the installed update (serial {serial}, {seats}, {end}) {reason}"
+        ));
+    }
+}
