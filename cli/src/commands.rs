@@ -64,3 +64,8 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Completions(completions) => completions.run(&call),
     }
 }
+
+/// A product argument, spelled as the cluster lists it.
+fn product_name(text: &str) -> Result<String, ::license::product::InvalidName> {
+    common::text::parse_product(text).map(|name| name.to_string())
+}

@@ -23,6 +23,9 @@ const WORK_MAX: u8 = 20;
 /// Longest file of keys or recipients.
 const KEYS_BYTES_MAX: u64 = 1 << 20;
 
+/// Longest age header. It holds a full file of recipients, at 98 bytes for each.
+const HEADER_BYTES_MAX: u64 = 2 * KEYS_BYTES_MAX;
+
 /// What a file is sealed with.
 pub enum Lock {
     /// To whoever holds one of the keys.
@@ -65,8 +68,7 @@ pub fn recipients(named: &[String]) -> Result<Vec<x25519::Recipient>, Failure> {
             continue;
         }
         let path = Path::new(name);
-        let bytes = files::read("file of recipients", path, KEYS_BYTES_MAX)?;
-        let text = String::from_utf8_lossy(&bytes).into_owned();
+        let text = files::read_text("file of recipients", path, KEYS_BYTES_MAX)?;
         let lines = text.lines().map(str::trim);
         for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
             recipients.push(x25519::Recipient::from_str(line).map_err(|_| {
@@ -103,13 +105,26 @@ impl Lock {
 impl Key {
     /// Opens a sealed file of at most `bytes_max`, whole.
     pub fn open(&self, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure> {
-        let file = File::open(path).map_err(|error| Failure::reading("backup", path, &error))?;
+        let unreadable = |error| Failure::reading("backup", path, &error);
+        let file = File::open(path).map_err(unreadable)?;
         let wrong = |error: DecryptError| refused(path, &error);
-        let decryptor = Decryptor::new_buffered(BufReader::new(file)).map_err(wrong)?;
-        let identities = self.identities(decryptor.is_scrypt())?;
-        let opened = decryptor
-            .decrypt(identities.iter().map(|identity| &**identity as &dyn age::Identity))
-            .map_err(wrong)?;
+        // The age library puts no limit on a header, so it first sees only this much.
+        let mut start = Vec::new();
+        (&file).take(HEADER_BYTES_MAX).read_to_end(&mut start).map_err(unreadable)?;
+        let is_scrypt = Decryptor::new_buffered(&start[..]).map_err(wrong)?.is_scrypt();
+        let decrypt = |identities: Vec<Box<dyn age::Identity>>| {
+            Decryptor::new_buffered(start.as_slice().chain(BufReader::new(&file)))?
+                .decrypt(identities.iter().map(|identity| &**identity as &dyn age::Identity))
+        };
+        let opened = match (decrypt(self.identities(is_scrypt)?), self) {
+            // Version 0.1.0 took a passphrase file's byte order mark as part of the passphrase.
+            (Err(DecryptError::DecryptionFailed), Self::Passphrase(passphrase)) => {
+                let marked = Self::Passphrase([input::BOM, passphrase.as_str()].concat().into());
+                decrypt(marked.identities(is_scrypt)?)
+            }
+            (result, _) => result,
+        };
+        let opened = opened.map_err(wrong)?;
         let mut bytes = Vec::new();
         opened
             .take(bytes_max.saturating_add(1))
@@ -133,7 +148,8 @@ impl Key {
                     .next("give --identity FILE, the key that `trine cluster backup-key` made"))
             }
             Self::Identity(path) => {
-                let bytes = Zeroizing::new(files::read("key", path, KEYS_BYTES_MAX)?);
+                let bytes = Zeroizing::new(files::read_raw("key", path, KEYS_BYTES_MAX)?);
+                let bytes = Zeroizing::new(input::to_utf8(&bytes).into_owned());
                 let no_key = || {
                     Failure::usage(format!("{} contains no age identity", path.display()))
                         .next("an identity begins with AGE-SECRET-KEY-1")

@@ -34,7 +34,7 @@ impl Client {
     /// A request for a seat of `product`; nothing is sent before
     /// [`send`](Acquire::send).
     pub fn acquire(&self, product: &str) -> Acquire {
-        Acquire::new(Arc::clone(&self.core), product)
+        Acquire::new(Arc::clone(&self.core), &product.to_ascii_lowercase())
     }
 
     /// A fresh request id, for a caller that wants to note it before asking.

@@ -91,7 +91,7 @@ fn turned_away(alert: AlertDescription) -> Failure {
 /// sent or read before.
 fn mistrust(verdict: &str) -> Failure {
     let message = format!(
-        "this client does not accept the server's certificate: {verdict} (check that TRINE_CA is \
+        "this client does not accept the server's certificate: {verdict} (check that the CA file is \
          the CA of that cluster; behind a balancer, check that every node lists it under [proxy] \
          trusted)"
     );
@@ -354,7 +354,7 @@ fn speaks_no_tls(endpoint: &Endpoint) -> Failure {
 
 fn unreachable(endpoint: &Endpoint, why: &str) -> Failure {
     let message = format!(
-        "{endpoint} cannot be reached: {why} (check the address in TRINE_HOST and that the server \
+        "{endpoint} cannot be reached: {why} (check the address and that the server \
          is running)"
     );
     Failure::new(Outcome::NotDone, Reason::Unreachable, message)

@@ -20,7 +20,7 @@ pub struct Endpoint {
 
 /// An address that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a server address: write host, host:port or [ipv6]:port")]
+#[error("{text:?} is not a server address: write host, host:port, [ipv6]:port or port@host")]
 pub struct InvalidEndpoint {
     /// What was given, cut to 80 characters.
     pub text: String,
@@ -32,14 +32,15 @@ impl Endpoint {
         Self { host: host.into(), port }
     }
 
-    /// Parses `host`, `host:port`, `[ipv6]` or `[ipv6]:port`; a bare host
-    /// means port [`wire::CLIENT_PORT`].
+    /// Parses `host`, `host:port`, `[ipv6]`, `[ipv6]:port`, `port@host` or `@host`; a
+    /// bare host means port [`wire::CLIENT_PORT`].
     ///
     /// # Errors
     /// The text is none of these.
     pub fn parse(text: &str) -> Result<Self, InvalidEndpoint> {
         let wrong = || InvalidEndpoint { text: text.chars().take(80).collect() };
-        let (host, port) = match text.strip_prefix('[') {
+        let (port_before, address) = text.split_once('@').unwrap_or(("", text));
+        let (host, port_after) = match address.strip_prefix('[') {
             Some(rest) => {
                 let (host, rest) = rest.split_once(']').ok_or_else(wrong)?;
                 host.parse::<std::net::Ipv6Addr>().map_err(|_| wrong())?;
@@ -49,14 +50,17 @@ impl Endpoint {
                 };
                 (host, port)
             }
-            None => match text.split_once(':') {
+            None => match address.split_once(':') {
                 Some((host, port)) => (host, Some(port)),
-                None => (text, None),
+                None => (address, None),
             },
         };
-        let port = match port {
-            None => wire::CLIENT_PORT,
-            Some(port) => port.parse().ok().filter(|port| *port != 0).ok_or_else(wrong)?,
+        let port = match (port_before, port_after) {
+            ("", None) => wire::CLIENT_PORT,
+            ("", Some(port)) | (port, None) => {
+                port.parse().ok().filter(|port| *port != 0).ok_or_else(wrong)?
+            }
+            _ => return Err(wrong()),
         };
         let strange = |c: char| c.is_whitespace() || matches!(c, '/' | '@' | '[' | ']');
         if host.is_empty() || host.len() > 253 || host.contains(strange) {
@@ -65,12 +69,17 @@ impl Endpoint {
         Ok(Self::new(host, port))
     }
 
-    /// Parses a list such as `a:22450,b:22450`.
+    /// Parses a list such as `a:22450,b:22450`. Addresses of the form `port@host` may
+    /// also be separated by `:` or `;`.
     ///
     /// # Errors
     /// One of them cannot be read, or there is none.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, InvalidEndpoint> {
-        text.split(',').map(|one| Self::parse(one.trim())).collect()
+        let addresses = text.split(',').flat_map(|item| {
+            let parts: Vec<&str> = item.split([':', ';']).collect();
+            if parts.iter().all(|part| part.contains('@')) { parts } else { vec![item] }
+        });
+        addresses.map(|one| Self::parse(one.trim())).collect()
     }
 
     /// The host, without brackets.
@@ -236,6 +245,18 @@ mod tests {
         }
         assert_eq!(Endpoint::parse_list("a:1, b").map(|list| list.len()), Ok(2));
         assert!(Endpoint::parse_list("a,,b").is_err());
+    }
+
+    #[test]
+    fn the_port_may_come_first() {
+        for (text, same) in
+            [("27000@a, @b,7@[::1]", "a:27000,b,[::1]:7"), ("1@a:2@b;3@c", "a:1,b:2,c:3")]
+        {
+            assert_eq!(Endpoint::parse_list(text).unwrap(), Endpoint::parse_list(same).unwrap());
+        }
+        for text in ["@", "1@", "0@a", "user@a", "1@a:2", "1@2@a"] {
+            assert!(Endpoint::parse_list(text).is_err(), "{text}");
+        }
     }
 
     #[test]

@@ -9,6 +9,9 @@ use pki::{Ca, Credentials, Pem, Shown, Trust};
 
 use crate::options::OptionsError;
 
+/// The largest certificate, key or token file.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
 /// A file and the variable that names it.
 #[derive(Debug, Clone)]
 pub(crate) struct Named {
@@ -18,7 +21,7 @@ pub(crate) struct Named {
 
 impl Named {
     pub(crate) fn read(&self) -> Result<Vec<u8>, OptionsError> {
-        std::fs::read(Path::new(&self.path)).map_err(|source| OptionsError::File {
+        input::read(Path::new(&self.path), FILE_BYTES_MAX).map_err(|source| OptionsError::File {
             variable: self.variable,
             path: self.path.clone(),
             source,
@@ -116,7 +119,7 @@ impl Bearer {
 
     /// Shows what the file holds when a connection is made.
     pub(crate) fn in_file(named: &Named) -> Result<Self, OptionsError> {
-        let value = header(&String::from_utf8_lossy(&named.read()?))?;
+        let value = header(&String::from_utf8_lossy(&input::to_utf8(&named.read()?)))?;
         Ok(Self { file: Some(PathBuf::from(&named.path)), value: Mutex::new(Some(value)) })
     }
 
@@ -124,10 +127,8 @@ impl Bearer {
     pub(crate) fn refreshed(&self) -> Option<HeaderValue> {
         let mut value = self.value.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(path) = &self.file {
-            let read = std::fs::read(path).map_err(|error| error.to_string());
-            match read.and_then(|bytes| {
-                header(&String::from_utf8_lossy(&bytes)).map_err(|error| error.to_string())
-            }) {
+            let read = input::read_text(path, FILE_BYTES_MAX).map_err(|error| error.to_string());
+            match read.and_then(|text| header(&text).map_err(|error| error.to_string())) {
                 Ok(token) => *value = Some(token),
                 Err(error) => {
                     tracing::warn!(%error, "cannot load the token file; keeping the previous token");
@@ -139,7 +140,7 @@ impl Bearer {
 }
 
 fn header(token: &str) -> Result<HeaderValue, OptionsError> {
-    let token = token.trim();
+    let token = token.trim_start_matches(input::BOM).trim();
     let visible = token.bytes().all(|byte| byte.is_ascii_graphic());
     if !visible || !(1..=4096).contains(&token.len()) {
         return Err(OptionsError::Token);

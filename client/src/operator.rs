@@ -91,7 +91,8 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn seats(&self, product: Option<&str>) -> Result<v1::SeatsReply, CallError> {
-        let request = v1::SeatsRequest { product: product.unwrap_or_default().to_owned() };
+        let request =
+            v1::SeatsRequest { product: product.unwrap_or_default().to_ascii_lowercase() };
         self.ask(|mut cluster| {
             let request = request.clone();
             async move { cluster.seats(request).await }

@@ -3,7 +3,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `TRINE_HOST`, else `CODEMETER_HOST` | servers: `host`, `host:port`, `[ipv6]:port`, or a list with commas |
+//! | `TRINE_HOST`, else `CODEMETER_HOST` | servers: `host`, `host:port`, `[ipv6]:port`, `port@host`, or a list with commas |
 //! | `TRINE_CA` | PEM file of the cluster's CA |
 //! | `TRINE_CERT`, `TRINE_KEY` | PEM files of our certificate and its key |
 //! | `TRINE_TOKEN_FILE` | or a file with our bearer token |

@@ -160,7 +160,7 @@ impl FakeCluster {
 
     /// Sells so many seats of a product.
     pub fn sell(&self, product: &str, seats: usize) {
-        self.ledger().sell(product, seats);
+        self.ledger().sell(&product.to_ascii_lowercase(), seats);
         self.shared.changed.notify_waiters();
     }
 
@@ -211,12 +211,12 @@ impl FakeCluster {
 
     /// Seats of a product that are held now.
     pub fn seats_held(&self, product: &str) -> usize {
-        self.ledger().seats_held(product)
+        self.ledger().seats_held(&product.to_ascii_lowercase())
     }
 
     /// Requests that wait for a product now.
     pub fn waiting(&self, product: &str) -> usize {
-        self.ledger().waiting(product)
+        self.ledger().waiting(&product.to_ascii_lowercase())
     }
 
     /// Grants since the start.

@@ -105,9 +105,8 @@ fn serve(server: ServerArgs, call: &Call) -> Result<Exit, Failure> {
 
 /// The balancer's configuration in `file`.
 fn read(file: &Path) -> Result<Config, Failure> {
-    let bytes = files::read("configuration", file, 1 << 20)?;
-    Config::parse(&String::from_utf8_lossy(&bytes))
-        .map_err(|error| Failure::usage(format!("{}: {error}", file.display())))
+    let text = files::read_text("configuration", file, 1 << 20)?;
+    Config::parse(&text).map_err(|error| Failure::usage(format!("{}: {error}", file.display())))
 }
 
 /// The `[keepalived]` table of the configuration in `file`.

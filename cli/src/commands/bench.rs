@@ -77,7 +77,7 @@ pub struct Bench {
     #[arg(long)]
     spawn: bool,
     /// The product whose seats are taken [default: demo]
-    #[arg(long, conflicts_with = "spawn")]
+    #[arg(long, conflicts_with = "spawn", value_parser = super::product_name)]
     product: Option<String>,
     /// Health listeners of the nodes and balancers, used to measure the cost per operation
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "spawn")]

@@ -84,7 +84,7 @@ pub struct Drill {
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// With --cluster: the product to use; the drill takes 12 of its seats
-    #[arg(long, required_unless_present = "lab", conflicts_with = "lab")]
+    #[arg(long, required_unless_present = "lab", conflicts_with = "lab", value_parser = super::product_name)]
     product: Option<String>,
     /// With --cluster: the command that restarts one node; {host} and {node} are filled in. If
     /// omitted, you are asked to restart each node

@@ -61,6 +61,10 @@ impl Node {
                 let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
                 Failure::usage(wrong.join("\n"))
             })?;
+            // The container may not exist yet, or be readable only by the service's user.
+            let container = node::host::look(&config).ok().and_then(|seal| seal.container);
+            let serial = container.map(|(sealed, _)| sealed.identity().serial().to_string());
+            config.check_enrollment(serial.as_deref()).map_err(Failure::usage)?;
             let checked = Checked::of_node(&server.config, &config.tls.container);
             call.console.result(&checked, |page| checked.show(page))?;
             return Ok(Exit::Done);

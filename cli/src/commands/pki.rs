@@ -264,6 +264,7 @@ pub fn create_authority(
 ) -> Result<Authority, Failure> {
     let authority = Authority::create(name, validity(days, world)).map_err(Failure::usage)?;
     files::private_dir("CA directory", dir)?;
+    files::ignore_keys_in_git(dir)?;
     write_pair(dir, "ca", authority.pem(), existing)?;
     Ok(authority)
 }
@@ -272,10 +273,10 @@ pub fn create_authority(
 pub fn open_authority(dir: &Path) -> Result<Authority, Failure> {
     let (certificate_path, key_path) = (dir.join("ca.pem"), dir.join("ca.key"));
     let hint = "make a CA with `trine pki init`, or name its directory with --dir";
-    let certificate = files::read("CA certificate", &certificate_path, PEM_BYTES_MAX)
+    let certificate = files::read_raw("CA certificate", &certificate_path, PEM_BYTES_MAX)
         .map_err(|failure| failure.next(hint))?;
-    let key =
-        files::read("CA key", &key_path, PEM_BYTES_MAX).map_err(|failure| failure.next(hint))?;
+    let key = files::read_raw("CA key", &key_path, PEM_BYTES_MAX)
+        .map_err(|failure| failure.next(hint))?;
     Authority::from_pem(
         Pem::new(&certificate_path.to_string_lossy(), &certificate),
         Pem::new(&key_path.to_string_lossy(), &key),

@@ -142,8 +142,25 @@ async fn list(
 ) -> Result<Exit, Failure> {
     let listed = connection.operator().seats(product).await;
     let listed = Listed::from(listed.map_err(|error| connection.unread(&error))?);
+    if let Some(product) = product.filter(|product| !product.is_empty())
+        && listed.seats.is_empty()
+        && listed.waiting.is_empty()
+    {
+        require_licensed(connection, product).await?;
+    }
     call.console.result(&listed, |page| listed.show(page))?;
     Ok(Exit::Done)
+}
+
+/// Tells a misspelled product from an idle one.
+async fn require_licensed(connection: &Connection, product: &str) -> Result<(), Failure> {
+    let listed = connection.operator().list_licenses().await;
+    let licenses = listed.map_err(|error| connection.unread(&error))?.licenses;
+    if licenses.iter().any(|license| license.product.eq_ignore_ascii_case(product)) {
+        return Ok(());
+    }
+    Err(Failure::refused("UNKNOWN_PRODUCT", format!("there is no product {product:?}"))
+        .next("`trine license list` shows the licensed products"))
 }
 
 impl From<v1::SeatsReply> for Listed {

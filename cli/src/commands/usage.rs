@@ -69,7 +69,7 @@ struct List {
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     to: Option<WallTime>,
     /// Filter by product
-    #[arg(long, value_parser = ProductName::parse)]
+    #[arg(long, value_parser = common::text::parse_product)]
     product: Option<ProductName>,
     /// Filter by holder
     #[arg(long, value_parser = HolderName::parse)]

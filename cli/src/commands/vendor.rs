@@ -1,6 +1,7 @@
 //! `trine vendor`: the vendor's side, offline.
 
 mod clock_reset;
+mod convert;
 mod inspect;
 mod issue;
 
@@ -41,6 +42,7 @@ enum Action {
     Init(Init),
     Issue(issue::Issue),
     Inspect(inspect::Inspect),
+    Convert(convert::Convert),
     ClockReset(clock_reset::ClockReset),
 }
 
@@ -99,6 +101,7 @@ impl Vendor {
             Action::Init(init) => init.run(call),
             Action::Issue(issue) => issue.run(call),
             Action::Inspect(inspect) => inspect.run(call),
+            Action::Convert(convert) => convert.run(call),
             Action::ClockReset(reset) => reset.run(call),
         }
     }

@@ -20,6 +20,7 @@ mod findings;
 mod history;
 mod hosts;
 mod identity;
+mod input;
 mod interrupted;
 mod leadership;
 mod licenses;

@@ -8,9 +8,11 @@ use common::failure::Failure;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use trine_client::observe::Observer;
-use trine_client::{AcquireError, CallError, Client, Operator, Options, Outcome, Reason};
+use trine_client::{
+    AcquireError, CallError, Client, Operator, Options, OptionsError, Outcome, Reason,
+};
 
-use crate::context::{Credential, Purpose, Target};
+use crate::context::{Credential, Purpose, Target, environment};
 use crate::global::Global;
 
 /// How long the shares of a new license may take to be proved and to sign. They
@@ -190,7 +192,7 @@ impl Connection {
                     dir.display()
                 )),
                 None => {
-                    failure.next(format!("tried {}; see --host and TRINE_HOST", asked.join(", ")))
+                    failure.next(format!("tried {}, from {}", asked.join(", "), self.target.hosts_origin()))
                 }
             },
             Reason::NoQuorum => failure.next("`trine cluster doctor` shows which nodes are down"),
@@ -260,7 +262,23 @@ fn options(target: &Target) -> Result<Options, Failure> {
         ("TRINE_TOKEN_FILE", Credential::TokenFile(path)) => Some(text(path)),
         _ => None,
     };
-    Options::from_vars(find).map_err(Failure::usage)
+    Options::from_vars(find).map_err(|error| match (&error, &target.credential) {
+        (OptionsError::File { variable, path, source }, _) => {
+            Failure::usage(format!("{}: cannot read {path}: {source}", origin(variable)))
+        }
+        (OptionsError::Token, Credential::TokenFile(path)) => {
+            Failure::usage(format!("{}: {}: {error}", origin("TRINE_TOKEN_FILE"), path.display()))
+        }
+        _ => Failure::usage(error),
+    })
+}
+
+/// Where the user set what the client library knows as `variable`.
+fn origin(variable: &str) -> String {
+    if environment(variable).is_some() {
+        return variable.to_owned();
+    }
+    format!("`{}` in the context file", variable.trim_start_matches("TRINE_").to_ascii_lowercase())
 }
 
 #[cfg(test)]

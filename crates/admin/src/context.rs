@@ -90,6 +90,17 @@ impl Target {
         Self::resolve_in(global, purpose, &environment)
     }
 
+    /// Where the user named the servers.
+    pub(crate) fn hosts_origin(&self) -> &'static str {
+        let Some((name, list)) =
+            SERVERS.into_iter().find_map(|name| Some((name, environment(name)?)))
+        else {
+            return "--host or the context file";
+        };
+        let listed = Endpoint::parse_list(&list.to_string_lossy()).unwrap_or_default();
+        if self.hosts.iter().all(|host| listed.contains(host)) { name } else { "--host" }
+    }
+
     fn resolve_in(
         global: &Global,
         purpose: Purpose,
@@ -142,6 +153,9 @@ fn hosts(
     environment: Environment<'_>,
 ) -> Result<Vec<Endpoint>, Failure> {
     if let Some(hosts) = &global.host {
+        if hosts.is_empty() {
+            return Err(Failure::usage("--host is empty").next("name a server, or omit the flag"));
+        }
         return endpoints("--host", hosts);
     }
     for name in SERVERS {
@@ -170,7 +184,8 @@ fn credential(
     let path = |name: &str| environment(name).map(PathBuf::from);
     match (path("TRINE_CERT"), path("TRINE_KEY"), path("TRINE_TOKEN_FILE")) {
         (Some(_), _, Some(_)) | (_, Some(_), Some(_)) => {
-            return Err(Failure::usage("both TRINE_CERT and TRINE_TOKEN_FILE are set")
+            let set = if path("TRINE_CERT").is_some() { "TRINE_CERT" } else { "TRINE_KEY" };
+            return Err(Failure::usage(format!("both {set} and TRINE_TOKEN_FILE are set"))
                 .next("unset one of them"));
         }
         (Some(cert), Some(key), None) => return Ok(Credential::Certificate(Pair { cert, key })),
@@ -202,9 +217,11 @@ fn credential(
 /// The context file in force; an empty one when none was named and none is in
 /// the usual place.
 fn read_context(global: &Global, environment: Environment<'_>) -> Result<ContextFile, Failure> {
-    let named = global.context.clone().or_else(|| environment("TRINE_CONTEXT").map(PathBuf::from));
-    if let Some(path) = named {
-        return load(&path);
+    if let Some(path) = &global.context {
+        return load(path);
+    }
+    if let Some(path) = environment("TRINE_CONTEXT") {
+        return load(Path::new(&path)).map_err(|failure| failure.during("TRINE_CONTEXT"));
     }
     match default_path(environment) {
         Some(path) if path.exists() => load(&path),
@@ -222,8 +239,7 @@ pub fn default_path(environment: Environment<'_>) -> Option<PathBuf> {
 
 /// Reads a context file. Relative paths in it start at its folder.
 pub fn load(path: &Path) -> Result<ContextFile, Failure> {
-    let bytes = files::read("context file", path, 1 << 20)?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = files::read_text("context file", path, 1 << 20)?;
     let mut context: ContextFile = toml::from_str(&text).map_err(|error| {
         Failure::usage(format!("the context file {} is not readable: {error}", path.display()))
     })?;

@@ -7,7 +7,7 @@ use clap::Args;
 /// Flags that every verb takes.
 #[derive(Debug, Clone, Args)]
 pub struct Global {
-    /// Servers to connect to: comma-separated HOST[:PORT]
+    /// Servers to connect to: comma-separated HOST[:PORT] or PORT@HOST
     #[arg(long, global = true, value_name = "HOSTS", help_heading = "Global options")]
     pub host: Option<String>,
     /// Context file with servers and identity [env: TRINE_CONTEXT]

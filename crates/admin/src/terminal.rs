@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 
 use comfy_table::{Attribute, Color, ColumnConstraint, ContentArrangement, Table, Width, presets};
 use common::failure::Failure;
+use common::text::visible;
 use serde::Serialize;
 
 /// Where results go, and in which form.
@@ -75,7 +76,7 @@ impl Console {
         if self.json {
             self.note(failure.to_json());
         } else {
-            self.note(format_args!("trine: {failure}"));
+            self.note(visible(&format!("trine: {failure}")));
         }
     }
 
@@ -149,7 +150,7 @@ impl Cell {
     }
 
     fn styled(self, color: bool) -> comfy_table::Cell {
-        let cell = comfy_table::Cell::new(self.text);
+        let cell = comfy_table::Cell::new(visible(&self.text));
         match self.tone.filter(|_| color) {
             None => cell,
             Some(Tone::Good) => cell.fg(Color::DarkGreen),
@@ -171,7 +172,7 @@ impl Page {
     /// Adds one line.
     pub fn line(&mut self, text: impl std::fmt::Display) {
         // Writing to a String does not fail.
-        let _ = writeln!(self.text, "{text}");
+        let _ = writeln!(self.text, "{}", visible(&text.to_string()));
     }
 
     /// Adds `name  value` lines, the values under one another.

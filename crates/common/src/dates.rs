@@ -2,33 +2,44 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
-use jiff::civil::Date;
-use jiff::tz::TimeZone;
+use jiff::civil::{Date, DateTime};
+use jiff::{SignedDuration, Timestamp};
 use ledger::time::Span;
 use license::product::WallTime;
 
-/// Reads RFC 3339, or `YYYY-MM-DD` for the first instant of that day in UTC.
+/// Dates are computed from here in civil time, because [`Timestamp`] ends before 9999-12-31.
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+
+/// Reads RFC 3339, or `2027-01-31` or `31-jan-2027` for the first instant of that day in UTC.
 pub fn parse_date(text: &str) -> Result<WallTime, String> {
-    let timestamp = match text.parse::<Timestamp>() {
-        Ok(timestamp) => timestamp,
-        Err(_) => text
-            .parse::<Date>()
-            .ok()
-            .filter(|_| text.len() == "2027-01-31".len())
-            .and_then(|date| date.to_zoned(TimeZone::UTC).ok())
-            .map(|zoned| zoned.timestamp())
-            .ok_or_else(|| {
-                "write a date as 2027-01-31 (UTC) or a time as 2027-01-31T18:00:00Z".to_owned()
-            })?,
-    };
-    Ok(WallTime(timestamp.as_millisecond()))
+    let text = text.trim();
+    if let Ok(timestamp) = text.parse::<Timestamp>() {
+        return Ok(WallTime(timestamp.as_millisecond()));
+    }
+    let iso = text.parse::<Date>().ok().filter(|_| text.len() == "2027-01-31".len());
+    // In 27-jan-31, either number could be the year.
+    let named_month = || Date::strptime("%d-%b-%Y", text).ok().filter(|date| date.year() >= 1000);
+    iso.or_else(named_month)
+        .map(DateTime::from)
+        .or_else(|| DateTime::strptime("%Y-%m-%dT%H:%M:%SZ", text).ok())
+        .map(|time| WallTime(time.duration_since(EPOCH).as_secs() * 1_000))
+        .ok_or_else(|| {
+            "write a date as 2027-01-31 or 31-jan-2027 (UTC), or a time as 2027-01-31T18:00:00Z"
+                .to_owned()
+        })
+}
+
+/// Whether an end date means "no end": `permanent`, or FlexNet's year 0, as in `1-jan-0`.
+pub fn is_permanent(text: &str) -> bool {
+    let text = text.trim();
+    text.eq_ignore_ascii_case("permanent")
+        || Date::strptime("%d-%b-%Y", text).is_ok_and(|date| date.year() == 0)
 }
 
 /// RFC 3339 in UTC, to the second; the bare number for what no calendar holds.
 pub fn show_date(time: WallTime) -> String {
-    match Timestamp::from_millisecond(time.0) {
-        Ok(timestamp) => timestamp.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
+    match EPOCH.checked_add(SignedDuration::from_millis(time.0)) {
+        Ok(civil) => civil.strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
         Err(_) => format!("{} ms since 1970", time.0),
     }
 }
@@ -37,6 +48,17 @@ pub fn show_date(time: WallTime) -> String {
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
         .map_err(|error| format!("{error}; write it as 90s, 5m or 1h30m"))
+}
+
+/// Reads a duration whose limit is a day. [`parse_duration`] takes `5M` for five months,
+/// which cannot be meant here.
+pub fn parse_short_duration(text: &str) -> Result<Duration, String> {
+    let duration = parse_duration(text)?;
+    if text.contains('M') && duration > Duration::from_hours(24) {
+        let minutes = text.replace('M', "m");
+        return Err(format!("M is ambiguous (months or minutes); write {minutes} for minutes"));
+    }
+    Ok(duration)
 }
 
 /// Writes a number of milliseconds as `400d 2h`, `1h 30m` or `2s 500ms`, which
@@ -57,8 +79,34 @@ mod tests {
     }
 
     #[test]
+    fn dates_of_other_license_managers_are_read() {
+        for text in ["2-jan-1970", "02-JAN-1970", "02-Jan-1970"] {
+            assert_eq!(parse_date(text), Ok(WallTime(86_400_000)), "{text}");
+            assert!(!is_permanent(text));
+        }
+        assert_eq!(parse_date("9999-12-31"), Ok(WallTime(253_402_214_400_000)));
+        assert!(["permanent", "PERMANENT", "1-jan-0", "01-jan-0000"].into_iter().all(is_permanent));
+    }
+
+    #[test]
+    fn a_capital_m_means_months_only_where_months_fit() {
+        assert_eq!(parse_duration("5M"), parse_duration("5months"));
+        assert!(parse_short_duration("5M").unwrap_err().contains("write 5m"));
+        assert_eq!(parse_short_duration("5m"), Ok(Duration::from_secs(300)));
+    }
+
+    #[test]
     fn what_is_no_date_is_refused_with_the_form_to_use() {
-        for wrong in ["", "tomorrow", "2027-13-01", "01/02/2027", "2027-1-1", "1767225600"] {
+        for wrong in [
+            "",
+            "tomorrow",
+            "2027-13-01",
+            "01/02/2027",
+            "2027-1-1",
+            "1767225600",
+            "27-jan-31",
+            "31-feb-2027",
+        ] {
             let error = parse_date(wrong).expect_err(wrong);
             assert!(error.contains("2027-01-31"), "{wrong}: {error}");
         }
@@ -66,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_date_reads_back_as_it_was_written() {
-        for text in ["2027-01-31T00:00:00Z", "1969-12-31T23:59:59Z"] {
+        for text in ["2027-01-31T00:00:00Z", "1969-12-31T23:59:59Z", "9999-12-31T23:59:59Z"] {
             assert_eq!(parse_date(text).map(show_date).as_deref(), Ok(text));
         }
         assert!(show_date(WallTime(i64::MAX)).contains("ms since 1970"));

@@ -6,3 +6,4 @@ pub mod dates;
 pub mod exit;
 pub mod failure;
 pub mod files;
+pub mod text;

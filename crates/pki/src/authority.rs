@@ -147,18 +147,15 @@ impl Authority {
         let der = pem::certificate(certificate)?;
         key_fits(std::slice::from_ref(&der), &pem::key(key)?, certificate.name, key.name)?;
         let kind = || AuthorityError::KeyKind { file: key.name.to_owned() };
-        let key_pem = std::str::from_utf8(key.bytes).map_err(|_| kind())?;
-        let pair = KeyPair::from_pem(key_pem).map_err(|_| kind())?;
+        let key_pem = input::to_pem(key.bytes);
+        let pair = KeyPair::from_pem(&key_pem).map_err(|_| kind())?;
         let not_an_authority =
             || AuthorityError::NotAnAuthority { file: certificate.name.to_owned() };
         let issuer = Issuer::from_ca_cert_der(&der, pair).map_err(|_| not_an_authority())?;
         if !crate::credentials::is_authority(&der) {
             return Err(not_an_authority());
         }
-        let pair = Issued {
-            certificate_pem: String::from_utf8_lossy(certificate.bytes).into_owned(),
-            key_pem: key_pem.to_owned(),
-        };
+        let pair = Issued { certificate_pem: input::to_pem(certificate.bytes), key_pem };
         let authority = Self { issuer, pair, ca: Ca::from_der(der) };
         if !authority.is_known_by_its_name() {
             return Err(AuthorityError::Unlike { file: certificate.name.to_owned() });

@@ -109,6 +109,18 @@ pub fn container_chain(file: Pem<'_>) -> Result<Vec<Vec<u8>>, PemError> {
     Ok(pem::certificates(file)?.iter().map(|certificate| certificate.to_vec()).collect())
 }
 
+/// The node id and container serial that a certificate (DER) names, if it is a
+/// container's. Verifies nothing.
+pub fn container_of(certificate: &[u8]) -> Option<(u64, String)> {
+    let (_, x509) = X509Certificate::from_der(certificate).ok()?;
+    x509.subject_alternative_name().ok()??.value.general_names.iter().find_map(|name| {
+        let GeneralName::URI(uri) = name else { return None };
+        let (node, serial) =
+            uri.strip_prefix(SCHEME)?.strip_prefix("container/node-")?.split_once('/')?;
+        Some((node.parse().ok()?, serial.to_owned()))
+    })
+}
+
 /// Whether a chain (DER: the container's own certificate first, the CA's last)
 /// vouches for this container at `now`, by a CA whose digest `counts`.
 ///

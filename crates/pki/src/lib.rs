@@ -22,7 +22,9 @@ mod tls;
 mod trust;
 
 pub use authority::{Authority, AuthorityError, Issued, Validity};
-pub use container::{ContainerRefusal, ContainerSubject, container_chain, verify_container};
+pub use container::{
+    ContainerRefusal, ContainerSubject, container_chain, container_of, verify_container,
+};
 pub use credentials::{Ca, CredentialError, Credentials, expires};
 pub use identity::{Identity, IdentityError, InvalidIdentity, Role, identity_of};
 pub use pem::{Pem, PemError};

@@ -47,8 +47,8 @@ pub enum PemError {
         /// The file.
         file: String,
     },
-    /// A block that is cut short or garbled.
-    #[error("{file} is damaged: {reason}; copy it again from where it was issued")]
+    /// A block that is truncated, garbled or encrypted, or a file in another format.
+    #[error("{file} is {reason}")]
     Damaged {
         /// The file.
         file: String,
@@ -67,10 +67,18 @@ pub enum PemError {
 
 /// Every certificate in the file, in order; at least one.
 pub(crate) fn certificates(pem: Pem<'_>) -> Result<Vec<CertificateDer<'static>>, PemError> {
-    let found: Vec<_> = CertificateDer::pem_slice_iter(pem.bytes)
+    let text = input::to_pem(pem.bytes);
+    let found: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|error| damaged(pem, &error))?;
     if found.is_empty() {
+        if text.contains("-----BEGIN PKCS7-----") {
+            let reason = "a PKCS#7 bundle; convert it with `openssl pkcs7 -print_certs -in FILE`";
+            return Err(unusable(pem, reason));
+        }
+        if is_der(pem) {
+            return Err(not_pem(pem, "x509"));
+        }
         return Err(PemError::NoCertificate { file: pem.name.to_owned() });
     }
     Ok(found)
@@ -89,7 +97,12 @@ pub(crate) fn certificate(pem: Pem<'_>) -> Result<CertificateDer<'static>, PemEr
 
 /// The first private key in the file.
 pub(crate) fn key(pem: Pem<'_>) -> Result<PrivateKeyDer<'static>, PemError> {
-    PrivateKeyDer::from_pem_slice(pem.bytes).map_err(|error| match error {
+    let text = input::to_pem(pem.bytes);
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
+        _ if text.contains("BEGIN ENCRYPTED") || text.contains("Proc-Type: 4,ENCRYPTED") => {
+            unusable(pem, "an encrypted key; decrypt it with `openssl pkey -in FILE -out NEW`")
+        }
+        _ if is_der(pem) => not_pem(pem, "pkey"),
         pem::Error::NoItemsFound => PemError::NoKey { file: pem.name.to_owned() },
         error => damaged(pem, &error),
     })
@@ -102,5 +115,22 @@ fn damaged(pem: Pem<'_>, error: &pem::Error) -> PemError {
         pem::Error::Base64Decode(_) => "a block is not base64".to_owned(),
         other => other.to_string(),
     };
-    PemError::Damaged { file: pem.name.to_owned(), reason }
+    unusable(pem, &format!("damaged: {reason}; copy it again from where it was issued"))
+}
+
+/// Whether the file is binary and begins with an ASN.1 SEQUENCE.
+fn is_der(pem: Pem<'_>) -> bool {
+    pem.bytes.starts_with(&[0x30]) && std::str::from_utf8(pem.bytes).is_err()
+}
+
+fn not_pem(pem: Pem<'_>, subcommand: &str) -> PemError {
+    let reason = format!(
+        "DER or PKCS#12, not PEM; convert it with `openssl {subcommand} -inform DER -in FILE` \
+         or `openssl pkcs12 -nodes -in FILE`"
+    );
+    unusable(pem, &reason)
+}
+
+fn unusable(pem: Pem<'_>, reason: &str) -> PemError {
+    PemError::Damaged { file: pem.name.to_owned(), reason: reason.to_owned() }
 }

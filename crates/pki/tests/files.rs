@@ -198,3 +198,27 @@ fn a_key_is_never_shown() {
     }
     assert!(Ca::parse(Pem::new("ca.pem", ca.pem().certificate_pem.as_bytes())).is_ok());
 }
+
+#[test]
+fn a_byte_order_mark_hides_no_certificate() {
+    let cas = [authority(), authority()];
+    let bundle = cas.each_ref().map(|ca| format!("\u{feff}{}", ca.pem().certificate_pem)).concat();
+    assert_eq!(Ca::parse_all(Pem::new("ca.pem", bundle.as_bytes())).expect("PEM").len(), 2);
+}
+
+#[test]
+fn another_format_is_named_with_the_file() {
+    let ca = authority();
+    let certificate = Pem::new("ca.pem", ca.pem().certificate_pem.as_bytes());
+    let parsed = Ca::parse(certificate).expect("PEM");
+    let error = message(Ca::parse(Pem::new("ca.cer", parsed.der())).expect_err("DER"));
+    assert!(error.starts_with("ca.cer is DER"), "{error}");
+
+    let key = &ca.pem().key_pem;
+    let legacy = key.replacen('\n', "\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n", 1);
+    for key in [key.replace("PRIVATE", "ENCRYPTED PRIVATE"), legacy] {
+        let read = Credentials::parse(certificate, certificate, Pem::new("a.key", key.as_bytes()));
+        let error = message(read.expect_err("encrypted"));
+        assert!(error.starts_with("a.key is an encrypted key"), "{error}");
+    }
+}

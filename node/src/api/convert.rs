@@ -82,7 +82,7 @@ pub(super) fn token_lifetime(lifetime_ms: u64) -> Result<i64, No> {
 
 /// A product's name.
 pub(super) fn product(text: &str) -> Result<ProductName, No> {
-    ProductName::parse(text).map_err(name)
+    ProductName::parse(&text.to_ascii_lowercase()).map_err(name)
 }
 
 /// What an acquire was answered; `None` if that is no answer to an acquire.
@@ -219,6 +219,7 @@ mod tests {
             |r| r.ttl_ms = 1_000,
             |r| r.ttl_ms = 86_400_000,
             |r| r.product = "p".repeat(64),
+            |r| r.product = "Signal_Blocks".into(),
             |r| r.holder = "h".repeat(128),
             |r| r.holder.clear(),
             |r| r.hold_open_ms = 5_000,
@@ -232,7 +233,7 @@ mod tests {
             (|r| r.ttl_ms = 86_400_001, "from 1 s to 24 h"),
             (|r| r.product = "p".repeat(65), "1 to 64"),
             (|r| r.product.clear(), "1 to 64"),
-            (|r| r.product = "CAD".into(), "a-z"),
+            (|r| r.product = "cad pro".into(), "a-z"),
             (|r| r.holder = "h".repeat(129), "128 bytes"),
             (|r| r.holder = "a\nb".into(), "control characters"),
             (|r| r.version = "three".into(), "MAJOR"),

@@ -279,10 +279,13 @@ pub enum ConfigError {
     },
 }
 
+/// The largest configuration, certificate, key or trust root file.
+pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
+
 impl Config {
     /// Reads and validates a file. Paths in it are relative to its folder.
     pub fn load(file: &Path) -> Result<Self, ConfigError> {
-        let text = std::fs::read_to_string(file)
+        let text = input::read_text(file, FILE_BYTES_MAX)
             .map_err(|source| ConfigError::Unreadable { file: file.to_owned(), source })?;
         Self::parse(&text, &place(file))
     }

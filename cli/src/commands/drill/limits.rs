@@ -42,8 +42,7 @@ impl Limits {
         match file {
             None => Self::parse(LAB),
             Some(file) => {
-                let bytes = files::read("limits", file, BYTES_MAX)?;
-                let text = String::from_utf8(bytes).map_err(Failure::usage)?;
+                let text = files::read_text("limits", file, BYTES_MAX)?;
                 Self::parse(&text)
                     .map_err(|error| Failure::usage(format!("{}: {error}", file.display())))
             }

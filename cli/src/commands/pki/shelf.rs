@@ -92,7 +92,7 @@ impl Filed {
 
 /// Reads the certificate in one file.
 pub(super) fn read(path: &Path, name: String, superseded: bool) -> Result<Filed, Failure> {
-    let bytes = files::read("certificate", path, PEM_BYTES_MAX)?;
+    let bytes = files::read_raw("certificate", path, PEM_BYTES_MAX)?;
     let shown = path.to_string_lossy();
     let certificate = Summary::read(Pem::new(&shown, &bytes)).map_err(Failure::usage)?;
     Ok(Filed { name, path: path.to_owned(), certificate, superseded, revoked: false })
@@ -134,8 +134,8 @@ pub(super) fn revoked(dir: &Path) -> Result<BTreeSet<String>, Failure> {
     if !path.exists() {
         return Ok(BTreeSet::new());
     }
-    let bytes = files::read("list of revoked certificates", &path, REVOKED_BYTES_MAX)?;
-    Ok(String::from_utf8_lossy(&bytes).lines().map(str::to_owned).collect())
+    let text = files::read_text("list of revoked certificates", &path, REVOKED_BYTES_MAX)?;
+    Ok(text.split_whitespace().map(str::to_owned).collect())
 }
 
 /// Notes that the cluster refuses this one now.
@@ -156,6 +156,6 @@ pub(super) fn keep(dir: &Path, old: &Filed) -> Result<(), Failure> {
     files::private_dir("directory", &folder)?;
     let fingerprint = old.certificate.fingerprint.to_string();
     let path = folder.join(format!("{}.{}.pem", old.name, &fingerprint[..16]));
-    let bytes = files::read("certificate", &old.path, PEM_BYTES_MAX)?;
+    let bytes = files::read_raw("certificate", &old.path, PEM_BYTES_MAX)?;
     files::write("certificate", &path, &bytes, Access::Shared, Existing::Replace)
 }

@@ -123,7 +123,7 @@ impl Out {
 
     fn row(&mut self, row: Row) -> Result<(), Failure> {
         match self {
-            Self::Csv(writer) => writer.serialize(row).map_err(csv_failure),
+            Self::Csv(writer) => writer.serialize(for_spreadsheets(row)).map_err(csv_failure),
             Self::Kept { rows, matched, most } => {
                 *matched += 1;
                 rows.push_back(row);
@@ -159,6 +159,14 @@ const COLUMNS: [&str; 20] = [
     "later_product",
     "later_ms",
 ];
+
+/// Keeps the fields that users chose from being evaluated as formulas.
+fn for_spreadsheets(mut row: Row) -> Row {
+    for text in [&mut row.holder, &mut row.subject, &mut row.by].into_iter().flatten() {
+        *text = common::text::csv_field(text);
+    }
+    row
+}
 
 fn csv_failure(error: csv::Error) -> Failure {
     match error.kind() {

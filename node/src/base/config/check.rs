@@ -8,11 +8,8 @@ use license::trust::VendorRoot;
 use nix::unistd::{AccessFlags, access};
 use pki::{Ca, CredentialError, Credentials, Pem};
 
-use super::{Config, ConfigError, Pair};
+use super::{Config, ConfigError, FILE_BYTES_MAX, Pair};
 use crate::base::certificates::unix;
-
-/// Longest file that is read: certificates, keys and trust roots are far shorter.
-const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 /// Shortest key file that a container is sealed to: what nobody guesses.
 const KEY_FILE_BYTES_MIN: usize = 16;
@@ -170,23 +167,52 @@ impl Config {
             .map_err(|error| self.wrong("tls.ca", shown(&self.tls.ca), error.to_string()))
     }
 
+    /// Checks that the container certificate, if there is one, names this node and the
+    /// container with this `serial`, if that is known.
+    ///
+    /// This is not a condition for starting: a node can be enrolled while it runs.
+    ///
+    /// # Errors
+    /// The certificate is unreadable or belongs to something else.
+    pub fn check_enrollment(&self, serial: Option<&str>) -> Result<(), ConfigError> {
+        let chain = self.container_chain()?;
+        let Some(certificate) = chain.first() else { return Ok(()) };
+        let problem = match (pki::container_of(certificate), serial) {
+            (None, _) => "it is not a container certificate".to_owned(),
+            (Some((node, _)), _) if node != self.id.0 => {
+                format!("the certificate is node {node}'s, and this is node {}", self.id.0)
+            }
+            (Some((_, found)), Some(own)) if found != own => {
+                format!("the certificate is for container {found}, and this node has {own}")
+            }
+            _ => return Ok(()),
+        };
+        let rule = format!(
+            "{problem}; use this node's file, or make one with `trine node enroll` and `trine pki enroll`"
+        );
+        Err(self.wrong("tls.container", shown(&self.tls.container), rule))
+    }
+
     /// A node that is not enrolled runs, and is enrolled later; what is there
     /// instead of the certificates is a mistake.
-    fn container_chain(&self) -> Result<(), ConfigError> {
+    fn container_chain(&self) -> Result<Vec<Vec<u8>>, ConfigError> {
         let path = &self.tls.container;
         if !path.exists() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let chain = self.read("tls.container", path)?;
         let name = path.display().to_string();
-        pki::container_chain(Pem::new(&name, &chain)).map(drop).map_err(|error| {
+        pki::container_chain(Pem::new(&name, &chain)).map_err(|error| {
             let rule = format!("{error}; put what `trine pki enroll` wrote there");
             self.wrong("tls.container", shown(path), rule)
         })
     }
 
     fn vendor_root(&self, key: &str, path: &Path) -> Result<VendorRoot, ConfigError> {
-        VendorRoot::decode(&self.read(key, path)?).map_err(|refusal| {
+        let file = self.read(key, path)?;
+        let file = input::to_binary(&file)
+            .map_err(|error| self.wrong(key, shown(path), error.to_string()))?;
+        VendorRoot::decode(&file).map_err(|refusal| {
             let rule = format!("{refusal}; name the root file that the vendor published");
             self.wrong(key, shown(path), rule)
         })
@@ -223,7 +249,7 @@ impl Config {
             let rule = "it must be a file of at most 1 MiB; fix the path";
             return Err(self.wrong(key, shown(path), rule));
         }
-        std::fs::read(path).map_err(unreadable)
+        input::read(path, FILE_BYTES_MAX).map_err(unreadable)
     }
 
     /// Refuses a private key that every user of the machine could read. Its

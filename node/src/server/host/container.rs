@@ -14,6 +14,7 @@ use pki::{Ca, Pem};
 
 use super::HostError;
 use super::seal::Host;
+use crate::base::config::FILE_BYTES_MAX;
 use crate::base::entropy::{Entropy, EntropyRng};
 use crate::store::{Disk, OpenError, keys};
 use enrollment::Enrolled;
@@ -56,7 +57,7 @@ pub(super) async fn open(
 /// The node's container, if it was made, as its host opens it.
 pub(super) fn read(data: &Path, host: &Host) -> Result<Option<Opened>, HostError> {
     let path = file(data);
-    match fs::read(&path) {
+    match input::read(&path, FILE_BYTES_MAX) {
         Ok(bytes) => host.open(&path, &bytes).map(Some),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(HostError::Container { path, reason: error.to_string() }),
@@ -84,7 +85,7 @@ impl ChainFile {
 impl Enrolled for ChainFile {
     fn chain(&self) -> Result<Vec<Vec<u8>>, String> {
         let name = self.0.display().to_string();
-        match fs::read(&self.0) {
+        match input::read(&self.0, FILE_BYTES_MAX) {
             Ok(bytes) => pki::container_chain(Pem::new(&name, &bytes)).map_err(|e| e.to_string()),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             Err(error) => Err(format!("cannot read {name}: {error}")),

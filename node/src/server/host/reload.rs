@@ -2,7 +2,6 @@
 //! seconds, and what they hold is taken if it holds, or refused with a word to
 //! the operator while the old stays in use.
 
-use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::base::certificates::{Certificates, unix};
 use crate::base::clock::Clock;
-use crate::base::config::Config;
+use crate::base::config::{Config, FILE_BYTES_MAX};
 use crate::base::telemetry::Metrics;
 
 /// How often the files are looked at. They must be the same twice, so that
@@ -90,7 +89,8 @@ impl Reload {
         let mut digest = Sha256::new_with_prefix(self.certificates.trust.version().to_be_bytes());
         let pairs = [&tls.client, &tls.peer];
         for path in [&tls.ca].into_iter().chain(pairs.iter().flat_map(|p| [&p.cert, &p.key])) {
-            let file = fs::read(path).unwrap_or_else(|error| error.kind().to_string().into());
+            let file = input::read(path, FILE_BYTES_MAX)
+                .unwrap_or_else(|error| error.kind().to_string().into());
             digest.update(Sha256::digest(file));
         }
         digest.finalize().into()

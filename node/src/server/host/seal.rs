@@ -1,15 +1,15 @@
 //! The seal between a node's container and this host.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fs, io};
 
 use license::container::Container;
 use license::hostseal::{Opened, OtherHost, SealRefusal, SealedContainer};
 use license::traits::{Tolerance, Traits};
 
 use super::{HostError, container, traits};
-use crate::base::config::Config;
+use crate::base::config::{Config, FILE_BYTES_MAX};
 use crate::base::entropy::{Entropy, EntropyRng};
 
 /// What containers are sealed to here, and how tightly.
@@ -110,7 +110,7 @@ pub struct Standing {
 pub fn look(config: &Config) -> Result<Seal, HostError> {
     let Host { traits, tolerance } = Host::of(config)?;
     let path = container::file(&config.data);
-    let container = match fs::read(&path) {
+    let container = match input::read(&path, FILE_BYTES_MAX) {
         Ok(bytes) => {
             let sealed = decode(&path, &bytes)?;
             let standing = match sealed.open(&traits) {

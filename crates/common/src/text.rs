@@ -1,0 +1,59 @@
+//! Text that users type, on its way in and out.
+
+use license::product::{InvalidName, ProductName};
+
+/// Parses a product name in any case. Licenses and the ledger hold it in lower case.
+pub fn parse_product(text: &str) -> Result<ProductName, InvalidName> {
+    ProductName::parse(&text.to_ascii_lowercase())
+        .map_err(|error| InvalidName::new(error.kind, text, error.rule))
+}
+
+/// Escapes invisible characters that reorder or break a line, as in `\u{202e}`.
+/// Joiners stay: Persian, Indic scripts and emoji need them.
+pub fn visible(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            '\u{61c}'
+            | '\u{200b}'
+            | '\u{200e}'
+            | '\u{200f}'
+            | '\u{2028}'..='\u{202e}'
+            | '\u{2066}'..='\u{2069}'
+            | '\u{feff}' => shown.extend(character.escape_unicode()),
+            _ => shown.push(character),
+        }
+    }
+    shown
+}
+
+/// Makes a CSV field safe to open in a spreadsheet: an apostrophe goes before a formula.
+pub fn csv_field(text: &str) -> String {
+    let defuse = |cell: &str| {
+        let start = cell.trim_start_matches(|c: char| c.is_whitespace() || c == '"');
+        let is_formula = start.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+        if is_formula { format!("'{cell}") } else { cell.to_owned() }
+    };
+    // In many locales a spreadsheet starts a new cell after a semicolon.
+    visible(text).split_inclusive(';').map(defuse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formulas_become_text() {
+        for formula in ["=1+1", "+1", "-1", "@SUM(A1)", " =1"] {
+            assert_eq!(csv_field(formula), format!("'{formula}"));
+        }
+        assert_eq!(csv_field("a;=1+1"), "a;'=1+1");
+    }
+
+    #[test]
+    fn ordinary_names_are_unchanged() {
+        for name in ["", "ci@build-7", "cn=press;o=works", "שלום", "می\u{200c}روم"] {
+            assert_eq!(csv_field(name), name);
+        }
+    }
+}
