@@ -6,7 +6,7 @@ use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::terminal::{Console, Tone};
 use clap::Args;
-use common::dates::{parse_duration, show_millis};
+use common::dates::{parse_short_duration, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
@@ -56,10 +56,10 @@ pub(super) struct Name {
 #[derive(Debug, Clone, Args)]
 pub(super) struct Wish {
     /// How long the lease lasts without renewal: 1s to 24h
-    #[arg(long, default_value = "60s", value_parser = parse_duration)]
+    #[arg(long, default_value = "60s", value_parser = parse_short_duration)]
     pub(super) ttl: Duration,
     /// Wait this long for a free seat or for the cluster to come back: up to a day
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_short_duration)]
     pub(super) wait: Option<Duration>,
     /// Holder name shown to operators [default: user@host]
     #[arg(long, value_name = "NAME")]

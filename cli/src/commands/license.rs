@@ -59,6 +59,9 @@ struct Request {
     /// Output file
     #[arg(short, long, value_name = "FILE", default_value = "cluster.request")]
     output: PathBuf,
+    /// Write the text form, for mail and version control
+    #[arg(long)]
+    armor: bool,
     /// Overwrite an existing file
     #[arg(long)]
     force: bool,
@@ -203,7 +206,8 @@ impl Request {
         // Read back what is sent on: the fingerprint is of these very bytes.
         let request = license::request::ClusterRequest::decode(&reply.request)
             .map_err(|error| Failure::refused("REQUEST_REFUSED", error))?;
-        files::write("request", &self.output, &reply.request, Access::Shared, existing)?;
+        let file = files::armored_if(self.armor, &reply.request);
+        files::write("request", &self.output, &file, Access::Shared, existing)?;
         let (fingerprint, ca_fingerprint) = vendor::directory::fingerprints(&request);
         let requested = Requested {
             request: self.output,
@@ -331,7 +335,9 @@ listed.pending_updates.iter().for_each(|update| update.show(page));
 impl Show {
     async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
         let mut licenses = installed(connection).await?;
-        licenses.retain(|license| license.product == self.license || license.id == self.license);
+        licenses.retain(|license| {
+            license.product.eq_ignore_ascii_case(&self.license) || license.id == self.license
+        });
         if licenses.is_empty() {
             return Err(Failure::refused(
                 "UNKNOWN_LICENSE",

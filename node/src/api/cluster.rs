@@ -217,7 +217,7 @@ impl cluster_server::Cluster for Cluster {
         request: Request<v1::InstallLicenseRequest>,
     ) -> Result<Response<v1::InstallLicenseReply>, Status> {
         let by = self.operator(&request)?;
-        let package = request.into_inner().package;
+        let package = convert::file(&request.get_ref().package).map_err(|why| self.invalid(why))?;
         // What is no package at all is not worth a place in the log.
         let read = Package::decode(&package).map_err(|refusal| {
             self.answers.tell(error::refused_here(&Refusal::Package(refusal)))
@@ -412,7 +412,7 @@ impl cluster_server::Cluster for Cluster {
         request: Request<v1::ResetClockRequest>,
     ) -> Result<Response<v1::ResetClockReply>, Status> {
         let by = self.operator(&request)?;
-        let reset = request.into_inner().reset;
+        let reset = convert::file(&request.get_ref().reset).map_err(|why| self.invalid(why))?;
         // What is no reset at all is not worth a place in the log.
         let read = ClockReset::decode(&reset).map_err(|refusal| {
             self.answers.tell(error::refused_here(&Refusal::ClockReset(refusal)))

@@ -85,6 +85,11 @@ pub(super) fn product(text: &str) -> Result<ProductName, No> {
     ProductName::parse(&text.to_ascii_lowercase()).map_err(name)
 }
 
+/// The binary form of an uploaded file: the only form that enters the ledger.
+pub(super) fn file(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    input::to_binary(bytes).map(Vec::from).map_err(|error| error.to_string())
+}
+
 /// What an acquire was answered; `None` if that is no answer to an acquire.
 pub(super) fn acquired(reply: Reply) -> Option<v1::AcquireReply> {
     let envelope = Some(envelope(reply.log_id, reply.stamp));
@@ -215,7 +220,7 @@ mod tests {
     #[test]
     fn every_stated_limit_is_kept() {
         type Change = fn(&mut v1::AcquireRequest);
-        let within: [Change; 7] = [
+        let within: [Change; 8] = [
             |r| r.ttl_ms = 1_000,
             |r| r.ttl_ms = 86_400_000,
             |r| r.product = "p".repeat(64),

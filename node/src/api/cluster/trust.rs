@@ -13,6 +13,7 @@ use crate::base::certificates::wall;
 
 /// Reads what an operator wants trusted: a vendor's root file, or a CA's PEM.
 pub(super) fn read(file: &[u8]) -> Result<Anchor, String> {
+    let file = &crate::api::convert::file(file)?;
     if file.starts_with(b"TRINE") {
         return VendorRoot::decode(file).map(Anchor::Vendor).map_err(|refusal| refusal.to_string());
     }
