@@ -21,6 +21,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
     dir: PathBuf,
+    /// The build of `trine` that they run.
+    pub(crate) program: PathBuf,
     variables: Vec<(OsString, OsString)>,
     /// What runs their commands, if anything does.
     through: Vec<OsString>,
@@ -29,7 +31,8 @@ pub(crate) struct Caller {
 impl Caller {
     /// Somebody in `dir`, which is their home too.
     pub(crate) fn new(dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), variables: Vec::new(), through: Vec::new() }
+        let program = env!("CARGO_BIN_EXE_trine").into();
+        Self { dir: dir.to_owned(), program, variables: Vec::new(), through: Vec::new() }
     }
 
     /// The same with these words before every command.
@@ -51,8 +54,8 @@ impl Caller {
 
     /// What they type, before it runs.
     pub(crate) fn command(&self, words: &[&str]) -> Command {
-        let trine = env!("CARGO_BIN_EXE_trine");
-        let mut line = self.through.iter().map(OsString::as_os_str).chain([OsStr::new(trine)]);
+        let trine = self.program.as_os_str();
+        let mut line = self.through.iter().map(OsString::as_os_str).chain([trine]);
         let mut command = Command::new(line.next().expect("trine at least"));
         command
             .args(line)

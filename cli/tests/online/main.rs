@@ -33,6 +33,7 @@ mod outage;
 mod plain;
 mod pressure;
 mod program;
+mod released;
 mod replace;
 mod restore;
 mod rogue;

@@ -1,7 +1,7 @@
-//! Two real builds in one cluster (S22): this one, and the next one, which is
-//! made from this tree with one more feature level.
+//! This build against a real build of the last release (S22).
 //!
-//! A program of its own, so that nothing else is timed while it compiles.
+//! `TRINE_RELEASED` names that binary; `.ci/released` builds it. With the `rocksdb`
+//! feature both builds use RocksDB.
 
 #[allow(dead_code, reason = "the stories next door use the rest")]
 #[path = "../online/caller.rs"]
@@ -13,5 +13,6 @@ mod cluster;
 #[path = "../online/findings.rs"]
 mod findings;
 mod load;
-mod next;
+mod released;
 mod rolling;
+mod stored;

@@ -2,22 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::LazyLock;
 
+use ledger::level::HIGHEST;
 use trine_cli::devcluster::Server;
 use trine_client::Endpoint;
 
 use crate::caller::{PATIENCE, eventually};
-use crate::cluster::{Cluster, word};
+use crate::cluster::{Cluster, trine, word};
 use crate::findings::until_found;
 use crate::load::Load;
-use crate::next;
-
-/// The binary of the next build.
-fn next_build() -> PathBuf {
-    static NEXT: LazyLock<PathBuf> = LazyLock::new(next::build);
-    NEXT.clone()
-}
+use crate::released;
 
 /// Drains a server and starts it again with another build.
 fn replace_build(cluster: &Cluster, server: Server, program: PathBuf) {
@@ -43,7 +37,7 @@ fn rolling_order(cluster: &Cluster) -> [u8; 3] {
 
 /// Looks at all three nodes until every two of them have been seen at two or
 /// more equal places of the log, and at each of those with equal hashes.
-fn same_hashes(cluster: &Cluster) {
+pub(crate) fn same_hashes(cluster: &Cluster) {
     let (connection, nodes) = {
         let servers = cluster.servers();
         let connection = cluster.block_on(servers.operate()).expect("a connection");
@@ -80,42 +74,43 @@ fn version_of(cluster: &Cluster, node: u8) -> String {
     word(of.expect("the node"), "version")
 }
 
-/// A seat that was granted and has ended, by its number.
-fn ended_seat(cluster: &Cluster, product: &str) -> String {
-    let seat = cluster.caller().json(&["acquire", product, "--ttl", "10m"]);
-    let (lease, token) = (word(&seat, "lease"), word(&seat, "token"));
-    cluster.caller().json(&["release", &lease, "--token", &token]);
-    token
-}
-
-/// Node after node, then balancer after balancer, gets the next build while
+/// Node after node, then balancer after balancer, gets this build while
 /// applications work; then the level is raised and what the build brings works; then
 /// nobody can go back.
 #[test]
 fn a_rolling_upgrade_is_noticed_by_nobody_and_only_then_can_the_level_rise() {
-    let next = next_build();
-    let this = PathBuf::from(env!("CARGO_BIN_EXE_trine"));
-    let cluster = Cluster::alone_on("embedded");
+    let (old, new) = (released::program(), trine());
+    let cluster = released::cluster();
     cluster.license("work", Load::SEATS + 1);
+    let spare = cluster.license("spare", 1).license;
+    let remove = ["license", "remove", &spare, "--yes"];
     let caller = cluster.caller();
-    let level = next::level();
-    let ended = ended_seat(&cluster, "work");
+    let old_caller = released::caller(caller);
+    let level = u64::from(HIGHEST.number());
     let load = Load::start(&cluster, "work");
-    load.go_on("work on this build");
+    load.go_on("work on the released build");
+    assert!(caller.page(&["license", "list"]).contains(&spare));
     let plan = caller.json(&["cluster", "upgrade"]);
-    assert_eq!((&plan["level"], &plan["raised"]), (&(level - 1).into(), &false.into()), "{plan}");
+    assert_eq!(
+        (&plan["level"], &plan["raised"]),
+        (&released::LEVEL.into(), &false.into()),
+        "{plan}"
+    );
 
     for (upgraded, node) in rolling_order(&cluster).into_iter().enumerate() {
-        replace_build(&cluster, Server::Node(node), next.clone());
+        replace_build(&cluster, Server::Node(node), new.clone());
         load.go_on("work on mixed builds");
-        assert_eq!(version_of(&cluster, node), next::VERSION);
+        assert_eq!(version_of(&cluster, node), env!("CARGO_PKG_VERSION"));
+        old_caller.page(&["run", "work", "--", "true"]);
         same_hashes(&cluster);
         if upgraded == 2 {
             until_found(caller, &[], 7, &[("LEVEL_CAN_RISE", "cluster")]);
             break;
         }
-        until_found(caller, &[], 7, &[("VERSIONS_DIFFER", "cluster")]);
-        // Somebody still runs this build, and is named.
+        if released::VERSION != env!("CARGO_PKG_VERSION") {
+            until_found(caller, &[], 7, &[("VERSIONS_DIFFER", "cluster")]);
+        }
+        // Somebody still runs the released build, and is named.
         let blocked = eventually("the newer build is heard", || {
             let output = caller.run(&["--json", "cluster", "upgrade", "--check"]);
             let plan: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
@@ -124,43 +119,44 @@ fn a_rolling_upgrade_is_noticed_by_nobody_and_only_then_can_the_level_rise() {
         assert_eq!(blocked.0, Some(3), "{}", blocked.1);
         let refusal = caller.refused(3, &["cluster", "upgrade"]);
         assert_eq!(refusal.reason, "BUILD_TOO_OLD", "{refusal:?}");
-        refusal.says(&["node-", env!("CARGO_PKG_VERSION"), "upgrade it first"]);
+        refusal.says(&["node-", released::VERSION, "upgrade it first"]);
     }
 
     // Then the balancers, the standby first: applications name `balancer-1` first.
     for balancer in [2, 1] {
-        replace_build(&cluster, Server::Balancer(balancer), next.clone());
+        replace_build(&cluster, Server::Balancer(balancer), new.clone());
         load.go_on("work behind mixed balancers");
     }
 
     // Going back is still open.
     let first = rolling_order(&cluster)[0];
-    replace_build(&cluster, Server::Node(first), this.clone());
+    replace_build(&cluster, Server::Node(first), old.clone());
     load.go_on("work with a node gone back");
+    // A command of the new level must not reach that node's log.
+    let early = caller.run(&remove);
+    assert!(!early.status.success(), "{early:?}");
     same_hashes(&cluster);
-    replace_build(&cluster, Server::Node(first), next.clone());
+    replace_build(&cluster, Server::Node(first), new.clone());
     // A machine that compiles something else may answer nobody for a client's patience.
     assert!(load.doubts() <= 1, "a planned upgrade leaves nobody in doubt");
 
     // The builds know the new rule and may not write it yet.
-    let refusal = caller.refused(3, &["seats", "revoke", &ended]);
+    let refusal = caller.refused(3, &remove);
     assert_eq!(refusal.reason, "LEVEL_TOO_LOW", "{refusal:?}");
     refusal.says(&[&format!("level {level}"), "trine cluster upgrade"]);
 
-    eventually("every node is heard with the next build", || {
-        let output = caller.run(&["cluster", "upgrade", "--check"]);
-        (output.status.code() == Some(0)).then_some(())
-    });
+    released::until_ready_for(caller, level);
     let raised = caller.json(&["cluster", "upgrade", "--to", &level.to_string()]);
     assert_eq!((&raised["level"], &raised["raised"]), (&level.into(), &true.into()), "{raised}");
-    assert!(raised["changes"].to_string().contains("revoking a seat that has ended"), "{raised}");
+    assert!(raised["changes"].to_string().contains("license removal"), "{raised}");
     load.go_on("work on the new level");
     until_found(caller, &[], 0, &[]);
     let again = caller.json(&["cluster", "upgrade"]);
     assert_eq!((&again["level"], &again["raised"]), (&level.into(), &false.into()), "{again}");
     let status = caller.json(&["cluster", "status"]);
     assert_eq!(status["cluster"]["level"], level, "{status}");
-    caller.json(&["seats", "revoke", &ended]);
+    caller.json(&remove);
+    old_caller.page(&["run", "work", "--", "true"]);
     same_hashes(&cluster);
 
     // The way back is closed, and who takes it harms nobody.
@@ -170,7 +166,7 @@ fn a_rolling_upgrade_is_noticed_by_nobody_and_only_then_can_the_level_rise() {
         let node = Server::Node(back);
         cluster.block_on(async {
             servers.stop(node).await.expect("the node drains");
-            servers.use_program(this);
+            servers.use_program(old);
             servers.start(node).expect("the node starts");
         });
         drop(servers);
@@ -188,7 +184,7 @@ fn a_rolling_upgrade_is_noticed_by_nobody_and_only_then_can_the_level_rise() {
     {
         let mut servers = cluster.servers();
         let node = Server::Node(back);
-        servers.use_program(next);
+        servers.use_program(new);
         cluster.block_on(async {
             servers.start(node).expect("the node starts");
             servers.until_healthy(&[node], "/readyz", PATIENCE).await.expect("it is ready");

@@ -1,0 +1,149 @@
+//! Files that release 0.1.0 wrote still open. `fixtures/record` made them.
+//!
+//! Nothing here checks a recorded certificate against today's date.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command as Process;
+
+use ledger::Ledger;
+use ledger::backup::{Backup, Header};
+use ledger::command::{Batch, Command, Install, Outcome};
+use ledger::name::Subject;
+use ledger::time::Stamp;
+use license::request::ClusterRequest;
+use node::raft::EntryPayload;
+use node::store::state_machine::Machine;
+use node::store::{self, EngineKind, Limit, keys};
+use sha2::{Digest, Sha256};
+use tempfile::TempDir;
+use trine_cli::context::Purpose;
+use trine_cli::devcluster::Server;
+use trine_cli::online::Connection;
+use trine_cli::sealed::Key;
+use trine_client::{Endpoint, Reason};
+use wire::v1::{BeginRestoreRequest, RestorePartRequest};
+
+use super::backup::{hosts, lose_everything};
+use super::caller::{Caller, PATIENCE, eventually};
+use super::cluster::{Cluster, word};
+
+/// A private copy of the recorded files.
+struct Fixtures(TempDir);
+
+impl Fixtures {
+    fn copy() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.1.0/.");
+        // git does not keep the permissions of keys.
+        let script = r#"umask 077 && cp -r "$0" "$1""#;
+        let copied = Process::new("sh").args(["-c", script]).arg(recorded).arg(dir.path()).status();
+        assert!(copied.expect("sh runs").success());
+        Self(dir)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn backup(&self) -> Backup {
+        let opened =
+            Key::Identity(self.path("backup.key")).open(&self.path("cluster.backup"), 1 << 20);
+        Backup::decode(opened.expect("its key")).expect("a backup")
+    }
+}
+
+#[tokio::test]
+async fn its_log_replays_to_the_bytes_of_its_backup() {
+    let files = Fixtures::copy();
+    let backup = files.backup();
+    let disk = store::open(&files.path("node"), EngineKind::Embedded).expect("a data directory");
+    store::log::Log::open(disk.clone(), |_| {}).await.expect("its log opens");
+    Machine::open(disk.clone()).await.expect("its state opens");
+    let mut ledger = Ledger::new();
+    let log = disk.scan(keys::entries(..=backup.header.index), Limit::NONE).await.expect("a log");
+    for (key, bytes) in log {
+        let index = keys::entry_index(&key).expect("an index");
+        let entry = store::entry::decode(index, &bytes).expect("an entry");
+        if let EntryPayload::Normal(proposal) = &entry.payload {
+            ledger.apply(index, entry.log_id.leader_id.term, proposal.batch());
+        }
+    }
+    assert_eq!(ledger.hash(), backup.header.state_hash);
+    assert_eq!(ledger.snapshot(), backup.snapshot);
+}
+
+#[test]
+fn its_request_license_and_history_open() {
+    let files = Fixtures::copy();
+    let read = |name: &str| fs::read(files.path(name)).expect("a fixture");
+    let request = ClusterRequest::decode(&read("cluster.request")).expect("a request");
+    assert_eq!(request.encode(), read("cluster.request"));
+
+    let mut ledger = files.backup().ledger;
+    let by = Subject::parse("op:ana").expect("a subject");
+    let commands = vec![Command::Install(Install { package: read("update.license"), by })];
+    let stamp = Stamp { time: ledger.clock(), term: ledger.term(), withheld: false };
+    let applied = ledger.apply(ledger.applied() + 1, stamp.term, &Batch { stamp, commands });
+    assert_eq!(applied.replies[0].outcome, Outcome::Done);
+    assert_eq!(ledger.licenses()[0].update.map(|serial| serial.0), Some(2));
+
+    let user = Caller::new(files.0.path());
+    user.json(&["usage", "verify", "--file", "history.usage"]);
+    let records = user.told(&["--file", "history.usage"]);
+    for holder in ["kept", "ended", "denied"] {
+        assert!(records.iter().any(|record| record["holder"] == holder), "{holder}: {records:?}");
+    }
+}
+
+/// Uploads the backup with 99 seats in its stored terms, skipping the command line's checks.
+fn assert_edit_is_refused(cluster: &Cluster, backup: Backup) {
+    let Backup { header, mut snapshot, .. } = backup;
+    // The product's name and its seats: first in the package, then in the stored terms.
+    let mut places = (0..snapshot.len()).filter(|at| snapshot[*at..].starts_with(b"\x04demo\x03"));
+    let seats = places.nth(1).expect("the stored terms") + 5;
+    snapshot[seats] = 99;
+    let digest = Sha256::digest(&snapshot).into();
+    let front = Header { digest, ..header }.encode();
+    let mut target = cluster.servers().target(Purpose::Operator);
+    let node = Endpoint::new("127.0.0.1", cluster.servers().ports().client(Server::Node(1)));
+    target.hosts = Endpoint::parse_list(&hosts(cluster)).expect("addresses");
+    let refusal = cluster.block_on(async {
+        let operator =
+            Connection::patient(target, PATIENCE).await.expect("a connection").operator();
+        let begin = BeginRestoreRequest { front, quiet_ms: 0, epoch: None };
+        operator.at(node).begin_restore(begin).await.expect("it begins");
+        let part = RestorePartRequest { backup: digest.to_vec(), number: 0, bytes: snapshot };
+        operator.restore_part(part).await.expect("it is uploaded");
+        operator.finish_restore(digest).await.expect_err("it is refused")
+    });
+    assert_eq!(refusal.reason(), Reason::RestoreRefused, "{refusal}");
+    assert!(refusal.to_string().contains("differs from what its vendor signed"), "{refusal}");
+}
+
+#[test]
+fn its_backup_is_restored_unless_edited_and_its_vendor_directory_issues_again() {
+    let (files, cluster) = (Fixtures::copy(), Cluster::alone());
+    let user = Caller::new(files.0.path())
+        .with("TRINE_CONTEXT", cluster.servers().layout().context())
+        .with("TRINE_VENDOR_PASSPHRASE", "development");
+    let nodes = hosts(&cluster);
+    let run = |line: &str| {
+        user.json(&["--host", &nodes].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+    };
+    lose_everything(&cluster, &[1, 2, 3]);
+    assert_edit_is_refused(&cluster, files.backup());
+
+    run("cluster restore cluster.backup --identity backup.key --quiet 1s --yes");
+    assert_eq!(run("cluster status")["cluster"]["level"], 1);
+    assert_eq!(run("seats demo")["seats"][0]["holder"], "kept");
+    let upgrade = ["cluster", "upgrade", "--to", "2"];
+    eventually("the level rises", || user.run(&upgrade).status.success().then_some(()));
+
+    let ca = word(&run("license request -o new.request"), "ca_fingerprint");
+    let issue =
+        "vendor issue --request new.request --product demo --containers-gone -o new.license";
+    user.json(&issue.split(' ').chain(["--ca-fingerprint", &ca]).collect::<Vec<_>>());
+    assert_eq!(run("license install new.license")["serial"], 3);
+    run("acquire demo --wait 30s");
+}

@@ -1,0 +1,49 @@
+//! The released build, and clusters that it runs.
+
+use std::fs;
+use std::path::PathBuf;
+
+use trine_cli::devcluster::Server;
+
+use crate::caller::{Caller, eventually};
+use crate::cluster::{Cluster, prepared_on};
+
+pub(crate) const VERSION: &str = "0.1.0";
+
+/// The highest feature level that it supports.
+pub(crate) const LEVEL: u64 = 1;
+
+const ENGINE: &str = if cfg!(feature = "rocksdb") { "rocksdb" } else { "embedded" };
+
+pub(crate) fn program() -> PathBuf {
+    let named = std::env::var_os("TRINE_RELEASED").expect("set TRINE_RELEASED=$(.ci/released)");
+    fs::canonicalize(named).expect("TRINE_RELEASED is the absolute path of a binary")
+}
+
+/// The same user with the released command line.
+pub(crate) fn caller(user: &Caller) -> Caller {
+    let mut user = user.clone();
+    user.program = program();
+    user
+}
+
+/// A cluster of five released servers. They take snapshots often, so that a restart
+/// reads both a snapshot and a log.
+pub(crate) fn cluster() -> Cluster {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut servers = prepared_on(Some(ENGINE), &dir.path().join("cluster"));
+    for node in Server::NODES {
+        let path = servers.layout().config(node);
+        let text = fs::read_to_string(&path).expect("its configuration");
+        let often = "[storage]\nsnapshot_every = 100\nlog_kept = 10\n";
+        fs::write(&path, text.replace("[storage]\n", often)).expect("written back");
+    }
+    servers.use_program(program());
+    Cluster::start(servers, Some(dir))
+}
+
+/// Waits until every node has reported a build that supports `level`.
+pub(crate) fn until_ready_for(user: &Caller, level: u64) {
+    let check = ["cluster", "upgrade", "--check", "--to", &level.to_string()];
+    eventually("every node runs this build", || user.run(&check).status.success().then_some(()));
+}
