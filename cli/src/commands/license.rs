@@ -1,6 +1,8 @@
 //! `trine license`: the customer's side.
 
+mod remove;
 pub(crate) mod repair;
+mod roots;
 
 use std::path::PathBuf;
 
@@ -44,6 +46,7 @@ enum Action {
     Show(Show),
     WithdrawShare(WithdrawShare),
     Repair(repair::Repair),
+    Remove(remove::Remove),
 }
 
 /// Write the cluster's request for a license, to send to the vendor
@@ -151,9 +154,9 @@ struct Installed {
 
 /// `trine license list --json`
 #[derive(Debug, Serialize)]
-struct Listed {
+struct Listed<'a> {
     /// By product and id.
-    licenses: Vec<report::License>,
+    licenses: Vec<roots::WithRoot<'a>>,
     /// Ids of those that are installed and not there for users, because fewer
     /// than two of their shares are live.
     hidden: Vec<String>,
@@ -163,9 +166,9 @@ struct Listed {
 
 /// `trine license show --json`
 #[derive(Debug, Serialize)]
-struct Shown {
+struct Shown<'a> {
     /// By product and id.
-    licenses: Vec<report::License>,
+    licenses: Vec<roots::WithRoot<'a>>,
     /// Installed updates that have not taken effect.
     pending_updates: Vec<PendingUpdate>,
 }
@@ -192,6 +195,7 @@ impl License {
                 Action::Show(show) => show.run(call, &connection).await,
                 Action::WithdrawShare(withdraw) => withdraw.run(call, &connection).await,
                 Action::Repair(repair) => repair.run(call, &connection).await,
+                Action::Remove(remove) => remove.run(call, &connection).await,
             }
         })
     }
@@ -312,16 +316,21 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
     let (licenses, hidden): (Vec<_>, Vec<_>) =
         installed(connection).await?.into_iter().partition(|license| there(&license.id));
     let hidden = hidden.into_iter().map(|license| license.id).collect();
-    let listed = Listed { licenses, hidden, pending_updates: pending_updates(connection).await? };
+    let listed = Listed {
+        licenses: roots::fetch(connection, &licenses).await?,
+        hidden,
+        pending_updates: pending_updates(connection).await?,
+    };
     call.console.result(&listed, |page| {
-        match (&listed.licenses[..], &listed.hidden[..]) {
+        match (&licenses[..], &listed.hidden[..]) {
             ([], []) => page.line(
                 "No licenses are installed. Ask the vendor for one with `trine license request`.",
             ),
             ([], _) => {}
             (licenses, _) => report::license_table(licenses, false, page),
         }
-listed.pending_updates.iter().for_each(|update| update.show(page));
+        listed.pending_updates.iter().for_each(|update| update.show(page));
+        roots::show(&listed.licenses, page);
         if !listed.hidden.is_empty() {
             page.line(format_args!(
                 "Installed, but unavailable with fewer than two live shares: {} (see `trine cluster status`)",
@@ -347,9 +356,10 @@ impl Show {
         }
         let mut pending_updates = pending_updates(connection).await?;
         pending_updates.retain(|update| licenses.iter().any(|shown| shown.id == update.license));
-        let shown = Shown { licenses, pending_updates };
+        let shown = Shown { licenses: roots::fetch(connection, &licenses).await?, pending_updates };
         call.console.result(&shown, |page| {
-            shown.licenses.iter().for_each(|license| license.show(page));
+            licenses.iter().for_each(|license| license.show(page));
+            roots::show(&shown.licenses, page);
             shown.pending_updates.iter().for_each(|update| update.show(page));
         })?;
         Ok(Exit::Done)

@@ -17,6 +17,7 @@ mod drill;
 mod enroll;
 mod external;
 mod findings;
+mod firms;
 mod history;
 mod hosts;
 mod identity;
