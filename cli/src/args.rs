@@ -62,4 +62,5 @@ pub enum Verb {
     Seats(commands::seats::Seats),
     Usage(commands::usage::Usage),
     Completions(commands::completions::Completions),
+    Proof(commands::proof::Proof),
 }

@@ -10,6 +10,7 @@ pub mod drill;
 pub mod license;
 pub mod node;
 pub mod pki;
+pub mod proof;
 pub mod release;
 pub mod renew;
 pub mod run;
@@ -61,6 +62,7 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Run(run) => run.run(&call),
         Verb::Seats(seats) => seats.run(&call),
         Verb::Usage(usage) => usage.run(&call),
+        Verb::Proof(proof) => proof.run(&call),
         Verb::Completions(completions) => completions.run(&call),
     }
 }

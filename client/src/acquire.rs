@@ -14,6 +14,8 @@ use crate::hold::Hold;
 use crate::lease::{Grant, InvalidRequest, LeaseId, Place};
 use crate::observe::Reply;
 use crate::patience::Patience;
+use crate::proof::Version;
+use crate::proof::exchange::SeatProof;
 use crate::retry::verdict;
 use crate::seat::Seat;
 use crate::time::millis;
@@ -175,7 +177,8 @@ impl Acquire {
                 Err(error) => error,
             };
             let in_doubt = matches!(error, AcquireError::Unknown { .. });
-            if !in_doubt {
+            // A seat with a bad proof was granted all the same.
+            if !in_doubt && error.reason() != Reason::ProofRefused {
                 withdrawal.waive();
             }
             // Who chose the time has one request.
@@ -229,7 +232,11 @@ impl Acquire {
             let rule = "use at most 128 bytes of text without control characters";
             return Err(InvalidRequest::new("holder name", &self.holder, rule));
         }
-        if self.version.len() > VERSION_BYTES_MAX {
+        // With proofs, the version is compared here, so it must parse here.
+        let is_unreadable = self.core.proofs.is_some()
+            && !self.version.is_empty()
+            && Version::parse(&self.version).is_err();
+        if self.version.len() > VERSION_BYTES_MAX || is_unreadable {
             let rule = "write it as MAJOR or MAJOR.MINOR, such as 3.1";
             return Err(InvalidRequest::new("version", &self.version, rule));
         }
@@ -315,7 +322,8 @@ impl Acquire {
             };
             match (reply.outcome, reply.envelope) {
                 (Some(acquire_reply::Outcome::Granted(granted)), Some(envelope)) => {
-                    return self.granted(lease, &granted, envelope.stamp_ms, answered.sent);
+                    let proof = answered.proof.map(|proof| SeatProof::new(proof, body));
+                    return self.granted(lease, &granted, envelope.stamp_ms, answered.sent, proof);
                 }
                 (Some(acquire_reply::Outcome::Queued(queued)), Some(envelope)) => {
                     waiting.queued(&queued, envelope.stamp_ms);
@@ -343,6 +351,7 @@ impl Acquire {
         granted: &v1::Granted,
         stamp_ms: u64,
         sent: Moment,
+        proof: Option<Arc<SeatProof>>,
     ) -> Result<Seat, AcquireError> {
         let Some(grant) = Grant::from_wire(lease, granted) else {
             let failure = Failure::bad_answer("an incomplete grant");
@@ -354,7 +363,7 @@ impl Acquire {
         let standing = granted.standing.as_ref();
         let deadline_ms = standing.map_or(granted.deadline_ms, |standing| standing.deadline_ms);
         let hold = Hold::counted(sent, stamp_ms, deadline_ms);
-        Ok(Seat::take(Arc::clone(&self.core), grant, hold))
+        Ok(Seat::take(Arc::clone(&self.core), grant, hold, proof))
     }
 
     fn failed(&self, lease: LeaseId, error: CallError, in_doubt: bool) -> AcquireError {

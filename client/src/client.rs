@@ -12,6 +12,7 @@ use crate::lease::{LeaseId, Renewal};
 use crate::observe::{Call, Reply};
 use crate::operator::Operator;
 use crate::options::{Options, OptionsError};
+use crate::proof::ReleaseSecret;
 use crate::seat::{self, Ticket};
 
 /// A client of one cluster. Cloning shares its connections.
@@ -42,8 +43,17 @@ impl Client {
         self.core.mint()
     }
 
+    /// The secret that another process needs to take over this client's proved seats.
+    /// `None` unless a vendor root or a secret was set in the [`Options`].
+    pub fn release_secret(&self) -> Option<ReleaseSecret> {
+        self.core.proofs.as_ref().map(|proofs| proofs.secret)
+    }
+
     /// Renews a lease by hand, which says that its seat is in use. A
     /// [`Seat`](crate::Seat) renews itself, and says when it is not.
+    ///
+    /// With a pinned vendor root the proof is checked, except for product, version and TTL,
+    /// which a ticket does not name. A `Seat` checks those too.
     ///
     /// # Errors
     /// Not renewed, or not known to be.

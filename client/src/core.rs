@@ -20,6 +20,8 @@ use crate::nudge::{self, Pace};
 use crate::observe::{Attempt, Call, Observer, Reply};
 use crate::options::{Options, OptionsError};
 use crate::patience::Patience;
+use crate::proof::exchange::{self, Exchange, Proofs};
+use crate::proof::{ReleaseSecret, Verified};
 use crate::random::Random;
 use crate::retry::{self, Next};
 use crate::session;
@@ -40,6 +42,7 @@ pub(crate) struct Core {
     pub(crate) answer_within: Duration,
     pub(crate) holder: String,
     pub(crate) waits: Semaphore,
+    pub(crate) proofs: Option<Proofs>,
     sessions: bool,
     random: Arc<dyn Random>,
     observer: Arc<dyn Observer>,
@@ -58,6 +61,7 @@ pub(crate) struct Core {
 pub(crate) struct Answered {
     pub(crate) reply: Reply,
     pub(crate) sent: Moment,
+    pub(crate) proof: Option<Arc<Verified>>,
 }
 
 impl Core {
@@ -66,7 +70,11 @@ impl Core {
             return Err(OptionsError::NoHost);
         }
         let random = options.random_or_system()?;
+        let secret = options.release_secret.or_else(|| {
+            (!options.vendor_roots.is_empty()).then(|| ReleaseSecret(wide_bits(&*random)))
+        });
         Ok(Self {
+            proofs: secret.map(|secret| Proofs::new(options.vendor_roots, secret)),
             clock: options.clock,
             patience: options.patience,
             answer_within: options.answer_within,
@@ -107,7 +115,14 @@ impl Core {
 
     /// A fresh request id.
     pub(crate) fn mint(&self) -> LeaseId {
-        LeaseId((u128::from(self.random.bits()) << 64) | u128::from(self.random.bits()))
+        LeaseId(wide_bits(&*self.random))
+    }
+
+    /// 32 random bytes.
+    pub(crate) fn nonce(&self) -> [u8; 32] {
+        let mut nonce = [0; 32];
+        nonce.as_chunks_mut().0.fill_with(|| self.bits().to_be_bytes());
+        nonce
     }
 
     /// The usual patience, counted from now.
@@ -191,17 +206,24 @@ impl Core {
         let attempt =
             Attempt { number: self.attempts.fetch_add(1, Ordering::Relaxed), endpoint, call, sent };
         self.observer.sent(&attempt);
+        let exchange =
+            &self.proofs.as_ref().map(|proofs| Exchange { proofs, call, nonce: self.nonce() });
         let answer = match opened {
             Ok(connection) => {
                 self.on_connection(connection, endpoint, lane, within, |connection| async move {
                     let answer = async {
-                        match lane {
+                        if let Some(exchange) = exchange {
+                            // Boxed, so that calls without a proof do not carry its state.
+                            return Box::pin(exchange.send(connection)).await;
+                        }
+                        let reply = match lane {
                             Lane::Short if self.sessions => {
                                 connection.session().ask(&connection, call).await
                             }
                             // One that waits, so that hanging up frees its place at the server.
                             _ => session::alone(connection, call.clone()).await,
-                        }
+                        };
+                        Ok((reply?, Vec::new()))
                     };
                     // One that is held open does not say how soon others are answered.
                     if call.is_held_open() { answer.await } else { self.learn(answer).await }
@@ -210,6 +232,13 @@ impl Core {
             }
             Err(failure) => Err(failure),
         };
+        let mut proof = None;
+        let answer = answer.and_then(|(mut reply, unchecked)| {
+            if let Some(exchange) = exchange {
+                proof = exchange.check(&mut reply, &unchecked).map_err(exchange::refused)?;
+            }
+            Ok(reply)
+        });
         let now = self.now();
         self.observer.answered(&attempt, answer.as_ref(), now);
         let reply = answer?;
@@ -220,7 +249,7 @@ impl Core {
             (_, Some(envelope)) => self.time().learn(envelope.stamp_ms, now),
             (_, None) => return Err(Failure::bad_answer("it has no envelope")),
         }
-        Ok(Answered { reply, sent })
+        Ok(Answered { reply, sent, proof })
     }
 
     /// Makes one call, of any service, at one endpoint.
@@ -384,6 +413,10 @@ impl Core {
     fn time(&self) -> MutexGuard<'_, ClusterTime> {
         self.time.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn wide_bits(random: &dyn Random) -> u128 {
+    (u128::from(random.bits()) << 64) | u128::from(random.bits())
 }
 
 fn is_queued(reply: &wire::v1::AcquireReply) -> bool {

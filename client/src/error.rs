@@ -195,6 +195,12 @@ reasons! {
     ReleaseLocked "RELEASE_LOCKED",
     /// The firm is bound to another vendor root than the one that signed the file.
     FirmBound "FIRM_BOUND",
+    /// The grant or renewal has no valid proof under the pinned vendor root.
+    ProofRefused "PROOF_REFUSED",
+    /// Two nodes did not confirm the lease in time.
+    ProofUnavailable "PROOF_UNAVAILABLE",
+    /// The license carries no content key.
+    NoContentKey "NO_CONTENT_KEY",
 }
 
 impl Reason {
@@ -260,6 +266,10 @@ impl Failure {
                 let field = |key: &str| info.metadata.get(key).map(String::as_str);
                 let reason = Reason::from_wire(&info.reason);
                 let outcome = match field("outcome") {
+                    // The lease exists, but retrying will not bring what was asked for.
+                    _ if matches!(reason, Reason::ProofRefused | Reason::NoContentKey) => {
+                        Outcome::Refused
+                    }
                     Some("refused") => Outcome::Refused,
                     Some("not-done") => Outcome::NotDone,
                     _ => Outcome::Unknown,

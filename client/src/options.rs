@@ -19,6 +19,7 @@ use crate::connect::{Connector, Tls};
 use crate::endpoints::{Endpoint, InvalidEndpoint};
 use crate::identity::{Bearer, Files, Named};
 use crate::observe::{Observer, Unobserved};
+use crate::proof::{ReleaseSecret, VendorRoot};
 use crate::random::{Random, Seeded};
 
 /// How long one try may go unanswered, unless set. A node answers within 1.9 s
@@ -40,6 +41,8 @@ pub struct Options {
     pub(crate) connect_within: Duration,
     pub(crate) holder: String,
     pub(crate) sessions: bool,
+    pub(crate) vendor_roots: Vec<VendorRoot>,
+    pub(crate) release_secret: Option<ReleaseSecret>,
 }
 
 /// Options that cannot be used.
@@ -117,7 +120,25 @@ impl Options {
             connect_within: ANSWER_WITHIN / 2,
             holder: String::new(),
             sessions: true,
+            vendor_roots: Vec::new(),
+            release_secret: None,
         }
+    }
+
+    /// Pins a vendor root: grants and renewals then need a [proof](crate::proof) under it.
+    /// Call it again to accept a second root. The cluster must be at feature level 2.
+    ///
+    /// Compile the root into the application. A user can replace a file or a variable.
+    pub fn vendor_root(mut self, root: VendorRoot) -> Self {
+        self.vendor_roots.push(root);
+        self
+    }
+
+    /// Uses another client's [release secret](crate::Client::release_secret), to retry,
+    /// renew or release its proved seats. By default each client draws its own.
+    pub fn release_secret(mut self, secret: ReleaseSecret) -> Self {
+        self.release_secret = Some(secret);
+        self
     }
 
     /// Reads the environment (see the table above).

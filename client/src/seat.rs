@@ -5,18 +5,22 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use license::content::{ContentKey, Recipient};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
-use wire::v1;
+use wire::v2::licensing_client::LicensingClient;
+use wire::{v1, v2};
 
 use crate::clock::Moment;
-use crate::core::Core;
+use crate::core::{Core, origin};
 use crate::error::{CallError, Failure, Reason};
 use crate::hold::Hold;
 use crate::lease::{Grant, LeaseId};
 use crate::observe::{Call, Reply};
 use crate::patience::Patience;
+use crate::proof::Verified;
+use crate::proof::exchange::{self, SeatProof};
 use crate::retry;
 
 /// The longest sleep of a keeper, and of who waits for news of a seat. A sleep stands still
@@ -101,6 +105,7 @@ impl Ticket {
 pub struct Seat {
     core: Arc<Core>,
     grant: Grant,
+    proof: Option<Arc<SeatProof>>,
     standing: watch::Receiver<Standing>,
     hold: watch::Receiver<Hold>,
     keeper: Option<AbortOnDropHandle<()>>,
@@ -109,13 +114,26 @@ pub struct Seat {
 }
 
 impl Seat {
-    pub(crate) fn take(core: Arc<Core>, grant: Grant, hold: Hold) -> Self {
+    pub(crate) fn take(
+        core: Arc<Core>,
+        grant: Grant,
+        hold: Hold,
+        proof: Option<Arc<SeatProof>>,
+    ) -> Self {
         let (tell, standing) = watch::channel(Standing::Held { until: hold.until() });
         let ticket = Ticket { lease: grant.lease, token: grant.token };
         let (renewed, latest_hold) = watch::channel(hold);
-        let keeper = Keeper { core: Arc::clone(&core), ticket, hold, why: None, tell, renewed };
+        let keeper = Keeper {
+            core: Arc::clone(&core),
+            ticket,
+            proof: proof.clone(),
+            hold,
+            why: None,
+            tell,
+            renewed,
+        };
         let keeper = Some(core.spawn(keeper.keep()));
-        Self { core, grant, standing, hold: latest_hold, keeper, owed: true }
+        Self { core, grant, proof, standing, hold: latest_hold, keeper, owed: true }
     }
 
     /// Returns at once if the hold is good. An answer that took longer than the
@@ -145,6 +163,34 @@ impl Seat {
     /// The grant: token, license and what the license switches on.
     pub fn grant(&self) -> &Grant {
         &self.grant
+    }
+
+    /// The proof of the latest grant or renewal, with the terms that the vendor signed.
+    /// `None` unless a [vendor root](crate::Options::vendor_root) is pinned.
+    pub fn proof(&self) -> Option<Arc<Verified>> {
+        self.proof.as_ref().map(|proof| proof.latest())
+    }
+
+    /// Fetches the key of the product's [protected files](crate::content) from two nodes.
+    ///
+    /// # Errors
+    /// The lease has ended, the license carries no key, or two nodes do not respond.
+    pub async fn content_key(&self) -> Result<ContentKey, CallError> {
+        let recipient = Recipient::from_seed(&self.core.nonce());
+        let ask = |connection| {
+            let (lease, token) = (self.lease().to_wire(), self.token());
+            let hold_ended = !self.standing().is_usable();
+            let request = v2::ContentKeyRequest {
+                request: Some(v1::RenewRequest { lease, token, hold_ended }),
+                recipient: recipient.public().to_vec(),
+            };
+            async move { LicensingClient::with_origin(connection, origin()).content_key(request).await }
+        };
+        let once =
+            |endpoint, within| async move { self.core.exchange(&endpoint, within, ask).await };
+        let reply = self.core.persist(self.core.patiently(), once).await?.into_inner();
+        let key = recipient.join(&reply.parts);
+        key.ok_or_else(|| Failure::bad_answer("the parts do not form a content key").into())
     }
 
     /// The lease id. Whoever knows it and is the same subject may release the seat.
@@ -281,6 +327,7 @@ pub(crate) async fn release(
 struct Keeper {
     core: Arc<Core>,
     ticket: Ticket,
+    proof: Option<Arc<SeatProof>>,
     hold: Hold,
     /// What the last renewal met, until one succeeds.
     why: Option<Failure>,
@@ -372,6 +419,9 @@ impl Keeper {
         else {
             return Err(Failure::bad_answer("the reply belongs to another call"));
         };
+        if let Some(proof) = &self.proof {
+            proof.renew(answered.proof).map_err(exchange::refused)?;
+        }
         Ok(Hold::counted(answered.sent, envelope.stamp_ms, deadline_ms))
     }
 

@@ -7,8 +7,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "trine/v1/licensing.proto",
         "trine/v1/cluster.proto",
+        "trine/v2/licensing.proto",
         "trine/v2/cluster.proto",
         "trine/peer/v1/peer.proto",
+        "trine/peer/v2/witness.proto",
     ];
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(files, ["proto"])?;

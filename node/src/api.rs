@@ -16,6 +16,7 @@ mod convert;
 mod error;
 mod grpc;
 mod json;
+mod proofs;
 mod seats;
 mod session;
 mod session_auth;
@@ -43,6 +44,7 @@ use crate::base::outcome::NotAnswered;
 use crate::base::telemetry::Metrics;
 use crate::cluster::bootstrap::Formation;
 use crate::cluster::replace::Replacer;
+use crate::licensing::prover::Prover;
 use crate::net::identity::{Caller, NoCaller};
 use crate::peer::handshake::Acquaintances;
 use crate::raft::service::Service;
@@ -54,6 +56,7 @@ pub use self::{auth as gate, concurrency as room};
 /// What the calls are answered from.
 pub(crate) struct Sources {
     pub(crate) service: Service,
+    pub(crate) prover: Arc<Prover>,
     pub(crate) formation: Arc<Formation>,
     pub(crate) replacer: Arc<Replacer>,
     pub(crate) metrics: Arc<Metrics>,
@@ -73,6 +76,7 @@ pub(crate) struct Sources {
 pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
     let Sources {
         service,
+        prover,
         formation,
         replacer,
         metrics,
@@ -99,9 +103,12 @@ pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
     });
     // There may be thousands of these at once, each with as much of its message as has come.
     let seat_bytes_max = bytes_max.min(SEAT_REQUEST_BYTES as usize);
+    let proofs = proofs::Licensing { seats: seats.clone(), prover };
+    let proofs = wire::v2::licensing_server::LicensingServer::new(proofs);
     let routes = tonic::service::Routes::new(
         LicensingServer::new(grpc::Licensing(seats)).max_decoding_message_size(seat_bytes_max),
     )
+    .add_service(proofs.max_decoding_message_size(seat_bytes_max))
     .add_service(ClusterServerV2::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
     .add_service(ClusterServer::from_arc(cluster).max_decoding_message_size(bytes_max))
     .into_axum_router();

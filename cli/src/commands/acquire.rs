@@ -1,19 +1,22 @@
 //! `trine acquire`: one seat by hand.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use admin::connection::{self, Connection};
-use admin::context::Purpose;
 use admin::terminal::{Console, Tone};
 use clap::Args;
 use common::dates::{parse_short_duration, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
+use common::files::{self, Access, Existing};
 use serde::Serialize;
 use trine_client::clock::{BootClock, Clock};
+use trine_client::proof::ReleaseSecret;
 use trine_client::{AcquireError, LeaseId, Place, Reason, Seat};
 
 use super::Call;
+use super::proof::{Pinned, Proved};
 
 /// Acquire a seat
 ///
@@ -27,6 +30,7 @@ Examples:
   trine acquire cad-pro
   trine acquire cad-pro --ttl 10m --holder \"night build\"
   trine acquire cad-pro --wait 30s
+  trine acquire cad-pro --vendor-root vendor.root --save-proof seat.proof
   trine --json acquire cad-pro | jq -r '.lease, .token'
 
 To retry a request whose response was lost, repeat all arguments, including --id
@@ -39,6 +43,13 @@ pub struct Acquire {
     wish: Wish,
     #[command(flatten)]
     name: Name,
+    /// Write the proof to this file, replacing it, for `trine proof verify`
+    #[arg(long, value_name = "FILE", requires = "vendor_root")]
+    save_proof: Option<PathBuf>,
+    /// Secret that releases the proved seat: 32 hexadecimal digits; required with --id
+    /// [default: random]
+    #[arg(long, value_name = "HEX", requires = "vendor_root")]
+    release_secret: Option<ReleaseSecret>,
 }
 
 /// What makes a request the same when it is sent again.
@@ -67,6 +78,8 @@ pub(super) struct Wish {
     /// The product version that will run: MAJOR or MAJOR.MINOR
     #[arg(long, value_name = "VERSION")]
     version: Option<String>,
+    #[command(flatten)]
+    pub(super) pinned: Pinned,
 }
 
 /// `trine acquire --json`
@@ -90,12 +103,23 @@ struct Acquired {
     feature_map: u32,
     /// What else it tells the application.
     feature_text: String,
+    /// With --vendor-root: what the proof states.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proof: Option<Proved>,
+    /// With --vendor-root: needed to release the seat.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    release_secret: Option<String>,
 }
 
 impl Acquire {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         connection::runtime()?.block_on(async {
-            let connection = Connection::find(&call.global, Purpose::Application).await?;
+            let connection = self.wish.pinned.connect(call, self.release_secret).await?;
+            let secret = connection.client.release_secret();
+            if self.name.id.is_some() && secret != self.release_secret {
+                return Err(Failure::usage("--id with --vendor-root needs --release-secret")
+                    .next("a retry must repeat the secret; make one with `openssl rand -hex 16`"));
+            }
             let holder = self.wish.holder.clone().unwrap_or_else(default_holder);
             let seat = take(
                 &connection,
@@ -107,7 +131,15 @@ impl Acquire {
                 connection::interrupted(),
             )
             .await?;
-            let acquired = Acquired::of(&seat);
+            if let Some((path, proof)) = self.save_proof.as_ref().zip(seat.proof())
+                && let Err(failure) =
+                    files::write("proof", path, proof.as_bytes(), Access::Shared, Existing::Replace)
+            {
+                // If this fails too, the seat ends with its TTL.
+                let _ = seat.release().await;
+                return Err(failure);
+            }
+            let acquired = Acquired::of(&seat, secret);
             // It outlives this process: that is what `acquire` is for.
             let _ = seat.detach();
             call.console.result(&acquired, |page| {
@@ -120,8 +152,16 @@ impl Acquire {
                     ("lives", format!("{} unless renewed", show_millis(acquired.ttl_ms))),
                     ("license", acquired.license.clone()),
                 ]);
+                if let Some(proof) = &acquired.proof {
+                    page.line(format_args!(
+                        "Verified: licensed by {}, signed by two nodes",
+                        proof.vendor
+                    ));
+                }
+                let secret =
+                    secret.map(|secret| format!(" --release-secret {secret}")).unwrap_or_default();
                 page.line(format_args!(
-                    "trine renew {0} --token {1}\ntrine release {0} --token {1}",
+                    "trine renew {0} --token {1}\ntrine release {0} --token {1}{secret}",
                     acquired.lease, acquired.token
                 ));
             })?;
@@ -131,7 +171,7 @@ impl Acquire {
 }
 
 impl Acquired {
-    fn of(seat: &Seat) -> Self {
+    fn of(seat: &Seat, secret: Option<ReleaseSecret>) -> Self {
         let grant = seat.grant();
         Self {
             lease: grant.lease.to_string(),
@@ -143,6 +183,8 @@ impl Acquired {
             log_id: grant.at.to_string(),
             feature_map: grant.feature_map,
             feature_text: grant.feature_text.clone(),
+            proof: seat.proof().as_deref().map(Proved::of),
+            release_secret: secret.map(|secret| secret.to_string()),
         }
     }
 }

@@ -107,6 +107,9 @@ pub struct Bench {
     /// Use unary calls, as plain gRPC clients do, instead of one stream per connection
     #[arg(long)]
     alone: bool,
+    /// With --spawn: request and verify a proof for each grant and renewal
+    #[arg(long, requires = "spawn")]
+    proofs: bool,
     /// Do not ask for confirmation; implied by --spawn
     #[arg(long)]
     yes: bool,
@@ -277,14 +280,16 @@ impl Bench {
         };
         let most = steps.iter().map(|step| step.clients).max().unwrap_or(1);
         let connections = self.connections.unwrap_or(CONNECTIONS_MAX).min(most);
-        let crowd = Crowd::gather(&ground.application, connections, self.alone, stop).await?;
+        let root = ground.spawned.filter(|_| self.proofs).map(Spawned::vendor_root).transpose()?;
+        let crowd = Crowd::gather(&ground.application, connections, self.alone, root, stop).await?;
         let mut report = Report {
             version: env!("CARGO_PKG_VERSION"),
             began: show_date(call.world.wall_time()),
             secs: self.secs,
             warmup_secs: self.warmup,
             connections,
-            calls_alone: self.alone,
+            calls_alone: self.alone || self.proofs,
+            proofs: self.proofs,
             engine: ground.spawned.map(|cluster| cluster.engine().to_owned()),
             data_in_memory: ground.spawned.is_some_and(Spawned::is_in_memory),
             interrupted: false,

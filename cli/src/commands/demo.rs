@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use admin::connection::{Connection, interrupted, until_interrupted};
-use admin::context::Purpose;
 use admin::health;
 use admin::terminal::Console;
 use clap::Args;
@@ -20,7 +19,7 @@ use wire::v1;
 
 use self::crowd::{Crowd, now};
 use self::record::Heard;
-use self::verdict::{Failover, Fill, Outage, Report, Shares};
+use self::verdict::{Failover, Fill, Outage, Proofs, Report, Shares};
 use super::Call;
 use super::up::PRODUCT;
 use crate::devcluster::{DevCluster, Plan, Ports, Server};
@@ -28,7 +27,8 @@ use crate::devcluster::{DevCluster, Plan, Ports, Server};
 /// Demonstrate failover, quorum loss and share loss on a local cluster
 ///
 /// Starts three nodes and two balancers on loopback and installs a license with 50
-/// seats. Kills nodes while 40 clients acquire, renew and release seats. The result
+/// seats. Kills nodes while 40 clients acquire, renew and release seats and verify each
+/// grant against the vendor's root. A self-issued license is rejected. The result
 /// depends on whether a seat was lost or granted twice, not on timing. Takes about 30
 /// seconds and cleans up afterwards.
 #[derive(Debug, Args)]
@@ -129,7 +129,7 @@ async fn stay(cluster: &DevCluster, console: Console) -> Result<(), Failure> {
     interrupted().await.map(drop)
 }
 
-/// The six acts.
+/// The steps of the demo.
 struct Story<'a> {
     cluster: &'a mut DevCluster,
     console: Console,
@@ -139,9 +139,11 @@ struct Story<'a> {
 impl Story<'_> {
     async fn play(mut self) -> Result<Report, Failure> {
         let container = self.stand_up().await?;
-        let crowd = Crowd::gather(&self.cluster.target(Purpose::Application), CLIENTS).await?;
+        let crowd = Crowd::gather(self.cluster, CLIENTS).await?;
+        let self_issued = self.issue_own_license(&crowd).await?;
         let (failover, dead_leader) = self.lose_the_leader(&crowd).await?;
         let (fill, seats) = self.fill(&crowd).await?;
+        let verified = seats.iter().filter_map(Seat::proof).count();
         let outage = self.lose_the_quorum(dead_leader, &seats).await?;
         for seat in seats {
             seat.release().await.map_err(Failure::failed)?;
@@ -156,6 +158,7 @@ impl Story<'_> {
             fill,
             outage,
             shares,
+            proofs: Proofs { verified, self_issued },
             seconds,
         })
     }
@@ -178,6 +181,20 @@ impl Story<'_> {
         ));
         self.cluster.until_healthy(&Server::BALANCERS, "/readyz", PATIENCE).await?;
         Ok(container)
+    }
+
+    /// The cluster serves a license that the customer signed, but clients reject it.
+    async fn issue_own_license(&mut self, crowd: &Crowd) -> Result<Option<String>, Failure> {
+        let product = self.cluster.self_issue("demo-pro", 1_000_000).await?.product;
+        self.say(format_args!(
+            "the customer trusted its own root and issued itself a million seats of {product}"
+        ));
+        let rejection = crowd.rejection(&product).await?;
+        self.say(format_args!(
+            "a client that pins the vendor's root: {}",
+            rejection.as_deref().unwrap_or("accepted!")
+        ));
+        Ok(rejection)
     }
 
     /// 3: the leader is killed under 40 busy clients.
@@ -241,7 +258,7 @@ impl Story<'_> {
         dead_leader: Server,
         seats: &[Seat],
     ) -> Result<Outage, Failure> {
-        let crowd = Crowd::gather(&self.cluster.target(Purpose::Application), CLIENTS).await?;
+        let crowd = Crowd::gather(self.cluster, CLIENTS).await?;
         let mut askers = crowd.press();
         tokio::time::sleep(Duration::from_millis(500)).await;
         let leader = self.leader().await?;

@@ -1,14 +1,15 @@
 //! `trine release`: one seat, or a request for one, given up by hand.
 
-use admin::connection::{self, Connection};
-use admin::context::Purpose;
+use admin::connection;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
+use trine_client::proof::ReleaseSecret;
 use trine_client::{LeaseId, Ticket};
 
 use super::Call;
+use super::proof::Pinned;
 
 /// Release a seat taken with `trine acquire`
 ///
@@ -26,6 +27,9 @@ pub struct Release {
     /// The token, as `trine acquire` printed it
     #[arg(long)]
     token: Option<u64>,
+    /// The release secret that `trine acquire --vendor-root` printed
+    #[arg(long, value_name = "HEX")]
+    release_secret: Option<ReleaseSecret>,
 }
 
 /// `trine release --json`
@@ -40,7 +44,7 @@ struct Released {
 impl Release {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         connection::runtime()?.block_on(async {
-            let connection = Connection::find(&call.global, Purpose::Application).await?;
+            let connection = Pinned::default().connect(call, self.release_secret).await?;
             let lease = self.lease;
             let released = match self.token {
                 Some(token) => connection.client.release(Ticket { lease, token }).await,

@@ -1,15 +1,16 @@
 //! `trine renew`: one lease's deadline, moved on by hand.
 
-use admin::connection::{self, Connection};
-use admin::context::Purpose;
+use admin::connection;
 use clap::Args;
 use common::dates::show_millis;
 use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
+use trine_client::proof::ReleaseSecret;
 use trine_client::{LeaseId, Ticket};
 
 use super::Call;
+use super::proof::Pinned;
 
 /// Renew a seat taken with `trine acquire`
 ///
@@ -19,12 +20,18 @@ use super::Call;
 #[command(after_help = "\
 Examples:
   trine renew 7f3a09c2d4e1485bb02c6f1e9d8a7b65 --token 42")]
+#[command(mut_arg("vendor_root", |arg| arg.requires("release_secret")))]
 pub struct Renew {
     /// The lease id, as `trine acquire` printed it
     lease: LeaseId,
     /// The token, as `trine acquire` printed it
     #[arg(long)]
     token: u64,
+    /// The release secret that `trine acquire --vendor-root` printed
+    #[arg(long, value_name = "HEX")]
+    release_secret: Option<ReleaseSecret>,
+    #[command(flatten)]
+    pinned: Pinned,
 }
 
 /// `trine renew --json`
@@ -43,7 +50,7 @@ struct Renewed {
 impl Renew {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         connection::runtime()?.block_on(async {
-            let connection = Connection::find(&call.global, Purpose::Application).await?;
+            let connection = self.pinned.connect(call, self.release_secret).await?;
             let ticket = Ticket { lease: self.lease, token: self.token };
             let renewal = connection.client.renew(ticket).await;
             let renewal = renewal.map_err(|error| connection.failed(&error))?;

@@ -6,6 +6,7 @@
 
 mod job;
 mod lease;
+mod protected;
 mod protocol;
 mod signals;
 mod supervisor;
@@ -18,18 +19,18 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use admin::connection::{self, Connection};
-use admin::context::Purpose;
 use admin::terminal::Console;
 use clap::{Args, ValueEnum};
 use common::dates::parse_duration;
 use common::exit::Exit;
 use common::failure::Failure;
 use nix::sys::signal::Signal;
-use trine_client::Reason;
 use trine_client::clock::{BootClock, Clock};
+use trine_client::{Reason, Seat};
 
 use self::job::{Control, Job, Program};
 use self::lease::Lease;
+use self::protected::{Decrypted, Encrypted};
 use self::protocol::Report;
 use self::signals::Signals;
 pub(crate) use self::supervisor::internal_main;
@@ -60,6 +61,7 @@ Examples:
   trine run cad-pro --ttl 5m --grace 30s -- ./solver --save-on-term
   trine run cad-pro --on-loss suspend -- ./solver
   trine run cad-pro --wait-descendants -- ./launcher
+  trine run cad-pro --vendor-root vendor.root --protected -- ./solver.protected
   trine run cad-pro -- sh -c 'echo seat $TRINE_TOKEN'
 
 The exit code is the program's, or 128 + signal; 3 or 4 when the seat was lost;
@@ -83,6 +85,9 @@ pub struct Run {
     /// or the cluster was unavailable
     #[arg(long, value_name = "CODE")]
     no_seat_exit_code: Option<u8>,
+    /// The program is a file from `trine vendor protect`: decrypt it in memory and run it
+    #[arg(long)]
+    protected: bool,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
@@ -99,7 +104,7 @@ enum OnLoss {
 impl Run {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         connection::runtime()?.block_on(async {
-            let connection = Connection::find(&call.global, Purpose::Application).await?;
+            let connection = self.wish.pinned.connect(call, None).await?;
             let signals = Signals::block()?;
             let result = self.with_seat(&connection, &signals, call.console).await;
             // A shell leaves a loop or script only if its child died by SIGINT.
@@ -131,14 +136,15 @@ impl Run {
         console: Console,
     ) -> Result<ExitStatus, Failure> {
         lease::warn_of_short_ttl(self, console);
+        let open = || Encrypted::open(self.command[0].as_ref(), &self.product);
+        let encrypted = self.protected.then(open).transpose()?;
         let (holder, name) = (self.holder(), Name::default());
         let cancel = signals.termination();
         let seat =
             acquire::take(connection, console, &self.product, &self.wish, &holder, &name, cancel)
                 .await
                 .map_err(|failure| self.no_seat(failure))?;
-        let program = Program { executable: &self.command[0], argv: &self.command };
-        let started = signals.discard_pending().and_then(|()| Job::start(&program, &seat, signals));
+        let started = self.start(encrypted, connection, &seat, signals).await;
         let mut lease = Lease::new(self, connection, console, seat);
         let result = match started {
             Ok((mut job, control)) => {
@@ -150,6 +156,26 @@ impl Run {
         };
         lease.release().await;
         result
+    }
+
+    async fn start(
+        &self,
+        encrypted: Option<Encrypted>,
+        connection: &Connection,
+        seat: &Seat,
+        signals: &Signals,
+    ) -> Result<(Job, Control), Failure> {
+        let decrypted = match encrypted {
+            Some(encrypted) => tokio::select! {
+                decrypted = encrypted.decrypt(connection, seat) => Some(decrypted?),
+                signal = signals.termination() => return Err(Failure::signalled(signal?, "canceled")),
+            },
+            None => None,
+        };
+        let executable =
+            decrypted.as_ref().map_or_else(|| self.command[0].clone(), Decrypted::path);
+        signals.discard_pending()?;
+        Job::start(&Program { executable: &executable, argv: &self.command }, seat, signals)
     }
 
     /// Forwards signals and enforces the lease until the job is over.

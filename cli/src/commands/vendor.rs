@@ -4,6 +4,7 @@ mod clock_reset;
 mod convert;
 mod inspect;
 mod issue;
+mod protect;
 
 use std::path::PathBuf;
 
@@ -41,6 +42,7 @@ pub struct Vendor {
 enum Action {
     Init(Init),
     Issue(issue::Issue),
+    Protect(protect::Protect),
     Inspect(inspect::Inspect),
     Convert(convert::Convert),
     ClockReset(clock_reset::ClockReset),
@@ -100,6 +102,7 @@ impl Vendor {
         match self.action {
             Action::Init(init) => init.run(call),
             Action::Issue(issue) => issue.run(call),
+            Action::Protect(protect) => protect.run(call),
             Action::Inspect(inspect) => inspect.run(call),
             Action::Convert(convert) => convert.run(call),
             Action::ClockReset(reset) => reset.run(call),

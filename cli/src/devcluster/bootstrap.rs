@@ -6,7 +6,7 @@ use admin::connection::{Connection, SERVING_MAX};
 use admin::context::Purpose;
 use common::failure::Failure;
 use common::files::Existing;
-use license::product::ProductName;
+use license::product::{FirmCode, ProductName};
 use license::request::ClusterRequest;
 use license::terms::{Counting, Feature, Terms};
 use node::config::Config;
@@ -101,8 +101,36 @@ impl DevCluster {
         let installed = match (installed, seats) {
             (Some(license), None) => license.into(),
             (Some(license), Some(seats)) if license.seats == u64::from(seats) => license.into(),
-            (_, seats) => self.issue(&connection, product, seats.unwrap_or(otherwise)).await?,
+            (_, seats) => {
+                let dir = VendorDir::new(self.layout().vendor());
+                self.issue(&connection, &dir, product, seats.unwrap_or(otherwise)).await?
+            }
         };
+        Self::until_serving(&connection, installed).await
+    }
+
+    /// Does what a dishonest customer would: trusts a root of its own and installs a
+    /// license signed under it.
+    pub async fn self_issue(&self, product: &str, seats: u32) -> Result<Installed, Failure> {
+        let dir = VendorDir::new(self.layout().dir().join("self-issued"));
+        if !dir.root_file().exists() {
+            dir.create("The customer", FirmCode(FIRM.0 + 1), PASSPHRASE, Existing::Replace)?;
+        }
+        let root = common::files::read(
+            "vendor root",
+            &dir.root_file(),
+            license::codec::LENGTH_MAX as u64,
+        )?;
+        let connection = self.operate().await?;
+        connection.operator().add_trust(root).await.map_err(|error| connection.failed(&error))?;
+        let installed = self.issue(&connection, &dir, product, seats).await?;
+        Self::until_serving(&connection, installed).await
+    }
+
+    async fn until_serving(
+        connection: &Connection,
+        installed: Installed,
+    ) -> Result<Installed, Failure> {
         let Installed { license, serial, .. } = &installed;
         match connection.serving(license, *serial, SERVING_MAX).await? {
             None => Ok(installed),
@@ -116,6 +144,7 @@ impl DevCluster {
     async fn issue(
         &self,
         connection: &Connection,
+        dir: &VendorDir,
         product: &str,
         seats: u32,
     ) -> Result<Installed, Failure> {
@@ -123,7 +152,7 @@ impl DevCluster {
         let request = request.map_err(|error| connection.failed(&error))?.request;
         let request = ClusterRequest::decode(&request)
             .map_err(|error| Failure::refused("REQUEST_REFUSED", error))?;
-        let package = self.package(&request, product, seats)?;
+        let package = self.package(dir, &request, product, seats)?;
         let installed = connection.operator().install_license(package).await;
         let installed = installed.map_err(|error| connection.failed(&error))?;
         let (license, serial) = (installed.license, installed.serial);
@@ -132,6 +161,7 @@ impl DevCluster {
 
     fn package(
         &self,
+        dir: &VendorDir,
         request: &ClusterRequest,
         product: &str,
         seats: u32,
@@ -139,11 +169,14 @@ impl DevCluster {
         let now = self.world.wall_time();
         enrollment::check_request(request, now)
             .map_err(|why| Failure::refused("REQUEST_REFUSED", why))?;
-        let dir = VendorDir::new(self.layout().vendor());
         let vendor = dir.open(PASSPHRASE)?;
         let name = ProductName::parse(product)?;
         let entries = dir.entries()?;
-        let license = directory::license_id(FIRM, directory::product_code(&entries, &name), 1);
+        let license = directory::license_id(
+            vendor.certificate().firm(),
+            directory::product_code(&entries, &name),
+            1,
+        );
         let terms = Terms {
             license,
             serial: directory::next_serial(&entries, license),

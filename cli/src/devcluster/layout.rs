@@ -224,6 +224,11 @@ impl Layout {
         self.dir.join("vendor")
     }
 
+    /// The development vendor's root file.
+    pub fn vendor_root(&self) -> PathBuf {
+        vendor::directory::VendorDir::new(self.vendor()).root_file()
+    }
+
     /// The client context.
     pub fn context(&self) -> PathBuf {
         self.dir.join("context.toml")

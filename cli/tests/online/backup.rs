@@ -87,7 +87,7 @@ fn a_cluster_comes_back_from_its_backup() {
     let taken = user.json(&back_up);
     assert_eq!(taken["contents"], Value::Null, "sealed: {taken}");
     user.refused(2, &back_up).says(&["--force"]);
-    user.json(&[&back_up[..], &["--force"]].concat());
+    let taken = user.json(&[&back_up[..], &["--force"]].concat());
     assert!(!file("today.backup.part").exists());
     assert!(fs::read(&backup).expect("the backup").starts_with(b"age-encryption.org/v1\n"));
 

@@ -35,6 +35,7 @@ mod plain;
 mod pressure;
 mod program;
 mod released;
+mod proofs;
 mod replace;
 mod restore;
 mod rogue;

@@ -172,7 +172,7 @@ fn the_vendor_is_asked_to_compare_the_fingerprints() {
     let (desk, customer) = (Desk::new(), Customer::new());
     let told = fingerprint(&desk, &customer.honest());
     let refusal = desk.vendor.refused(2, &Desk::words(&["--passphrase-file", "passphrase"]));
-    refusal.says(&["no terminal", &told]);
+    refusal.says(&["needs a terminal", &told]);
     desk.nothing_was_issued();
     let Some(mut no) = Terminal::open(&desk.vendor.command(&Desk::words(&[]))) else {
         crate::skip("a terminal needs script(1) of util-linux");

@@ -95,6 +95,15 @@ impl Connection {
         Self::with(target, options).await
     }
 
+    /// A client of `target` with the options that `configure` sets.
+    pub async fn configured(
+        target: Target,
+        configure: impl FnOnce(Options) -> Options,
+    ) -> Result<Self, Failure> {
+        let options = configure(options(&target)?);
+        Self::with(target, options).await
+    }
+
     async fn with(target: Target, options: Options) -> Result<Self, Failure> {
         let client = Client::connect(options).await.map_err(Failure::usage)?;
         Ok(Self { target, client })
@@ -214,6 +223,7 @@ impl Connection {
             // Who takes seats must not be led to form a cluster that waits for a restore.
             Reason::NotFormed => failure
                 .next("contact the cluster's operator; `trine cluster doctor` shows the next steps"),
+            Reason::ReleaseLocked => failure.next("add the --release-secret that `trine acquire` printed"),
             Reason::WrongRole => failure
                 .next("use another identity: operators run the cluster, applications take seats"),
             _ => failure,

@@ -397,9 +397,7 @@ pub enum GenesisRefusal {
     #[error("the cluster is already formed")]
     AlreadyFormed,
     /// Commands before genesis.
-    #[error(
-        "the cluster is not formed yet; an operator must initialize it or restore it from a backup"
-    )]
+    #[error("the cluster is not formed yet; an operator must form it or restore it from a backup")]
     NotFormed,
     /// Not three distinct nodes with distinct containers of one act id.
     #[error("a cluster has exactly three nodes, with three distinct containers of one act id")]

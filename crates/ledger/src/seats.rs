@@ -2,6 +2,7 @@
 //! records that make a retried acquire idempotent.
 
 pub mod counters;
+pub mod evidence;
 pub(crate) mod lease;
 mod options;
 pub(crate) mod pool;

@@ -70,15 +70,26 @@ pub(crate) struct Scattered {
 /// Draws a secret and scatters it over `count` parts, any `threshold` of which
 /// are enough: Shamir's scheme, as a dealer's key is split. At least 2 of 2.
 pub(crate) fn scatter<R: CryptoRng>(count: u16, threshold: u16, rng: &mut R) -> Option<Scattered> {
-    let mut rng = OldRng(rng);
-    let key = SigningKey::new(&mut rng);
+    let secret = secret_bytes(SigningKey::new(&mut OldRng(rng)).serialize())?;
+    let parts = split_secret(&secret, count, threshold, rng)?;
+    Some(Scattered { secret, parts })
+}
+
+/// Splits a given secret into `count` parts for [`gather`].
+pub(crate) fn split_secret<R: CryptoRng>(
+    secret: &Secret,
+    count: u16,
+    threshold: u16,
+    rng: &mut R,
+) -> Option<Vec<Secret>> {
+    let key = SigningKey::deserialize(secret.as_slice()).ok()?;
     let (shares, _) =
-        frost_p256::keys::split(&key, count, threshold, IdentifierList::Default, &mut rng).ok()?;
+        frost_p256::keys::split(&key, count, threshold, IdentifierList::Default, &mut OldRng(rng))
+            .ok()?;
     // By rising identifier, which `gather` counts along.
-    let parts = (0..usize::from(count))
+    (0..usize::from(count))
         .map(|part| secret_of(shares.get(&identifier(part)?)?.signing_share()))
-        .collect::<Option<Vec<_>>>()?;
-    Some(Scattered { secret: secret_bytes(key.serialize())?, parts })
+        .collect()
 }
 
 /// The public half of a scattered secret.
@@ -109,7 +120,7 @@ pub(crate) fn gather(
     (public_half(&secret)? == *public).then_some(secret)
 }
 
-fn secret_of(share: &SigningShare) -> Option<Secret> {
+pub(crate) fn secret_of(share: &SigningShare) -> Option<Secret> {
     secret_bytes(share.serialize())
 }
 
@@ -173,7 +184,7 @@ pub(crate) fn sum(one: &Secret, other: &Secret) -> Option<Secret> {
     secret_bytes(repair_share_part2(&[read(one)?, read(other)?]).serialize())
 }
 
-fn secret_bytes(bytes: Vec<u8>) -> Option<Secret> {
+pub(crate) fn secret_bytes(bytes: Vec<u8>) -> Option<Secret> {
     let bytes = Zeroizing::new(bytes);
     let mut secret = Zeroizing::new([0; 32]);
     if bytes.len() != secret.len() {

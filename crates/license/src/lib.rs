@@ -9,6 +9,7 @@
 pub mod build;
 pub mod codec;
 pub mod container;
+pub mod content;
 pub mod enrollment;
 mod frost;
 pub mod hostseal;
@@ -17,6 +18,7 @@ pub mod key;
 pub mod keyfile;
 pub mod package;
 pub mod product;
+pub mod proof;
 pub mod repair;
 pub mod request;
 pub mod reset;

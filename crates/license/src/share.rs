@@ -1,7 +1,7 @@
 //! One node's share of a license: two of three make one signature.
 //!
-//! A share proves that its node has it, and signs terms together with another
-//! share. It signs nothing else, so a peer cannot use it to sign what it likes.
+//! A share proves that its node has it, and signs terms and grant proofs together
+//! with another share. It builds each message itself, so a peer cannot choose one.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -193,7 +193,17 @@ impl Share {
         commitments: &[Commitment],
     ) -> Result<SignatureShare, SignRefusal> {
         let message = term_message(&self.cluster, self.license, self.serial, epoch, term);
-        let round = round(&message, commitments, &self.containers)?;
+        self.sign(&message, nonces, commitments)
+    }
+
+    /// This share's part of a signature. `message` must begin with a domain tag.
+    pub(crate) fn sign(
+        &self,
+        message: &[u8],
+        nonces: Nonces,
+        commitments: &[Commitment],
+    ) -> Result<SignatureShare, SignRefusal> {
+        let round = round(message, commitments, &self.containers)?;
         let part = round.sign(nonces.0, &self.key).ok_or(SignRefusal::NotOurNonces)?;
         Ok(SignatureShare { container: self.container, part })
     }
@@ -297,18 +307,26 @@ pub fn aggregate_term(
     commitments: &[Commitment],
     parts: &[SignatureShare],
 ) -> Result<TermSignature, SignRefusal> {
-    let containers = license.containers();
     let message = license_term_message(license, epoch, term);
-    let round = round(&message, commitments, &containers)?;
+    aggregate(license, &message, commitments, parts).map(TermSignature)
+}
+
+/// Joins parts into the license's signature of `message`.
+pub(crate) fn aggregate(
+    license: &License,
+    message: &[u8],
+    commitments: &[Commitment],
+    parts: &[SignatureShare],
+) -> Result<Bytes<65>, SignRefusal> {
+    let containers = license.containers();
+    let round = round(message, commitments, &containers)?;
     let parts = by_signer(parts.iter().map(|part| (part.container, part.part)), &containers)?;
-    round.aggregate(&parts, &license.verifying(), license.group()).map(TermSignature).map_err(
-        |error| match error {
-            AggregateError::BadPart { signer } => {
-                SignRefusal::BadShare { container: containers[signer] }
-            }
-            AggregateError::Inconsistent => SignRefusal::Inconsistent,
-        },
-    )
+    round.aggregate(&parts, &license.verifying(), license.group()).map_err(|error| match error {
+        AggregateError::BadPart { signer } => {
+            SignRefusal::BadShare { container: containers[signer] }
+        }
+        AggregateError::Inconsistent => SignRefusal::Inconsistent,
+    })
 }
 
 fn round(

@@ -11,11 +11,12 @@ use p256::elliptic_curve::Generate;
 use zeroize::Zeroizing;
 
 use crate::codec;
+use crate::content::ContentKey;
 use crate::frost::{self, Split};
 use crate::key::{PublicKey, Signature, Statement};
 use crate::keyfile::{self, KeyRefusal};
 use crate::package::{LicenseStatement, Package};
-use crate::product::{ActId, ClusterId, FirmCode};
+use crate::product::{ActId, ClusterId, FirmCode, ProductName};
 use crate::rand_core::CryptoRng;
 use crate::request::ClusterRequest;
 use crate::reset::{ClockReset, ResetRefusal, ResetTerms};
@@ -165,6 +166,39 @@ impl Vendor {
         terms: Terms,
         rng: &mut R,
     ) -> Result<Package, IssueRefusal> {
+        self.check(request, &terms)?;
+        let statement = split_and_seal(request, terms, rng).ok_or(IssueRefusal::BadRandomness)?;
+        Ok(self.sign(statement))
+    }
+
+    /// Like [`Vendor::issue`], and adds the product's content key, split 2-of-3.
+    ///
+    /// # Errors
+    /// As [`Vendor::issue`].
+    pub fn issue_with_content_key<R: CryptoRng>(
+        &self,
+        request: &ClusterRequest,
+        mut terms: Terms,
+        rng: &mut R,
+    ) -> Result<Package, IssueRefusal> {
+        let split = frost::split(rng).ok_or(IssueRefusal::BadRandomness)?;
+        let key = self.content_key(&terms.name).split(self.certificate.key(), &split.shares, rng);
+        let key = key.ok_or(IssueRefusal::BadRandomness)?;
+        // Terms copied from an earlier revision carry parts for its shares.
+        terms.extensions.retain(|term| term.tag != key.tag);
+        terms.extensions.insert(terms.extensions.partition_point(|term| term.tag < key.tag), key);
+        self.check(request, &terms)?;
+        let statement = seal(request, terms, split, rng).ok_or(IssueRefusal::BadRandomness)?;
+        Ok(self.sign(statement))
+    }
+
+    /// The key of a product's protected files. It is derived from the firm key, so it
+    /// is the same for all customers and needs no backup of its own.
+    pub fn content_key(&self, product: &ProductName) -> ContentKey {
+        ContentKey::derive(&Zeroizing::new(self.secret.to_bytes()), product)
+    }
+
+    fn check(&self, request: &ClusterRequest, terms: &Terms) -> Result<(), IssueRefusal> {
         terms.validate()?;
         if terms.cluster != request.cluster() {
             let (terms, request) = (terms.cluster, request.cluster());
@@ -177,8 +211,7 @@ impl Vendor {
         if license != firm {
             return Err(IssueRefusal::OtherFirm { license, firm });
         }
-        let statement = split_and_seal(request, terms, rng).ok_or(IssueRefusal::BadRandomness)?;
-        Ok(self.sign(statement))
+        Ok(())
     }
 
     pub(crate) fn sign(&self, statement: LicenseStatement) -> Package {
@@ -239,7 +272,16 @@ pub(crate) fn split_and_seal<R: CryptoRng>(
     terms: Terms,
     rng: &mut R,
 ) -> Option<LicenseStatement> {
-    let Split { group, slope, shares: secrets } = frost::split(rng)?;
+    seal(request, terms, frost::split(rng)?, rng)
+}
+
+fn seal<R: CryptoRng>(
+    request: &ClusterRequest,
+    terms: Terms,
+    split: Split,
+    rng: &mut R,
+) -> Option<LicenseStatement> {
+    let Split { group, slope, shares: secrets } = split;
     let mut shares = Vec::with_capacity(secrets.len());
     for (signer, (request, secret)) in request.requests().iter().zip(&secrets).enumerate() {
         let verifying = frost::verifying_share(&group, &slope, signer)?;

@@ -19,6 +19,12 @@ pub mod peer {
     tonic::include_proto!("trine.peer.v1");
 }
 
+/// Peer calls added after release 0.1.0: `trine.peer.v2`.
+pub mod peer_v2 {
+    #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
+    tonic::include_proto!("trine.peer.v2");
+}
+
 /// What the stubs were generated from: a `google.protobuf.FileDescriptorSet`,
 /// for whoever must know of every call there is.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

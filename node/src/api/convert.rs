@@ -128,7 +128,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-fn lease(bytes: &[u8]) -> Result<LeaseId, No> {
+pub(super) fn lease(bytes: &[u8]) -> Result<LeaseId, No> {
     match <[u8; LEASE_BYTES]>::try_from(bytes) {
         Ok(bytes) => Ok(LeaseId(u128::from_be_bytes(bytes))),
         Err(_) => Err(wrong(format!(

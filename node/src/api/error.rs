@@ -10,6 +10,7 @@ use tonic_types::{ErrorDetails, ErrorInfo, StatusExt};
 use crate::base::outcome::NotAnswered;
 use crate::cluster::bootstrap::FormationError;
 use crate::cluster::replace::ReplaceError;
+use crate::licensing::prover::NotProved;
 use crate::net::identity::{NoCaller, Role};
 use crate::raft::leader_transfer::NotHandedOver;
 
@@ -237,6 +238,18 @@ pub(super) fn not_replaced(why: &ReplaceError) -> No {
 /// The request breaks a rule of the edge; it says which.
 pub(super) fn invalid(message: impl Into<String>) -> No {
     No::new((Code::InvalidArgument, "INVALID"), message, NOT_DONE, [])
+}
+
+/// The lease exists, but two nodes did not vouch for it.
+pub(super) fn not_proved(why: &NotProved) -> No {
+    let verdict = match why {
+        NotProved::Unavailable(_) => (Code::Unavailable, "PROOF_UNAVAILABLE"),
+        NotProved::NotLocked | NotProved::Tampered(_) => {
+            (Code::FailedPrecondition, "PROOF_REFUSED")
+        }
+        NotProved::NoContentKey(_) => (Code::FailedPrecondition, "NO_CONTENT_KEY"),
+    };
+    No::new(verdict, why.to_string(), UNKNOWN, [])
 }
 
 /// A connection has as many sessions as it may.

@@ -5,6 +5,7 @@ mod forward;
 
 use std::convert::Infallible;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -29,6 +30,7 @@ use wire::peer::{
     RepairReply, RepairRequest, RepairRestRequest, SignTermReply, SignTermRequest, VisitRequest,
     forward_reply,
 };
+use wire::peer_v2::witness_server::WitnessServer;
 
 use crate::api::peer::arrival::Arrivals;
 use crate::api::peer::forward::may_be_forwarded;
@@ -37,6 +39,7 @@ use crate::cluster::join_probe::Visits;
 use crate::cluster::level_guard::Reach;
 use crate::licensing::share_repair::Repairs;
 use crate::licensing::shares::Shares;
+use crate::licensing::witness::Witness;
 use crate::net::identity as connection;
 use crate::peer::fencing::{Clearance, WAITS};
 use crate::peer::handshake::{Acquaintances, Unmet};
@@ -71,12 +74,14 @@ pub(crate) struct PeerDoor {
 impl PeerDoor {
     /// As routes. Who is not admitted hears so before a byte of its message is
     /// read: a message of a peer may be long.
-    pub(crate) fn routes(self) -> Router {
+    pub(crate) fn routes(self, witness: Arc<Witness>) -> Router {
         let (roster, service) = (self.roster.clone(), self.service.clone());
         let door = PeerServer::new(self)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let routes = tonic::service::Routes::new(door).into_axum_router();
+        let routes = tonic::service::Routes::new(door)
+            .add_service(WitnessServer::from_arc(witness))
+            .into_axum_router();
         routes.route_layer(middleware::from_fn(
             move |request: axum::extract::Request, next: Next| {
                 let admitted = admitted(&roster, &service, request.extensions().get());

@@ -17,6 +17,7 @@ pub struct Call {
 pub(crate) const SEAT_REQUEST_BYTES: u32 = 4_096;
 
 const LICENSING: &str = "trine.v1.Licensing";
+const LICENSING_V2: &str = "trine.v2.Licensing";
 const CLUSTER: &str = "trine.v1.Cluster";
 const CLUSTER_V2: &str = "trine.v2.Cluster";
 
@@ -37,6 +38,10 @@ pub const CALLS: &[Call] = &[
     call(LICENSING, "Release", ANYONE),
     call(LICENSING, "Cancel", ANYONE),
     call(LICENSING, "Session", ANYONE),
+    call(LICENSING_V2, "Acquire", ANYONE),
+    call(LICENSING_V2, "Renew", ANYONE),
+    call(LICENSING_V2, "Release", ANYONE),
+    call(LICENSING_V2, "ContentKey", ANYONE),
     call(CLUSTER, "Init", OPERATORS),
     call(CLUSTER, "Status", OPERATORS),
     call(CLUSTER, "NodeStatus", OPERATORS),
@@ -80,7 +85,11 @@ impl Call {
 
     /// Its longest request, in bytes, where no call may have more than `most`.
     pub(crate) fn request_bytes(&self, most: u32) -> u32 {
-        if self.service == LICENSING { most.min(SEAT_REQUEST_BYTES) } else { most }
+        if matches!(self.service, LICENSING | LICENSING_V2) {
+            most.min(SEAT_REQUEST_BYTES)
+        } else {
+            most
+        }
     }
 
     /// Whether it carries other calls.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ledger::command::{Acquire, Command, Outcome, Reply};
+use ledger::command::{Acquire, AcquireOption, AcquireWith, Command, Outcome, Reply};
 use tokio::time::Instant;
 use tonic::Status;
 use wire::v1;
@@ -37,7 +37,7 @@ impl Seats {
     ) -> Result<v1::AcquireReply, Status> {
         let (acquire, hold_open) =
             convert::acquire(request, caller.subject).map_err(|no| self.answers.tell(no))?;
-        let reply = self.acquire_or_wait(acquire, hold_open, place).await;
+        let reply = self.acquire_or_wait(acquire, Vec::new(), hold_open, place).await;
         let reply = self.answers.granted(reply)?;
         convert::acquired(reply).ok_or_else(|| self.answers.mismatched())
     }
@@ -45,16 +45,23 @@ impl Seats {
     /// Asks for a seat. If the answer is a place in the queue, the call is held
     /// open until `hold_open` from now, to answer the moment a seat comes free, if
     /// there is room for one more call that is.
-    async fn acquire_or_wait(
+    pub(super) async fn acquire_or_wait(
         &self,
         acquire: Acquire,
+        options: Vec<AcquireOption>,
         hold_open: Duration,
         place: Option<Place>,
     ) -> Result<Reply, NotAnswered> {
         let end = Instant::now() + hold_open;
         let may_wait = acquire.wait_until.is_some() && !hold_open.is_zero();
         let waiter = may_wait.then(|| self.service.wait_for(acquire.lease));
-        let reply = self.service.submit(Command::Acquire(acquire)).await?;
+        // The plain command works at feature level 1.
+        let command = if options.is_empty() {
+            Command::Acquire(acquire)
+        } else {
+            Command::AcquireWith(AcquireWith { acquire, options })
+        };
+        let reply = self.service.submit(command).await?;
         let (Outcome::Queued(_), Some(mut waiter)) = (&reply.outcome, waiter) else {
             return Ok(reply);
         };
@@ -98,7 +105,7 @@ impl Seats {
     }
 
     /// The ledger's reply to a command that could be read, unless it refuses.
-    async fn decide(&self, command: Result<Command, No>) -> Result<Reply, Status> {
+    pub(super) async fn decide(&self, command: Result<Command, No>) -> Result<Reply, Status> {
         let command = command.map_err(|no| self.answers.tell(no))?;
         self.answers.granted(self.service.submit(command).await)
     }

@@ -12,20 +12,20 @@ const LIFE: Duration = Duration::from_secs(2);
 const WAITING_MAX: usize = 64;
 
 /// Things that wait, by name.
-pub(crate) struct Outstanding<K, T>(BTreeMap<K, (Instant, T)>);
+pub(crate) struct Outstanding<K, T, const MAX: usize = WAITING_MAX>(BTreeMap<K, (Instant, T)>);
 
-impl<K, T> Default for Outstanding<K, T> {
+impl<K, T, const MAX: usize> Default for Outstanding<K, T, MAX> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<K: Ord, T> Outstanding<K, T> {
+impl<K: Ord, T, const MAX: usize> Outstanding<K, T, MAX> {
     /// Keeps it, if there is room. Whether there was.
     #[must_use]
     pub(crate) fn keep(&mut self, name: K, thing: T) -> bool {
         self.drop_late();
-        let has_room = self.0.len() < WAITING_MAX;
+        let has_room = self.0.len() < MAX;
         if has_room {
             self.0.insert(name, (Instant::now() + LIFE, thing));
         }
@@ -52,7 +52,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn what_is_fetched_once_waits_for_two_seconds_and_not_too_much_of_it() {
-        let mut outstanding = Outstanding::default();
+        let mut outstanding = Outstanding::<_, _>::default();
         for name in 0..64 {
             assert!(outstanding.keep(name, name), "{name}");
         }

@@ -63,7 +63,7 @@ pub enum NotAnswered {
     Draining,
     /// Definitely not done.
     #[error(
-        "the cluster is not formed yet, and nothing was done; an operator must initialize it or restore it from a backup"
+        "the cluster is not formed yet, and nothing was done; an operator must form it or restore it from a backup"
     )]
     NotFormed,
     /// Definitely not done: the cluster is below the feature level that this needs.

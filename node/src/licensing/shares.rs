@@ -11,6 +11,7 @@ use ledger::Ledger;
 use ledger::command::Attest;
 use ledger::view::{AttestationNeed, PackageView, RepairNeed, SignatureNeed};
 use license::container::{Container, ContainerSerial};
+use license::key::PublicKey;
 use license::package::{License, Package};
 use license::product::{ClusterId, Epoch, LicenseId, LicenseSerial, NodeId};
 use license::repair::{self, Contribution, Half, RepairedShare};
@@ -50,6 +51,10 @@ struct Inner {
 /// One edition that was verified, and this node's share of it.
 pub(crate) struct Opened {
     pub(crate) license: License,
+    /// The file that `license` was verified from.
+    pub(crate) package: Vec<u8>,
+    /// The key that signed that file.
+    pub(crate) firm_key: PublicKey,
     /// Or why it has none that can be used. That stays so: the license says it.
     share: Result<Share, ShareRefusal>,
     /// How many shares had been made again then: another is another license.
@@ -57,6 +62,10 @@ pub(crate) struct Opened {
 }
 
 impl Opened {
+    pub(crate) fn edition(&self) -> Edition {
+        (self.license.terms().license, self.license.terms().serial)
+    }
+
     pub(crate) fn share(&self) -> Result<&Share, ShareRefusal> {
         self.share.as_ref().map_err(Clone::clone)
     }
@@ -205,7 +214,7 @@ impl Shares {
     }
 
     /// A withdrawn share signs nothing, whoever asks; its successor may.
-    fn require_in_service(&self, (license, serial): Edition) -> Result<(), Status> {
+    pub(super) fn require_in_service(&self, (license, serial): Edition) -> Result<(), Status> {
         let node = self.inner.node;
         if self.inner.view.look(|ledger| ledger.is_withdrawn(license, serial, node)) {
             return Err(Status::failed_precondition("this node's share is withdrawn"));
@@ -220,9 +229,10 @@ impl Shares {
         if let Some(opened) = opened.filter(|opened| opened.repairs == repairs) {
             return Ok(opened);
         }
-        let (license, repairs) = self.license(edition)?;
+        let (license, package, repairs) = self.license(edition)?;
         let share = Share::open(&license, &self.inner.container);
-        let opened = Arc::new(Opened { license, share, repairs });
+        let (firm_key, package) = (*package.claimed_certificate().key(), package.encode());
+        let opened = Arc::new(Opened { license, package, firm_key, share, repairs });
         let mut shares = self.opened_shares();
         // Editions before the one in force are of no more use.
         shares.retain(|(license, serial), _| *license != edition.0 || serial.0 + 1 >= edition.1.0);
@@ -237,7 +247,7 @@ impl Shares {
     /// checked the members of the time when it was installed. Other editions
     /// are no concern of this one: after a restore into new containers the one
     /// in force holds for nobody, and its update must not wait for it.
-    fn license(&self, (id, serial): Edition) -> Result<(License, usize), Unusable> {
+    fn license(&self, (id, serial): Edition) -> Result<(License, Package, usize), Unusable> {
         let (charter, editions) = self.inner.view.look(|ledger| {
             let copy =
                 |edition: PackageView<'_>| (edition.package.to_vec(), edition.repaired.to_vec());
@@ -255,7 +265,7 @@ impl Shares {
             let reseated = repaired.iter().try_fold(license, |license, repaired| {
                 license.reseat(repaired).map(|(license, _)| license)
             });
-            return Ok((reseated.ok_or(Unusable::Repaired)?, repaired.len()));
+            return Ok((reseated.ok_or(Unusable::Repaired)?, package, repaired.len()));
         }
         Err(Unusable::NotInstalled)
     }
@@ -297,7 +307,7 @@ impl Shares {
     ) -> Result<(RepairedShare, ShareProof), String> {
         let inner = &self.inner;
         let license = self.license((need.license, need.serial));
-        let (license, _) = license.map_err(|unusable| unusable.to_string())?;
+        let (license, ..) = license.map_err(|unusable| unusable.to_string())?;
         let rng = &mut self.rng();
         let (license, repaired) =
             repair::restore(&license, need.lost, contributions, &inner.container, rng)
@@ -319,7 +329,7 @@ impl Shares {
         bytes
     }
 
-    fn fresh_id(&self) -> u64 {
+    pub(super) fn fresh_id(&self) -> u64 {
         let mut bytes = [0; 8];
         self.inner.entropy.fill(&mut bytes);
         u64::from_le_bytes(bytes)
@@ -334,7 +344,7 @@ impl Shares {
     }
 }
 
-fn edition(license: &str, serial: u64) -> Result<Edition, Status> {
+pub(super) fn edition(license: &str, serial: u64) -> Result<Edition, Status> {
     let license =
         LicenseId::parse(license).map_err(|error| Status::invalid_argument(error.to_string()))?;
     Ok((license, LicenseSerial(serial)))

@@ -23,6 +23,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use wire::peer::PresentRequest;
 use wire::peer::peer_client::PeerClient;
+use wire::peer_v2::witness_client::WitnessClient;
 
 use self::unhurried::Unhurried;
 use crate::peer::handshake::origin::Origin;
@@ -121,6 +122,7 @@ struct Lanes {
     address: String,
     raft: Client,
     calls: Client,
+    witness: WitnessClient<Channel>,
     /// Held while the first is opened.
     opening: Arc<Semaphore>,
 }
@@ -179,9 +181,11 @@ impl Peers {
         // Raft knows by itself when to try again.
         let raft = self.visit(id, &address);
         let unhurried = Arc::new(Unhurried::new(self.inner.dial.clone()));
-        let calls = client(id, address.clone(), unhurried, self.inner.introduction.clone());
+        let channel = channel(id, address.clone(), unhurried);
+        let witness = WitnessClient::new(channel.clone());
+        let calls = client(channel, self.inner.introduction.clone());
         let opening = Arc::new(Semaphore::new(1));
-        lanes.insert(id, Lanes { address, raft, calls, opening });
+        lanes.insert(id, Lanes { address, raft, calls, witness, opening });
     }
 
     /// Whether a stream to the peer opens now; if not, why.
@@ -228,10 +232,15 @@ impl Peers {
         self.lanes().get(&id).map(|lanes| lanes.calls.clone())
     }
 
+    /// The client for grant proofs and content keys.
+    pub(crate) fn witness(&self, id: u64) -> Option<WitnessClient<Channel>> {
+        self.lanes().get(&id).map(|lanes| lanes.witness.clone())
+    }
+
     /// A client of its own, of a node that may be none of these.
     pub(crate) fn visit(&self, id: u64, address: &str) -> Client {
         let (dial, introduction) = (self.inner.dial.clone(), self.inner.introduction.clone());
-        client(id, address.to_owned(), dial, introduction)
+        client(channel(id, address.to_owned(), dial), introduction)
     }
 
     /// Takes note when a node says that this one belongs no more.
@@ -264,13 +273,13 @@ pub(crate) fn send_away(by: Origin, why: impl Into<String>) -> Status {
     status
 }
 
-fn client(id: u64, address: String, dial: Arc<dyn Dial>, introduction: Introduction) -> Client {
+fn channel(id: u64, address: String, dial: Arc<dyn Dial>) -> Channel {
     let connector = tower::service_fn(move |_| {
         let dialing = dial.dial(id, &address);
         async move { dialing.await.map(TokioIo::new) }
     });
     // The connector knows the address; this one only names the peer in `:authority`.
-    let channel = Endpoint::from_static("http://peer")
+    Endpoint::from_static("http://peer")
         .connect_timeout(CONNECT_MAX)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
@@ -280,7 +289,10 @@ fn client(id: u64, address: String, dial: Arc<dyn Dial>, introduction: Introduct
         // answered with a reset instead.
         .http2_max_concurrent_reset_streams(0)
         .http2_max_local_error_reset_streams(None)
-        .connect_with_connector_lazy(connector);
+        .connect_with_connector_lazy(connector)
+}
+
+fn client(channel: Channel, introduction: Introduction) -> Client {
     PeerClient::with_interceptor(channel, introduction)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)

@@ -31,8 +31,10 @@ use crate::cluster::history_backfill;
 use crate::cluster::join_probe::Visits;
 use crate::cluster::level_guard::{self, Reach};
 use crate::cluster::replace::{Replacer, finish_unasked};
+use crate::licensing::prover::Prover;
 use crate::licensing::share_repair::{Repairs, carry_out_orders};
 use crate::licensing::shares::Shares;
+use crate::licensing::witness::Witness;
 use crate::licensing::{clock_skew, heartbeat, signer};
 use crate::net::http::{Bounds, closing, serve};
 use crate::net::listener::Incoming;
@@ -268,6 +270,7 @@ where
     );
     let roster = Roster::new(setup.members.clone(), raft.clone(), view.clone());
     let repairs = Repairs::new(setup.id, shares.clone(), links.clone());
+    let witness = Arc::new(Witness::new(shares.clone(), view.clone(), clock.clone()));
     let formation = Arc::new(Formation {
         node: setup.id,
         roster: roster.clone(),
@@ -327,6 +330,7 @@ where
     let bounds = Bounds::from(&setup.limits);
     let sources = api::Sources {
         service: service.clone(),
+        prover: Arc::new(Prover::new(witness.clone(), links.clone())),
         formation,
         replacer,
         metrics: metrics.clone(),
@@ -354,7 +358,7 @@ where
     };
     let serving_peers = spawn(serve(
         peers,
-        door.routes(),
+        door.routes(witness),
         Bounds { streams: PEER_STREAMS_MAX, unread_bytes: PEER_UNREAD_BYTES_MAX, ..bounds },
         closing_peers.clone(),
     ));

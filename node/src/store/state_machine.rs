@@ -5,9 +5,10 @@
 //! [`View`] and hears of what happened through its events.
 
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use futures_util::{Stream, StreamExt};
+use ledger::command::Command;
 use ledger::{CodecError, Event, Ledger, Still};
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -59,7 +60,10 @@ struct Shared {
     progress: watch::Sender<Option<LogId>>,
     events: broadcast::Sender<Happened>,
     history: History,
+    on_release_key: OnceLock<KeyListener>,
 }
+
+type KeyListener = Box<dyn Fn(&[u8; 32]) + Send + Sync>;
 
 impl View {
     /// Looks at the ledger as it is now. Entries wait meanwhile, so be quick.
@@ -90,6 +94,11 @@ impl View {
     /// The last applied entry, as it moves.
     pub fn progress(&self) -> watch::Receiver<Option<LogId>> {
         self.0.progress.subscribe()
+    }
+
+    /// Calls `listener` with each release key in the log, while its entry is applied.
+    pub(crate) fn on_release_key(&self, listener: impl Fn(&[u8; 32]) + Send + Sync + 'static) {
+        assert!(self.0.on_release_key.set(Box::new(listener)).is_ok(), "there is one listener");
     }
 
     /// What happens from now on. A listener that lags is told so, and should
@@ -146,6 +155,7 @@ impl Machine {
         let view = View(Arc::new(Shared {
             snapshots,
             history,
+            on_release_key: OnceLock::new(),
             progress: watch::Sender::new(applied.last),
             events: broadcast::Sender::new(EVENTS_KEPT),
             applied: RwLock::new(applied),
@@ -172,6 +182,13 @@ impl Machine {
                 EntryPayload::Normal(proposal) => {
                     let LogId { leader_id, index } = entry.log_id;
                     let outcome = applied.ledger.apply(index, leader_id.term, proposal.batch());
+                    for command in &proposal.batch().commands {
+                        if let Command::Unlock(unlock) = command
+                            && let Some(listener) = shared.on_release_key.get()
+                        {
+                            listener(&unlock.key);
+                        }
+                    }
                     // Before anybody else can see how far the ledger's history reaches.
                     shared.history.append(outcome.pages, applied.ledger.history().kept);
                     (outcome.replies, outcome.events)

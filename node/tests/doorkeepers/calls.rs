@@ -83,20 +83,24 @@ fn expected(service: &str, at: Listener, caller: Caller) -> Heard {
     use Caller::{Anonymous, Certificate, Guesser, Stranger, Token};
     use pki::Role::{Application, Operator, Peer};
     let home = match service {
-        "trine.v1.Licensing" | "trine.v1.Cluster" | "trine.v2.Cluster" => Listener::Clients,
-        "trine.peer.v1.Peer" => Listener::Peers,
+        "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v1.Cluster" | "trine.v2.Cluster" => {
+            Listener::Clients
+        }
+        "trine.peer.v1.Peer" | "trine.peer.v2.Witness" => Listener::Peers,
         other => panic!("nobody has said who may call {other}"),
     };
     if at != home {
         return Heard::Nothing;
     }
     match (service, caller) {
-        ("trine.peer.v1.Peer", Certificate(Peer)) => Heard::LetIn,
-        ("trine.peer.v1.Peer", _) => Heard::NotYours,
+        ("trine.peer.v1.Peer" | "trine.peer.v2.Witness", Certificate(Peer)) => Heard::LetIn,
+        ("trine.peer.v1.Peer" | "trine.peer.v2.Witness", _) => Heard::NotYours,
         (_, Anonymous | Guesser) => Heard::Nobody,
         (_, Certificate(Peer) | Stranger) => Heard::NotYours,
         (_, Certificate(Operator)) => Heard::LetIn,
-        ("trine.v1.Licensing", Certificate(Application) | Token) => Heard::LetIn,
+        ("trine.v1.Licensing" | "trine.v2.Licensing", Certificate(Application) | Token) => {
+            Heard::LetIn
+        }
         (_, Certificate(Application) | Token) => Heard::NotYours,
     }
 }

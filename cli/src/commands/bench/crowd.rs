@@ -12,7 +12,8 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt as _};
 use ledger::limits::SUBJECT_SEATS_MAX;
 use tokio_util::sync::CancellationToken;
-use trine_client::{AcquireError, CallError, Client, Reason, Ticket};
+use trine_client::proof::VendorRoot;
+use trine_client::{AcquireError, CallError, Client, Options, Reason, Ticket};
 
 use super::plan::{Need, Step};
 use super::worker::Worker;
@@ -50,15 +51,19 @@ impl Crowd {
         target: &Target,
         count: u32,
         alone: bool,
+        root: Option<VendorRoot>,
         stop: &CancellationToken,
     ) -> Result<Self, Failure> {
-        let mut connections = Vec::new();
+        let mut connections: Vec<Connection> = Vec::new();
         for _ in 0..count {
-            let target = target.clone();
-            connections.push(match alone {
-                true => Connection::without_sessions(target).await?,
-                false => Connection::to(target).await?,
-            });
+            // A seat may be released over another connection than it was acquired on.
+            let secret = connections.first().and_then(|first| first.client.release_secret());
+            let configure = |options: Options| {
+                let options = root.clone().into_iter().fold(options, Options::vendor_root);
+                let options = secret.into_iter().fold(options, Options::release_secret);
+                if alone { options.without_sessions() } else { options }
+            };
+            connections.push(Connection::configured(target.clone(), configure).await?);
         }
         Ok(Self { connections, stop: stop.clone(), left: Cell::new(0) })
     }

@@ -41,7 +41,8 @@ impl Measuring<'_> {
         if self.stop.is_cancelled() {
             return Ok(vec![before]);
         }
-        let strangers = Crowd::gather(&operator, STRANGERS, self.bench.alone, self.stop).await?;
+        let strangers =
+            Crowd::gather(&operator, STRANGERS, self.bench.alone, None, self.stop).await?;
         let during = self.renew_while_seats_end(step, &strangers, operator, &before).await;
         strangers.settle(self.call.console).await;
         Ok([before].into_iter().chain(during?).collect())

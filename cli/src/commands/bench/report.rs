@@ -27,6 +27,8 @@ pub(super) struct Report {
     pub(super) connections: u32,
     /// Each call was made alone, and not over a stream for all of a connection's.
     pub(super) calls_alone: bool,
+    /// Each grant and renewal came with a proof that its client verified.
+    pub(super) proofs: bool,
     /// The storage engine of the bench's own cluster; null of another.
     pub(super) engine: Option<String>,
     /// Its data was in memory, so that syncs cost nothing.

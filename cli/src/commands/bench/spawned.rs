@@ -74,6 +74,10 @@ impl Spawned {
         self.cluster.target(purpose)
     }
 
+    pub(super) fn vendor_root(&self) -> Result<license::trust::VendorRoot, Failure> {
+        crate::commands::proof::read_root(&self.cluster.layout().vendor_root())
+    }
+
     pub(super) fn engine(&self) -> &str {
         self.cluster.engine()
     }

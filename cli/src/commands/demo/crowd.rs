@@ -5,14 +5,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use admin::connection::Connection;
-use admin::context::Target;
+use admin::context::Purpose;
 use common::failure::Failure;
 use tokio::task::JoinSet;
 use trine_client::clock::{BootClock, Clock as _, Moment};
-use trine_client::{AcquireError, CallError, Client, LeaseId, Seat, Ticket};
+use trine_client::{AcquireError, CallError, Client, LeaseId, Options, Reason, Seat, Ticket};
 
 use super::record::{Granted, Record};
+use crate::commands::proof::read_root;
 use crate::commands::up::PRODUCT;
+use crate::devcluster::DevCluster;
 
 /// How long a seat of the demo outlives its holder.
 const TTL: Duration = Duration::from_secs(60);
@@ -41,11 +43,20 @@ pub(super) fn now() -> Moment {
 }
 
 impl Crowd {
-    pub(super) async fn gather(target: &Target, count: usize) -> Result<Self, Failure> {
+    /// Clients that pin the development vendor's root.
+    pub(super) async fn gather(cluster: &DevCluster, count: usize) -> Result<Self, Failure> {
+        let root = read_root(&cluster.layout().vendor_root())?;
         let record = Record::default();
         let mut clients = Vec::new();
         for number in 0..count {
-            let connection = Connection::observed(target.clone(), record.of(number)).await?;
+            // With one secret, any client can retry another's request.
+            let secret = clients.first().and_then(Client::release_secret);
+            let connection =
+                Connection::configured(cluster.target(Purpose::Application), |options| {
+                    let options = options.observer(record.of(number)).vendor_root(root.clone());
+                    secret.into_iter().fold(options, Options::release_secret)
+                })
+                .await?;
             clients.push(connection.client);
         }
         Ok(Self { clients, record })
@@ -126,6 +137,17 @@ impl Crowd {
     /// One seat, or the refusal.
     pub(super) async fn take_one(&self) -> Result<Seat, AcquireError> {
         take(&self.clients[0], 0).await
+    }
+
+    /// Why a seat of `product` is rejected for its proof; `None` if it is accepted.
+    pub(super) async fn rejection(&self, product: &str) -> Result<Option<String>, Failure> {
+        match self.clients[0].acquire(product).patience(PATIENCE).send().await {
+            Ok(_) => Ok(None),
+            Err(AcquireError::Refused(why)) if why.reason == Reason::ProofRefused => {
+                Ok(Some(why.message))
+            }
+            Err(error) => Err(refused(error)),
+        }
     }
 
     /// Every client asks for a seat without patience, until it is dropped.

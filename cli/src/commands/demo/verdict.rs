@@ -14,8 +14,18 @@ pub(super) struct Report {
     pub(super) fill: Fill,
     pub(super) outage: Outage,
     pub(super) shares: Shares,
+    pub(super) proofs: Proofs,
     /// How long it all took.
     pub(super) seconds: u64,
+}
+
+/// What clients that pin the vendor's root accepted.
+#[derive(Debug, Serialize)]
+pub(super) struct Proofs {
+    /// Seats of the full pool that came with a valid proof, while one node was down.
+    pub(super) verified: usize,
+    /// Why the self-issued license was rejected; null if it was accepted.
+    pub(super) self_issued: Option<String>,
 }
 
 /// The leader was killed.
@@ -103,8 +113,21 @@ impl Report {
     }
 
     fn rows(&self) -> Vec<Row> {
-        let Self { failover, fill, outage, shares, .. } = self;
+        let Self { failover, fill, outage, shares, proofs, .. } = self;
         vec![
+            Row {
+                promise: "grants carry a 2-of-3 signed proof",
+                seen: format!(
+                    "{} of {} verified with one node down",
+                    proofs.verified, fill.granted
+                ),
+                holds: proofs.verified == fill.granted,
+            },
+            Row {
+                promise: "a self-issued license is rejected",
+                seen: if proofs.self_issued.is_some() { "rejected" } else { "accepted" }.to_owned(),
+                holds: proofs.self_issued.is_some(),
+            },
             Row {
                 promise: "a new leader takes over",
                 seen: format!(

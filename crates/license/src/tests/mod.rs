@@ -4,6 +4,7 @@ mod containers;
 mod files;
 mod hostseal;
 mod packages;
+mod proofs;
 mod repair;
 mod resets;
 mod shares;

@@ -1,0 +1,168 @@
+//! A server under the trusted cluster CA that alters calls to the real cluster.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status};
+use trine_cli::devcluster::Server;
+use trine_client::clock::{BootClock, Clock};
+use trine_client::{AcquireError, Reason, Seat, Standing};
+use wire::v1::acquire_reply::Outcome;
+use wire::v2::licensing_client::LicensingClient;
+use wire::v2::licensing_server::{Licensing, LicensingServer};
+use wire::{v1, v2};
+
+use super::{channel, identity, pinned, vendor};
+use crate::caller::eventually;
+use crate::cluster::{shared, word};
+
+const TTL: Duration = Duration::from_secs(6);
+
+type AlterRequest = fn(&mut v2::AcquireRequest);
+type AlterReply = fn(&mut v2::AcquireReply);
+
+/// Forwards an altered acquire, and answers renewals with the proof of that grant.
+struct Fake {
+    cluster: LicensingClient<Channel>,
+    request: AlterRequest,
+    reply: AlterReply,
+    proof: Mutex<Vec<u8>>,
+}
+
+#[tonic::async_trait]
+impl Licensing for Fake {
+    async fn acquire(
+        &self,
+        request: Request<v2::AcquireRequest>,
+    ) -> Result<Response<v2::AcquireReply>, Status> {
+        let mut request = request.into_inner();
+        (self.request)(&mut request);
+        let mut reply = self.cluster.clone().acquire(request).await?.into_inner();
+        (self.reply)(&mut reply);
+        self.proof.lock().unwrap().clone_from(&reply.proof);
+        Ok(Response::new(reply))
+    }
+
+    async fn renew(
+        &self,
+        _: Request<v2::RenewRequest>,
+    ) -> Result<Response<v2::RenewReply>, Status> {
+        let reply =
+            Some(v1::RenewReply { envelope: Some(Default::default()), deadline_ms: 60_000 });
+        Ok(Response::new(v2::RenewReply { reply, proof: self.proof.lock().unwrap().clone() }))
+    }
+
+    async fn release(
+        &self,
+        request: Request<v2::ReleaseRequest>,
+    ) -> Result<Response<v1::ReleaseReply>, Status> {
+        self.cluster.clone().release(request.into_inner()).await
+    }
+
+    async fn content_key(
+        &self,
+        request: Request<v2::ContentKeyRequest>,
+    ) -> Result<Response<v2::ContentKeyReply>, Status> {
+        self.cluster.clone().content_key(request.into_inner()).await
+    }
+}
+
+fn acquire(
+    product: &str,
+    version: &str,
+    request: AlterRequest,
+    reply: AlterReply,
+) -> Result<Seat, Box<AcquireError>> {
+    let cluster = shared();
+    let balancer = cluster.servers().ports().client(Server::BALANCERS[0]);
+    let upstream = LicensingClient::new(channel(cluster, "application-developer", balancer));
+    let fake =
+        LicensingServer::new(Fake { cluster: upstream, request, reply, proof: Mutex::default() });
+    let (trust, shown) = identity(cluster, "node-1");
+    let tls =
+        TlsAcceptor::from(pki::server_config(&trust, &shown, pki::ClientAuth::Optional).unwrap());
+    let listener = cluster.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let client = pinned(cluster, Some(listener.local_addr().unwrap().port()));
+    cluster.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let Ok(stream) = tls.accept(stream).await else { continue };
+            let http = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            tokio::spawn(
+                http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(fake.clone())),
+            );
+        }
+    });
+    let now_ms = cluster.block_on(pinned(cluster, None).whoami()).unwrap().cluster_time_ms;
+    cluster
+        .block_on(
+            client.acquire(product).version(version).ttl(TTL).not_after_ms(now_ms + 30_000).send(),
+        )
+        .map_err(Box::new)
+}
+
+fn inner(request: &mut v2::AcquireRequest) -> &mut v1::AcquireRequest {
+    request.request.as_mut().unwrap()
+}
+
+fn granted(reply: &mut v2::AcquireReply) -> &mut v1::Granted {
+    match &mut reply.reply.as_mut().unwrap().outcome {
+        Some(Outcome::Granted(granted)) => granted,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_grant_without_the_matching_proof_is_refused() {
+    let cluster = shared();
+    {
+        // Other tests issue from the same vendor directory under this lock.
+        let (vendor, _turn) = (vendor(cluster), cluster.servers());
+        let ca = word(&vendor.json(&["license", "request", "-o", "v3.request"]), "ca_fingerprint");
+        let issue = ["vendor", "issue", "--request", "v3.request", "--ca-fingerprint", &ca];
+        let terms = ["--product", "v3", "--seats", "20", "--version-max", "3", "-o", "v3.license"];
+        vendor.json(&[&issue[..], &terms].concat());
+        vendor.json(&["license", "install", "v3.license"]);
+    }
+    let cases: [(&str, &str, AlterRequest, AlterReply, &str); 8] = [
+        ("v3", "3", |it| inner(it).ttl_ms += 1_000, |_| {}, "another TTL"),
+        ("v3", "3", |_| {}, |reply| reply.proof.clear(), "missing"),
+        ("v3", "3", |_| {}, |reply| granted(reply).token += 1, "another lease"),
+        ("v3", "3", |it| inner(it).lease[0] ^= 1, |_| {}, "another lease"),
+        ("v3", "3", |it| it.nonce[0] ^= 1, |_| {}, "another nonce"),
+        ("v3", "3", |it| it.release_lock[0] ^= 1, |_| {}, "another release lock"),
+        ("premium", "3", |it| inner(it).product = "v3".into(), |_| {}, "another product"),
+        ("v3", "4", |it| inner(it).version.clear(), |_| {}, "versions up to 3.0"),
+    ];
+    for (product, version, request, reply, why) in cases {
+        let error = acquire(product, version, request, reply).expect_err(why);
+        assert_eq!(error.reason(), Reason::ProofRefused, "{error}");
+        assert!(error.to_string().contains(why), "{why}: {error}");
+    }
+}
+
+#[test]
+fn unsigned_values_are_ignored_and_a_replayed_proof_renews_nothing() {
+    shared().license("replayed", 1);
+    let inflate = |reply: &mut v2::AcquireReply| {
+        let granted = granted(reply);
+        granted.feature_map = u32::MAX;
+        granted.standing.as_mut().unwrap().deadline_ms += 3_600_000;
+    };
+    let seat = acquire("replayed", "", |_| {}, inflate).unwrap();
+    let latest = BootClock.now() + TTL;
+    assert_eq!(seat.grant().feature_map, 0);
+    let why = eventually("the hold to end", || match seat.standing() {
+        Standing::Held { until } | Standing::AtRisk { until, .. } => {
+            assert!(until < latest);
+            None
+        }
+        Standing::Overdue { why } => why.filter(|why| why.reason == Reason::ProofRefused),
+        Standing::Lost(loss) => panic!("{loss}"),
+    });
+    assert!(why.message.contains("another nonce"), "{why}");
+}

@@ -1,0 +1,180 @@
+//! The key of a product's protected content, on its way from vendor to seat holder.
+//!
+//! Each license carries the key split 2-of-3. A part is encrypted under the license
+//! share in the same position, so a repaired share opens it too. A node sends its part
+//! to the holder's one-time key with HPKE, so no node sees two parts.
+
+use std::fmt;
+
+use chacha20poly1305::aead::{Aead, KeyInit};
+use chacha20poly1305::{ChaCha20Poly1305, Nonce};
+use hkdf::Hkdf;
+use hpke::{Deserializable, Kem as _, OpModeR, OpModeS, Serializable};
+use serde::{Deserialize, Serialize};
+use sha2::Sha256;
+use zeroize::Zeroizing;
+
+use crate::codec;
+use crate::frost::{self, SHARES, Secret, THRESHOLD};
+use crate::key::{Bytes, PublicKey};
+use crate::package::License;
+use crate::product::ProductName;
+use crate::rand_core::CryptoRng;
+use crate::share::Share;
+use crate::terms::Extension;
+
+/// Tag of the license term with the split key. It is even, so older builds ignore it.
+pub const EXTENSION_TAG: u16 = 2;
+
+const DELIVERY_INFO: &[u8] = b"trine content delivery v1\0";
+
+type Kem = hpke::kem::X25519HkdfSha256;
+type Kdf = hpke::kdf::HkdfSha256;
+type Cipher = hpke::aead::ChaCha20Poly1305;
+
+/// The key of one product's protected files. Erased when dropped.
+pub struct ContentKey {
+    secret: Secret,
+    public: PublicKey,
+}
+
+/// The value of the license term.
+#[derive(Serialize, Deserialize)]
+struct SplitKey {
+    public: PublicKey,
+    parts: Vec<Bytes<48>>,
+}
+
+/// One part, encrypted to a [`Recipient`].
+#[derive(Serialize, Deserialize)]
+struct Delivery {
+    public: PublicKey,
+    position: u16,
+    encapsulated: Vec<u8>,
+    ciphertext: Vec<u8>,
+}
+
+impl ContentKey {
+    pub(crate) fn derive(firm_secret: &[u8], product: &ProductName) -> Self {
+        // About one output in 2^32 is not a P-256 scalar.
+        let candidate = |attempt: u8| {
+            let info = [b"trine content key v1\0", &[attempt][..], product.as_str().as_bytes()];
+            let secret = derive(firm_secret, &info);
+            Some(Self { public: frost::public_half(&secret)?, secret })
+        };
+        (0..=u8::MAX).find_map(candidate).expect("one of 256 hashes is below the group order")
+    }
+
+    /// Identifies the key without revealing it.
+    pub fn id(&self) -> [u8; 32] {
+        self.public.digest()
+    }
+
+    /// The key of the file with this header, which must contain a random salt.
+    pub fn file_key(&self, header: &[u8]) -> Zeroizing<[u8; 32]> {
+        derive(self.secret.as_slice(), &[b"trine content file v1\0", header])
+    }
+
+    /// The license term for a license with these shares, signed by `firm`.
+    pub(crate) fn split<R: CryptoRng>(
+        &self,
+        firm: &PublicKey,
+        shares: &[Secret; SHARES],
+        rng: &mut R,
+    ) -> Option<Extension> {
+        let encrypt = |(part, share): (&Secret, &Secret)| {
+            let sealed = part_cipher(share, firm).encrypt(&Nonce::default(), part.as_slice());
+            sealed.ok()?.try_into().ok().map(Bytes)
+        };
+        let parts = frost::split_secret(&self.secret, SHARES as u16, THRESHOLD as u16, rng)?;
+        let parts = parts.iter().zip(shares).map(encrypt).collect::<Option<_>>()?;
+        let value = codec::body(&SplitKey { public: self.public, parts });
+        Some(Extension { tag: EXTENSION_TAG, value })
+    }
+}
+
+impl fmt::Debug for ContentKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ContentKey({})", self.public.fingerprint())
+    }
+}
+
+/// Encrypts this share's part of the content key to `recipient`. `firm_key` must be the
+/// key that `license` was verified with.
+///
+/// `None` if the license has no part that this share opens, or `recipient` is invalid.
+pub fn deliver<R: CryptoRng>(
+    firm_key: &PublicKey,
+    license: &License,
+    share: &Share,
+    recipient: &[u8; 32],
+    rng: &mut R,
+) -> Option<Vec<u8>> {
+    let term = license.terms().extensions.iter().find(|term| term.tag == EXTENSION_TAG)?;
+    let SplitKey { public, parts } = postcard::from_bytes(&term.value).ok()?;
+    let position = license.signer(share.container())?;
+    let cipher = part_cipher(&frost::secret_of(share.key().signing_share())?, firm_key);
+    let part = Zeroizing::new(cipher.decrypt(&Nonce::default(), &parts.get(position)?.0[..]).ok()?);
+    let (encapsulated, ciphertext) = hpke::single_shot_seal_with_rng::<Cipher, Kdf, Kem>(
+        &OpModeS::Base,
+        &Deserializable::from_bytes(recipient).ok()?,
+        DELIVERY_INFO,
+        &part,
+        &[],
+        rng,
+    )
+    .ok()?;
+    let (position, encapsulated) = (position as u16, encapsulated.to_bytes().to_vec());
+    Some(codec::body(&Delivery { public, position, encapsulated, ciphertext }))
+}
+
+/// A seat holder's one-time key pair.
+pub struct Recipient(<Kem as hpke::Kem>::PrivateKey);
+
+impl Recipient {
+    /// Derives the pair from 32 fresh random bytes.
+    pub fn from_seed(seed: &[u8; 32]) -> Self {
+        Self(Kem::derive_keypair(seed).0)
+    }
+
+    /// The public key, for [`deliver`].
+    pub fn public(&self) -> [u8; 32] {
+        Kem::sk_to_pk(&self.0).to_bytes().into()
+    }
+
+    /// The content key, if these are deliveries from two different shares.
+    pub fn join(&self, deliveries: &[Vec<u8>]) -> Option<ContentKey> {
+        let [first, second] = deliveries else { return None };
+        let ((public, first), (_, second)) = (self.open(first)?, self.open(second)?);
+        let secret = frost::gather(&[first, second], THRESHOLD as u16, &public)?;
+        Some(ContentKey { secret, public })
+    }
+
+    fn open(&self, delivery: &[u8]) -> Option<(PublicKey, (u16, Secret))> {
+        let delivery: Delivery = postcard::from_bytes(delivery).ok()?;
+        let part = hpke::single_shot_open::<Cipher, Kdf, Kem>(
+            &OpModeR::Base,
+            &self.0,
+            &Deserializable::from_bytes(&delivery.encapsulated).ok()?,
+            DELIVERY_INFO,
+            &delivery.ciphertext,
+            &[],
+        );
+        Some((delivery.public, (delivery.position, frost::secret_bytes(part.ok()?)?)))
+    }
+}
+
+/// The cipher of one part. A share is drawn for one license, so the nonce may be fixed.
+/// The firm key is included so that a copy of the term in a self-signed package is useless.
+fn part_cipher(share: &Secret, firm: &PublicKey) -> ChaCha20Poly1305 {
+    let key = derive(share.as_slice(), &[b"trine content part v1\0", &firm.to_bytes()]);
+    ChaCha20Poly1305::new((&*key).into())
+}
+
+fn derive(secret: &[u8], info: &[&[u8]]) -> Secret {
+    let mut key = Zeroizing::new([0; 32]);
+    Hkdf::<Sha256>::new(None, secret)
+        .expand_multi_info(info, key.as_mut())
+        .expect("HKDF-SHA256 yields 32 bytes");
+    key
+}

@@ -1,0 +1,270 @@
+//! Grant proofs: evidence that two nodes counted a seat against a vendor's license.
+//!
+//! ```text
+//! vendor root -> firm key -> package (terms, group key) -> 2-of-3 signature -> claim
+//! ```
+//! One signature covers a [`Batch`] of claims through the root of a Merkle tree.
+//! `docs/reference/proof-format.md` specifies the bytes.
+
+mod merkle;
+
+use std::collections::VecDeque;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use self::merkle::{Sibling, Tree};
+use crate::key::{self, Bytes};
+use crate::package::{License, Package, PackageRefusal};
+use crate::product::{ProductName, Version};
+use crate::share::{self, Commitment, Nonces, Share, SignRefusal, SignatureShare};
+use crate::terms::Terms;
+use crate::trust::VendorRoot;
+use crate::{codec, frost};
+
+/// Longest proof, in bytes: the longest package plus a claim and its path.
+pub const LENGTH_MAX: usize = codec::LENGTH_MAX + 1_024;
+/// Most claims under one signature.
+pub const BATCH_MAX: usize = 1_024;
+
+const HEADER: &[u8] = b"TRINEG\x01\x00";
+const DOMAIN: &[u8] = b"trine grant proof v1\0";
+/// How many verified packages a [`Verifier`] caches.
+const PACKAGES_CACHED: usize = 16;
+
+/// What two nodes state about one lease.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// The lease id, big-endian.
+    pub lease: [u8; 16],
+    /// The fencing token.
+    pub token: u64,
+    /// The authenticated identity that holds the lease.
+    pub subject: String,
+    /// Cluster time of the grant or renewal, in milliseconds.
+    pub stamp_ms: u64,
+    /// Cluster time until which the seat counts, in milliseconds.
+    pub deadline_ms: u64,
+    /// SHA-256 of the only key that frees the seat before its deadline.
+    pub release_lock: [u8; 32],
+    /// The caller's random challenge.
+    pub nonce: [u8; 32],
+}
+
+/// Claims on one license that are signed together.
+#[derive(Debug)]
+pub struct Batch<'a> {
+    package: &'a [u8],
+    claims: Vec<Claim>,
+    tree: Tree,
+}
+
+impl<'a> Batch<'a> {
+    /// A batch under the license file `package`. `None` unless there are 1 to
+    /// [`BATCH_MAX`] claims.
+    pub fn new(package: &'a [u8], claims: Vec<Claim>) -> Option<Self> {
+        let leaves = (claims.len() <= BATCH_MAX).then(|| claims.iter().map(codec::body))?;
+        let tree = Tree::new(leaves)?;
+        Some(Self { package, claims, tree })
+    }
+
+    /// One share's part of the signature. The caller must have checked every claim
+    /// against its own ledger, and have opened `share` from this batch's package.
+    ///
+    /// # Errors
+    /// Fewer than two shares committed, or the nonces do not match the commitment.
+    pub fn sign(
+        &self,
+        share: &Share,
+        nonces: Nonces,
+        commitments: &[Commitment],
+    ) -> Result<SignatureShare, SignRefusal> {
+        share.sign(&message(self.package, self.tree.root()), nonces, commitments)
+    }
+
+    /// Joins the parts and returns an encoded proof for each claim, in order.
+    ///
+    /// # Errors
+    /// A part is wrong or missing.
+    pub fn into_proofs(
+        self,
+        license: &License,
+        commitments: &[Commitment],
+        parts: &[SignatureShare],
+    ) -> Result<Vec<Vec<u8>>, SignRefusal> {
+        let Self { package, claims, tree } = self;
+        let signature =
+            share::aggregate(license, &message(package, tree.root()), commitments, parts)?;
+        let proof = |(index, claim)| Proof { package, claim, path: tree.path(index), signature };
+        Ok(claims.into_iter().enumerate().map(proof).map(|proof| proof.encode()).collect())
+    }
+}
+
+/// The signed message. It covers the whole package, because anyone can copy the sealed
+/// shares into a package with other terms and sign that under a root of their own.
+pub(crate) fn message(package: &[u8], root: [u8; 32]) -> Vec<u8> {
+    [DOMAIN, &Sha256::digest(package), &root].concat()
+}
+
+#[derive(Serialize, Deserialize)]
+struct Proof<'a> {
+    package: &'a [u8],
+    claim: Claim,
+    path: Vec<Sibling>,
+    signature: Bytes<65>,
+}
+
+impl<'a> Proof<'a> {
+    fn encode(&self) -> Vec<u8> {
+        [HEADER, &codec::body(self)].concat()
+    }
+
+    fn decode(file: &'a [u8]) -> Option<Self> {
+        let body = file.strip_prefix(HEADER).filter(|_| file.len() <= LENGTH_MAX)?;
+        postcard::from_bytes(body).ok().filter(|proof: &Self| proof.encode() == file)
+    }
+}
+
+/// Why a proof is not accepted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProofError {
+    /// Missing, damaged, or in a later format.
+    #[error("the proof is missing, damaged, or in an unknown format")]
+    Malformed,
+    /// The license was not issued under a pinned root.
+    #[error(
+        "the license is signed under root {root}, which is not the vendor's; install a license from the vendor"
+    )]
+    OtherRoot {
+        /// Fingerprint of the root that the license names.
+        root: String,
+    },
+    /// The license in the proof is invalid.
+    #[error("the license in the proof is invalid: {0}")]
+    Package(PackageRefusal),
+    /// Two shares of the license did not sign this claim.
+    #[error("the proof is not signed by two nodes that hold the license")]
+    Signature,
+    /// The proof is genuine, but answers another request.
+    #[error("the proof is for another {0}")]
+    OtherRequest(&'static str),
+    /// The license is for another product.
+    #[error("the proof is for another product, {0}")]
+    OtherProduct(ProductName),
+    /// The license does not cover the version.
+    #[error(
+        "the license covers versions up to {highest}, not {asked}; ask the vendor for an update"
+    )]
+    VersionTooHigh {
+        /// The version that runs.
+        asked: Version,
+        /// The license's limit.
+        highest: Version,
+    },
+}
+
+/// A proof whose signatures are valid. Only [`Verifier::verify`] makes one.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verified {
+    bytes: Vec<u8>,
+    vendor: String,
+    terms: Terms,
+    claim: Claim,
+}
+
+impl Verified {
+    /// The terms that the vendor signed.
+    pub fn terms(&self) -> &Terms {
+        &self.terms
+    }
+
+    /// The vendor's name, as its root certified it.
+    pub fn vendor(&self) -> &str {
+        &self.vendor
+    }
+
+    /// What the nodes signed.
+    pub fn claim(&self) -> &Claim {
+        &self.claim
+    }
+
+    /// The encoded proof, for saving.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Checks that the license covers this product and version.
+    ///
+    /// # Errors
+    /// It is for another product, or for lower versions only.
+    pub fn covers(&self, product: &str, version: Option<Version>) -> Result<(), ProofError> {
+        if !self.terms.name.as_str().eq_ignore_ascii_case(product) {
+            return Err(ProofError::OtherProduct(self.terms.name.clone()));
+        }
+        match version.zip(self.terms.version_max) {
+            Some((asked, highest)) if asked > highest => {
+                Err(ProofError::VersionTooHigh { asked, highest })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Verifies proofs under pinned vendor roots. It caches recent packages and the last
+/// signature, so further proofs of one batch cost only hashing.
+#[derive(Debug)]
+pub struct Verifier {
+    roots: Vec<VendorRoot>,
+    packages: VecDeque<(Vec<u8>, Package)>,
+    last_signed: Option<(Vec<u8>, Bytes<65>)>,
+}
+
+impl Verifier {
+    /// Accepts licenses under any of `roots`.
+    pub fn new(roots: Vec<VendorRoot>) -> Self {
+        Self { roots, packages: VecDeque::new(), last_signed: None }
+    }
+
+    /// Verifies the chain from a root to the claim. The caller must still compare the
+    /// claim with its request, and call [`Verified::covers`].
+    ///
+    /// # Errors
+    /// The first link of the chain that is invalid.
+    pub fn verify(&mut self, bytes: &[u8]) -> Result<Verified, ProofError> {
+        let Proof { package: file, claim, path, signature } =
+            Proof::decode(bytes).ok_or(ProofError::Malformed)?;
+        let cached = self.cache(file)?;
+        let package = &self.packages[cached].1;
+        let signed = (message(file, merkle::root(&codec::body(&claim), &path)), signature);
+        if self.last_signed.as_ref() != Some(&signed) {
+            if !frost::verify(&package.statement.group, &signed.0, &signature) {
+                return Err(ProofError::Signature);
+            }
+            self.last_signed = Some(signed);
+        }
+        Ok(Verified {
+            bytes: bytes.to_vec(),
+            vendor: package.certificate.vendor().to_owned(),
+            terms: package.statement.terms.clone(),
+            claim,
+        })
+    }
+
+    /// Verifies a package unless it is cached, and returns its position in the cache.
+    fn cache(&mut self, file: &[u8]) -> Result<usize, ProofError> {
+        if let Some(position) = self.packages.iter().position(|(known, _)| known == file) {
+            return Ok(position);
+        }
+        let package = Package::decode(file).map_err(ProofError::Package)?;
+        package.verify_signatures(&self.roots).map_err(|refusal| match refusal {
+            PackageRefusal::UnknownRoot { .. } => {
+                ProofError::OtherRoot { root: key::fingerprint(package.certificate.issuer()) }
+            }
+            other => ProofError::Package(other),
+        })?;
+        self.packages.truncate(PACKAGES_CACHED - 1);
+        self.packages.push_front((file.to_vec(), package));
+        Ok(0)
+    }
+}

@@ -1,0 +1,233 @@
+//! Obtains grant proofs and content key parts from two nodes.
+//!
+//! Any node can coordinate. It has one signature in progress for each license; claims
+//! that arrive meanwhile form the next batch.
+
+mod pair;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use ledger::command::LeaseId;
+use license::content;
+use license::product::LicenseId;
+use license::proof::{BATCH_MAX, Claim};
+use tokio::sync::oneshot;
+use tonic::Status;
+use wire::peer_v2::{ContentPartRequest, Scope};
+
+use self::pair::Pair;
+use super::shares::{Edition, Opened};
+use super::witness::{Witness, lock};
+use crate::peer::pool::Peers;
+
+/// How long one pair of nodes may take before the next is asked.
+const PAIR_MAX: Duration = Duration::from_millis(600);
+/// How long a caller waits for its proof.
+const PROOF_MAX: Duration = Duration::from_millis(1_500);
+
+/// Why two nodes did not vouch for a lease.
+#[derive(Debug, Clone, thiserror::Error)]
+pub(crate) enum NotProved {
+    #[error("two nodes did not confirm the lease: {0}; retry, or run `trine cluster doctor`")]
+    Unavailable(String),
+    #[error(
+        "the lease has no release lock, so it cannot be proved; acquire a new seat with a proof"
+    )]
+    NotLocked,
+    #[error(
+        "the stored terms of license {0} differ from those the vendor signed; restore an unmodified backup, or install a new license"
+    )]
+    Tampered(LicenseId),
+    #[error("license {0} carries no content key; ask the vendor to issue it again")]
+    NoContentKey(LicenseId),
+}
+
+impl NotProved {
+    fn not_live() -> Self {
+        Self::Unavailable("it has ended or is revoked, or its license does not serve".to_owned())
+    }
+
+    fn late() -> Self {
+        Self::Unavailable("no response in time".to_owned())
+    }
+}
+
+impl From<Status> for NotProved {
+    fn from(status: Status) -> Self {
+        Self::Unavailable(status.message().to_owned())
+    }
+}
+
+/// A grant or renewal that the ledger decided.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Decided {
+    pub(crate) lease: LeaseId,
+    pub(crate) index: u64,
+    pub(crate) stamp_ms: u64,
+    pub(crate) deadline_ms: u64,
+}
+
+struct Pending {
+    claim: Claim,
+    index: u64,
+    reply: oneshot::Sender<Result<Vec<u8>, NotProved>>,
+}
+
+pub(crate) struct Prover {
+    witness: Arc<Witness>,
+    peers: Peers,
+    /// A license has an entry exactly while a task signs its batches.
+    queues: Mutex<BTreeMap<Edition, Vec<Pending>>>,
+    /// The node that failed last, which is asked last.
+    suspect: AtomicU64,
+}
+
+impl Prover {
+    pub(crate) fn new(witness: Arc<Witness>, peers: Peers) -> Self {
+        Self { witness, peers, queues: Mutex::default(), suspect: AtomicU64::default() }
+    }
+
+    /// The encoded proof of a grant or renewal.
+    pub(crate) async fn prove(
+        self: &Arc<Self>,
+        decided: Decided,
+        nonce: [u8; 32],
+    ) -> Result<Vec<u8>, NotProved> {
+        let Decided { lease, index, stamp_ms, deadline_ms } = decided;
+        let opened = self.license_of(decided).await?;
+        let claim = self.witness.view.look(|ledger| {
+            let evidence = ledger.evidence(lease).ok_or_else(NotProved::not_live)?;
+            Ok::<_, NotProved>(Claim {
+                lease: lease.0.to_be_bytes(),
+                token: evidence.token.0,
+                subject: evidence.subject.to_string(),
+                stamp_ms,
+                deadline_ms,
+                release_lock: ledger.release_lock(lease).ok_or(NotProved::NotLocked)?,
+                nonce,
+            })
+        })?;
+        let (reply, proof) = oneshot::channel();
+        let edition = opened.edition();
+        let start = || {
+            tokio::spawn(Arc::clone(self).sign_batches(edition));
+            Vec::new()
+        };
+        lock(&self.queues).entry(edition).or_insert_with(start).push(Pending {
+            claim,
+            index,
+            reply,
+        });
+        let proof = tokio::time::timeout(PROOF_MAX, proof).await;
+        proof.ok().and_then(Result::ok).unwrap_or_else(|| Err(NotProved::late()))
+    }
+
+    /// Two nodes' parts of the content key, encrypted to `recipient`.
+    pub(crate) async fn content_parts(
+        &self,
+        decided: Decided,
+        recipient: [u8; 32],
+    ) -> Result<Vec<Vec<u8>>, NotProved> {
+        let opened = self.license_of(decided).await?;
+        let terms = opened.license.terms();
+        if !terms.extensions.iter().any(|term| term.tag == content::EXTENSION_TAG) {
+            return Err(NotProved::NoContentKey(terms.license));
+        }
+        let request = ContentPartRequest {
+            scope: Some(scope(opened.edition(), decided.index)),
+            lease: decided.lease.0.to_be_bytes().to_vec(),
+            recipient: recipient.to_vec(),
+        };
+        self.ask_pairs(opened.edition(), |pair| pair.content_parts(&request)).await
+    }
+
+    async fn license_of(&self, decided: Decided) -> Result<Arc<Opened>, NotProved> {
+        let Witness { shares, view, .. } = &*self.witness;
+        self.witness.applied(decided.index).await?;
+        let terms = view.look(|ledger| Some(ledger.evidence(decided.lease)?.terms.clone()));
+        let terms = terms.ok_or_else(NotProved::not_live)?;
+        let opened = shares.opened((terms.license, terms.serial));
+        let opened = opened.map_err(|why| NotProved::Unavailable(why.to_string()))?;
+        if *opened.license.terms() != terms {
+            return Err(NotProved::Tampered(terms.license));
+        }
+        Ok(opened)
+    }
+
+    async fn sign_batches(self: Arc<Self>, edition: Edition) {
+        while let Some(batch) = self.next_batch(edition) {
+            let mut proofs = self.sign(edition, &batch).await.map(Vec::into_iter);
+            for pending in batch {
+                let proof = match &mut proofs {
+                    Ok(proofs) => proofs.next().flatten().ok_or_else(NotProved::not_live),
+                    Err(why) => Err(why.clone()),
+                };
+                // The caller may have given up.
+                let _ = pending.reply.send(proof);
+            }
+        }
+    }
+
+    fn next_batch(&self, edition: Edition) -> Option<Vec<Pending>> {
+        let mut queues = lock(&self.queues);
+        let queue = queues.get_mut(&edition)?;
+        queue.retain(|pending| !pending.reply.is_closed());
+        if queue.is_empty() {
+            queues.remove(&edition);
+            return None;
+        }
+        Some(queue.drain(..queue.len().min(BATCH_MAX)).collect())
+    }
+
+    async fn sign(
+        &self,
+        edition: Edition,
+        batch: &[Pending],
+    ) -> Result<Vec<Option<Vec<u8>>>, NotProved> {
+        let opened = self.witness.shares.opened(edition);
+        let opened = opened.map_err(|why| NotProved::Unavailable(why.to_string()))?;
+        let claims: Vec<Claim> = batch.iter().map(|pending| pending.claim.clone()).collect();
+        let index = batch.iter().map(|pending| pending.index).max().unwrap_or(0);
+        self.ask_pairs(edition, |pair| pair.prove(&opened, scope(edition, index), &claims)).await
+    }
+
+    /// Asks pairs of share holders until one succeeds. Pairs with this node come first.
+    async fn ask_pairs<'a, T, F>(
+        &'a self,
+        edition: Edition,
+        ask: impl Fn(Pair<'a>) -> F,
+    ) -> Result<T, NotProved>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let shares = &self.witness.shares;
+        let suspect = self.suspect.load(Ordering::Relaxed);
+        let mut nodes: Vec<_> = shares.signers(edition).into_iter().map(|(node, _)| node).collect();
+        nodes.sort_by_key(|node| (node.0 == suspect, *node != shares.node()));
+        let mut first_failure = None;
+        for (one, other, left_out) in [(1, 0, 2), (2, 0, 1), (2, 1, 0)] {
+            let (Some(one), Some(other)) = (nodes.get(one), nodes.get(other)) else { break };
+            let pair = Pair { prover: self, nodes: [*one, *other] };
+            let failure = match tokio::time::timeout(PAIR_MAX, ask(pair)).await {
+                Ok(Ok(answer)) => {
+                    if first_failure.is_some() {
+                        self.suspect.store(nodes[left_out].0, Ordering::Relaxed);
+                    }
+                    return Ok(answer);
+                }
+                Ok(Err(status)) => status.into(),
+                Err(_) => NotProved::late(),
+            };
+            tracing::debug!(%one, %other, %failure, "a pair of nodes did not confirm leases");
+            first_failure.get_or_insert(failure);
+        }
+        Err(first_failure.unwrap_or_else(NotProved::not_live))
+    }
+}
+
+fn scope((license, serial): Edition, index: u64) -> Scope {
+    Scope { license: license.to_string(), serial: serial.0, index }
+}

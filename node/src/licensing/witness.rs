@@ -1,0 +1,197 @@
+//! Vouches for leases with this node's share: parts of grant proofs and content keys.
+//!
+//! The caller is not trusted. Every lease is looked up in this node's own ledger, and
+//! the ledger's terms are compared with the package that the vendor signed.
+
+mod vouched;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ledger::Ledger;
+use ledger::command::LeaseId;
+use ledger::seats::evidence::Evidence;
+use license::content;
+use license::proof::{BATCH_MAX, Batch, Claim};
+use license::share::{Commitment, Nonces};
+use license::terms::Counting;
+use tonic::{Request, Response, Status};
+use wire::peer_v2::{
+    CommitReply, CommitRequest, ContentPartRequest, PartReply, Scope, SignRequest, witness_server,
+};
+
+use self::vouched::Vouched;
+use super::shares::{self, Opened, Shares, decode, encode};
+use crate::base::clock::Clock;
+use crate::base::expiring_map::Outstanding;
+use crate::store::state_machine::View;
+
+/// How long a node waits to apply the entry that a request refers to.
+const APPLY_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How far a claim's stamp may lie behind the ledger's clock. An older stamp would
+/// overstate the time that the lease has left.
+const STAMP_AGE_MILLIS_MAX: u64 = 2_000;
+/// How long after a license's end, by its own wall clock, a node still vouches. The
+/// ledger's date normally ends it sooner, but stands still without a quorum.
+const EXPIRY_TOLERANCE_MILLIS: i64 = 24 * 60 * 60 * 1_000;
+/// Open signing rounds: enough for every license, three coordinators and their retries.
+const ROUNDS_MAX: usize = 1_024;
+
+pub(crate) struct Witness {
+    pub(super) shares: Shares,
+    pub(super) view: View,
+    clock: Arc<dyn Clock>,
+    vouched: Arc<Mutex<Vouched>>,
+    rounds: Mutex<Outstanding<u64, Round, ROUNDS_MAX>>,
+}
+
+/// What the first round leaves for the second. It is never written to disk.
+struct Round {
+    opened: Arc<Opened>,
+    /// `None` for a claim that the ledger does not confirm.
+    claims: Vec<Option<Claim>>,
+    nonces: Nonces,
+}
+
+impl Witness {
+    pub(crate) fn new(shares: Shares, view: View, clock: Arc<dyn Clock>) -> Self {
+        let vouched = Arc::<Mutex<Vouched>>::default();
+        let released = Arc::clone(&vouched);
+        view.on_release_key(move |key| lock(&released).release(key));
+        Self { shares, view, clock, vouched, rounds: Mutex::default() }
+    }
+
+    /// Waits until this node has applied the entry at `index`.
+    pub(super) async fn applied(&self, index: u64) -> Result<(), Status> {
+        let mut progress = self.view.progress();
+        let applied = progress.wait_for(|last| last.is_some_and(|last| last.index >= index));
+        match tokio::time::timeout(APPLY_WAIT_MAX, applied).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Status::unavailable(format!("log entry {index} is not applied yet"))),
+        }
+    }
+
+    async fn open(&self, scope: Option<Scope>) -> Result<Arc<Opened>, Status> {
+        let scope = scope.unwrap_or_default();
+        let edition = shares::edition(&scope.license, scope.serial)?;
+        self.applied(scope.index).await?;
+        self.shares.require_in_service(edition)?;
+        let opened = self.shares.opened(edition).map_err(refuse)?;
+        let earliest = self.clock.wall().plus_millis(-EXPIRY_TOLERANCE_MILLIS);
+        if opened.license.terms().expiration.is_some_and(|end| end <= earliest) {
+            return Err(refuse("the license has expired by this node's clock"));
+        }
+        Ok(opened)
+    }
+
+    /// Replaces the claims that this node will not sign with `None`, and counts the rest.
+    /// The caller holds the ledger, so no release falls between check and count.
+    fn check(&self, ledger: &Ledger, opened: &Opened, claims: Vec<Claim>) -> Vec<Option<Claim>> {
+        let (terms, now) = (opened.license.terms(), self.clock.boot());
+        let (account, limit) = ((terms.license, opened.firm_key.digest()), terms.seats as usize);
+        let allows_any_number =
+            matches!(terms.counting, Counting::PerStation | Counting::Unlimited);
+        let mut vouched = lock(&self.vouched);
+        vouched.expire(now);
+        let mut accepts = |claim: &Claim| {
+            // A client stops after nine tenths of a lease.
+            let lasts =
+                Duration::from_millis(claim.deadline_ms.saturating_sub(claim.stamp_ms) / 10 * 9);
+            confirms(ledger, opened, claim)
+                && (allows_any_number
+                    || vouched.admit(account, limit, claim.release_lock, now + lasts))
+        };
+        claims.into_iter().map(|claim| accepts(&claim).then_some(claim)).collect()
+    }
+}
+
+#[tonic::async_trait]
+impl witness_server::Witness for Witness {
+    async fn commit(
+        &self,
+        request: Request<CommitRequest>,
+    ) -> Result<Response<CommitReply>, Status> {
+        let CommitRequest { scope, claims } = request.into_inner();
+        let claims: Vec<Claim> = decode(&claims).map_err(Status::invalid_argument)?;
+        if claims.len() > BATCH_MAX {
+            return Err(Status::invalid_argument(format!("more than {BATCH_MAX} claims")));
+        }
+        let opened = self.open(scope).await?;
+        let claims = self.view.look(|ledger| self.check(ledger, &opened, claims));
+        let accepted = claims.iter().map(Option::is_some).collect();
+        let share = opened.share().map_err(refuse)?;
+        let (nonces, commitment) = share.commit(&mut self.shares.rng()).map_err(refuse)?;
+        let round = self.shares.fresh_id();
+        if !lock(&self.rounds).keep(round, Round { opened, claims, nonces }) {
+            return Err(Status::resource_exhausted("too many signatures are in progress"));
+        }
+        let commitment = encode(&commitment).map_err(Status::internal)?;
+        Ok(Response::new(CommitReply { round, commitment, accepted }))
+    }
+
+    async fn sign(&self, request: Request<SignRequest>) -> Result<Response<PartReply>, Status> {
+        let SignRequest { round, commitments, included } = request.into_inner();
+        // Removed first: nonces that sign twice reveal the share.
+        let round = lock(&self.rounds).take(round);
+        let Round { opened, claims, nonces } =
+            round.ok_or_else(|| Status::not_found("the signing round is unknown or expired"))?;
+        let claims = claims.into_iter().zip(included).filter(|(_, included)| *included);
+        let claims: Option<Vec<Claim>> = claims.map(|(claim, _)| claim).collect();
+        let claims = claims.ok_or_else(|| refuse("a lease is not in this node's ledger"))?;
+        let batch = Batch::new(&opened.package, claims).ok_or_else(|| {
+            refuse("the lease has ended, or earlier proofs still cover all seats")
+        })?;
+        let commitments: Vec<Commitment> =
+            decode(&commitments).map_err(Status::invalid_argument)?;
+        let part = batch.sign(opened.share().map_err(refuse)?, nonces, &commitments);
+        let part = encode(&part.map_err(refuse)?).map_err(Status::internal)?;
+        Ok(Response::new(PartReply { part }))
+    }
+
+    async fn content_part(
+        &self,
+        request: Request<ContentPartRequest>,
+    ) -> Result<Response<PartReply>, Status> {
+        let ContentPartRequest { scope, lease, recipient } = request.into_inner();
+        let (Ok(lease), Ok(recipient)) = (lease.try_into(), recipient.try_into()) else {
+            return Err(Status::invalid_argument("lease must have 16 bytes and recipient 32"));
+        };
+        let opened = self.open(scope).await?;
+        let lease = LeaseId(u128::from_be_bytes(lease));
+        if self.view.look(|ledger| evidence(ledger, &opened, lease).is_none()) {
+            return Err(refuse("the lease is not in this node's ledger"));
+        }
+        let (share, rng) = (opened.share().map_err(refuse)?, &mut self.shares.rng());
+        let part = content::deliver(&opened.firm_key, &opened.license, share, &recipient, rng)
+            .ok_or_else(|| refuse("the license's content key or the recipient key is invalid"))?;
+        Ok(Response::new(PartReply { part }))
+    }
+}
+
+/// The lease, if it is counted under exactly the terms that the vendor signed.
+fn evidence<'a>(ledger: &'a Ledger, opened: &Opened, lease: LeaseId) -> Option<Evidence<'a>> {
+    ledger.evidence(lease).filter(|evidence| evidence.terms == opened.license.terms())
+}
+
+fn confirms(ledger: &Ledger, opened: &Opened, claim: &Claim) -> bool {
+    let lease = LeaseId(u128::from_be_bytes(claim.lease));
+    evidence(ledger, opened, lease).is_some_and(|evidence| {
+        evidence.token.0 == claim.token
+            && evidence.subject.as_str() == claim.subject
+            && evidence.deadline.0 >= claim.deadline_ms
+            && ledger
+                .clock()
+                .0
+                .checked_sub(claim.stamp_ms)
+                .is_some_and(|age| age <= STAMP_AGE_MILLIS_MAX)
+            && ledger.release_lock(lease) == Some(claim.release_lock)
+    })
+}
+
+fn refuse(why: impl ToString) -> Status {
+    Status::failed_precondition(why.to_string())
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
