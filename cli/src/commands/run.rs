@@ -208,7 +208,8 @@ impl Run {
                         cancelled_by = Some(signal);
                         control.terminate(BootClock.now() + self.grace());
                     } else {
-                        shutting_down |= terminates && signal == Signal::SIGTERM;
+                        // A program may survive the others; its descendants then keep the seat if asked.
+                        shutting_down |= terminates && (signal == Signal::SIGTERM || !self.wait_descendants);
                         control.forward(signal, started && received.from_terminal);
                     }
                 }
@@ -228,7 +229,7 @@ impl Run {
                             only_descendants = true;
                         } else {
                             control.detach();
-                            console.progress("trine: the program left processes running without a seat; use --wait-descendants to hold the seat for them");
+                            console.note("trine: the program left processes running without a seat; use --wait-descendants to hold the seat for them");
                         }
                     }
                     Report::GraceOver => {
@@ -248,20 +249,8 @@ impl Run {
 
     /// Applies `--no-seat-exit-code` to failures that a later attempt may not meet.
     fn no_seat(&self, failure: Failure) -> Failure {
-        let is_busy = [
-            Reason::NoSeatFree,
-            Reason::WaitedInVain,
-            Reason::QueueFull,
-            Reason::TooManySeats,
-            Reason::StationHolds,
-            Reason::LedgerFull,
-        ]
-        .iter()
-        .any(|reason| reason.as_str() == failure.reason());
         match self.no_seat_exit_code {
-            Some(code) if is_busy || acquire::is_outage(&failure) => {
-                failure.with_exit(Exit::Program(code))
-            }
+            Some(code) if is_temporary(&failure) => failure.with_exit(Exit::Program(code)),
             _ => failure,
         }
     }
@@ -279,6 +268,21 @@ impl Run {
             holder
         })
     }
+}
+
+/// Whether all seats are taken or the cluster is unavailable.
+fn is_temporary(failure: &Failure) -> bool {
+    let is_busy = [
+        Reason::NoSeatFree,
+        Reason::WaitedInVain,
+        Reason::QueueFull,
+        Reason::TooManySeats,
+        Reason::StationHolds,
+        Reason::LedgerFull,
+    ]
+    .iter()
+    .any(|reason| reason.as_str() == failure.reason());
+    is_busy || acquire::is_outage(failure)
 }
 
 fn exit_of(status: ExitStatus) -> Exit {

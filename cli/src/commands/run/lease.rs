@@ -122,13 +122,15 @@ impl<'a> Lease<'a> {
     /// Waits for a usable seat, for at most `--wait` if that is given.
     async fn regain(&mut self) -> Result<(), Failure> {
         let limit = self.run.wish.wait.map_or(Moment::NEVER, |wait| BootClock.now() + wait);
+        // Even without time to wait, one renewal must tell whether the lease has ended.
+        let renewal_limit = limit.max(BootClock.now() + RETRY_INTERVAL);
         // Cluster time stops during an outage, so the old lease may still be renewed.
         while let Some(seat) = &self.seat {
             match seat.standing() {
                 standing if standing.is_usable() => return Ok(()),
                 // Left to expire: a release could overtake the order to stop the job.
                 Standing::Lost(_) => _ = self.seat.take().map(Seat::detach),
-                standing if BootClock.now() >= limit => {
+                standing if BootClock.now() >= renewal_limit => {
                     return Err(lost(&self.run.product, &standing));
                 }
                 _ => sleep(Duration::from_millis(50)).await,
@@ -148,7 +150,10 @@ impl<'a> Lease<'a> {
                 }
                 Err(failure) => failure,
             };
-            let may_pass = matches!(failure.exit(), Exit::Refused | Exit::Unreachable);
+            let may_pass = match run.on_loss {
+                OnLoss::Suspend => matches!(failure.exit(), Exit::Refused | Exit::Unreachable),
+                OnLoss::Terminate => super::is_temporary(&failure),
+            };
             if !may_pass || BootClock.now() + RETRY_INTERVAL >= limit {
                 return Err(failure);
             }
@@ -180,7 +185,7 @@ impl<'a> Lease<'a> {
 pub(super) fn warn_of_short_ttl(run: &Run, console: Console) {
     let grace_max = run.wish.ttl / GRACE_DIVISOR;
     if run.on_loss == OnLoss::Terminate && run.grace.is_some_and(|grace| grace > grace_max) {
-        console.progress(format_args!(
+        console.note(format_args!(
             "trine: --grace is limited to {}, a quarter of the TTL; raise --ttl for more",
             format_duration(grace_max)
         ));
