@@ -49,7 +49,9 @@ pub fn find_in(
     if let Some(value) = environment(variable) {
         let text =
             value.into_string().map_err(|_| Failure::usage(format!("{variable} is not text")))?;
-        return Ok(Zeroizing::new(text));
+        let text = Zeroizing::new(text);
+        // `$(cat FILE)` keeps the mark, and must mean the same as the file.
+        return Ok(Zeroizing::new(text.strip_prefix(input::BOM).unwrap_or(&text).to_owned()));
     }
     ask(variable, typing)
 }

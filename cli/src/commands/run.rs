@@ -21,7 +21,7 @@ use std::time::Duration;
 use admin::connection::{self, Connection};
 use admin::terminal::Console;
 use clap::{Args, ValueEnum};
-use common::dates::parse_duration;
+use common::dates::parse_short_duration;
 use common::exit::Exit;
 use common::failure::Failure;
 use nix::sys::signal::Signal;
@@ -73,7 +73,7 @@ pub struct Run {
     wish: Wish,
     /// Time between SIGTERM and SIGKILL; at most a quarter of the TTL when the seat is lost
     /// [default: 10s]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_short_duration)]
     grace: Option<Duration>,
     /// What to do with the job when its seat is lost
     #[arg(long, value_enum, default_value_t = OnLoss::Terminate, value_name = "ACTION")]

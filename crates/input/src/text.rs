@@ -32,7 +32,9 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
 /// certificate may quote the old one, which must not become trusted with it.
 pub fn to_pem(bytes: &[u8]) -> String {
     // Concatenated files have marks in the middle, and may lack a newline between them.
-    let text = String::from_utf8_lossy(&to_utf8(bytes))
+    // They may also mix encodings. PEM is ASCII, so UTF-16 differs only by its zero bytes.
+    let text = String::from_utf8_lossy(bytes)
+        .replace(['\0', char::REPLACEMENT_CHARACTER], "")
         .replace(BOM, "")
         .replace("----------BEGIN ", "-----\n-----BEGIN ");
     let lines = || text.split(['\r', '\n']).map(str::trim);
@@ -83,6 +85,15 @@ mod tests {
         let marked = format!("{BOM}{}", BLOCK.trim());
         for saved in [marked, prefixed("  "), prefixed("> > "), BLOCK.replace('\n', " \r\r\n")] {
             assert_eq!(to_pem(saved.repeat(2).as_bytes()), BLOCK.repeat(2), "{saved:?}");
+        }
+    }
+
+    #[test]
+    fn blocks_in_different_encodings_are_all_read() {
+        let wide: Vec<u8> =
+            format!("{BOM}{BLOCK}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for parts in [[&wide, BLOCK.as_bytes()], [BLOCK.as_bytes(), &wide]] {
+            assert_eq!(to_pem(&parts.concat()), BLOCK.repeat(2));
         }
     }
 
