@@ -104,8 +104,18 @@ fn a_proved_seat_is_verified_offline_and_freed_only_with_its_secret() {
     }
     assert_eq!(user.refused(3, &["acquire", "proved"]).reason, "NO_SEAT_FREE");
 
-    let mut queued =
-        user.start(&["run", "proved", "--vendor-root", ROOT, "--wait", "1m", "--", "true"]);
+    let mut queued = user.start(&[
+        "run",
+        "proved",
+        "--version",
+        "1",
+        "--vendor-root",
+        ROOT,
+        "--wait",
+        "1m",
+        "--",
+        "true",
+    ]);
     queued.until_said("place 1");
     user.json(&[&release[..], &["--release-secret", &secret]].concat());
     assert_eq!(queued.finish().code, 0);
@@ -147,7 +157,7 @@ fn proofs_are_batched_and_continue_through_failover_and_share_loss() {
     eventually("a proved renewal", || (stamp(&seats[0]) > failed_over).then_some(()));
 
     // A leader without a share has the other two nodes sign.
-    cluster.servers().start(leader).unwrap();
+    cluster.restart_as(leader, super::cluster::trine());
     let operator = cluster.block_on(cluster.servers().operate()).unwrap().operator();
     cluster.block_on(operator.withdraw_share(&license, cluster.leader().into())).unwrap();
     let seat = eventually("a proved grant", || cluster.block_on(take()).ok());

@@ -163,21 +163,6 @@ fn two_parts_of_one_license_give_the_content_key_to_their_recipient() {
 #[test]
 fn the_published_vectors_give_the_documented_results() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors");
-    //GEN
-    {
-        let (world, installed, _) = setup();
-        std::fs::create_dir_all(&folder).unwrap();
-        let write = |name, bytes: &[u8]| std::fs::write(folder.join(name), bytes).unwrap();
-        write("vendor.root", &world.root.root_file());
-        write("single.proof", &installed.prove(&[0, 1], 1).unwrap()[0]);
-        let mut batch = installed.prove(&[1, 2], 5).unwrap().remove(2);
-        write("batch.proof", &batch);
-        let at = batch.windows(32).position(|bytes| bytes == [0xbb; 32]).unwrap();
-        batch[at..][..32].fill(0xcc);
-        write("changed-nonce.proof", &batch);
-        write("self-issued.proof", &installed.resigned(&world).prove(&[0, 1], 1).unwrap()[0]);
-    }
-    //END
     let read = |name| std::fs::read(folder.join(name)).unwrap();
     let mut verifier = Verifier::new(vec![VendorRoot::decode(&read("vendor.root")).unwrap()]);
     let mut verify = |name| verifier.verify(&read(name));
