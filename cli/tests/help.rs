@@ -115,7 +115,7 @@ fn typed_in_tests() -> Vec<String> {
 #[test]
 fn every_verb_and_flag_is_used_by_some_test() {
     const BY_HAND: &str = "by hand: it leaves something running or a file to look at";
-    const ELSEWHERE: [(&str, &str); 11] = [
+    const ELSEWHERE: [(&str, &str); 10] = [
         ("trine demo", ".ci/run plays it, on RocksDB"),
         ("trine demo --keep", BY_HAND),
         ("trine demo --dir", BY_HAND),
@@ -124,7 +124,6 @@ fn every_verb_and_flag_is_used_by_some_test() {
         ("trine drill --keep", BY_HAND),
         ("trine balancer --while-stdin-open", "every test cluster starts its balancers with it"),
         ("trine cluster doctor --balancer", "cli/tests/online/doctor.rs, through findings.rs"),
-        ("trine run --version", "the same argument as that of `trine acquire`"),
         ("trine vendor clock-reset --passphrase-file", "read as that of `trine vendor issue` is"),
         ("trine vendor clock-reset --force", "written as by `trine vendor issue`"),
     ];

@@ -12,7 +12,12 @@ use frost_p256::keys::{
 };
 use frost_p256::rand_core as old_rand;
 use frost_p256::round1::{NonceCommitment, SigningCommitments};
-use frost_p256::{Identifier, Signature, SigningKey, SigningPackage, VerifyingKey};
+use frost_p256::{
+    Ciphersuite, Field, Identifier, Signature, SigningKey, SigningPackage, VerifyingKey,
+};
+use p256::elliptic_curve::PrimeField;
+use p256::elliptic_curve::ops::LinearCombination;
+use p256::{ProjectivePoint, Scalar};
 use zeroize::Zeroizing;
 
 use crate::key::{Bytes, PublicKey};
@@ -220,6 +225,24 @@ pub(crate) fn verify(key: &PublicKey, message: &[u8], signature: &Bytes<65>) -> 
         return false;
     };
     key.verify(message, &signature).is_ok()
+}
+
+/// Like [`verify`], for clients, which check one signature for each grant. All inputs are
+/// public, so it can use the faster variable-time arithmetic of the newer curve crate.
+pub(crate) fn verify_vartime(key: &PublicKey, message: &[u8], signature: &Bytes<65>) -> bool {
+    let scalar = |bytes: &[u8]| Scalar::from_repr(bytes.try_into().ok()?).into_option();
+    let (commitment, response) = signature.0.split_at(33);
+    let challenge = frost_p256::P256Sha256::H2(&[commitment, &key.to_bytes(), message].concat());
+    let challenge = frost_p256::P256ScalarField::serialize(&challenge);
+    let (Some(commitment), Some(response), Some(challenge)) =
+        (point(commitment), scalar(response), scalar(&challenge))
+    else {
+        return false;
+    };
+    // RFC 9591: z * G = R + c * PK.
+    let terms =
+        [(ProjectivePoint::GENERATOR, response), (key.to_point().to_projective(), -challenge)];
+    ProjectivePoint::lincomb_vartime(&terms) == commitment.to_point().to_projective()
 }
 
 /// Nonces for one signature, and the commitments to them that may be shown.

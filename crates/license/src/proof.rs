@@ -238,7 +238,7 @@ impl Verifier {
         let package = &self.packages[cached].1;
         let signed = (message(file, merkle::root(&codec::body(&claim), &path)), signature);
         if self.last_signed.as_ref() != Some(&signed) {
-            if !frost::verify(&package.statement.group, &signed.0, &signature) {
+            if !frost::verify_vartime(&package.statement.group, &signed.0, &signature) {
                 return Err(ProofError::Signature);
             }
             self.last_signed = Some(signed);
