@@ -5,7 +5,7 @@
 # Needs ./trine with node-N.toml, balancer-N.toml and their tls/ and trust/
 # folders, made as in docs/operate/install.md, with these addresses.
 x-trine: &trine
-  image: trine:0.1.0
+  image: trine:0.1.1
   build: {context: .., dockerfile: deploy/docker/Dockerfile}
   restart: on-failure
   stop_grace_period: 30s

@@ -116,7 +116,7 @@ fn typed_in_tests() -> Vec<String> {
 fn every_verb_and_flag_is_used_by_some_test() {
     const BY_HAND: &str = "by hand: it leaves something running or a file to look at";
     const ELSEWHERE: [(&str, &str); 10] = [
-        ("trine demo", ".ci/run plays it, on RocksDB"),
+        ("trine demo", ".ci/run runs it"),
         ("trine demo --keep", BY_HAND),
         ("trine demo --dir", BY_HAND),
         ("trine demo --engine", "it is handed on as that of `trine up` is"),

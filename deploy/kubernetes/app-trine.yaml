@@ -19,7 +19,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: app
-          image: trine:0.1.0
+          image: trine:0.1.1
           # `trine run` holds a seat while the program behind -- runs, gives it
           # back when it ends, and stops it should the seat be lost.
           args: [run, cad, --, sleep, infinity]

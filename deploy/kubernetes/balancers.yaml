@@ -73,7 +73,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: trine, app.kubernetes.io/component: balancer}
       containers:
         - name: balancer
-          image: trine:0.1.0
+          image: trine:0.1.1
           args: [balancer, --config, /etc/trine/balancer.toml]
           ports:
             - {name: client, containerPort: 22450}

@@ -174,7 +174,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: trine, app.kubernetes.io/component: node}
       containers:
         - name: node
-          image: trine:0.1.0
+          image: trine:0.1.1
           args: [node, --config, /etc/trine/$(POD_NAME).toml]
           env:
             - name: POD_NAME

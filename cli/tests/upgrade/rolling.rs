@@ -107,9 +107,7 @@ fn a_rolling_upgrade_is_noticed_by_nobody_and_only_then_can_the_level_rise() {
             until_found(caller, &[], 7, &[("LEVEL_CAN_RISE", "cluster")]);
             break;
         }
-        if released::VERSION != env!("CARGO_PKG_VERSION") {
-            until_found(caller, &[], 7, &[("VERSIONS_DIFFER", "cluster")]);
-        }
+        until_found(caller, &[], 7, &[("VERSIONS_DIFFER", "cluster")]);
         // Somebody still runs the released build, and is named.
         let blocked = eventually("the newer build is heard", || {
             let output = caller.run(&["--json", "cluster", "upgrade", "--check"]);

@@ -95,13 +95,20 @@ fn data_directories_licenses_and_vendor_directories_carry_over() {
     site.restart(|_| {});
     site.until_renewed();
     assert!(new.told(&["--last", "10000"]).starts_with(&history));
+    let proved = ["run", "cad", "--vendor-root", "acme/vendor.root", "--", "true"];
+    assert_eq!(new.refused(3, &proved).reason, "LEVEL_TOO_LOW");
     site.raise_level();
+    new.page(&proved);
+    run(new, "vendor protect /bin/sh --dir acme --product cad -o program");
+    let protected = ["run", "cad", "--protected", "--", "program", "-c", "true"];
+    assert_eq!(new.refused(3, &protected).reason, "NO_CONTENT_KEY");
     assert_eq!(new.refused(3, &["license", "install", "own.license"]).reason, "FIRM_BOUND");
     old.refused(3, &["license", "install", "own.license"]).says(&["trine trust rotate"]);
     assert_eq!(run(new, "license install 2.license")["serving"], true);
     site.issue(new, "--dir acme -o 3.license");
     let installed = run(old, "license install 3.license");
     assert_eq!((&installed["serial"], &installed["serving"]), (&3.into(), &true.into()));
+    new.page(&protected);
     same_hashes(cluster);
 
     old.page(&["run", "cad", "--", "true"]);
