@@ -12,7 +12,8 @@ use license::product::ProductName;
 use rand::TryRng;
 use rand::rngs::SysRng;
 
-const MAGIC: &[u8] = b"TRINEX\x01\x00";
+/// The first bytes of a protected file.
+pub const MAGIC: &[u8] = b"TRINEX\x01\x00";
 /// Magic, key id, salt, and the length of the product name.
 const FIXED_BYTES: usize = MAGIC.len() + 32 + 32 + 1;
 /// Plaintext bytes in each chunk. The last chunk is shorter and may be empty.

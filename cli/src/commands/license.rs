@@ -262,7 +262,21 @@ impl Install {
                 Some(reason) => format!("and does not serve: {reason}"),
             });
         })?;
+        warn_of_surplus(call, connection, &license).await;
         Ok(Exit::Done)
+    }
+}
+
+/// Best effort: the license is installed whether or not its status can be read.
+async fn warn_of_surplus(call: &Call, connection: &Connection, license: &str) {
+    let licenses = connection.operator().status().await.unwrap_or_default().licenses;
+    if let Some(found) = licenses.iter().find(|found| found.id == license)
+        && (1..found.seats_held).contains(&found.seats)
+    {
+        call.console.progress(format_args!(
+            "warning: {} seats are held and the license has {}; the newest holders lose theirs unless another license has free seats",
+            found.seats_held, found.seats
+        ));
     }
 }
 

@@ -132,6 +132,7 @@ impl Proof {
                 ("vendor", proved.vendor.clone()),
                 ("license", format!("{} serial {}", proved.license, proved.serial)),
                 ("cluster", proved.cluster.clone()),
+                ("lease", proved.lease.clone()),
                 ("subject", proved.subject.clone()),
                 ("granted for", show_millis(proved.deadline_ms.saturating_sub(proved.stamp_ms))),
             ];

@@ -136,8 +136,13 @@ impl Run {
         console: Console,
     ) -> Result<ExitStatus, Failure> {
         lease::warn_of_short_ttl(self, console);
-        let open = || Encrypted::open(self.command[0].as_ref(), &self.product);
-        let encrypted = self.protected.then(open).transpose()?;
+        let program = self.command[0].as_ref();
+        let encrypted = if self.protected {
+            Some(Encrypted::open(program, &self.product)?)
+        } else {
+            protected::require_plain(program)?;
+            None
+        };
         let (holder, name) = (self.holder(), Name::default());
         let cancel = signals.termination();
         let seat =

@@ -23,7 +23,7 @@ use crate::devcluster::{Death, DevCluster, Plan, Ports, Server, process};
 /// certificates, a development vendor and a license for the product `demo`. Commands in
 /// another terminal find it automatically. Its data is kept between runs. For
 /// development only: the machine is a single point of failure, and the vendor's keys
-/// are stored with the cluster.
+/// are stored with the cluster, in `vendor`, under the passphrase `development`.
 ///
 /// A server that dies is restarted after five seconds. To watch a failover, kill one by
 /// the process id shown.

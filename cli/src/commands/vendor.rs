@@ -30,7 +30,7 @@ use crate::passphrase::{self, Typing};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine vendor init --dir acme --name \"ACME Corp\" --firm 6000010
+  trine vendor init --dir acme --name \"ACME Corp\" --firm 6000042
   trine vendor issue --dir acme --request customer.request --product cad-pro --seats 50 -o cad-pro.license
   trine vendor inspect cad-pro.license")]
 pub struct Vendor {
@@ -52,8 +52,8 @@ enum Action {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine vendor init --dir acme --name \"ACME Corp\" --firm 6000010
-  TRINE_VENDOR_PASSPHRASE=... trine vendor init --name \"ACME Corp\" --firm 6000010")]
+  trine vendor init --dir acme --name \"ACME Corp\" --firm 6000042
+  TRINE_VENDOR_PASSPHRASE=... trine vendor init --name \"ACME Corp\" --firm 6000042")]
 struct Init {
     #[command(flatten)]
     place: Place,

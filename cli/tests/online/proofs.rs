@@ -178,3 +178,23 @@ fn the_seat_of_a_dead_holder_is_proved_again_when_it_expires() {
     let [first, second] = [(); 2].map(|()| shared().caller().json(&acquire)["proof"].clone());
     assert!(second["stamp_ms"].as_u64() >= first["deadline_ms"].as_u64(), "{first} {second}");
 }
+
+#[test]
+fn after_a_reduction_the_oldest_seat_is_still_proved() {
+    let cluster = Cluster::alone();
+    let license = cluster.license("cad", 5).license;
+    let client = pinned(&cluster, None);
+    let take = |()| {
+        cluster
+            .block_on(client.acquire("cad").ttl(Duration::from_secs(600)).send())
+            .unwrap()
+            .detach()
+    };
+    let [oldest, .., newest] = [(); 5].map(take);
+    let four_seats = super::cluster::issued_anew(&cluster, "cad", &license);
+    let installed = cluster.caller().start(&["license", "install", text(&four_seats)]).finish();
+    assert!(installed.said.contains("5 seats are held"), "{installed:?}");
+    cluster.block_on(client.renew(oldest)).unwrap();
+    let refusal = cluster.block_on(client.renew(newest)).unwrap_err();
+    assert_eq!(refusal.reason(), trine_client::Reason::LicenseGone);
+}

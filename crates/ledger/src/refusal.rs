@@ -165,7 +165,7 @@ pub enum Refusal {
         ending: Ending,
     },
     /// S6: an operator ended its renewal.
-    #[error("the seat was revoked by {by} and may be used until {deadline} at most; release it")]
+    #[error("the seat was revoked by {by} and ends at cluster time {deadline}")]
     SeatRevoked {
         /// The operator.
         by: Subject,
@@ -174,7 +174,7 @@ pub enum Refusal {
     },
     /// The license that carried this lease ended and no other has room.
     #[error(
-        "the license behind this lease ended and no other has a free seat; it ends at {deadline}"
+        "this lease's license ended, shrank or changed, and no other has a free seat; the lease ends at cluster time {deadline}"
     )]
     LicenseGone {
         /// When it ends.

@@ -27,7 +27,8 @@ pub const LENGTH_MAX: usize = codec::LENGTH_MAX + 1_024;
 /// Most claims under one signature.
 pub const BATCH_MAX: usize = 1_024;
 
-const HEADER: &[u8] = b"TRINEG\x01\x00";
+/// The first bytes of a proof.
+pub const MAGIC: &[u8] = b"TRINEG\x01\x00";
 const DOMAIN: &[u8] = b"trine grant proof v1\0";
 /// How many verified packages a [`Verifier`] caches.
 const PACKAGES_CACHED: usize = 16;
@@ -116,11 +117,11 @@ struct Proof<'a> {
 
 impl<'a> Proof<'a> {
     fn encode(&self) -> Vec<u8> {
-        [HEADER, &codec::body(self)].concat()
+        [MAGIC, &codec::body(self)].concat()
     }
 
     fn decode(file: &'a [u8]) -> Option<Self> {
-        let body = file.strip_prefix(HEADER).filter(|_| file.len() <= LENGTH_MAX)?;
+        let body = file.strip_prefix(MAGIC).filter(|_| file.len() <= LENGTH_MAX)?;
         postcard::from_bytes(body).ok().filter(|proof: &Self| proof.encode() == file)
     }
 }
@@ -134,7 +135,7 @@ pub enum ProofError {
     Malformed,
     /// The license was not issued under a pinned root.
     #[error(
-        "the license is signed under root {root}, which is not the vendor's; install a license from the vendor"
+        "the license is signed under root {root}, which is not the vendor's pinned root; check that root, or install a license from the vendor"
     )]
     OtherRoot {
         /// Fingerprint of the root that the license names.

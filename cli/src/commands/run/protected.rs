@@ -64,6 +64,18 @@ impl Decrypted {
     }
 }
 
+/// Refuses a protected file as an ordinary program; a shell would run it as a script.
+pub(super) fn require_plain(program: &Path) -> Result<(), Failure> {
+    // A bare name is looked up in PATH.
+    let is_path = program.components().count() > 1;
+    if is_path && program.is_file() && File::open(program).and_then(Protected::open).is_ok() {
+        return Err(
+            Failure::usage(format!("{} is encrypted", program.display())).next("add --protected")
+        );
+    }
+    Ok(())
+}
+
 fn into_memory(encrypted: Protected<File>, key: &ContentKey) -> io::Result<File> {
     let create = |flags| memfd_create("trine-protected", MFdFlags::MFD_ALLOW_SEALING | flags);
     // With vm.memfd_noexec = 1 the file needs MFD_EXEC, which Linux before 6.3 rejects.

@@ -39,6 +39,8 @@ fn a_protected_program_runs_from_memory_and_only_with_a_seat() {
     user.give_back(&seat);
     user.refused(2, &["run", "other", "--protected", "--", program]).says(&["a seat of sealed"]);
     user.refused(2, &["run", "sealed", "--protected", "--", "/bin/sh"]).says(&["vendor protect"]);
+    user.refused(2, &["run", "sealed", "--", program]).says(&["--protected"]);
+    assert_eq!(user.json(&["vendor", "inspect", program])["contents"]["kind"], "protected");
 
     let script = dir.path().join("script");
     fs::write(&script, "#!/bin/sh\necho \"$TRINE_PRODUCT $1\"\n").unwrap();
