@@ -25,10 +25,16 @@ fn twice(arguments: &[&str]) -> String {
 /// Two processes play the same seed: crashes, elections, lost writes, clocks, every
 /// request id, every answer, the microsecond of each and the hash of every
 /// ledger are the same, byte for byte. Another seed is another world, or this
-/// would prove nothing. One lives its whole life, the other the first part of it.
+/// would prove nothing.
 #[test]
 fn one_seed_has_one_trace() {
-    let whole = twice(&["--seed", "20", "--trace"]);
-    let part = twice(&["--seed", "11", "--seconds", "40", "--trace"]);
-    assert_ne!(whole, part);
+    let [one, other] =
+        ["20", "11"].map(|seed| twice(&["--seed", seed, "--seconds", "40", "--trace"]));
+    assert_ne!(one, other);
+}
+
+#[test]
+#[ignore = "slow; .ci/full runs it"]
+fn a_full_length_seed_has_one_trace() {
+    twice(&["--seed", "20", "--trace"]);
 }
