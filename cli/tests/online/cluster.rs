@@ -30,17 +30,20 @@ pub(crate) struct Cluster {
 /// Nobody drops it: its servers drain when this process ends, as their stdin
 /// closes then. Its directory is cleared by the next run.
 pub(crate) fn shared() -> &'static Cluster {
-    static SHARED: LazyLock<(Cluster, File)> = LazyLock::new(|| {
-        let home = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        // Held for the process's life: two runs at once take turns.
-        let turn = File::create(home.join("online.lock")).expect("a lock file");
-        turn.lock().expect("the turn");
-        let dir = home.join("online");
-        // What an earlier run left, if anything.
-        let _ = std::fs::remove_dir_all(&dir);
-        (Cluster::start(prepared(&dir), None), turn)
-    });
+    static SHARED: LazyLock<(Cluster, File)> = LazyLock::new(|| start_shared("online"));
     &SHARED.0
+}
+
+/// A cluster has at most 64 licenses, so a large group of tests shares one of its own.
+pub(crate) fn start_shared(name: &str) -> (Cluster, File) {
+    let home = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    // Held for the process's life: two runs at once take turns.
+    let turn = File::create(home.join(format!("{name}.lock"))).expect("a lock file");
+    turn.lock().expect("the turn");
+    let dir = home.join(name);
+    // What an earlier run left, if anything.
+    let _ = std::fs::remove_dir_all(&dir);
+    (Cluster::start(prepared(&dir), None), turn)
 }
 
 /// A development cluster that has been made, with nothing running.

@@ -8,7 +8,13 @@ mod support;
 use nix::sys::signal::Signal;
 
 use super::caller::{Running, eventually};
-use super::cluster::{Cluster, shared, word};
+use crate::cluster::{Cluster, start_shared, word};
+
+fn shared() -> &'static Cluster {
+    static SHARED: std::sync::LazyLock<(Cluster, std::fs::File)> =
+        std::sync::LazyLock::new(|| start_shared("program"));
+    &SHARED.0
+}
 
 /// The seat is free at once, not when its time to live is over.
 #[track_caller]

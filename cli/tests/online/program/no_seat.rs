@@ -2,8 +2,8 @@
 
 use nix::sys::signal::Signal;
 
+use super::shared;
 use super::support::{Fixture, Relay, Watched};
-use crate::cluster::shared;
 
 #[test]
 fn a_job_that_is_cut_off_is_dead_before_the_seat_is_granted_again() {

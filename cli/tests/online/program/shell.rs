@@ -2,9 +2,9 @@
 
 use nix::sys::signal::Signal;
 
+use super::shared;
 use super::support::{Fixture, Watched};
 use crate::caller::eventually;
-use crate::cluster::shared;
 
 #[test]
 fn a_job_under_nohup_survives_its_terminal() {

@@ -11,8 +11,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use trine_cli::devcluster::Server;
 
+use super::shared;
 use crate::caller::{Caller, Running, eventually};
-use crate::cluster::{shared, word};
+use crate::cluster::word;
 use crate::terminal::Terminal;
 
 /// Shell scripts that write their process id to the file named by their argument.
