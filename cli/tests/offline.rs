@@ -103,7 +103,10 @@ fn a_drill_of_the_lab_without_root_says_how_to_start_it() {
     let dir = dir();
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).expect("open to all");
     let program = dir.path().join("trine");
-    fs::copy(env!("CARGO_BIN_EXE_trine"), &program).expect("a copy that anybody may run");
+    // Written by another process: a child of a concurrent test would inherit our open file,
+    // and executing it would fail with ETXTBSY.
+    let copied = Command::new("install").arg(env!("CARGO_BIN_EXE_trine")).arg(&program).status();
+    assert!(copied.expect("install runs").success());
     let mut command = Command::new(program);
     command.args(["drill", "--lab"]).env_clear().current_dir(dir.path()).stdin(Stdio::null());
     if fs::metadata("/proc/self").expect("Linux").uid() == 0 {
