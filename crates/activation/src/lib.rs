@@ -1,0 +1,1 @@
+//! The protocol between a customer's site and the vendor's portal.

@@ -1,0 +1,1 @@
+//! Device licenses on a production line.

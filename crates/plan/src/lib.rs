@@ -1,0 +1,1 @@
+//! Plans a cluster and installs the bundle of each host.

@@ -1,0 +1,1 @@
+//! The vendor's portal: tickets, subscriptions, renewal and billing.
