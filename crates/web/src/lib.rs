@@ -15,7 +15,7 @@ mod login;
 mod oidc;
 mod page;
 mod roles;
-mod secret;
+pub mod secret;
 mod server;
 mod session;
 mod site;

@@ -3,17 +3,18 @@
 use ring::digest::{SHA256, digest};
 
 /// 256 random bits, in hexadecimal.
-pub(crate) fn random() -> String {
+pub fn random() -> String {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).expect("the operating system provides randomness");
     hex::encode(bytes)
 }
 
-pub(crate) fn hash(text: &str) -> String {
+/// The SHA-256 digest, in hexadecimal.
+pub fn hash(text: &str) -> String {
     hex::encode(digest(&SHA256, text.as_bytes()))
 }
 
 /// Compares digests, so that the time taken reveals nothing about the secret.
-pub(crate) fn equal(left: &str, right: &str) -> bool {
+pub fn equal(left: &str, right: &str) -> bool {
     hash(left) == hash(right)
 }

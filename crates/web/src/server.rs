@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
+use axum::extract::ConnectInfo;
+use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -17,6 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{self, JoinSet};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
+use tower::Layer;
 
 use crate::ConfigError;
 
@@ -53,7 +55,7 @@ impl Tls {
     }
 }
 
-/// Serves `router` until this future is dropped.
+/// Serves `router` until this future is dropped. Handlers can extract [`ConnectInfo`].
 pub async fn serve(listener: TcpListener, tls: Option<Tls>, router: Router) -> Infallible {
     let mut tasks = JoinSet::new();
     let mut peers: BTreeMap<task::Id, IpAddr> = BTreeMap::new();
@@ -68,7 +70,7 @@ pub async fn serve(listener: TcpListener, tls: Option<Tls>, router: Router) -> I
         }
         let from_peer = peers.values().filter(|address| **address == peer.ip()).count();
         if peers.len() < CONNECTIONS_MAX && from_peer < PER_ADDRESS_MAX {
-            let task = tasks.spawn(connection(stream, tls.clone(), router.clone()));
+            let task = tasks.spawn(connection(stream, peer, tls.clone(), router.clone()));
             peers.insert(task.id(), peer.ip());
         }
     }
@@ -78,7 +80,7 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Errors are not logged: browsers drop connections routinely.
-async fn connection(stream: TcpStream, tls: Option<Tls>, router: Router) {
+async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, router: Router) {
     let _ = stream.set_nodelay(true);
     let stream: Box<dyn Stream> = match tls {
         None => Box::new(stream),
@@ -87,11 +89,12 @@ async fn connection(stream: TcpStream, tls: Option<Tls>, router: Router) {
             _ => return,
         },
     };
+    let service = Extension(ConnectInfo(peer)).layer(router);
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(START_WITHIN)
         .max_buf_size(HEADER_BYTES_MAX)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service));
     tokio::pin!(served);
     if timeout(CONNECTION_LIFETIME, served.as_mut()).await.is_err() {
         served.as_mut().graceful_shutdown();
