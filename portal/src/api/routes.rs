@@ -1,0 +1,161 @@
+//! The API's operations.
+
+use axum::http::{Method, StatusCode};
+use serde_json::json;
+
+use super::Operation;
+use super::openapi::describe;
+use crate::domain::*;
+use crate::error::parse;
+
+/// Each entry is `name: METHOD path [filters of a list] (Input), Scope => STATUS Output,` and
+/// the method of `Tx` that it calls. The input becomes that method's last argument.
+macro_rules! operations {
+    (@schema) => { None };
+    (@schema $kind:ident) => { Some(describe::<$kind>) };
+    (|$call:ident| $(
+        #[doc = $summary:literal]
+        $name:ident: $method:ident $path:literal $([$($filter:ident)*])? $(($input:ident))?,
+        $scope:ident => $status:ident $($output:ident)?, $run:ident($($arg:expr),*);
+    )+) => {
+        pub(super) static OPERATIONS: &[Operation] = &[$(Operation {
+            name: stringify!($name),
+            summary: $summary,
+            method: Method::$method,
+            path: $path,
+            scope: Scope::$scope,
+            status: StatusCode::$status,
+            filters: &[$("after", "limit", $(stringify!($filter)),*)?],
+            input: operations!(@schema $($input)?),
+            output: operations!(@schema $($output)?),
+            run: |tx, $call| Box::pin(async move {
+                Ok(json!(tx.$run($($arg,)* $(parse::<$input>($call.body)?)?).await?))
+            }),
+        }),+];
+    };
+}
+
+operations! { |call|
+    /// List product groups
+    list_product_groups: GET "/v1/product-groups" [q],
+        CatalogRead => OK Named, product_groups(&call.filter);
+    /// Get a product group
+    get_product_group: GET "/v1/product-groups/{id}",
+        CatalogRead => OK Named, product_group(call.id);
+    /// Create a product group
+    create_product_group: POST "/v1/product-groups" (NameInput),
+        CatalogWrite => CREATED Named, save_product_group(None);
+    /// Replace a product group
+    replace_product_group: PUT "/v1/product-groups/{id}" (NameInput),
+        CatalogWrite => OK Named, save_product_group(Some(call.id));
+
+    /// List products
+    list_products: GET "/v1/products" [q], CatalogRead => OK Product, products(&call.filter);
+    /// Get a product
+    get_product: GET "/v1/products/{id}", CatalogRead => OK Product, product(call.id);
+    /// Create a product
+    create_product: POST "/v1/products" (ProductInput),
+        CatalogWrite => CREATED Product, save_product(None);
+    /// Replace a product
+    replace_product: PUT "/v1/products/{id}" (ProductInput),
+        CatalogWrite => OK Product, save_product(Some(call.id));
+
+    /// List resellers
+    list_resellers: GET "/v1/resellers" [q], CustomersRead => OK Named, resellers(&call.filter);
+    /// Get a reseller
+    get_reseller: GET "/v1/resellers/{id}", CustomersRead => OK Named, reseller(call.id);
+    /// Create a reseller
+    create_reseller: POST "/v1/resellers" (NameInput),
+        CustomersWrite => CREATED Named, save_reseller(None);
+    /// Replace a reseller
+    replace_reseller: PUT "/v1/resellers/{id}" (NameInput),
+        CustomersWrite => OK Named, save_reseller(Some(call.id));
+
+    /// List customers
+    list_customers: GET "/v1/customers" [q reference reseller_id],
+        CustomersRead => OK Customer, customers(&call.filter);
+    /// Get a customer
+    get_customer: GET "/v1/customers/{id}", CustomersRead => OK Customer, customer(call.id);
+    /// Create a customer
+    create_customer: POST "/v1/customers" (CustomerInput),
+        CustomersWrite => CREATED Customer, save_customer(None);
+    /// Replace a customer
+    replace_customer: PUT "/v1/customers/{id}" (CustomerInput),
+        CustomersWrite => OK Customer, save_customer(Some(call.id));
+
+    /// List users
+    list_users: GET "/v1/users" [q customer_id reseller_id],
+        CustomersRead => OK User, users(&call.filter);
+    /// Get a user
+    get_user: GET "/v1/users/{id}", CustomersRead => OK User, user(call.id);
+    /// Create a user
+    create_user: POST "/v1/users" (UserInput), CustomersWrite => CREATED User, save_user(None);
+    /// Replace a user
+    replace_user: PUT "/v1/users/{id}" (UserInput),
+        CustomersWrite => OK User, save_user(Some(call.id));
+    /// Create a link that sets a user's password
+    invite_user: POST "/v1/users/{id}/invitation",
+        CustomersWrite => CREATED Invitation, invite(call.id);
+
+    /// List groups
+    list_groups: GET "/v1/groups" [q customer_id], CustomersRead => OK Group, groups(&call.filter);
+    /// Get a group
+    get_group: GET "/v1/groups/{id}", CustomersRead => OK Group, group(call.id);
+    /// Create a group
+    create_group: POST "/v1/groups" (GroupInput),
+        CustomersWrite => CREATED Group, save_group(None);
+    /// Replace a group
+    replace_group: PUT "/v1/groups/{id}" (GroupInput),
+        CustomersWrite => OK Group, save_group(Some(call.id));
+    /// Delete a group that has no tickets
+    delete_group: DELETE "/v1/groups/{id}", CustomersWrite => NO_CONTENT, delete_group(call.id);
+    /// List a group's members
+    list_members: GET "/v1/groups/{id}/members" [],
+        CustomersRead => OK Member, members(call.id, &call.filter);
+    /// Add or change a member
+    set_member: PUT "/v1/groups/{id}/members/{user_id}" (MemberInput),
+        CustomersWrite => NO_CONTENT, set_member(call.id, call.user_id);
+    /// Remove a member
+    remove_member: DELETE "/v1/groups/{id}/members/{user_id}",
+        CustomersWrite => NO_CONTENT, remove_member(call.id, call.user_id);
+
+    /// List tickets
+    list_tickets: GET "/v1/tickets" [q reference status customer_id product_id reseller_id group_id],
+        TicketsRead => OK Ticket, tickets(&call.filter);
+    /// Get a ticket
+    get_ticket: GET "/v1/tickets/{id}", TicketsRead => OK Ticket, ticket(call.id);
+    /// Sell a license
+    create_ticket: POST "/v1/tickets" (TicketInput),
+        TicketsWrite => CREATED Ticket, create_ticket();
+    /// Change a ticket's terms
+    change_terms: PATCH "/v1/tickets/{id}" (TermsInput),
+        TicketsWrite => OK Ticket, change_terms(call.id);
+    /// Assign a ticket to a person or a group
+    assign_ticket: PUT "/v1/tickets/{id}/assignment" (Assignment),
+        TicketsWrite => OK Ticket, assign_ticket(call.id);
+    /// Add units, devices or emergency starts
+    refill_ticket: POST "/v1/tickets/{id}/refill" (Refill),
+        TicketsWrite => OK Ticket, refill_ticket(call.id);
+    /// Let a subscription run out
+    cancel_ticket: POST "/v1/tickets/{id}/cancel",
+        TicketsWrite => OK Ticket, cancel_ticket(call.id);
+    /// Withdraw a cancellation
+    resume_ticket: POST "/v1/tickets/{id}/resume",
+        TicketsWrite => OK Ticket, resume_ticket(call.id);
+    /// End a license permanently at the site's next contact
+    revoke_ticket: POST "/v1/tickets/{id}/revoke",
+        TicketsWrite => OK Ticket, revoke_ticket(call.id);
+    /// List a subscription's periods
+    list_periods: GET "/v1/tickets/{id}/periods" [],
+        TicketsRead => OK Period, periods(call.id, &call.filter);
+
+    /// List API keys
+    list_keys: GET "/v1/keys" [q], Access => OK Key, keys(&call.filter);
+    /// Create an API key
+    create_key: POST "/v1/keys" (KeyInput), Access => CREATED NewKey, create_key();
+    /// Delete an API key
+    delete_key: DELETE "/v1/keys/{id}", Access => NO_CONTENT, delete_key(call.id);
+    /// Read the audit log
+    list_audit_log: GET "/v1/audit-log" [q subject],
+        AuditRead => OK AuditEntry, audit_log(&call.filter);
+}

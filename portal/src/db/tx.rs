@@ -1,0 +1,140 @@
+//! A transaction, with parameters and rows as serde values.
+//!
+//! The two databases share only integers and text. A field `x` is therefore stored in the
+//! column `x_flag` if it is a boolean, and in `x_json` if it is an object or an array.
+//! SQL text is built from constants and integers only; all other values are bound.
+
+use license::product::WallTime;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use sqlx::any::AnyRow;
+use sqlx::{AnyConnection, AssertSqlSafe, Column, Row};
+
+use super::Transaction;
+use crate::domain::{Actor, Day};
+use crate::error::{Error, Result};
+
+/// What one actor does at one time. Dropping it rolls back.
+pub(crate) struct Tx {
+    transaction: Transaction,
+    pub actor: Actor,
+    pub now: WallTime,
+}
+
+impl Tx {
+    pub(crate) fn new(transaction: Transaction, actor: Actor, now: WallTime) -> Self {
+        Self { transaction, actor, now }
+    }
+
+    pub(crate) fn today(&self) -> Day {
+        Day::of(self.now)
+    }
+
+    pub(crate) async fn commit(self) -> Result<()> {
+        Ok(self.transaction.commit().await?)
+    }
+
+    pub(crate) fn conn(&mut self) -> &mut AnyConnection {
+        &mut self.transaction
+    }
+
+    /// `args` is an array with the values of `$1`, `$2` and so on. None may be null.
+    pub(crate) async fn all<T: DeserializeOwned>(
+        &mut self,
+        sql: &str,
+        args: Value,
+    ) -> Result<Vec<T>> {
+        let rows = self.fetch(sql, args).await?;
+        rows.iter()
+            .map(|row| serde_json::from_value(fields(row)?).map_err(Error::internal))
+            .collect()
+    }
+
+    pub(crate) async fn first<T: DeserializeOwned>(
+        &mut self,
+        sql: &str,
+        args: Value,
+    ) -> Result<Option<T>> {
+        Ok(self.all(sql, args).await?.into_iter().next())
+    }
+
+    /// The first column of the first row.
+    pub(crate) async fn number(&mut self, sql: &str, args: Value) -> Result<Option<i64>> {
+        Ok(self.fetch(sql, args).await?.first().map_or(Ok(None), |row| row.try_get(0))?)
+    }
+
+    pub(crate) async fn execute(&mut self, sql: &str, args: Value) -> Result<()> {
+        self.fetch(sql, args).await.map(drop)
+    }
+
+    /// Returns the new row's id.
+    pub(crate) async fn insert(&mut self, table: &str, fields: Value) -> Result<i64> {
+        let (columns, values, args) = columns(fields);
+        let (columns, values) = (columns.join(", "), values.join(", "));
+        let sql = format!("INSERT INTO {table} ({columns}) VALUES ({values}) RETURNING id");
+        self.number(&sql, args.into()).await?.ok_or_else(|| Error::internal("no id was returned"))
+    }
+
+    pub(crate) async fn update(&mut self, table: &str, id: i64, fields: Value) -> Result<()> {
+        let (columns, values, mut args) = columns(fields);
+        let set: Vec<_> =
+            columns.iter().zip(values).map(|(it, to)| format!("{it} = {to}")).collect();
+        args.push(id.into());
+        let sql = format!("UPDATE {table} SET {} WHERE id = ${}", set.join(", "), args.len());
+        self.execute(&sql, args.into()).await
+    }
+
+    async fn fetch(&mut self, sql: &str, args: Value) -> Result<Vec<AnyRow>> {
+        let mut query = sqlx::query(AssertSqlSafe(sql));
+        for arg in args.as_array().expect("parameters are an array") {
+            query = match arg {
+                Value::Null | Value::Number(_) => query.bind(arg.as_i64()),
+                Value::Bool(flag) => query.bind(i64::from(*flag)),
+                // PostgreSQL fails on NUL, even in a comparison.
+                Value::String(text) => query.bind(text.replace('\0', "\u{fffd}")),
+                json => query.bind(json.to_string()),
+            };
+        }
+        Ok(query.fetch_all(self.conn()).await?)
+    }
+}
+
+/// The column and SQL expression for each field, and the parameters of those expressions.
+fn columns(fields: Value) -> (Vec<String>, Vec<String>, Vec<Value>) {
+    let Value::Object(fields) = fields else { panic!("a row is an object") };
+    let (mut columns, mut values, mut args) = (Vec::new(), Vec::new(), Vec::new());
+    for (name, value) in fields {
+        columns.push(match value {
+            Value::Bool(_) => name + "_flag",
+            Value::Array(_) | Value::Object(_) => name + "_json",
+            _ => name,
+        });
+        // A bound NULL would need the column's type.
+        if value.is_null() {
+            values.push("NULL".to_owned());
+        } else {
+            args.push(value);
+            values.push(format!("${}", args.len()));
+        }
+    }
+    (columns, values, args)
+}
+
+fn fields(row: &AnyRow) -> Result<Value> {
+    let mut fields = Map::new();
+    for (index, column) in row.columns().iter().enumerate() {
+        let value: Value = match row.try_get_unchecked::<Option<i64>, _>(index) {
+            Ok(number) => number.into(),
+            Err(_) => row.try_get::<String, _>(index)?.into(),
+        };
+        let (name, value) = match column.name().rsplit_once('_') {
+            Some((name, "flag")) => (name, (value == 1).into()),
+            Some((name, "json")) => {
+                (name, value.as_str().unwrap_or("null").parse().map_err(Error::internal)?)
+            }
+            _ => (column.name(), value),
+        };
+        fields.insert(name.to_owned(), value);
+    }
+    Ok(fields.into())
+}

@@ -1,0 +1,47 @@
+//! The portal's rules, as methods of [`crate::db::Tx`].
+//!
+//! Each method checks its actor's rights, validates its input and writes the audit log.
+//! Pages and the API only translate.
+
+/// Defines an enum with one spelling for JSON, SQL, pages and the command line.
+macro_rules! keywords {
+    ($(#[$doc:meta])* $name:ident { $($variant:ident = $word:tt),+ $(,)? }) => {
+        $(#[$doc])*
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[derive(serde::Serialize, serde::Deserialize, utoipa::ToSchema, clap::ValueEnum)]
+        pub(crate) enum $name {
+            $(#[serde(rename = $word)] #[value(name = $word)] $variant),+
+        }
+
+        impl $name {
+            #[allow(dead_code, reason = "only some enums are offered as a choice")]
+            pub(crate) const ALL: &[Self] = &[$(Self::$variant),+];
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(match self { $(Self::$variant => $word),+ })
+            }
+        }
+    };
+}
+
+mod actor;
+mod allowed;
+mod audit;
+mod calendar;
+mod catalog;
+mod credentials;
+mod customers;
+mod groups;
+mod keys;
+mod lifecycle;
+mod query;
+mod terms;
+mod tickets;
+mod users;
+
+pub(crate) use self::{
+    actor::*, audit::*, calendar::*, catalog::*, credentials::*, customers::*, groups::*, keys::*,
+    lifecycle::*, query::*, terms::*, tickets::*, users::*,
+};

@@ -1,0 +1,100 @@
+//! The values that a product allows for its terms. Pure.
+
+use std::collections::BTreeMap;
+
+use common::dates::parse_duration;
+use serde_json::{Value, json};
+
+use super::Terms;
+use crate::error::{Checks, Result, parse};
+
+/// A rule such as `5, 30, 60..90, none` for each restricted term.
+pub(super) type Allowed = BTreeMap<String, String>;
+
+/// Checks that each rule names a term and lists values of that term's type.
+pub(super) fn check_rules(allowed: &Allowed) -> Result<()> {
+    let mut checks = Checks::default();
+    for (term, rule) in allowed {
+        parse::<Terms>(json!({term: null}))?;
+        checks.line(term, &mut rule.clone());
+        let accepts = |value: Value| parse::<Terms>(json!({term: value})).is_ok();
+        let fits = |text: &str| accepts(text.into()) || text.parse().is_ok_and(accepts);
+        let valid = choices(rule).all(|choice| match choice.split_once("..") {
+            Some((low, high)) => fits(low) && fits(high) && covers(choice, low),
+            None => choice == "none" || fits(choice),
+        });
+        checks.require(
+            term,
+            valid,
+            "List values or ranges of this term, as in: 5, 30, 60..90, none",
+        );
+    }
+    checks.finish()
+}
+
+/// Checks `terms` against the rules, except those that are the same in `before`.
+pub(super) fn check_allowed(
+    allowed: &Allowed,
+    terms: &Terms,
+    before: Option<&Terms>,
+) -> Result<()> {
+    let (mut checks, terms, before) = (Checks::default(), json!(terms), json!(before));
+    for (term, rule) in allowed {
+        let value = match &terms[term] {
+            value if before.is_object() && *value == before[term] => continue,
+            Value::Null => "none".to_owned(),
+            Value::String(text) => text.clone(),
+            other => other.to_string(),
+        };
+        let holds = choices(rule).any(|choice| covers(choice, &value));
+        checks.require(term, holds, format!("This product allows: {rule}."));
+    }
+    checks.finish()
+}
+
+fn choices(rule: &str) -> impl Iterator<Item = &str> {
+    rule.split(',').map(str::trim)
+}
+
+/// Numbers and periods are compared by size, and all else as text.
+fn covers(choice: &str, value: &str) -> bool {
+    let size = |text: &str| {
+        let text = text.trim();
+        text.parse().ok().or_else(|| Some(parse_duration(text).ok()?.as_millis()))
+    };
+    let (low, high) = choice.split_once("..").unwrap_or((choice, choice));
+    match [low, value, high].map(size) {
+        [Some(low), Some(value), Some(high)] => (low..=high).contains(&value),
+        _ => choice == value,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rule_lists_values_and_ranges() {
+        for (term, rule, good, bad) in [
+            ("trial_days", "5, 30,60 , 90", json!(60), json!(31)),
+            ("seats", "2 .. 10", json!(10), json!(null)),
+            ("borrow", "1h..7d, none", json!("48h"), json!("8d")),
+            ("counting", "per-user", json!("per-user"), json!("unlimited")),
+            ("development", "false, none", json!(null), json!(true)),
+        ] {
+            let allowed = [(term.into(), rule.into())].into();
+            check_rules(&allowed).unwrap();
+            let check =
+                |value| check_allowed(&allowed, &parse(json!({term: value})).unwrap(), None);
+            assert!(check(good).is_ok() && check(bad).is_err(), "{term}");
+        }
+    }
+
+    #[test]
+    fn a_rule_that_nothing_could_meet_is_refused() {
+        for (term, rule) in [("seat", "1"), ("seats", "9..1"), ("seats", "1-9"), ("counting", "x")]
+        {
+            assert!(check_rules(&[(term.into(), rule.into())].into()).is_err(), "{term}: {rule}");
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The audit log, written in the transaction of each change.
+
+use common::dates::show_date;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use super::{Filter, List, Select};
+use crate::db::Tx;
+use crate::error::Result;
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct AuditEntry {
+    pub id: i64,
+    pub created_at: String,
+    pub actor: String,
+    /// Such as `ticket.renew`.
+    pub action: String,
+    /// Such as `ticket/17`.
+    pub subject: String,
+    pub detail: Value,
+}
+
+impl Tx {
+    pub(crate) async fn audit_log(&mut self, filter: &Filter) -> Result<List<AuditEntry>> {
+        self.actor.require_admin()?;
+        Select::new("SELECT * FROM audit_log t", "TRUE")
+            .and("subject = ?", &filter.subject)
+            .search("actor || ' ' || action || ' ' || subject", filter)
+            .page(self, filter)
+            .await
+    }
+
+    /// Records `action`, which is NOUN.VERB. `detail` is an object without secrets.
+    pub(crate) async fn audit(&mut self, action: &str, id: i64, detail: Value) -> Result<()> {
+        self.audit_as(self.actor.name.clone(), action, id, detail).await
+    }
+
+    pub(super) async fn audit_as(
+        &mut self,
+        actor: String,
+        action: &str,
+        id: i64,
+        detail: Value,
+    ) -> Result<()> {
+        let noun = action.split('.').next().unwrap_or_default();
+        let entry = json!({
+            "created_at": show_date(self.now), "actor": actor, "action": action,
+            "subject": format!("{noun}/{id}"), "detail": detail,
+        });
+        self.insert("audit_log", entry).await.map(drop)
+    }
+
+    /// Creates or updates a row and records that. The table is the plural of `noun`.
+    pub(super) async fn save(&mut self, noun: &str, id: Option<i64>, fields: Value) -> Result<i64> {
+        let table = format!("{noun}s");
+        let (verb, id) = match id {
+            None => ("create", self.insert(&table, fields.clone()).await?),
+            Some(id) => self.update(&table, id, fields.clone()).await.map(|()| ("update", id))?,
+        };
+        self.audit(&format!("{noun}.{verb}"), id, fields).await?;
+        Ok(id)
+    }
+}

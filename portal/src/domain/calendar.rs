@@ -1,0 +1,136 @@
+//! Days, and the date rules of subscriptions. Pure.
+
+use std::fmt;
+use std::str::FromStr;
+
+use jiff::SignedDuration;
+use jiff::civil::{Date, date};
+use license::product::WallTime;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+pub(super) const DAY_MS: i64 = 86_400_000;
+const EPOCH: Date = date(1970, 1, 1);
+
+/// A day in UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(try_from = "String", into = "String")]
+#[schema(value_type = String, format = Date)]
+pub(crate) struct Day(Date);
+
+keywords!(
+    /// When each period of a subscription ends.
+    PeriodEnd { Anniversary = "anniversary", CalendarYear = "calendar-year", FiscalYear = "fiscal-year" }
+);
+
+/// The date rules of one subscription.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Schedule {
+    /// The month in which periods start; `None` for a year from any day.
+    pub start_month: Option<i8>,
+    pub notice_days: i64,
+}
+
+impl Schedule {
+    /// The last day of the period that begins on `start`.
+    pub(super) fn end(self, Day(start): Day) -> Day {
+        let next = match self.start_month {
+            // Counting from the first of the month takes February 29 to March 1.
+            None => Day(date(start.year() + 1, start.month(), 1)).plus((start.day() - 1).into()),
+            Some(month) => Day(date(start.year() + i16::from(month <= start.month()), month, 1)),
+        };
+        next.plus(-1)
+    }
+
+    /// The day on which the period that ends on `end` renews: when the notice period begins,
+    /// which leaves a site that long to fetch the update. The day `agreed`, on which it was
+    /// sold or resumed, is left for canceling unless it is the last.
+    pub(super) fn renewal(self, end: Day, agreed: Day) -> Day {
+        end.plus(-self.notice_days).max(agreed).plus(1).min(end)
+    }
+}
+
+impl Day {
+    pub(crate) fn of(time: WallTime) -> Self {
+        Self(EPOCH).plus(time.0.div_euclid(DAY_MS))
+    }
+
+    pub(crate) fn start(self) -> WallTime {
+        WallTime(self.0.duration_since(EPOCH).as_secs() * 1_000)
+    }
+
+    pub(crate) fn plus(self, days: i64) -> Self {
+        Self(self.0.saturating_add(SignedDuration::from_hours(days * 24)))
+    }
+}
+
+impl FromStr for Day {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let date = text.trim().parse::<Date>().ok();
+        let date = date.filter(|date| date.year() >= 0 && date.to_string() == text.trim());
+        date.map(Self).ok_or("Enter a date such as 2027-01-31.")
+    }
+}
+
+impl TryFrom<String> for Day {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        text.parse()
+    }
+}
+
+impl From<Day> for String {
+    fn from(day: Day) -> Self {
+        day.to_string()
+    }
+}
+
+impl fmt::Display for Day {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn day(text: &str) -> Day {
+        text.parse().unwrap()
+    }
+
+    #[test]
+    fn a_period_ends_after_a_year_or_with_the_calendar_or_fiscal_year() {
+        for (start_month, start, end) in [
+            (None, "2027-05-17", "2028-05-16"),
+            (None, "2027-03-01", "2028-02-29"),
+            (None, "2028-02-29", "2029-02-28"),
+            (Some(1), "2027-01-01", "2027-12-31"),
+            (Some(1), "2027-12-31", "2027-12-31"),
+            (Some(10), "2027-09-30", "2027-09-30"),
+            (Some(10), "2027-10-01", "2028-09-30"),
+            (Some(3), "2027-06-01", "2028-02-29"),
+        ] {
+            assert_eq!(Schedule { start_month, notice_days: 30 }.end(day(start)), day(end));
+        }
+    }
+
+    #[test]
+    fn renewal_follows_the_deadline_and_precedes_the_end() {
+        let schedule = Schedule { start_month: Some(1), notice_days: 30 };
+        let renewal = |agreed| schedule.renewal(day("2027-12-31"), day(agreed));
+        assert_eq!(renewal("2027-01-01"), day("2027-12-02"));
+        assert_eq!(renewal("2027-12-20"), day("2027-12-21"));
+        assert_eq!(renewal("2027-12-31"), day("2027-12-31"));
+    }
+
+    #[test]
+    fn a_day_starts_at_midnight_utc() {
+        let start = day("2027-01-01").start();
+        assert_eq!(start, WallTime(1_798_761_600_000));
+        assert_eq!(Day::of(WallTime(start.0 - 1)), day("2026-12-31"));
+    }
+}

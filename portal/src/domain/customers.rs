@@ -1,0 +1,100 @@
+//! Customers and resellers.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use utoipa::ToSchema;
+
+use super::{Filter, List, NameInput, Named, Select, permit};
+use crate::db::Tx;
+use crate::error::{Checks, Result};
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Customer {
+    pub id: i64,
+    pub name: String,
+    pub reference: Option<String>,
+    pub reseller_id: Option<i64>,
+    pub reseller: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct CustomerInput {
+    pub name: String,
+    /// Your customer number.
+    pub reference: Option<String>,
+    /// The reseller sees all of the customer's tickets.
+    pub reseller_id: Option<i64>,
+}
+
+impl Tx {
+    fn select_resellers(&self) -> Select {
+        let visible = self.actor.vendor_or("t.id", self.actor.user.reseller_id.as_slice());
+        Select::new("SELECT * FROM resellers t", &visible)
+    }
+
+    pub(crate) async fn resellers(&mut self, filter: &Filter) -> Result<List<Named>> {
+        self.select_resellers().search("name", filter).page(self, filter).await
+    }
+
+    pub(crate) async fn reseller(&mut self, id: i64) -> Result<Named> {
+        self.select_resellers().get(self, "reseller", id).await
+    }
+
+    pub(crate) async fn save_reseller(
+        &mut self,
+        id: Option<i64>,
+        input: NameInput,
+    ) -> Result<Named> {
+        let id = self.save_name("reseller", id, input).await?;
+        self.reseller(id).await
+    }
+
+    fn select_customers(&self) -> Select {
+        Select::new(
+            "SELECT t.*, r.name AS reseller FROM customers t \
+             LEFT JOIN resellers r ON r.id = t.reseller_id",
+            &self.actor.visible_customers("t.id"),
+        )
+    }
+
+    pub(crate) async fn customers(&mut self, filter: &Filter) -> Result<List<Customer>> {
+        self.select_customers()
+            .and("t.reseller_id = ?", filter.reseller_id)
+            .and("t.reference = ?", &filter.reference)
+            .search("t.name || ' ' || COALESCE(t.reference, '')", filter)
+            .page(self, filter)
+            .await
+    }
+
+    pub(crate) async fn customer(&mut self, id: i64) -> Result<Customer> {
+        self.select_customers().get(self, "customer", id).await
+    }
+
+    pub(crate) async fn save_customer(
+        &mut self,
+        id: Option<i64>,
+        mut input: CustomerInput,
+    ) -> Result<Customer> {
+        permit(self.actor.is_seller(), "the vendor or a reseller")?;
+        let before = match id {
+            Some(id) => Some(self.customer(id).await?),
+            None => None,
+        };
+        let mut checks = Checks::default();
+        checks.line("name", &mut input.name);
+        checks.optional_line("reference", &mut input.reference);
+        checks.finish()?;
+        input.reseller_id = input.reseller_id.or(self.actor.user.reseller_id);
+        if let Some(reseller) = input.reseller_id {
+            self.reseller(reseller).await.map_err(|it| it.at("reseller_id"))?;
+        }
+        let id = self.save("customer", id, json!(input)).await?;
+        if before.is_some_and(|before| before.reseller_id != input.reseller_id) {
+            let sql = "UPDATE tickets SET reseller_id = \
+                       (SELECT reseller_id FROM customers WHERE id = $1) WHERE customer_id = $1";
+            self.execute(sql, json!([id])).await?;
+        }
+        self.customer(id).await
+    }
+}

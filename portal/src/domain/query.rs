@@ -1,0 +1,120 @@
+//! Filters and keyset paging.
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use super::Status;
+use crate::db::Tx;
+use crate::error::{Error, Result};
+
+/// The conditions of a list. Each list uses those that apply to it.
+#[derive(Debug, Clone, Default, Deserialize, ToSchema)]
+pub(crate) struct Filter {
+    /// Search text.
+    pub q: Option<String>,
+    /// The `next` of the previous page.
+    pub after: Option<i64>,
+    #[schema(minimum = 1, maximum = 1000, default = 50)]
+    pub limit: Option<i64>,
+    pub reference: Option<String>,
+    /// Such as `ticket/17`.
+    pub subject: Option<String>,
+    pub customer_id: Option<i64>,
+    pub product_id: Option<i64>,
+    pub reseller_id: Option<i64>,
+    pub group_id: Option<i64>,
+    pub status: Option<Status>,
+}
+
+impl Filter {
+    pub(super) fn search_text(&self) -> Option<&str> {
+        self.q.as_deref().map(str::trim).filter(|text| !text.is_empty())
+    }
+}
+
+/// One page, newest first.
+#[derive(Debug, Serialize)]
+pub(crate) struct List<T> {
+    pub items: Vec<T>,
+    pub next: Option<i64>,
+}
+
+/// A query for the rows that an actor sees. Its main table has the alias `t`.
+pub(super) struct Select {
+    sql: String,
+    args: Vec<Value>,
+}
+
+impl Select {
+    pub(super) fn new(select: &str, visible: &str) -> Self {
+        Self { sql: format!("{select} WHERE ({visible})"), args: Vec::new() }
+    }
+
+    /// Adds a condition in which `?` stands for `value`, unless that is `None`.
+    pub(super) fn and(mut self, condition: &str, value: impl Serialize) -> Self {
+        let value = json!(value);
+        if !value.is_null() {
+            self.args.push(value);
+            let condition = condition.replace('?', &format!("${}", self.args.len()));
+            self.sql.push_str(&format!(" AND ({condition})"));
+        }
+        self
+    }
+
+    pub(super) fn search(self, expression: &str, filter: &Filter) -> Self {
+        self.and(&contains(expression), filter.search_text())
+    }
+
+    pub(super) async fn get<T: DeserializeOwned>(
+        self,
+        tx: &mut Tx,
+        noun: &'static str,
+        id: i64,
+    ) -> Result<T> {
+        let Self { sql, args } = self.and("t.id = ?", id);
+        tx.first(&sql, args.into()).await?.ok_or(Error::NotFound(noun))
+    }
+
+    pub(super) async fn page<T: DeserializeOwned>(
+        self,
+        tx: &mut Tx,
+        filter: &Filter,
+    ) -> Result<List<T>> {
+        let limit = match filter.limit.unwrap_or(50) {
+            limit @ 1..=1000 => limit as usize,
+            _ => return Err(Error::field("limit", "Enter a number from 1 to 1000.")),
+        };
+        if filter.search_text().is_some_and(|text| text.chars().count() > 200) {
+            return Err(Error::field("q", "Use at most 200 characters."));
+        }
+        let Self { sql, args } = self.and("t.id < ?", filter.after);
+        let sql = format!("{sql} ORDER BY t.id DESC LIMIT {}", limit + 1);
+        let mut rows: Vec<Value> = tx.all(&sql, args.into()).await?;
+        let next = rows.get(limit).and_then(|_| rows[limit - 1]["id"].as_i64());
+        rows.truncate(limit);
+        Ok(List { items: serde_json::from_value(rows.into()).map_err(Error::internal)?, next })
+    }
+}
+
+/// An SQL condition: `expression` contains the parameter literally, in any case.
+pub(super) fn contains(expression: &str) -> String {
+    let escaped = "REPLACE(REPLACE(REPLACE(?, '!', '!!'), '%', '!%'), '_', '!_')";
+    format!("LOWER({expression}) LIKE LOWER('%' || {escaped} || '%') ESCAPE '!'")
+}
+
+impl Tx {
+    /// Refuses a value that a row other than `id` has.
+    pub(super) async fn require_unique(
+        &mut self,
+        table: &str,
+        id: Option<i64>,
+        field: &str,
+        value: &str,
+    ) -> Result<()> {
+        let sql = format!("SELECT id FROM {table} WHERE {field} = $1 AND id <> $2");
+        let other = self.number(&sql, json!([value, id.unwrap_or(0)])).await?;
+        other.map_or(Ok(()), |_| Err(Error::field(field, "This is already in use.")))
+    }
+}

@@ -1,0 +1,270 @@
+//! What a ticket sells, and its translation to license terms. Pure.
+
+use common::dates::{parse_date, parse_duration, show_date, show_millis};
+use license::model::{Model, NamedUsers, Station};
+use license::product::{Version, WallTime};
+use license::terms::{Counting, Feature};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use utoipa::ToSchema;
+use vendor::directory::Sold;
+
+use super::{DAY_MS, PeriodEnd, Schedule};
+use crate::error::{Checks, Result, parse};
+
+keywords!(
+    /// What takes a seat.
+    SeatCounting {
+        PerInstance = "per-instance",
+        PerMachine = "per-machine",
+        PerUser = "per-user",
+        PerStation = "per-station",
+        ExclusivePerMachine = "exclusive-per-machine",
+        ExclusivePerUser = "exclusive-per-user",
+        ExclusivePerStation = "exclusive-per-station",
+        Unlimited = "unlimited",
+    }
+);
+
+impl SeatCounting {
+    fn parts(self) -> (Counting, Option<Station>) {
+        match self {
+            Self::PerInstance => (Counting::PerInstance, None),
+            Self::PerMachine => (Counting::PerStation, Some(Station::Machine)),
+            Self::PerUser => (Counting::PerStation, Some(Station::User)),
+            Self::PerStation => (Counting::PerStation, None),
+            Self::ExclusivePerMachine => (Counting::ExclusivePerStation, Some(Station::Machine)),
+            Self::ExclusivePerUser => (Counting::ExclusivePerStation, Some(Station::User)),
+            Self::ExclusivePerStation => (Counting::ExclusivePerStation, None),
+            Self::Unlimited => (Counting::Unlimited, None),
+        }
+    }
+}
+
+macro_rules! optional_terms {
+    ($($(#[doc = $doc:tt])* $name:ident: $kind:ident,)+) => {
+        /// The flags of `trine vendor issue`, and a subscription. Dates are `2027-01-31` or
+        /// RFC 3339; periods are `15m` or `7d`.
+        #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+        #[serde(deny_unknown_fields)]
+        pub(crate) struct Terms {
+            $($(#[doc = $doc])*
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub $name: Option<$kind>,)+
+        }
+    };
+}
+
+optional_terms! {
+    seats: u32,
+    counting: SeatCounting,
+    subscription: PeriodEnd,
+    /// The first month of the fiscal year, 1 to 12.
+    fiscal_start_month: u32,
+    /// The cancellation period: 7 to 300, by default 30.
+    notice_days: u32,
+    /// Counted from the first use.
+    trial_days: u32,
+    activation: String,
+    /// Exclusive.
+    expiration: String,
+    version_max: String,
+    maintenance_until: String,
+    feature_map: u32,
+    text: String,
+    borrow: String,
+    usage_period: String,
+    linger: String,
+    outage_tolerance: String,
+    named_users: u32,
+    devices_per_user: u32,
+    overdraft: u32,
+    /// Starts of emergency mode, with all refills.
+    emergencies: u32,
+    /// Units for pay per use, with all refills.
+    units: u64,
+    /// The production quota, with all refills.
+    devices: u64,
+    /// Marks the production quota as not invoiced.
+    development: bool,
+    /// Whether stations may draw devices to issue offline; by default true.
+    offline_stations: bool,
+}
+
+impl Terms {
+    /// These terms with `changes`, in which null removes a term.
+    pub(super) fn patched(&self, changes: Map<String, Value>) -> Result<Self> {
+        let mut terms = json!(self);
+        for (name, value) in changes {
+            terms[name] = value;
+        }
+        parse(terms)
+    }
+
+    pub(super) fn schedule(&self) -> Option<Schedule> {
+        let start_month = match self.subscription? {
+            PeriodEnd::Anniversary => None,
+            PeriodEnd::CalendarYear => Some(1),
+            PeriodEnd::FiscalYear => self.fiscal_start_month.map(|month| month as i8),
+        };
+        Some(Schedule { start_month, notice_days: self.notice_days.unwrap_or(30).into() })
+    }
+
+    /// Validates the terms, so that a ticket that was sold can also be issued.
+    pub(super) fn sold(&self) -> Result<(Sold, Model)> {
+        let mut checks = Checks::default();
+        self.check_numbers(&mut checks);
+        self.check_combinations(&mut checks);
+        let mut model = Model::default();
+        let mut date = |field, text: &Option<String>| checks.ok(field, parse_date(text.as_ref()?));
+        let activation_ms = date("activation", &self.activation);
+        let expiration_ms = date("expiration", &self.expiration);
+        model.maintenance_until = date("maintenance_until", &self.maintenance_until);
+        let ordered = expiration_ms.is_none_or(|end| activation_ms.unwrap_or(WallTime(0)) < end);
+        checks.require("expiration", ordered, "Enter a date after the activation.");
+
+        let mut period = |field, text: &Option<String>, days: u64| {
+            let period = checks.ok(field, parse_duration(text.as_ref()?))?.as_millis();
+            let fits = (1_000..=u128::from(days * DAY_MS as u64)).contains(&period);
+            checks.require(field, fits, format!("Enter a period from 1s to {days}d."));
+            u64::try_from(period).ok()
+        };
+        let trial = self.trial_days.map(|days| u64::from(days) * DAY_MS as u64);
+        model.trial = trial.is_some();
+        let usage_period = period("usage_period", &self.usage_period, 3_660);
+        model.usage_period_ms = usage_period.into_iter().chain(trial).min();
+        model.borrow_max_ms = period("borrow", &self.borrow, 366);
+        model.linger_ms = period("linger", &self.linger, 30).unwrap_or(0);
+        model.outage_tolerance_ms =
+            period("outage_tolerance", &self.outage_tolerance, 30).unwrap_or(0);
+        let devices = self.devices_per_user.unwrap_or(NamedUsers::DEVICES_DEFAULT);
+        model.named_users = self.named_users.map(|users| NamedUsers { users, devices });
+        model.overdraft = self.overdraft.unwrap_or(0);
+        model.emergencies = self.emergencies.unwrap_or(0);
+        model.units = self.units;
+        let (counting, station) = self.seat_counting().parts();
+        model.station = station;
+
+        let version =
+            self.version_max.as_ref().and_then(|it| checks.ok("version_max", Version::parse(it)));
+        let text = self.text.clone().unwrap_or_default();
+        let fits = text.len() <= Feature::TEXT_MAX && !text.contains(char::is_control);
+        checks.require("text", fits, "Enter one line of at most 1,024 bytes.");
+        checks.finish()?;
+        let sold = Sold {
+            seats: self.seats.unwrap_or(0),
+            counting,
+            activation_ms,
+            expiration_ms,
+            version_max: version.map(|version| version.to_string()),
+            feature_map: self.feature_map.unwrap_or(0),
+            text,
+        };
+        Ok((sold, model))
+    }
+
+    /// Like [`Self::sold`], but a product may leave the number of seats to the sale.
+    pub(super) fn check_as_defaults(&self) -> Result<()> {
+        let seats = self.seats.or((self.seat_counting() != SeatCounting::Unlimited).then_some(1));
+        Self { seats, ..self.clone() }.sold().map(drop)
+    }
+
+    fn seat_counting(&self) -> SeatCounting {
+        self.counting.unwrap_or(match (self.devices, self.seats) {
+            (Some(_), None) => SeatCounting::Unlimited,
+            _ => SeatCounting::PerInstance,
+        })
+    }
+
+    fn check_numbers(&self, checks: &mut Checks) {
+        let seats_max = license::terms::Terms::SEATS_MAX.into();
+        for (field, value, min, max) in [
+            ("seats", self.seats.map(u64::from), 1, seats_max),
+            ("overdraft", self.overdraft.map(u64::from), 0, seats_max),
+            ("fiscal_start_month", self.fiscal_start_month.map(u64::from), 1, 12),
+            ("notice_days", self.notice_days.map(u64::from), 7, 300),
+            ("trial_days", self.trial_days.map(u64::from), 1, 3_660),
+            ("named_users", self.named_users.map(u64::from), 1, 100_000),
+            ("devices_per_user", self.devices_per_user.map(u64::from), 1, 16),
+            ("units", self.units, 1, 10_u64.pow(15)),
+            ("devices", self.devices, 1, 10_000_000),
+        ] {
+            let fits = value.is_none_or(|value| (min..=max).contains(&value));
+            checks.require(field, fits, format!("Enter a number from {min} to {max}."));
+        }
+    }
+
+    fn check_combinations(&self, checks: &mut Checks) {
+        let mut refuse = |field, broken: bool, message| checks.require(field, !broken, message);
+        if self.seat_counting() == SeatCounting::Unlimited {
+            let message = "Leave this out when counting is unlimited.";
+            refuse("seats", self.seats.is_some(), message);
+            refuse("overdraft", self.overdraft > Some(0), message);
+        } else {
+            refuse("seats", self.seats.is_none(), "Enter the number of seats.");
+        }
+        if let Some(end) = self.subscription {
+            let message = "Leave this out for a subscription, which has its own dates.";
+            refuse("activation", self.activation.is_some(), message);
+            refuse("expiration", self.expiration.is_some(), message);
+            refuse("trial_days", self.trial_days.is_some(), message);
+            refuse("usage_period", self.usage_period.is_some(), message);
+            let missing = end == PeriodEnd::FiscalYear && self.fiscal_start_month.is_none();
+            refuse("fiscal_start_month", missing, "Enter the first month of the fiscal year.");
+        }
+        let stray = self.devices_per_user.is_some() && self.named_users.is_none();
+        refuse("devices_per_user", stray, "This applies only to named users.");
+        let stray = self.development == Some(true) && self.devices.is_none();
+        refuse("development", stray, "This applies only to a quota of devices.");
+    }
+
+    /// The terms of a license that `trine vendor issue` sold.
+    pub(crate) fn from_sold(sold: &Sold, model: &Model) -> Self {
+        let positive = |number: u32| (number > 0).then_some(number);
+        let period = |millis: u64| (millis > 0).then(|| show_millis(millis.max(1_000)));
+        let counting = (sold.counting, model.station);
+        let days = model.usage_period_ms.map_or(3_660, |ms| ms.div_ceil(DAY_MS as u64) as u32);
+        let usage_period =
+            model.usage_period_ms.filter(|ms| !model.trial || ms % DAY_MS as u64 != 0);
+        Self {
+            seats: positive(sold.seats),
+            counting: SeatCounting::ALL.iter().copied().find(|it| it.parts() == counting),
+            trial_days: model.trial.then_some(days),
+            activation: sold.activation_ms.map(show_date),
+            expiration: sold.expiration_ms.map(show_date),
+            version_max: sold.version_max.clone(),
+            maintenance_until: model.maintenance_until.map(show_date),
+            feature_map: positive(sold.feature_map),
+            text: Some(sold.text.clone()).filter(|text| !text.is_empty()),
+            borrow: model.borrow_max_ms.and_then(period),
+            usage_period: usage_period.and_then(period),
+            linger: period(model.linger_ms),
+            outage_tolerance: period(model.outage_tolerance_ms),
+            named_users: model.named_users.map(|named| named.users),
+            devices_per_user: model.named_users.map(|named| named.devices),
+            overdraft: positive(model.overdraft),
+            emergencies: positive(model.emergencies),
+            units: model.units,
+            ..Self::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_license_term_survives_the_translation() {
+        let terms: Terms = parse(json!({
+            "seats": 5, "counting": "exclusive-per-user", "trial_days": 1, "usage_period": "4h",
+            "activation": "2027-01-01T00:00:00Z", "expiration": "2028-01-01T12:00:00Z",
+            "version_max": "3.1", "maintenance_until": "2027-06-01T00:00:00Z", "feature_map": 9,
+            "text": "gold", "borrow": "7d", "linger": "15m", "outage_tolerance": "2h",
+            "named_users": 8, "devices_per_user": 2, "overdraft": 3, "emergencies": 1, "units": 70,
+        }))
+        .unwrap();
+        let (sold, model) = terms.sold().unwrap();
+        assert_eq!(Terms::from_sold(&sold, &model), terms);
+    }
+}

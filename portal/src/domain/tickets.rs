@@ -1,0 +1,243 @@
+//! Selling, finding and assigning tickets. One ticket is one license.
+
+use common::dates::show_date;
+use license::model::Model;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use utoipa::ToSchema;
+use vendor::directory::Sold;
+
+use super::{Day, Filter, List, Right, Select, Terms, contains};
+use crate::db::Tx;
+use crate::error::{Checks, Error, Result};
+
+keywords!(
+    /// A canceled subscription is valid until its end, and then expired.
+    Status { Active = "active", Canceled = "canceled", Expired = "expired", Revoked = "revoked" }
+);
+
+keywords!(
+    /// Whether a license was issued, and whether the cluster's receipt has confirmed it.
+    Delivery { Open = "open", Issued = "issued", Confirmed = "confirmed" }
+);
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Ticket {
+    pub id: i64,
+    /// The secret that redeems the ticket.
+    pub code: String,
+    pub product_id: i64,
+    pub product: String,
+    pub product_code: u32,
+    pub item: String,
+    pub product_group_id: i64,
+    pub customer_id: i64,
+    pub customer: String,
+    pub reseller_id: Option<i64>,
+    pub reseller: Option<String>,
+    pub user_id: Option<i64>,
+    pub user: Option<String>,
+    pub group_id: Option<i64>,
+    pub group: Option<String>,
+    pub admins_only: bool,
+    pub reference: Option<String>,
+    pub terms: Terms,
+    pub status: Status,
+    pub delivery: Delivery,
+    pub cluster: Option<String>,
+    pub created_at: String,
+    pub starts_on: Day,
+    /// The last day of a subscription, as renewed so far.
+    pub ends_on: Option<Day>,
+    /// The last day on which canceling prevents the next renewal.
+    pub cancel_by: Option<Day>,
+    pub canceled_on: Option<Day>,
+    pub revoked_on: Option<Day>,
+    /// The day on which it renews or expires.
+    pub due_on: Option<Day>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct TicketInput {
+    pub product_id: i64,
+    pub customer_id: i64,
+    pub user_id: Option<i64>,
+    pub group_id: Option<i64>,
+    /// Hides the ticket from the group's ordinary members.
+    #[serde(default)]
+    pub admins_only: bool,
+    /// Your order number.
+    pub reference: Option<String>,
+    /// The first day; by default today. Renewals since a past day are recorded at once.
+    pub starts_on: Option<Day>,
+    /// Changes to the product's defaults. Null removes a term.
+    #[serde(default)]
+    #[schema(value_type = Terms)]
+    pub terms: Map<String, Value>,
+}
+
+/// A person or a group. The customer's administrators see the ticket in any case.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Assignment {
+    pub user_id: Option<i64>,
+    pub group_id: Option<i64>,
+    /// Hides the ticket from the group's ordinary members.
+    #[serde(default)]
+    pub admins_only: bool,
+}
+
+impl Ticket {
+    /// The present terms of its license, apart from revocation and devices.
+    pub(crate) fn sold(&self) -> Result<(Sold, Model)> {
+        let (mut sold, model) = self.terms.sold()?;
+        // Only a later start enters the license: a cluster's date may lag behind the portal's.
+        if show_date(self.starts_on.start()) > self.created_at {
+            sold.activation_ms = sold.activation_ms.max(Some(self.starts_on.start()));
+        }
+        sold.expiration_ms = self.ends_on.map(|end| end.plus(1).start()).or(sold.expiration_ms);
+        Ok((sold, model))
+    }
+}
+
+impl Tx {
+    fn select_tickets(&self) -> Select {
+        // Subqueries, unlike joins, leave the planner no way but an index of tickets.
+        Select::new(
+            r#"SELECT t.*,
+            (SELECT name FROM products WHERE id = t.product_id) AS product,
+            (SELECT code FROM products WHERE id = t.product_id) AS product_code,
+            (SELECT item FROM products WHERE id = t.product_id) AS item,
+            (SELECT product_group_id FROM products WHERE id = t.product_id) AS product_group_id,
+            (SELECT name FROM customers WHERE id = t.customer_id) AS customer,
+            (SELECT name FROM resellers WHERE id = t.reseller_id) AS reseller,
+            (SELECT email FROM users WHERE id = t.user_id) AS "user",
+            (SELECT name FROM customer_groups WHERE id = t.group_id) AS "group"
+            FROM tickets t"#,
+            &self.actor.visible_tickets(),
+        )
+    }
+
+    /// The search text is a whole code, a whole reference, or part of a customer's name.
+    pub(crate) async fn tickets(&mut self, filter: &Filter) -> Result<List<Ticket>> {
+        let by_code = match filter.search_text() {
+            Some(text) => self.ticket_id(text).await?,
+            None => None,
+        };
+        let search = format!(
+            "t.id IN (SELECT id FROM tickets WHERE reference = ? UNION ALL \
+             SELECT id FROM tickets WHERE customer_id IN (SELECT id FROM customers WHERE {}))",
+            contains("name")
+        );
+        self.select_tickets()
+            .and("t.id = ?", by_code)
+            .and(&search, filter.search_text().filter(|_| by_code.is_none()))
+            .and("t.customer_id = ?", filter.customer_id)
+            .and("t.product_id = ?", filter.product_id)
+            .and("t.reseller_id = ?", filter.reseller_id)
+            .and("t.group_id = ?", filter.group_id)
+            .and("t.reference = ?", &filter.reference)
+            .and("t.status = ?", filter.status)
+            .page(self, filter)
+            .await
+    }
+
+    pub(crate) async fn ticket(&mut self, id: i64) -> Result<Ticket> {
+        self.select_tickets().get(self, "ticket", id).await
+    }
+
+    pub(crate) async fn ticket_by_code(&mut self, code: &str) -> Result<Ticket> {
+        let id = self.ticket_id(code).await?.ok_or(Error::NotFound("ticket"))?;
+        self.ticket(id).await
+    }
+
+    async fn ticket_id(&mut self, code: &str) -> Result<Option<i64>> {
+        self.number("SELECT id FROM tickets WHERE code = $1", json!([normal_code(code)])).await
+    }
+
+    pub(crate) async fn create_ticket(&mut self, mut input: TicketInput) -> Result<Ticket> {
+        if self.actor.user.may_create.is_empty() {
+            super::permit(self.actor.is_admin(), "the right to create tickets")?;
+        }
+        let product = self.product(input.product_id).await.map_err(|it| it.at("product_id"))?;
+        self.actor.require_right(Right::Create, product.product_group_id)?;
+        let mut checks = Checks::default();
+        checks.require("product_id", !product.archived, "This product is archived.");
+        checks.optional_line("reference", &mut input.reference);
+        let (today, start) = (self.today(), input.starts_on.unwrap_or(self.today()));
+        let near = (today.plus(-3_660)..=today.plus(3_660)).contains(&start);
+        checks.require("starts_on", near, "Enter a date within ten years of today.");
+        checks.finish()?;
+        if !self.actor.is_manager() {
+            (input.user_id, input.group_id) = (Some(self.actor.user.id), None);
+        }
+        let terms = product.defaults.patched(input.terms.clone()).map_err(|it| it.at("terms"))?;
+        self.check_sale(&product, &terms, None, start).map_err(|it| it.at("terms"))?;
+        self.insert_ticket(input, terms).await
+    }
+
+    /// Records a license that was sold without the portal.
+    pub(crate) async fn import_ticket(
+        &mut self,
+        product_id: i64,
+        customer_id: i64,
+        terms: Terms,
+    ) -> Result<Ticket> {
+        self.actor.require_admin()?;
+        self.insert_ticket(TicketInput { product_id, customer_id, ..Default::default() }, terms)
+            .await
+    }
+
+    async fn insert_ticket(&mut self, input: TicketInput, terms: Terms) -> Result<Ticket> {
+        let customer = self.customer(input.customer_id).await.map_err(|it| it.at("customer_id"))?;
+        let TicketInput { user_id, group_id, admins_only, .. } = input;
+        self.check_assignment(customer.id, &Assignment { user_id, group_id, admins_only }).await?;
+        let mut row = json!(input);
+        row["terms"] = json!(terms);
+        row["reseller_id"] = json!(customer.reseller_id);
+        row["starts_on"] = json!(input.starts_on.unwrap_or(self.today()));
+        let detail = row.clone();
+        row["code"] = new_code()?.into();
+        row["created_at"] = show_date(self.now).into();
+        let id = self.insert("tickets", row).await?;
+        self.audit("ticket.create", id, detail).await?;
+        let ticket = self.ticket(id).await?;
+        self.start_ticket(ticket).await
+    }
+
+    pub(crate) async fn assign_ticket(&mut self, id: i64, to: Assignment) -> Result<Ticket> {
+        let ticket = self.ticket(id).await?;
+        self.actor.require_manager()?;
+        self.check_assignment(ticket.customer_id, &to).await?;
+        self.update("tickets", id, json!(to)).await?;
+        self.audit("ticket.assign", id, json!(to)).await?;
+        self.ticket(id).await
+    }
+
+    async fn check_assignment(&mut self, customer: i64, to: &Assignment) -> Result<()> {
+        if to.user_id.is_some() && to.group_id.is_some() {
+            return Err(Error::field("group_id", "Choose a person or a group, not both."));
+        }
+        if to.admins_only && to.group_id.is_none() {
+            return Err(Error::field("admins_only", "This applies only to a group."));
+        }
+        self.require_of_customer("users", "user_id", to.user_id, customer).await?;
+        self.require_of_customer("customer_groups", "group_id", to.group_id, customer).await
+    }
+}
+
+/// 125 random bits in Crockford's base 32.
+fn new_code() -> Result<String> {
+    let mut random = [0; 25];
+    getrandom::fill(&mut random).map_err(Error::internal)?;
+    let symbols = random.map(|byte| b"0123456789ABCDEFGHJKMNPQRSTVWXYZ"[usize::from(byte % 32)]);
+    Ok(normal_code(&String::from_utf8_lossy(&symbols)))
+}
+
+/// Groups of five, whatever the case, separators and look-alike letters of `typed`.
+fn normal_code(typed: &str) -> String {
+    let typed = typed.to_ascii_uppercase().replace('O', "0").replace(['I', 'L'], "1");
+    let symbols: Vec<_> = typed.chars().filter(char::is_ascii_alphanumeric).take(26).collect();
+    symbols.chunks(5).map(String::from_iter).collect::<Vec<_>>().join("-")
+}

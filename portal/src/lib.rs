@@ -1,1 +1,0 @@
-//! The vendor's portal: tickets, subscriptions, renewal and billing.

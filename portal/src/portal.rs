@@ -1,0 +1,96 @@
+//! The state that all requests share, and the work that time triggers.
+
+use std::convert::Infallible;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{ConnectInfo, FromRequestParts};
+use axum::http::HeaderMap;
+use axum::http::request::Parts;
+use common::failure::Failure;
+use ipnet::IpNet;
+use license::product::WallTime;
+use tokio::sync::Semaphore;
+
+use crate::db::{Database, Tx};
+use crate::domain::Actor;
+use crate::error::{Error, Result};
+pub(crate) use crate::limiter::Client;
+use crate::limiter::Limiter;
+
+/// The process's one wall clock.
+pub(crate) fn now() -> WallTime {
+    WallTime(jiff::Timestamp::now().as_millisecond())
+}
+
+#[derive(Clone)]
+pub(crate) struct Portal {
+    pub db: Database,
+    pub proxies: Arc<[IpNet]>,
+    /// Unknown ticket codes.
+    pub guesses: Arc<Limiter>,
+    /// Wrong passwords.
+    pub logins: Arc<Limiter>,
+    /// Bounds the memory and processors that password hashing takes.
+    pub hashing: Arc<Semaphore>,
+}
+
+impl Portal {
+    pub(crate) async fn open(dir: &Path, url: Option<&str>) -> Result<Self, Failure> {
+        Ok(Self {
+            db: Database::open(dir, url).await?,
+            proxies: Arc::default(),
+            guesses: Arc::default(),
+            logins: Arc::default(),
+            hashing: Semaphore::new(2).into(),
+        })
+    }
+
+    /// Begins a transaction that reads one snapshot.
+    pub(crate) async fn read(&self, actor: &Actor) -> Result<Tx> {
+        Ok(Tx::new(self.db.read().await?, actor.clone(), now()))
+    }
+
+    /// Begins a transaction that excludes all other writers. Do not hold two transactions.
+    pub(crate) async fn write(&self, actor: &Actor) -> Result<Tx> {
+        Ok(Tx::new(self.db.write().await?, actor.clone(), now()))
+    }
+
+    pub(crate) fn client(&self, peer: IpAddr, headers: &HeaderMap) -> Client {
+        Client::behind(&self.proxies, peer, headers)
+    }
+
+    /// Renews and expires all due tickets, in batches so that other writers get a turn.
+    pub(crate) async fn run_due_work(&self) -> Result<()> {
+        loop {
+            let mut tx = self.write(&Actor::portal()).await?;
+            let tickets = tx.advance_due_tickets().await?;
+            crate::api::idempotency::expire(&mut tx).await?;
+            tx.commit().await?;
+            if tickets == 0 {
+                return Ok(());
+            }
+            tracing::info!(tickets, "renewed or expired tickets");
+        }
+    }
+
+    pub(crate) async fn keep_running_due_work(&self) -> Infallible {
+        loop {
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            // A failure is already logged, and the next round retries.
+            let _ = self.run_due_work().await;
+        }
+    }
+}
+
+impl FromRequestParts<Portal> for Client {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, portal: &Portal) -> Result<Self> {
+        let peer = parts.extensions.get::<ConnectInfo<SocketAddr>>();
+        let peer = peer.ok_or_else(|| Error::internal("the request has no peer address"))?;
+        Ok(portal.client(peer.ip(), &parts.headers))
+    }
+}
