@@ -1,6 +1,6 @@
 //! Who acts, what they may do and what they see.
 
-use super::User;
+use super::{User, among};
 use crate::error::{Error, Result};
 
 keywords!(Role {
@@ -141,8 +141,7 @@ impl Actor {
 
     /// An SQL condition: the vendor sees all rows, and others those with one of `ids`.
     pub(super) fn vendor_or(&self, column: &str, ids: &[i64]) -> String {
-        let ids = ids.iter().fold("0".to_owned(), |list, id| format!("{list}, {id}"));
-        if self.is_vendor() { "TRUE".into() } else { format!("{column} IN ({ids})") }
+        if self.is_vendor() { "TRUE".into() } else { among(column, ids.iter().copied()) }
     }
 }
 

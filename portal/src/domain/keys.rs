@@ -58,6 +58,11 @@ impl Tx {
         Select::new(SELECT, "TRUE").search("t.name", filter).page(self, filter).await
     }
 
+    pub(crate) async fn key(&mut self, id: i64) -> Result<Key> {
+        self.actor.require_admin()?;
+        Select::new(SELECT, "TRUE").get(self, "key", id).await
+    }
+
     pub(crate) async fn create_key(&mut self, mut input: KeyInput) -> Result<NewKey> {
         self.actor.require_admin()?;
         let user = *input.user_id.get_or_insert(self.actor.user.id);
@@ -76,8 +81,7 @@ impl Tx {
     }
 
     pub(crate) async fn delete_key(&mut self, id: i64) -> Result<()> {
-        self.actor.require_admin()?;
-        let key: Key = Select::new(SELECT, "TRUE").get(self, "key", id).await?;
+        let key = self.key(id).await?;
         self.execute("DELETE FROM api_keys WHERE id = $1", json!([id])).await?;
         self.audit("key.delete", id, json!({"name": key.name})).await
     }

@@ -63,8 +63,15 @@ impl Select {
         self
     }
 
+    pub(super) fn among(self, column: &str, ids: impl Iterator<Item = i64>) -> Self {
+        Self { sql: format!("{} AND {}", self.sql, among(column, ids)), ..self }
+    }
+
+    /// Requires `expression` to contain the search text literally, in any case.
     pub(super) fn search(self, expression: &str, filter: &Filter) -> Self {
-        self.and(&contains(expression), filter.search_text())
+        let escape = |text: &str| text.replace('!', "!!").replace('%', "!%").replace('_', "!_");
+        let pattern = filter.search_text().map(|text| format!("%{}%", escape(text)));
+        self.and(&format!("LOWER({expression}) LIKE LOWER(?) ESCAPE '!'"), pattern)
     }
 
     pub(super) async fn get<T: DeserializeOwned>(
@@ -98,10 +105,10 @@ impl Select {
     }
 }
 
-/// An SQL condition: `expression` contains the parameter literally, in any case.
-pub(super) fn contains(expression: &str) -> String {
-    let escaped = "REPLACE(REPLACE(REPLACE(?, '!', '!!'), '%', '!%'), '_', '!_')";
-    format!("LOWER({expression}) LIKE LOWER('%' || {escaped} || '%') ESCAPE '!'")
+/// An SQL condition: `column` is one of `ids`. No row has the id 0.
+pub(super) fn among(column: &str, ids: impl Iterator<Item = i64>) -> String {
+    let list = ids.map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
+    format!("{column} IN ({})", if list.is_empty() { "0" } else { &list })
 }
 
 impl Tx {

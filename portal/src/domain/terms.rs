@@ -170,10 +170,7 @@ impl Terms {
     }
 
     fn seat_counting(&self) -> SeatCounting {
-        self.counting.unwrap_or(match (self.devices, self.seats) {
-            (Some(_), None) => SeatCounting::Unlimited,
-            _ => SeatCounting::PerInstance,
-        })
+        self.counting.unwrap_or(SeatCounting::PerInstance)
     }
 
     fn check_numbers(&self, checks: &mut Checks) {
@@ -200,7 +197,7 @@ impl Terms {
             let message = "Leave this out when counting is unlimited.";
             refuse("seats", self.seats.is_some(), message);
             refuse("overdraft", self.overdraft > Some(0), message);
-        } else {
+        } else if self.devices.is_none() {
             refuse("seats", self.seats.is_none(), "Enter the number of seats.");
         }
         if let Some(end) = self.subscription {

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 use vendor::directory::Sold;
 
-use super::{Day, Filter, List, Right, Select, Terms, contains};
+use super::{Day, Filter, List, Right, Select, Terms};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 
@@ -119,26 +119,47 @@ impl Tx {
         )
     }
 
-    /// The search text is a whole code, a whole reference, or part of a customer's name.
+    /// Tickets with this code, or else this reference, or else this in their customer's name.
+    async fn search_tickets(&mut self, text: Option<&str>) -> Result<Select> {
+        let select = self.select_tickets();
+        let Some(text) = text else { return Ok(select) };
+        if let Some(id) = self.ticket_id(text).await? {
+            return Ok(select.and("t.id = ?", id));
+        }
+        let visible = self.actor.visible_tickets();
+        let sql = format!("SELECT id FROM tickets t WHERE reference = $1 AND {visible} LIMIT 1");
+        if self.number(&sql, json!([text])).await?.is_some() {
+            return Ok(select.and("t.reference = ?", text));
+        }
+        let few = Filter { q: Some(text.into()), limit: Some(20), ..Filter::default() };
+        let customers = self.customers(&few).await?;
+        Ok(if customers.next.is_none() {
+            select.among("t.customer_id", customers.items.iter().map(|it| it.id))
+        } else {
+            // With many customers, reading the newest tickets beats sorting all of theirs.
+            let name = "(SELECT c.name || ' ' || COALESCE(c.reference, '') FROM customers c \
+                        WHERE c.id = t.customer_id)";
+            select.search(name, &few)
+        })
+    }
+
     pub(crate) async fn tickets(&mut self, filter: &Filter) -> Result<List<Ticket>> {
-        let by_code = match filter.search_text() {
-            Some(text) => self.ticket_id(text).await?,
-            None => None,
+        // SQLite has no statistics, and must not prefer these two indexes to a narrower one.
+        let ids = filter.customer_id.or(filter.reseller_id).or(filter.group_id);
+        let text = filter.search_text().or(filter.reference.as_deref());
+        let (status, product) = if self.actor.is_vendor() && ids.is_none() && text.is_none() {
+            ("t.status = ?", "t.product_id = ?")
+        } else {
+            ("t.status || '' = ?", "t.product_id + 0 = ?")
         };
-        let search = format!(
-            "t.id IN (SELECT id FROM tickets WHERE reference = ? UNION ALL \
-             SELECT id FROM tickets WHERE customer_id IN (SELECT id FROM customers WHERE {}))",
-            contains("name")
-        );
-        self.select_tickets()
-            .and("t.id = ?", by_code)
-            .and(&search, filter.search_text().filter(|_| by_code.is_none()))
+        self.search_tickets(filter.search_text())
+            .await?
             .and("t.customer_id = ?", filter.customer_id)
-            .and("t.product_id = ?", filter.product_id)
+            .and(product, filter.product_id)
             .and("t.reseller_id = ?", filter.reseller_id)
             .and("t.group_id = ?", filter.group_id)
             .and("t.reference = ?", &filter.reference)
-            .and("t.status = ?", filter.status)
+            .and(status, filter.status)
             .page(self, filter)
             .await
     }

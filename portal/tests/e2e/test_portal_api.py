@@ -247,7 +247,7 @@ def test_paging_is_stable_and_search_is_literal(api):
     second = api.get("tickets", customer_id=customer["id"], limit=2, after=first["next"])
     assert (first["items"] + second["items"], second["next"]) == (tickets, None)
     for text in ("0003", tickets[0]["code"].lower().replace("-", " ")):
-        assert tickets[0] in api.get("tickets", q=text)["items"]
+        assert api.get("tickets", q=text)["items"] == tickets[:1]
     assert len(ids(api.get("tickets", q="o'brien"))) == 5
     assert ids(api.get("customers", q="%")) == [customer["id"]]
     assert ids(api.get("customers", q="\0")) == []
