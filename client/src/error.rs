@@ -231,6 +231,16 @@ reasons! {
     EmergencyRefused "EMERGENCY_REFUSED",
     /// The license carries no content key.
     NoContentKey "NO_CONTENT_KEY",
+    /// Too few devices are left in the quota.
+    DevicesExhausted "DEVICES_EXHAUSTED",
+    /// The product has no device quota of this kind.
+    NoDeviceQuota "NO_DEVICE_QUOTA",
+    /// The device is on the deny list.
+    DeviceDenied "DEVICE_DENIED",
+    /// No operator has allowed this application to license the product's devices.
+    LineNotAllowed "LINE_NOT_ALLOWED",
+    /// A draw, reconciliation or device report is refused; the message says why.
+    DeviceRefused "DEVICE_REFUSED",
 }
 
 impl Reason {

@@ -3,6 +3,7 @@
 //! Answered by the leader; others name it and are followed there. What a
 //! single node says of itself is asked [`at`](Operator::at) that node.
 
+mod devices;
 mod entitlements;
 mod policy;
 mod reports;

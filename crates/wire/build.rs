@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "trine/peer/v2/witness.proto",
         "trine/peer/v2/reporter.proto",
         "trine/v2/reports.proto",
+        "trine/v2/devices.proto",
     ];
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(files, ["proto"])?;

@@ -36,7 +36,7 @@ use axum::{Router, middleware};
 use error::No;
 use json::Calls;
 use ledger::command::{Outcome, Reply};
-use roles::SEAT_REQUEST_BYTES;
+use roles::{DEVICE_REQUEST_BYTES, SEAT_REQUEST_BYTES};
 use seats::Seats;
 use tokio::sync::Semaphore;
 use tonic::{Request, Status};
@@ -44,6 +44,8 @@ use wire::v1::cluster_server::ClusterServer;
 use wire::v1::licensing_server::LicensingServer;
 use wire::v2::catalog_server::CatalogServer;
 use wire::v2::cluster_server::ClusterServer as ClusterServerV2;
+use wire::v2::device_admin_server::DeviceAdminServer;
+use wire::v2::devices_server::DevicesServer;
 use wire::v2::entitlements_server::EntitlementsServer;
 use wire::v2::reports_server::ReportsServer;
 
@@ -120,6 +122,7 @@ pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
     });
     // There may be thousands of these at once, each with as much of its message as has come.
     let seat_bytes_max = bytes_max.min(SEAT_REQUEST_BYTES as usize);
+    let devices = cluster::devices::Devices { cluster: cluster.clone(), prover: prover.clone() };
     let checkout = checkout::Checkout { seats: seats.clone(), prover };
     let licensing_v2 = wire::v2::licensing_server::LicensingServer::new(checkout.clone());
     let routes = discovery::routes(service.clone(), seat_bytes_max)
@@ -134,6 +137,11 @@ pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
         .add_service(
             ClusterServerV2::from_arc(cluster.clone()).max_decoding_message_size(bytes_max),
         )
+        .add_service(
+            DevicesServer::new(devices.clone())
+                .max_decoding_message_size(bytes_max.min(DEVICE_REQUEST_BYTES as usize)),
+        )
+        .add_service(DeviceAdminServer::new(devices).max_decoding_message_size(bytes_max))
         .add_service(cluster::policy::service(cluster.clone()))
         .add_service(ReportsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(ClusterServer::from_arc(cluster).max_decoding_message_size(bytes_max))

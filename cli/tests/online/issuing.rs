@@ -49,7 +49,7 @@ fn an_update_keeps_the_model_and_adds_to_its_totals() {
         "station": "user", "borrow_max_ms": 604_800_000, "units": 100,
         "named_users": {"users": 9, "devices": 3}, "usage_period_ms": 864_000_000, "trial": true,
         "maintenance_until": null, "linger_ms": 60_000, "overdraft": 2,
-        "outage_tolerance_ms": 3_600_000, "emergencies": 1,
+        "outage_tolerance_ms": 3_600_000, "emergencies": 1, "devices": null,
     });
     assert_eq!(vendor.issue("CAD-Pro", &terms.concat())["model"], model);
 

@@ -23,6 +23,7 @@ pub fn counting_name(counting: Counting, model: &Model) -> &'static str {
 pub fn model_facts(model: &Model) -> Vec<(&'static str, String)> {
     let period = |millis: u64| (millis > 0).then(|| show_millis(millis));
     let number = |number: u32| (number > 0).then(|| number.to_string());
+    let yes_no = |yes: bool| if yes { "yes" } else { "no" }.to_owned();
     let facts = [
         ("longest borrowing", model.borrow_max_ms.map(show_millis)),
         ("units sold in all", model.units.map(|units| units.to_string())),
@@ -35,6 +36,9 @@ pub fn model_facts(model: &Model) -> Vec<(&'static str, String)> {
         ("overdraft", number(model.overdraft)),
         ("outage tolerance", period(model.outage_tolerance_ms)),
         ("emergency starts", number(model.emergencies)),
+        ("devices sold in all", model.devices.map(|quota| quota.total.to_string())),
+        ("development devices", model.devices.map(|quota| yes_no(quota.development))),
+        ("offline stations", model.devices.map(|quota| yes_no(quota.stations))),
     ];
     facts.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
 }

@@ -3,6 +3,7 @@
 //! These types are the log format: a rule never changes under an old command,
 //! so a changed rule is a new variant at the end (S22).
 
+mod devices;
 mod firm;
 mod options;
 mod replace;
@@ -12,6 +13,7 @@ mod trust;
 
 use std::fmt;
 
+pub use devices::{DeviceCommand, DeviceItem, DeviceOrder, DeviceRefusal};
 pub use firm::{FirmRefusal, RemoveLicense, RotateRoot};
 use license::build::Level;
 use license::container::SignedHeartbeat;
@@ -163,6 +165,8 @@ pub enum Command {
     RemoveNamedUser(NamedUser),
     /// Records what an operator changed.
     RecordAction(Action),
+    /// Changes a device quota.
+    Device(Box<DeviceCommand>),
 }
 
 /// Who forms the cluster, and whom it trusts.

@@ -205,6 +205,7 @@ impl Ledger {
             Command::StartEmergency(body) => return done(self.start_emergency(body, entry)),
             Command::AddNamedUser(body) => return done(self.add_named_user(body, entry)),
             Command::RemoveNamedUser(body) => return done(self.remove_named_user(body, entry)),
+            Command::Device(body) => return done(self.change_devices(body, entry)),
             Command::RecordAction(body) => {
                 self.record_action(body, entry);
                 return Outcome::Done;

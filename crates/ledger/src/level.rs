@@ -28,7 +28,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     (Level::LOWEST, "all that Trine 0.1 does"),
     (
         Level::TWO,
-        "grant proofs, protected content, firms bound to their vendor root, license removal, seat counts, license models, and site policy",
+        "grant proofs, protected content, firms bound to their vendor root, license removal, seat counts, license models, device quotas, and site policy",
     ),
 ];
 
@@ -76,6 +76,7 @@ impl Command {
             | Self::StartEmergency(_)
             | Self::AddNamedUser(_)
             | Self::RemoveNamedUser(_)
+            | Self::Device(_)
             | Self::RecordAction(_) => Level::TWO,
         }
     }

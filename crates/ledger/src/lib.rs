@@ -10,6 +10,7 @@ mod auth;
 mod bound;
 pub mod cluster;
 pub mod command;
+pub mod devices;
 pub mod event;
 mod ledger;
 pub mod level;

@@ -11,6 +11,9 @@
 //! | large waiters of one product that hold seats back | the first 64 | the others wait for their turn |
 //! | ids of unit consumptions | 24 h, the latest 1,000,000 | the id may be used again |
 //! | named users removed from a license in 30 days | as many as it has, at least 3 | `TooManyRemovals` |
+//! | denied devices; applications allowed to license devices | 100,000; 10,000 | `TableFull` |
+//! | draws on one device quota | 65,535 | `TableFull` |
+//! | reports of one device quota | the latest 10,000 | `UnknownReport` |
 //! | licenses | 64 | `LedgerFull` |
 //! | removed licenses | 1,024 | `TableFull` |
 //! | pairs of a firm and a vendor root | 4,096 | `TableFull` |
@@ -71,6 +74,12 @@ pub const CONSUMPTION_MEMORY_MILLIS: u64 = 24 * 60 * 60 * 1_000;
 pub const NAMED_REMOVALS_MILLIS: u64 = 30 * 24 * 60 * 60 * 1_000;
 /// Removals in that window that even the smallest license allows.
 pub const NAMED_REMOVALS_MIN: u32 = 3;
+/// Ids on the deny lists of all products.
+pub const DENIED_DEVICES_MAX: u64 = 100_000;
+/// Pairs of a product and an application that may license its devices.
+pub const LINES_MAX: u64 = 10_000;
+/// Device reports of one license that can be signed again.
+pub const DEVICE_REPORTS_KEPT: u32 = 10_000;
 /// Operator actions kept in the ledger.
 pub const ACTIONS_KEPT: u64 = 1_000;
 /// Live leases up to which each part of the history begins by restating them.

@@ -28,6 +28,12 @@ pub(crate) enum Statement {
     ClockReset,
     /// A container asks the cluster CA for a certificate.
     Enrollment,
+    /// A firm states a device quota.
+    DeviceQuota,
+    /// A station licenses a device.
+    Device,
+    /// A station returns the rest of its draw.
+    DrawClosed,
 }
 
 impl Statement {
@@ -40,6 +46,9 @@ impl Statement {
             Self::Heartbeat => b"trine heartbeat v1\0",
             Self::ClockReset => b"trine clock reset v1\0",
             Self::Enrollment => b"trine enrollment v1\0",
+            Self::DeviceQuota => b"trine device quota v1\0",
+            Self::Device => b"trine device station v1\0",
+            Self::DrawClosed => b"trine device close v1\0",
         }
     }
 
@@ -154,6 +163,16 @@ impl<'de> Deserialize<'de> for PublicKey {
 pub struct Signature(pub(crate) Bytes<64>);
 
 impl Signature {
+    /// Wraps r and s without checking them.
+    pub fn from_bytes(bytes: [u8; 64]) -> Self {
+        Self(Bytes(bytes))
+    }
+
+    /// r, then s.
+    pub fn to_bytes(&self) -> [u8; 64] {
+        self.0.0
+    }
+
     /// Signs one statement. Deterministic (RFC 6979), so it needs no randomness.
     pub(crate) fn make(secret: &SigningKey, statement: Statement, body: &[u8]) -> Self {
         let signature: p256::ecdsa::Signature = secret.sign(&statement.message(body));

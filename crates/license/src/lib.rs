@@ -11,6 +11,7 @@ pub mod bundle;
 pub mod codec;
 pub mod container;
 pub mod content;
+pub mod device;
 pub mod enrollment;
 mod frost;
 pub mod hostseal;

@@ -41,6 +41,24 @@ pub struct Model {
     pub outage_tolerance_ms: u64,
     /// How often emergency mode may be started, summed over all updates.
     pub emergencies: u32,
+    /// Devices that a production line may license.
+    pub devices: Option<DeviceQuota>,
+}
+
+/// The devices that a license sells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeviceQuota {
+    /// Devices sold, summed over all updates, so that a refill cannot count twice.
+    pub total: u32,
+    /// The devices are marked, and not invoiced. An update cannot change this.
+    pub development: bool,
+    /// Stations may draw devices in advance and license them offline.
+    pub stations: bool,
+}
+
+impl DeviceQuota {
+    /// The most devices that one license can sell.
+    pub const TOTAL_MAX: u32 = 10_000_000;
 }
 
 /// What shares a seat under per-station counting.
@@ -110,6 +128,10 @@ impl Model {
                 !self.trial || self.usage_period_ms.is_some() || terms.expiration.is_some(),
                 "a trial needs a usage period or an expiration",
             ),
+            (
+                self.devices.is_none_or(|it| (1..=DeviceQuota::TOTAL_MAX).contains(&it.total)),
+                "the devices of one license must add up to between 1 and 10,000,000",
+            ),
             (self.linger_ms <= 30 * DAY_MS, "linger must be at most 30 days"),
             (self.overdraft <= Terms::SEATS_MAX, "the overdraft must be at most 1,000,000 seats"),
             (
@@ -160,7 +182,7 @@ impl Terms {
         self.set_extension(SPELLING_TAG, (spelling != self.name.as_str()).then(|| spelling.into()));
     }
 
-    fn extension(&self, tag: u16) -> Option<&[u8]> {
+    pub(crate) fn extension(&self, tag: u16) -> Option<&[u8]> {
         self.extensions.iter().find(|term| term.tag == tag).map(|term| term.value.as_slice())
     }
 

@@ -6,7 +6,7 @@
 //! One signature covers a [`Batch`] of claims through the root of a Merkle tree.
 //! `docs/reference/proof-format.md` specifies the bytes.
 
-mod merkle;
+pub(crate) mod merkle;
 
 use std::collections::VecDeque;
 

@@ -6,12 +6,15 @@
 //! A file holds one or more reports back to back. Each is [`MAGIC`], then the package, the
 //! [`Statement`] and the signature in postcard encoding.
 
+mod devices;
 mod series;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+pub use self::devices::{DeviceCounts, Devices, DrawCounts};
 pub use self::series::{Finding, Issue, check_series};
+use crate::device::GroupSignature;
 use crate::key::{self, Bytes};
 use crate::package::{License, Package, PackageRefusal};
 use crate::product::WallTime;
@@ -51,6 +54,8 @@ pub struct Statement {
 pub enum Body {
     /// The use of seats and units.
     Usage(Usage),
+    /// The use of a device quota.
+    Devices(Devices),
 }
 
 impl Body {
@@ -58,6 +63,7 @@ impl Body {
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Usage(_) => "usage",
+            Self::Devices(_) => "devices",
         }
     }
 }
@@ -115,10 +121,16 @@ impl Statement {
         parts: &[SignatureShare],
     ) -> Result<Vec<u8>, SignRefusal> {
         let signature = share::aggregate(license, &self.message(package), commitments, parts)?;
-        Ok([MAGIC, &codec::body(&Envelope { package, statement: self, signature })].concat())
+        Ok(self.with_signature(package, GroupSignature(signature)))
     }
 
-    fn message(&self, package: &[u8]) -> Vec<u8> {
+    /// The encoded report, from a signature that is already joined.
+    pub fn with_signature(self, package: &[u8], signature: GroupSignature) -> Vec<u8> {
+        [MAGIC, &codec::body(&Envelope { package, statement: self, signature: signature.0 })]
+            .concat()
+    }
+
+    pub(crate) fn message(&self, package: &[u8]) -> Vec<u8> {
         [DOMAIN, &Sha256::digest(package), &codec::body(self)].concat()
     }
 }
@@ -128,7 +140,9 @@ impl Statement {
 #[non_exhaustive]
 pub enum ReportError {
     /// Another kind of file, or a later format.
-    #[error("this is not a signed report in a known format; `trine usage report` writes one")]
+    #[error(
+        "this is not a signed report in a known format; `trine usage report` or `trine device report` writes one"
+    )]
     NotAReport,
     /// It does not decode.
     #[error("the report is damaged or of an unknown kind; ask the customer for the file again")]

@@ -25,7 +25,8 @@ pub struct Terms {
     pub cluster: ClusterId,
     /// The name applications ask for.
     pub name: ProductName,
-    /// How many seats, 1 to [`Terms::SEATS_MAX`]; 0 when counting is unlimited.
+    /// How many seats, 1 to [`Terms::SEATS_MAX`]; 0 when counting is unlimited, or
+    /// when the license sells only devices.
     pub seats: u32,
     /// What takes a seat.
     pub counting: Counting,
@@ -185,6 +186,7 @@ impl Terms {
             (Counting::Unlimited, 0) => {}
             (Counting::Unlimited, seats) => return Err(TermsRefusal::SeatsOfUnlimited { seats }),
             (_, 1..=Self::SEATS_MAX) => {}
+            (_, 0) if level >= Level::TWO && self.model().devices.is_some() => {}
             (_, seats) => return Err(TermsRefusal::SeatsOutOfRange { seats }),
         }
         if let (Some(activation), Some(expiration)) = (self.activation, self.expiration)

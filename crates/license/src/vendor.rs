@@ -12,6 +12,7 @@ use zeroize::Zeroizing;
 
 use crate::codec;
 use crate::content::ContentKey;
+use crate::device;
 use crate::frost::{self, Split};
 use crate::key::{PublicKey, Signature, Statement};
 use crate::keyfile::{self, KeyRefusal};
@@ -213,7 +214,8 @@ impl Vendor {
         Ok(())
     }
 
-    pub(crate) fn sign(&self, statement: LicenseStatement) -> Package {
+    pub(crate) fn sign(&self, mut statement: LicenseStatement) -> Package {
+        device::certify(&mut statement, &self.secret);
         let body = codec::body(&statement);
         let signature = Signature::make(&self.secret, Statement::License, &body);
         Package { certificate: self.certificate.clone(), statement, signature }

@@ -2,6 +2,7 @@
 
 mod backup;
 mod certificates;
+pub(super) mod devices;
 mod entitlements;
 mod history;
 pub(super) mod policy;

@@ -218,6 +218,14 @@ pub(super) fn not_signed(product: &ProductName, why: &str) -> No {
     No::new((Code::Unavailable, "PROOF_UNAVAILABLE"), message, UNKNOWN, [])
 }
 
+/// A batch, draw or report is in the ledger, but its signature is not.
+pub(super) fn devices_not_signed(why: &str) -> No {
+    let message = format!(
+        "two nodes did not sign: {why}; a retry costs nothing, or run `trine cluster doctor`"
+    );
+    No::new((Code::Unavailable, "PROOF_UNAVAILABLE"), message, UNKNOWN, [])
+}
+
 /// The cluster was not formed, or its request not made.
 pub(super) fn not_formed(why: &FormationError) -> No {
     let message = why.to_string();

@@ -166,7 +166,12 @@ fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
     });
     let differing = ledger.comparisons(NodeId(status.id));
     let differing = differing.iter().filter(|(_, how)| matches!(how, Comparison::Differs { .. }));
+    let quotas = ledger.device_accounts().filter(|(id, _)| ledger.revision(*id).is_some());
+    let devices = quotas.map(|(id, it)| {
+        (it.product.to_string(), ledger.stock_of(id.firm, &it.product, it.development))
+    });
     Reading {
+        devices: devices.collect(),
         counts: Counts {
             granted: counters.granted,
             released: counters.released,

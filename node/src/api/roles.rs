@@ -15,6 +15,8 @@ pub struct Call {
 
 /// The longest request about a seat, in bytes: an acquire with the longest names has 2,200.
 pub(crate) const SEAT_REQUEST_BYTES: u32 = 4_096;
+/// The longest request of a production line: 256 station entries in JSON have 42,000.
+pub(crate) const DEVICE_REQUEST_BYTES: u32 = 64 * 1_024;
 
 const LICENSING: &str = "trine.v1.Licensing";
 const LICENSING_V2: &str = "trine.v2.Licensing";
@@ -22,6 +24,8 @@ const ENTITLEMENTS: &str = "trine.v2.Entitlements";
 const CLUSTER: &str = "trine.v1.Cluster";
 const CLUSTER_V2: &str = "trine.v2.Cluster";
 const REPORTS: &str = "trine.v2.Reports";
+const DEVICES: &str = "trine.v2.Devices";
+const DEVICE_ADMIN: &str = "trine.v2.DeviceAdmin";
 const POLICY: &str = "trine.v2.SitePolicy";
 const CATALOG: &str = "trine.v2.Catalog";
 const HEALTH: &str = "grpc.health.v1.Health";
@@ -97,6 +101,17 @@ pub const CALLS: &[Call] = &[
     call(POLICY, "GetPolicy", OPERATORS),
     call(POLICY, "ApplyPolicy", OPERATORS),
     call(POLICY, "ListReservations", OPERATORS),
+    // The ledger refuses an application that `AllowLine` has not named.
+    call(DEVICES, "IssueDevices", ANYONE),
+    call(DEVICES, "CheckDevices", ANYONE),
+    call(DEVICES, "ListDeviceQuotas", ANYONE),
+    call(DEVICES, "ListDeniedDevices", ANYONE),
+    call(DEVICES, "DrawDevices", ANYONE),
+    call(DEVICES, "ReconcileDevices", ANYONE),
+    call(DEVICE_ADMIN, "ListDevices", OPERATORS),
+    call(DEVICE_ADMIN, "DenyDevices", OPERATORS),
+    call(DEVICE_ADMIN, "AllowLine", OPERATORS),
+    call(DEVICE_ADMIN, "SignDeviceReport", OPERATORS),
 ];
 
 /// The standard gRPC services. `Check` reveals no more than the health listener does.
@@ -155,6 +170,8 @@ impl Call {
             || STANDARD_CALLS.contains(self)
         {
             most.min(SEAT_REQUEST_BYTES)
+        } else if self.service == DEVICES {
+            most.min(DEVICE_REQUEST_BYTES)
         } else {
             most
         }

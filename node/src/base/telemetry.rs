@@ -21,6 +21,10 @@
 //! | `trine_license_serving` | gauge | license | cluster | 1 when it grants, else 0 |
 //! | `trine_license_required` | gauge | license | cluster | 0 before its activation, and after its expiration while the product has an active license; else 1 |
 //! | `trine_license_remaining_seconds` | gauge | license, product | cluster | time to its end by the cluster date, counting an installed renewal; absent without an end |
+//! | `trine_devices_granted` | gauge | product, kind | cluster | devices sold; kind is invoiced or development |
+//! | `trine_devices_issued` | gauge | product, kind | cluster | devices licensed |
+//! | `trine_devices_remaining` | gauge | product, kind | cluster | devices that can still be issued or drawn |
+//! | `trine_devices_low` | gauge | product, kind | cluster | 1 when at most a tenth of the stock after the latest refill is left |
 //! | `trine_cluster_time_seconds` | gauge | | cluster | cluster time |
 //! | `trine_calls_turned_away_total` | counter | reason | node | calls that never reached the ledger, by reason of trine.v1 |
 //! | `trine_calls_unknown_total` | counter | | node | calls whose outcome could not be told |
@@ -51,6 +55,7 @@
 //!
 //! Beside these stand the figures that [every process tells](process_metrics).
 
+mod devices;
 mod labels;
 mod reading;
 mod recent;
@@ -141,6 +146,7 @@ pub struct Metrics {
     serving: Family<License, Gauge>,
     required: Family<License, Gauge>,
     remaining: Family<LicenseProduct, Gauge>,
+    devices: devices::DeviceGauges,
     cluster_time: Gauge<f64, AtomicU64>,
     turned_away: Family<Reason, Counter>,
     unknown: Counter,
@@ -199,6 +205,7 @@ impl Metrics {
                 "Time until the license ends, counting an installed renewal",
                 Family::default(),
             ),
+            devices: devices::DeviceGauges::new(r),
             cluster_time: seconds(r, "cluster_time", "Cluster time", Gauge::default()),
             turned_away: named(
                 r,
@@ -433,6 +440,7 @@ mod tests {
                 required: true,
                 remaining_seconds: Some(1),
             }],
+            devices: vec![("sensor".into(), Default::default())],
             ..Reading::default()
         });
         metrics.call_turned_away("OVERLOADED");

@@ -1,4 +1,4 @@
-//! Obtains grant proofs and content key parts from two nodes.
+//! Obtains grant proofs, content key parts and device signatures from two nodes.
 //!
 //! Any node can coordinate. It has one signature in progress for each license; claims
 //! that arrive meanwhile form the next batch.
@@ -10,16 +10,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use ledger::command::LeaseId;
+use ledger::command::{DeviceItem, LeaseId};
 use license::content;
+use license::device::GroupSignature;
 use license::product::LicenseId;
 use license::proof::{BATCH_MAX, Claim};
 use tokio::sync::oneshot;
 use tonic::Status;
-use wire::peer_v2::{ContentPartRequest, Scope};
+use wire::peer_v2::{CommitDevicesRequest, ContentPartRequest, Scope};
 
 use self::pair::Pair;
-use super::shares::{Edition, Opened};
+use super::shares::{Edition, Opened, encode};
 use super::witness::{Witness, checkout, lock};
 use crate::peer::pool::Peers;
 
@@ -146,6 +147,29 @@ impl Prover {
             recipient: recipient.to_vec(),
         };
         self.ask_pairs(opened.edition(), |pair| pair.content_parts(&request)).await
+    }
+
+    /// Has two nodes sign an item of a device quota that was logged at or before `index`.
+    pub(crate) async fn sign_devices(
+        &self,
+        edition: Edition,
+        item: DeviceItem,
+        index: u64,
+    ) -> Result<(Arc<Opened>, GroupSignature), String> {
+        if self.witness.shares.signers(edition).len() < 2 {
+            return Err("fewer than two nodes have a share".to_owned());
+        }
+        let opened = self.witness.shares.opened(edition).map_err(|why| why.to_string())?;
+        let document = self.witness.device_document(&opened, item);
+        let document = document.map_err(|status| status.message().to_owned())?;
+        let request =
+            CommitDevicesRequest { scope: Some(scope(edition, index)), item: encode(&item)? };
+        match self.ask_pairs(edition, |pair| pair.sign_devices(&opened, &request, &document)).await
+        {
+            Ok(signature) => Ok((opened, signature)),
+            Err(NotProved::Unavailable(why)) => Err(why),
+            Err(other) => Err(other.to_string()),
+        }
     }
 
     async fn license_of(&self, decided: Decided) -> Result<Arc<Opened>, NotProved> {

@@ -11,6 +11,7 @@ use ledger::Ledger;
 use ledger::command::Attest;
 use ledger::view::{AttestationNeed, PackageView, RepairNeed, SignatureNeed};
 use license::container::{Container, ContainerSerial};
+use license::device::Chain;
 use license::key::PublicKey;
 use license::package::{License, Package};
 use license::product::{ClusterId, Epoch, LicenseId, LicenseSerial, NodeId};
@@ -55,6 +56,8 @@ pub(crate) struct Opened {
     pub(crate) package: Vec<u8>,
     /// The key that signed that file.
     pub(crate) firm_key: PublicKey,
+    /// Set if it has a device quota.
+    pub(crate) device_chain: Option<Chain>,
     /// Or why it has none that can be used. That stays so: the license says it.
     share: Result<Share, ShareRefusal>,
     /// How many shares had been made again then: another is another license.
@@ -231,8 +234,9 @@ impl Shares {
         }
         let (license, package, repairs) = self.license(edition)?;
         let share = Share::open(&license, &self.inner.container);
+        let device_chain = Chain::of(&package);
         let (firm_key, package) = (*package.claimed_certificate().key(), package.encode());
-        let opened = Arc::new(Opened { license, package, firm_key, share, repairs });
+        let opened = Arc::new(Opened { license, package, firm_key, device_chain, share, repairs });
         let mut shares = self.opened_shares();
         // Editions before the one in force are of no more use.
         shares.retain(|(license, serial), _| *license != edition.0 || serial.0 + 1 >= edition.1.0);

@@ -4,6 +4,7 @@
 //! the ledger's terms are compared with the package that the vendor signed.
 
 mod confirm;
+mod devices;
 mod vouched;
 
 use std::collections::BTreeSet;
@@ -17,11 +18,13 @@ use license::share::{Commitment, Nonces};
 use license::terms::Terms;
 use tonic::{Request, Response, Status};
 use wire::peer_v2::{
-    CommitReply, CommitRequest, ContentPartRequest, PartReply, Scope, SignRequest, witness_server,
+    CommitDevicesRequest, CommitReply, CommitRequest, ContentPartRequest, PartReply, Scope,
+    SignRequest, witness_server,
 };
 
 use self::confirm::Facts;
 pub(super) use self::confirm::checkout;
+use self::devices::DeviceRound;
 use self::vouched::Vouched;
 use super::shares::{self, Opened, Shares, decode, encode};
 use crate::base::clock::Clock;
@@ -39,6 +42,7 @@ pub(crate) struct Witness {
     clock: Arc<dyn Clock>,
     vouched: Arc<Mutex<Vouched>>,
     rounds: Mutex<Outstanding<u64, Round, ROUNDS_MAX>>,
+    device_rounds: Mutex<Outstanding<u64, DeviceRound, ROUNDS_MAX>>,
 }
 
 /// What the first round leaves for the second. It is never written to disk.
@@ -54,7 +58,14 @@ impl Witness {
         let vouched = Arc::<Mutex<Vouched>>::default();
         let released = Arc::clone(&vouched);
         view.on_release_key(move |key| lock(&released).release(key));
-        Self { shares, view, clock, vouched, rounds: Mutex::default() }
+        Self {
+            shares,
+            view,
+            clock,
+            vouched,
+            rounds: Mutex::default(),
+            device_rounds: Mutex::default(),
+        }
     }
 
     /// Waits until this node has applied the entry at `index`.
@@ -155,6 +166,20 @@ impl witness_server::Witness for Witness {
         let part = batch.sign(opened.share().map_err(refuse)?, nonces, &commitments);
         let part = encode(&part.map_err(refuse)?).map_err(Status::internal)?;
         Ok(Response::new(PartReply { part }))
+    }
+
+    async fn commit_devices(
+        &self,
+        request: Request<CommitDevicesRequest>,
+    ) -> Result<Response<CommitReply>, Status> {
+        self.begin_device_round(request.into_inner()).await.map(Response::new)
+    }
+
+    async fn sign_devices(
+        &self,
+        request: Request<SignRequest>,
+    ) -> Result<Response<PartReply>, Status> {
+        self.finish_device_round(request.get_ref()).map(Response::new)
     }
 
     async fn content_part(

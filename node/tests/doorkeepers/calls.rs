@@ -90,6 +90,7 @@ fn expected(service: &str, at: Listener, caller: Caller) -> Heard {
         "trine.peer.v1.Peer" | "trine.peer.v2.Witness" => Listener::Peers,
         "trine.peer.v2.Reporter" => Listener::Peers,
         "trine.v2.SitePolicy" | "trine.v2.Reports" => Listener::Clients,
+        "trine.v2.Devices" | "trine.v2.DeviceAdmin" => Listener::Clients,
         other => panic!("nobody has said who may call {other}"),
     };
     if at != home {
@@ -102,7 +103,7 @@ fn expected(service: &str, at: Listener, caller: Caller) -> Heard {
         (_, Certificate(Peer) | Stranger) => Heard::NotYours,
         (_, Certificate(Operator)) => Heard::LetIn,
         (
-            "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v2.Catalog",
+            "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v2.Catalog" | "trine.v2.Devices",
             Certificate(Application) | Token,
         ) => Heard::LetIn,
         (_, Certificate(Application) | Token) => Heard::NotYours,

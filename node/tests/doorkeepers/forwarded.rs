@@ -91,6 +91,7 @@ table! {
     Command::AddNamedUser(_) => "AddNamedUser" Nobody,
     Command::RemoveNamedUser(_) => "RemoveNamedUser" Nobody,
     Command::RecordAction(_) => "RecordAction" Nobody,
+    Command::Device(_) => "Device" Nobody,
 }
 
 /// The same command in this subject's name.

@@ -275,6 +275,7 @@ impl Cluster {
             | Command::RevokeToken(_)
             | Command::RevokeCertificate(_)
             | Command::RaiseLevel(_)
+            | Command::Device(_)
             | Command::RecordAction(_)
             | Command::SetRetention(_)
             | Command::Trust(_)

@@ -4,7 +4,7 @@
 use license::product::{LicenseId, ProductName, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{LeaseId, Refusal, Requester};
+use crate::command::{DeviceRefusal, LeaseId, Refusal, Requester};
 use crate::name::{Name, Subject};
 use crate::reason::Reason;
 use crate::time::{ClusterTime, Span};
@@ -117,6 +117,8 @@ pub enum RuleRefusal {
         Span(*left_ms)
     )]
     Lingering { left_ms: u64 },
+    #[error(transparent)]
+    Device(DeviceRefusal),
 }
 
 impl RuleRefusal {
@@ -136,6 +138,7 @@ impl RuleRefusal {
             Self::MaintenanceExpired { .. } => "MAINTENANCE_EXPIRED",
             Self::NoEmergency { .. } => "EMERGENCY_REFUSED",
             Self::Lingering { .. } => "LEASE_ENDED",
+            Self::Device(refusal) => refusal.code(),
         }
     }
 

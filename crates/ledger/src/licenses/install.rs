@@ -10,7 +10,7 @@ use license::product::{LicenseId, ProductName};
 use license::terms::Terms;
 
 use crate::bound::check_table;
-use crate::command::{Bound, Install, Refusal, RemoveLicense};
+use crate::command::{Bound, DeviceRefusal, Install, Refusal, RemoveLicense};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::REMOVED_LICENSES_MAX;
 use crate::state::{Edition, Installed};
@@ -172,6 +172,10 @@ fn check_update(known: &Terms, offered: &Terms) -> Result<(), Refusal> {
             installed: known.name.clone(),
             offered: offered.name.clone(),
         }));
+    }
+    let kind = |terms: &Terms| terms.model().devices.map(|quota| quota.development);
+    if kind(known).is_some() && kind(known) != kind(offered) {
+        return Err(DeviceRefusal::KindChanged { license: known.license }.into());
     }
     Ok(())
 }

@@ -198,6 +198,7 @@ impl Ledger {
         }
         self.note_licensed(id, again, entry);
         self.trim_named_users(id, entry);
+        self.refill_devices(id);
     }
 
     /// More may fit into the license's pool now.

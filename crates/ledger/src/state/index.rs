@@ -10,6 +10,7 @@ use license::product::{LicenseId, NodeId, ProductName, WallTime};
 use license::terms::Feature;
 
 use crate::command::{LeaseId, ShareState, Token};
+use crate::devices::store::DeviceIndex;
 use crate::name::Subject;
 use crate::policy::Compiled;
 use crate::seats::charge::Rules;
@@ -49,6 +50,7 @@ pub(crate) struct Index {
     pub(crate) named: BTreeMap<LicenseId, u32>,
     /// Every remembered unit consumption, under its not-after.
     pub(crate) consumptions: BTreeSet<(ClusterTime, LeaseId)>,
+    pub(crate) devices: DeviceIndex,
 }
 
 /// Whether a license serves, and what its three shares are doing.
@@ -76,6 +78,7 @@ impl Index {
         tagged.named.iter().for_each(|((id, _), _)| *index.named.entry(*id).or_default() += 1);
         index.consumptions =
             tagged.consumptions.iter().map(|(id, known)| (known.not_after, *id)).collect();
+        index.devices = DeviceIndex::of(state);
         index
     }
 

@@ -7,15 +7,19 @@
 use std::iter;
 use std::sync::Arc;
 
-use license::product::{FirmCode, LicenseId, WallTime};
+use license::device::{Chain, DeviceId};
+use license::product::{FirmCode, LicenseId, ProductName, WallTime};
+use license::report::Statement;
 
 use crate::auth::firm::{Binding, Root};
 use crate::command::{Action, Blob, LeaseId};
+use crate::devices::store::Page;
+use crate::devices::{Account, StationDraw};
 use crate::level::Level;
 use crate::licenses::named::Assignment;
 use crate::licenses::period::Used;
 use crate::licenses::units::Consumption;
-use crate::name::Name;
+use crate::name::{Name, Subject};
 use crate::policy::StoredPolicy;
 use crate::seats::checkout::Checkout;
 use crate::state::Installed;
@@ -98,6 +102,20 @@ tables! {
     17, Level::TWO, denials: (Denial, RequestDetail) => Tally;
     /// The latest operator actions and their dates, by number.
     18, Level::TWO, actions: u64 => (Option<WallTime>, Action);
+    /// The device counter of each license, installed or removed.
+    19, Level::TWO, device_accounts: LicenseId => Account;
+    /// Device ids and their signatures.
+    20, Level::TWO, device_pages: (LicenseId, u32) => Page;
+    /// The vendor's chain of each revision that has signed for devices, by number.
+    21, Level::TWO, device_chains: (LicenseId, u16) => Chain;
+    /// The draws of offline stations, by number.
+    22, Level::TWO, device_draws: (LicenseId, u16) => StationDraw;
+    /// The latest device reports, by number.
+    23, Level::TWO, device_reports: (LicenseId, u32) => Statement;
+    /// Devices that get no license.
+    24, Level::TWO, denied_devices: (ProductName, DeviceId) => ();
+    /// Applications that may license devices.
+    25, Level::TWO, device_lines: (ProductName, Subject) => ();
 }
 
 #[cfg(test)]

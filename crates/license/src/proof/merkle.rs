@@ -7,21 +7,21 @@ type Hash = [u8; 32];
 
 /// One step on the path from a leaf to the root.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Sibling {
+pub(crate) enum Sibling {
     Left(Hash),
     Right(Hash),
 }
 
 /// The levels, leaves first. A node without a sibling moves up unchanged.
 #[derive(Debug)]
-pub(super) struct Tree {
+pub(crate) struct Tree {
     levels: Vec<Vec<Hash>>,
     root: Hash,
 }
 
 impl Tree {
     /// `None` without leaves.
-    pub(super) fn new(leaves: impl Iterator<Item = Vec<u8>>) -> Option<Self> {
+    pub(crate) fn new(leaves: impl Iterator<Item = Vec<u8>>) -> Option<Self> {
         let mut level: Vec<Hash> = leaves.map(|bytes| leaf(&bytes)).collect();
         let mut levels = Vec::new();
         while level.len() > 1 {
@@ -33,11 +33,11 @@ impl Tree {
         Some(Self { levels, root: level.pop()? })
     }
 
-    pub(super) fn root(&self) -> Hash {
+    pub(crate) fn root(&self) -> Hash {
         self.root
     }
 
-    pub(super) fn path(&self, leaf: usize) -> Vec<Sibling> {
+    pub(crate) fn path(&self, leaf: usize) -> Vec<Sibling> {
         let sibling = |(height, level): (usize, &Vec<Hash>)| {
             let index = leaf >> height;
             let side = if index % 2 == 1 { Sibling::Left } else { Sibling::Right };
@@ -48,7 +48,7 @@ impl Tree {
 }
 
 /// The root that `path` leads to from a leaf with these bytes.
-pub(super) fn root(bytes: &[u8], path: &[Sibling]) -> Hash {
+pub(crate) fn root(bytes: &[u8], path: &[Sibling]) -> Hash {
     path.iter().fold(leaf(bytes), |hash, sibling| match sibling {
         Sibling::Left(left) => inner(left, &hash),
         Sibling::Right(right) => inner(&hash, right),

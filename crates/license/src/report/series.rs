@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Report, Statement};
+use super::{Report, Statement, devices};
 use crate::product::{ClusterId, ProductName, WallTime};
 
 /// Something that a vendor should know about a series of reports.
@@ -34,6 +34,12 @@ pub enum Issue {
     Incomplete,
     /// This report is the first from a cluster that was restored from a backup.
     Restored,
+    /// This device report does not continue the one before it.
+    BrokenChain,
+    /// The cluster has later device reports than this one, which is the last given.
+    Truncated,
+    /// A station used a serial twice, or one that it had returned.
+    StationExcess,
 }
 
 impl std::fmt::Display for Issue {
@@ -43,6 +49,9 @@ impl std::fmt::Display for Issue {
             Self::Overlap => "overlap: more than one report covers this period",
             Self::Incomplete => "incomplete: the cluster lacked records of this period",
             Self::Restored => "restored: the cluster was restored from a backup before it signed",
+            Self::BrokenChain => "broken chain: the report before this one is missing or differs",
+            Self::Truncated => "truncated: the reports after this one are missing",
+            Self::StationExcess => "excess: a station used a serial twice, or after returning it",
         })
     }
 }
@@ -56,7 +65,8 @@ pub fn check_series(
 ) -> Vec<Finding> {
     let mut series = BTreeMap::<_, Vec<&Statement>>::new();
     for Report { terms, statement } in reports {
-        let key = (terms.cluster, &terms.name, statement.body.kind());
+        // Usage is reported for a product, and devices for each license.
+        let key = (terms.cluster, &terms.name, statement.devices().map(|_| terms.license));
         series.entry(key).or_default().push(statement);
     }
     let mut findings = Vec::new();
@@ -68,8 +78,10 @@ pub fn check_series(
             }
         };
         let (mut covered, mut epoch) = (statements[0].from, 0);
-        note(Issue::Missing, from.unwrap_or(covered), covered);
-        for next in statements {
+        if statements[0].devices().is_none_or(|first| first.number > 1) {
+            note(Issue::Missing, from.unwrap_or(covered), covered);
+        }
+        for next in &statements {
             note(Issue::Missing, covered, next.from);
             note(Issue::Overlap, next.from, covered.min(next.to));
             note(Issue::Incomplete, next.from, next.incomplete_before.unwrap_or(next.from));
@@ -79,6 +91,9 @@ pub fn check_series(
             (covered, epoch) = (covered.max(next.to), next.epoch);
         }
         note(Issue::Missing, covered, to.unwrap_or(covered));
+        for (issue, statement) in devices::check_chain(&statements, from, to) {
+            note(issue, statement.from, statement.to);
+        }
     }
     findings
 }

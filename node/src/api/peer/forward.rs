@@ -48,6 +48,7 @@ pub(super) fn may_be_forwarded(command: &Command) -> bool {
         | Command::StartEmergency(_)
         | Command::AddNamedUser(_)
         | Command::RemoveNamedUser(_)
+        | Command::Device(_)
         | Command::RecordAction(_)
         | Command::RotateRoot(_)
         | Command::RemoveLicense(_) => false,

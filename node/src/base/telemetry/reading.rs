@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use ledger::devices::Stock;
 use prometheus_client::metrics::counter::Counter;
 
 use super::Metrics;
@@ -15,6 +16,8 @@ pub(crate) struct Reading {
     pub(crate) counts: Counts,
     pub(crate) pools: Vec<PoolReading>,
     pub(crate) licenses: Vec<LicenseReading>,
+    /// Device quotas, each with its product.
+    pub(crate) devices: Vec<(String, Stock)>,
     pub(crate) cluster_time: Duration,
     pub(crate) is_leader: bool,
     pub(crate) has_quorum: bool,
@@ -102,6 +105,7 @@ impl Metrics {
                 self.remaining.get_or_create(&label).set(seconds);
             }
         }
+        self.devices.set(&reading.devices);
         self.cluster_time.set(reading.cluster_time.as_secs_f64());
         self.is_leader.set(i64::from(reading.is_leader));
         self.has_quorum.set(i64::from(reading.has_quorum));

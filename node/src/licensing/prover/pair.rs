@@ -3,12 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use futures_util::future::{join, try_join};
+use license::device::{Document, GroupSignature};
 use license::product::NodeId;
 use license::proof::{Batch, Claim};
 use license::share::{Commitment, SignatureShare};
 use tonic::{Request, Status};
 use wire::peer_v2::witness_server::Witness as _;
-use wire::peer_v2::{CommitReply, CommitRequest, ContentPartRequest, Scope, SignRequest};
+use wire::peer_v2::{
+    CommitDevicesRequest, CommitReply, CommitRequest, ContentPartRequest, Scope, SignRequest,
+};
 
 use super::Prover;
 use crate::licensing::shares::{Opened, decode, encode};
@@ -84,6 +87,27 @@ impl Pair<'_> {
         let proofs = batch.into_proofs(&opened.license, &commitments, &parts);
         let mut proofs = proofs.map_err(|why| Status::internal(why.to_string()))?.into_iter();
         Ok(included.iter().map(|included| if *included { proofs.next() } else { None }).collect())
+    }
+
+    pub(super) async fn sign_devices(
+        self,
+        opened: &Opened,
+        request: &CommitDevicesRequest,
+        document: &Document,
+    ) -> Result<GroupSignature, Status> {
+        let [one, other] = self.nodes;
+        let commit = |node: NodeId| call!(self, node, commit_devices, request.clone());
+        let (first, second) = try_join(commit(one), commit(other)).await?;
+        let commitments: [Commitment; 2] = decode_both(&first.commitment, &second.commitment)?;
+        let encoded = encode(&commitments.as_slice()).map_err(Status::internal)?;
+        let sign = |node: NodeId, round| {
+            let request = SignRequest { round, commitments: encoded.clone(), included: Vec::new() };
+            call!(self, node, sign_devices, request)
+        };
+        let (first, second) = join(sign(one, first.round), sign(other, second.round)).await;
+        let parts: [SignatureShare; 2] = decode_both(&first?.part, &second?.part)?;
+        let signature = document.aggregate(&opened.license, &commitments, &parts);
+        signature.map_err(|why| Status::internal(why.to_string()))
     }
 
     pub(super) async fn content_parts(

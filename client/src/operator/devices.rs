@@ -1,0 +1,207 @@
+//! The calls of `trine.v2.Devices` and `trine.v2.DeviceAdmin`. All are safe to repeat.
+
+use license::device::{BATCH_MAX, Delegation, DeviceId, StationKey};
+use license::key::PublicKey;
+use wire::v2::{self, device_admin_client::DeviceAdminClient, devices_client::DevicesClient};
+
+use super::{Operator, REPLY_BYTES_MAX};
+use crate::core::origin;
+use crate::error::{CallError, Failure, Outcome, Reason};
+
+/// Sends a request to the leader, with retries.
+macro_rules! call {
+    ($operator:ident, $client:ident::$method:ident, $request:expr) => {{
+        let request = &$request;
+        let attempt = |connection| async move {
+            let client = $client::with_origin(connection, origin());
+            client.max_decoding_message_size(REPLY_BYTES_MAX).$method(request.clone()).await
+        };
+        $operator.ask_over($operator.core.patiently(), attempt).await
+    }};
+}
+
+impl Operator {
+    /// Licenses 1 to 256 devices, all or none. A known id gets the same license at no cost.
+    ///
+    /// An application may make this call, and those of a station, after [`Self::allow_line`].
+    ///
+    /// # Errors
+    /// The quota is too small, an id is denied, or the outcome is not known.
+    pub async fn issue_devices(
+        &self,
+        product: &str,
+        development: bool,
+        ids: &[DeviceId],
+    ) -> Result<v2::IssueDevicesReply, CallError> {
+        let request = v2::DevicesRequest { product: product.into(), development, ids: texts(ids) };
+        let reply = call!(self, DevicesClient::issue_devices, request)?;
+        if reply.licenses.len() != ids.len() {
+            return Err(bad_answer("the reply does not have one license for each device"));
+        }
+        Ok(reply)
+    }
+
+    /// Which of 1 to 256 devices are known or denied. Counts nothing.
+    ///
+    /// # Errors
+    /// No answer before the retry deadline, no such quota, or not allowed.
+    pub async fn check_devices(
+        &self,
+        product: &str,
+        development: bool,
+        ids: &[DeviceId],
+    ) -> Result<v2::CheckDevicesReply, CallError> {
+        let request = v2::DevicesRequest { product: product.into(), development, ids: texts(ids) };
+        call!(self, DevicesClient::check_devices, request)
+    }
+
+    /// The device quotas of one product, or all that the caller may use.
+    ///
+    /// # Errors
+    /// No answer before the retry deadline, or not allowed.
+    pub async fn device_quotas(
+        &self,
+        product: Option<&str>,
+    ) -> Result<Vec<v2::DeviceQuota>, CallError> {
+        let request = v2::ListDeviceQuotasRequest { product: product.unwrap_or_default().into() };
+        Ok(call!(self, DevicesClient::list_device_quotas, request)?.quotas)
+    }
+
+    /// One page of a license's devices, oldest first.
+    ///
+    /// # Errors
+    /// No answer before the retry deadline, no such quota, or not allowed.
+    pub async fn list_devices(
+        &self,
+        request: &v2::ListDevicesRequest,
+    ) -> Result<Vec<v2::Device>, CallError> {
+        Ok(call!(self, DeviceAdminClient::list_devices, *request)?.devices)
+    }
+
+    /// Adds 1 to 256 devices to a product's deny list, or removes them.
+    ///
+    /// # Errors
+    /// Refused, not done, or not known.
+    pub async fn deny_devices(
+        &self,
+        product: &str,
+        ids: &[DeviceId],
+        denied: bool,
+    ) -> Result<(), CallError> {
+        let request =
+            v2::DenyDevicesRequest { product: product.into(), ids: texts(ids), remove: !denied };
+        call!(self, DeviceAdminClient::deny_devices, request).map(drop)
+    }
+
+    /// A product's deny list.
+    ///
+    /// # Errors
+    /// No answer before the retry deadline, no such quota, or not allowed.
+    pub async fn denied_devices(&self, product: &str) -> Result<Vec<DeviceId>, CallError> {
+        let request = v2::ListDeniedDevicesRequest { product: product.into() };
+        let reply = call!(self, DevicesClient::list_denied_devices, request)?;
+        reply.ids.iter().map(|id| DeviceId::parse(id).map_err(bad_answer)).collect()
+    }
+
+    /// Lets the application named `line` spend a product's quota, or stops it.
+    ///
+    /// # Errors
+    /// Refused, not done, or not known.
+    pub async fn allow_line(
+        &self,
+        product: &str,
+        line: &str,
+        allowed: bool,
+    ) -> Result<(), CallError> {
+        let request =
+            v2::AllowLineRequest { product: product.into(), line: line.into(), remove: !allowed };
+        call!(self, DeviceAdminClient::allow_line, request).map(drop)
+    }
+
+    /// Debits devices to an offline station. Store the key first: each key is debited once.
+    ///
+    /// # Errors
+    /// Refused, not done, or not known.
+    pub async fn draw_devices(
+        &self,
+        product: &str,
+        development: bool,
+        station: &str,
+        key: &PublicKey,
+        count: u16,
+    ) -> Result<Delegation, CallError> {
+        let request = v2::DrawDevicesRequest {
+            product: product.into(),
+            development,
+            station: station.into(),
+            key: key.to_bytes().into(),
+            count: count.into(),
+        };
+        let reply = call!(self, DevicesClient::draw_devices, request)?;
+        Delegation::decode(&reply.delegation).map_err(bad_answer)
+    }
+
+    /// Reports all `ids` of a draw, in the order of their serials. `close` returns the rest,
+    /// so the station must already have stopped issuing.
+    ///
+    /// # Errors
+    /// Refused, not done, or not known. Some ids may have been reported.
+    pub async fn reconcile_devices(
+        &self,
+        delegation: &Delegation,
+        key: &StationKey,
+        ids: &[DeviceId],
+        close: bool,
+    ) -> Result<v2::ReconcileDevicesReply, CallError> {
+        let Some(used) = u16::try_from(ids.len()).ok().filter(|it| *it <= delegation.count())
+        else {
+            let message = "there are more ids than the station drew";
+            return Err(CallError::NotDone(Failure::new(
+                Outcome::NotDone,
+                Reason::Invalid,
+                message,
+            )));
+        };
+        let mut rest = ids.iter().zip(1..=used);
+        loop {
+            let entries = rest.by_ref().take(BATCH_MAX).map(|(id, serial)| v2::StationEntry {
+                id: id.to_string(),
+                serial: serial.into(),
+                signature: key.sign(*id, serial).signature.to_bytes().into(),
+            });
+            let mut request = v2::ReconcileDevicesRequest {
+                license: delegation.quota().license.to_string(),
+                key: key.public().to_bytes().into(),
+                entries: entries.collect(),
+                used: used.into(),
+                close_signature: Vec::new(),
+            };
+            let is_last = rest.len() == 0;
+            if close && is_last {
+                request.close_signature = key.close(used).to_bytes().into();
+            }
+            let reply = call!(self, DevicesClient::reconcile_devices, request)?;
+            if is_last {
+                return Ok(reply);
+            }
+        }
+    }
+
+    /// A signed report of a license's quota. One more than the latest `number` ends the
+    /// current period; an earlier report is signed again.
+    ///
+    /// # Errors
+    /// There is no such report, or two nodes do not sign.
+    pub async fn device_report(&self, license: &str, number: u32) -> Result<Vec<u8>, CallError> {
+        let request = v2::SignDeviceReportRequest { license: license.into(), number };
+        Ok(call!(self, DeviceAdminClient::sign_device_report, request)?.report)
+    }
+}
+
+fn texts(ids: &[DeviceId]) -> Vec<String> {
+    ids.iter().map(DeviceId::to_string).collect()
+}
+
+fn bad_answer(why: impl ToString) -> CallError {
+    CallError::Unknown(Failure::new(Outcome::Unknown, Reason::BadAnswer, why.to_string()))
+}

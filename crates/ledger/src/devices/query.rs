@@ -1,0 +1,177 @@
+//! Reading device quotas.
+
+use license::device::{Batch, DeviceId, Entry, Source};
+use license::product::{FirmCode, LicenseId, LicenseSerial, ProductName, WallTime};
+
+use super::Account;
+use super::store::Run;
+use crate::command::{DeviceItem, DeviceOrder, DeviceRefusal, Refusal};
+use crate::ledger::Ledger;
+use crate::name::Subject;
+use crate::view::Service;
+
+/// A product's quotas of one kind. They share one set of ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stock {
+    /// The licenses, including removed ones.
+    pub licenses: Vec<LicenseId>,
+    /// The devices are not invoiced.
+    pub development: bool,
+    /// Devices sold.
+    pub granted: u64,
+    /// Devices licensed.
+    pub issued: u64,
+    /// What is left on the licenses that are installed and within their dates.
+    pub remaining: u32,
+    /// At most a tenth is left of what there was after the latest refill.
+    pub low: bool,
+}
+
+/// One counted device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Device {
+    /// Its id.
+    pub id: DeviceId,
+    /// The start of the UTC day on which it was counted.
+    pub day: WallTime,
+    /// The draw, if a station licensed it.
+    pub draw: Option<u16>,
+}
+
+impl Ledger {
+    /// Every license that has a device quota, installed or removed.
+    pub fn device_accounts(&self) -> impl Iterator<Item = (LicenseId, &Account)> {
+        self.state.tagged.device_accounts.iter().map(|(id, account)| (*id, account))
+    }
+
+    /// The counter of one license.
+    ///
+    /// # Errors
+    /// It never had a device quota.
+    pub fn device_account(&self, license: LicenseId) -> Result<&Account, Refusal> {
+        self.state.tagged.device_accounts.get(&license).ok_or(Refusal::UnknownLicense { license })
+    }
+
+    /// The revision of a license that is in force; `None` unless it is installed.
+    pub fn revision(&self, license: LicenseId) -> Option<LicenseSerial> {
+        self.terms(license).map(|terms| terms.serial)
+    }
+
+    /// The quotas that serve an order. An empty or removed invoiced quota never falls
+    /// back to a development one.
+    ///
+    /// # Errors
+    /// There are none, or the caller may not use them.
+    pub fn device_stock(&self, order: &DeviceOrder) -> Result<Stock, Refusal> {
+        let accounts = self.device_accounts().filter(|(_, it)| it.product == order.product);
+        // The name may have belonged to another firm before.
+        let owner = accounts.max_by_key(|(id, _)| self.terms(*id).is_some());
+        let firm = owner.ok_or_else(|| order.no_quota())?.0.firm;
+        self.check_line(&order.product, order.line.as_ref())?;
+        let mut stocks = [order.development, true]
+            .into_iter()
+            .map(|kind| self.stock_of(firm, &order.product, kind));
+        stocks.find(|stock| !stock.licenses.is_empty()).ok_or_else(|| order.no_quota())
+    }
+
+    /// A firm's quotas of one product and kind.
+    pub fn stock_of(&self, firm: FirmCode, product: &ProductName, development: bool) -> Stock {
+        let (mut stock, mut full) = (Stock { development, ..Stock::default() }, None);
+        for (id, account) in self.device_accounts() {
+            if (id.firm, &account.product, account.development) != (firm, product, development) {
+                continue;
+            }
+            stock.licenses.push(id);
+            stock.granted += u64::from(account.counts.granted);
+            stock.issued += u64::from(account.counts.issued);
+            let Some(standing) = self.index.standing.get(&id) else { continue };
+            let left = match standing.service {
+                Service::Expired | Service::NotYetActive => 0,
+                _ => account.counts.remaining(),
+            };
+            stock.remaining = stock.remaining.saturating_add(left);
+            full = full.max(Some(if left > 0 { account.refilled_to } else { 0 }));
+        }
+        stock.low = full.is_some_and(|full| stock.remaining <= full / 10);
+        stock
+    }
+
+    /// Checks that an application may license a product's devices. `None` is an operator.
+    ///
+    /// # Errors
+    /// No operator has allowed it.
+    pub fn check_line(&self, product: &ProductName, line: Option<&Subject>) -> Result<(), Refusal> {
+        let key = line.map(|line| (product.clone(), line.clone()));
+        match key.filter(|key| self.state.tagged.device_lines.get(key).is_none()) {
+            Some((product, line)) => Err(DeviceRefusal::NotAllowed { product, line }.into()),
+            None => Ok(()),
+        }
+    }
+
+    /// The applications that may license a product's devices.
+    pub fn device_lines(&self, product: &ProductName) -> impl Iterator<Item = &Subject> {
+        let lines = self.state.tagged.device_lines.iter();
+        lines.filter(move |(key, ())| key.0 == *product).map(|(key, ())| &key.1)
+    }
+
+    /// A product's deny list, in ascending order.
+    pub fn denied_devices(&self, product: &ProductName) -> impl Iterator<Item = DeviceId> {
+        let denied = self.state.tagged.denied_devices.iter();
+        denied.filter(move |(key, ())| key.0 == *product).map(|(key, ())| key.1)
+    }
+
+    /// Whether a device is on a product's deny list.
+    pub fn is_device_denied(&self, product: &ProductName, id: DeviceId) -> bool {
+        self.state.tagged.denied_devices.get(&(product.clone(), id)).is_some()
+    }
+
+    /// Whether a device has been counted.
+    pub fn knows_device(&self, stock: &Stock, id: DeviceId) -> bool {
+        self.find_device(stock, id).is_some()
+    }
+
+    fn find_device(&self, stock: &Stock, id: DeviceId) -> Option<(LicenseId, u32)> {
+        stock.licenses.iter().find_map(|it| Some((*it, self.device_position(*it, id)?)))
+    }
+
+    /// The device at a position, from 1.
+    pub fn device_at(&self, license: LicenseId, position: u32) -> Option<Device> {
+        let found = self.locate(license, position)?;
+        let draw = if let Run::Station { draw, .. } = found.run { Some(draw) } else { None };
+        Some(Device { id: found.id, day: found.day, draw })
+    }
+
+    /// The batch of a device that is counted but not signed yet.
+    pub fn unsigned_batch(&self, stock: &Stock, id: DeviceId) -> Option<(LicenseId, DeviceItem)> {
+        let (license, position) = self.find_device(stock, id)?;
+        let found = self.locate(license, position)?;
+        matches!(found.run, Run::Unsigned { .. })
+            .then_some((license, DeviceItem::Batch(found.first)))
+    }
+
+    /// The counted batch that starts at position `first`.
+    pub fn device_batch(&self, license: LicenseId, first: u32) -> Option<Batch> {
+        let found = self.locate(license, first).filter(|found| found.first == first)?;
+        Batch::new(first, found.ids)
+    }
+
+    /// What a device's license is built from, once it is signed.
+    pub fn device_source(&self, stock: &Stock, id: DeviceId) -> Option<Source> {
+        let (license, position) = self.find_device(stock, id)?;
+        let found = self.locate(license, position)?;
+        Some(match found.run {
+            Run::Unsigned { .. } => return None,
+            Run::Signed { chain, signature, .. } => Source::Cluster {
+                chain: self.state.tagged.device_chains.get(&(license, chain))?.clone(),
+                signature,
+                batch: Batch::new(found.first, found.ids)?,
+                index: (position - found.first) as usize,
+            },
+            Run::Station { draw, serial, signature } => {
+                Source::Station(self.delegation(license, draw)?, Entry { id, serial, signature })
+            }
+        })
+    }
+}
