@@ -26,6 +26,7 @@ pub mod repair;
 pub mod report;
 pub mod request;
 pub mod reset;
+pub mod revocation;
 mod seal;
 pub mod share;
 pub mod terms;

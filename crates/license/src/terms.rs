@@ -7,7 +7,8 @@ use crate::model::{self, Model};
 use crate::product::{ActId, ClusterId, LicenseId, LicenseSerial, ProductName, Version, WallTime};
 
 /// The critical extensions this build knows, each with the feature level that enforces it.
-const CRITICAL: &[(u16, Level)] = &[(model::EXTENSION_TAG, Level::TWO)];
+const CRITICAL: &[(u16, Level)] =
+    &[(model::EXTENSION_TAG, Level::TWO), (crate::revocation::EXTENSION_TAG, Level::TWO)];
 
 /// The terms of one license, in one update of it.
 ///

@@ -74,7 +74,13 @@ impl Report {
         let (mut file, mut job, progress) = (Vec::new(), 0, Progress::new(call));
         for product in products {
             loop {
-                let request = SignReportRequest { product: product.into(), from_ms, to_ms, job };
+                let request = SignReportRequest {
+                    product: product.into(),
+                    from_ms,
+                    to_ms,
+                    job,
+                    ..Default::default()
+                };
                 let reply = operator.sign_report(&request).await.map_err(failed)?;
                 job = reply.job;
                 progress.set(reply.pages_read, reply.pages);

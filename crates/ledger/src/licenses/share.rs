@@ -172,10 +172,13 @@ impl Ledger {
         self.index.standing.insert(id, standing);
     }
 
-    /// An update that could serve takes over; whether one did.
+    /// A revocation, or an update that could serve, takes over; whether one did.
     fn promote(&mut self, id: LicenseId, entry: &mut Entry) -> bool {
         let ready = self.state.licenses.get(&id).and_then(|installed| installed.next.as_ref());
-        if ready.is_none_or(|next| self.state.standing(next).service != Service::Serving) {
+        let is_revoked = ready.is_some_and(|next| next.license.terms().is_revocation());
+        if !is_revoked
+            && ready.is_none_or(|next| self.state.standing(next).service != Service::Serving)
+        {
             return false;
         }
         self.mark_freed(id, entry);

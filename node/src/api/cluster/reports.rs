@@ -24,13 +24,14 @@ impl reports_server::Reports for Cluster {
         request: Request<v2::SignReportRequest>,
     ) -> Result<Response<v2::SignReportReply>, Status> {
         let (by, person) = (self.operator(&request)?, changes::person(request.metadata()));
-        let v2::SignReportRequest { product, from_ms, to_ms, job } = request.into_inner();
+        let v2::SignReportRequest { product, from_ms, to_ms, job, license } = request.into_inner();
         let product = convert::product(&product).map_err(|no| self.answers.tell(no))?;
         let (from, to) = (WallTime(from_ms), WallTime(to_ms));
         if from >= to {
             return Err(self.invalid("the period must start before it ends"));
         }
-        let (_, found) = self.read(|ledger| signer(ledger, &product).zip(ledger.wall())).await?;
+        let (_, found) =
+            self.read(|ledger| signer(ledger, &product, &license).zip(ledger.wall())).await?;
         let Some((edition, now)) = found else {
             let unknown = Refusal::UnknownProduct { product };
             return Err(self.answers.tell(error::refused_here(&unknown)));
@@ -83,9 +84,11 @@ impl reports_server::Reports for Cluster {
     }
 }
 
-/// The product's license that has the most shares.
-fn signer(ledger: &Ledger, product: &ProductName) -> Option<Edition> {
+/// The product's license `wanted` or, if that is empty, the one with the most shares.
+fn signer(ledger: &Ledger, product: &ProductName, wanted: &str) -> Option<Edition> {
     let licenses = ledger.licenses().into_iter().filter(|it| it.terms.name == *product);
+    let licenses =
+        licenses.filter(|it| wanted.is_empty() || it.terms.license.to_string() == wanted);
     let editions = licenses.map(|it| (it.terms.license, it.terms.serial));
     editions.max_by_key(|(license, serial)| ledger.signers(*license, *serial).len())
 }

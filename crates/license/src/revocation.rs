@@ -1,0 +1,25 @@
+//! Revocations: updates that end a license.
+//!
+//! An ordinary update takes effect only if it would serve, so an expired one never does.
+
+use crate::terms::Terms;
+
+/// The critical extension that marks a revocation. Its value is empty.
+pub const EXTENSION_TAG: u16 = 25;
+
+impl Terms {
+    /// Whether this update replaces the revision in force although it has expired.
+    pub fn is_revocation(&self) -> bool {
+        self.extensions.iter().any(|term| term.tag == EXTENSION_TAG)
+    }
+
+    /// Turns the terms into a revocation, which expires when it is issued.
+    pub fn revoke(&mut self) {
+        (self.activation, self.expiration) = (None, Some(self.issued));
+        // Emergency mode would lift the expiration.
+        let mut model = self.model();
+        model.emergencies = 0;
+        self.set_model(&model);
+        self.set_extension(EXTENSION_TAG, Some(Vec::new()));
+    }
+}
