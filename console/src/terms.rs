@@ -153,7 +153,8 @@ fn offered(terms: &Terms) -> Facts {
 
 fn facts(license: v1::License, model: &Model) -> Facts {
     let text = |text: String| Some(text).filter(|text| !text.is_empty());
-    let seats = if license.seats == 0 { "Unlimited".into() } else { license.seats.grouped() };
+    let seats =
+        if license.counting == "unlimited" { "Unlimited".into() } else { license.seats.grouped() };
     let mut facts = present([
         ("seats", Some(seats)),
         ("counting", Some(license.counting)),

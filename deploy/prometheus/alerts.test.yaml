@@ -359,3 +359,20 @@ tests:
               runbook: docs/operate/alerts.md#trinecertificaterefused
       - {eval_time: 16m, alertname: TrineClock, exp_alerts: []}
       - {eval_time: 16m, alertname: TrineCertificateRefused, exp_alerts: []}
+
+  - name: a low invoiced device stock alerts until it is refilled
+    interval: 5s
+    input_series:
+      - {series: 'trine_devices_remaining{cluster="p",product="a",kind="invoiced"}', values: "7x30 507x30"}
+      - {series: 'trine_devices_low{cluster="p",product="a",kind="invoiced"}', values: "1x30 0x30"}
+      - {series: 'trine_devices_remaining{cluster="p",product="a",kind="development"}', values: "0x60"}
+      - {series: 'trine_devices_low{cluster="p",product="a",kind="development"}', values: "1x60"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TrineDeviceStockLow
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, product: a}
+            exp_annotations:
+              summary: "a has 7 device licenses left"
+              runbook: docs/operate/alerts.md#trinedevicestocklow
+      - {eval_time: 4m, alertname: TrineDeviceStockLow, exp_alerts: []}

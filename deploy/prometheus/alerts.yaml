@@ -45,6 +45,16 @@ groups:
           summary: "License {{ $labels.license }} of {{ $labels.product }} expires within 28 days"
           runbook: docs/operate/alerts.md#trinelicenseexpiring
 
+      - alert: TrineDeviceStockLow
+        expr: |
+          min by (cluster, product) (trine_devices_remaining{kind="invoiced"})
+            and max by (cluster, product) (trine_devices_low{kind="invoiced"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.product }} has {{ $value }} device licenses left"
+          runbook: docs/operate/alerts.md#trinedevicestocklow
+
       - alert: TrineShareMissing
         expr: |
           min by (cluster, license) (trine_shares_live) == 2

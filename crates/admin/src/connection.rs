@@ -237,7 +237,7 @@ pub(crate) fn translate(
     message: impl std::fmt::Display,
 ) -> Failure {
     let name = reason.as_str();
-    if reason.is_not_allowed() {
+    if reason.is_not_allowed() || reason == Reason::LineNotAllowed {
         return Failure::not_allowed(name, message);
     }
     match (reason, outcome) {

@@ -52,6 +52,8 @@ pub struct PendingUpdate {
     serial: u64,
     /// 0 when counting is unlimited.
     seats: u64,
+    #[serde(skip)]
+    unlimited: bool,
     activation: Option<String>,
     expiration: Option<String>,
     phase: &'static str,
@@ -72,6 +74,7 @@ impl PendingUpdate {
             product: validity.product,
             serial: update.serial,
             seats: update.seats,
+            unlimited: update.unlimited,
             activation: date(update.activation_ms),
             expiration: date(update.expiration_ms),
             phase: phase_name(&update),
@@ -84,7 +87,7 @@ impl PendingUpdate {
     pub fn show(&self, page: &mut Page) {
         let Self { license, product, serial, reason, .. } = self;
         let seats = match self.seats {
-            0 => "unlimited seats".to_owned(),
+            0 if self.unlimited => "unlimited seats".to_owned(),
             seats => report::seats(seats),
         };
         let end = self.expiration.as_ref().map_or("no end".into(), |end| format!("until {end}"));

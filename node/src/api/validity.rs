@@ -6,7 +6,7 @@ use ledger::Ledger;
 use ledger::view::LicenseView;
 use license::package::Package;
 use license::product::WallTime;
-use license::terms::Terms;
+use license::terms::{Counting, Terms};
 use wire::v2::revision::Phase;
 use wire::v2::{Revision, Validity};
 
@@ -51,6 +51,7 @@ fn revision(terms: &Terms, date: Option<WallTime>) -> Revision {
     Revision {
         serial: terms.serial.0,
         seats: terms.seats.into(),
+        unlimited: terms.counting == Counting::Unlimited,
         activation_ms: terms.activation.map(|time| time.0),
         expiration_ms: terms.expiration.map(|time| time.0),
         phase: phase(terms, date).into(),

@@ -18,9 +18,10 @@ use wire::peer::{ForwardRequest, Packed, PresentRequest};
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 2] = [
+const EVERY_COMMAND: [&[u8]; 3] = [
     include_bytes!("../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
+    include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.

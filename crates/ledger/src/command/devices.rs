@@ -76,7 +76,7 @@ pub enum DeviceRefusal {
     )]
     Exhausted { product: ProductName, wanted: u32, left: u32 },
     #[error(
-        "no installed license of {product} has a {} quota (see `trine device list`)",
+        "no installed license of {product} has a {} quota (see `trine device status`)",
         if *development { "development" } else { "device" }
     )]
     NoQuota { product: ProductName, development: bool },

@@ -14,7 +14,8 @@ use crate::ledger::Ledger;
 use crate::state::State;
 
 /// A page is hashed again on every change, so it does not grow beyond this many ids.
-const PAGE_IDS: usize = 64;
+/// Its runs then fill a 4 KiB allocation.
+const PAGE_IDS: usize = 58;
 const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 
 /// Whole runs that were counted on one day. Its key is the position of its last id.

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod counts;
+mod devices;
 mod firms;
 mod locks;
 mod models;

@@ -72,6 +72,11 @@ impl DeviceCounts {
 }
 
 impl Devices {
+    /// Devices sold in the period.
+    pub fn granted(&self) -> u32 {
+        self.closing.granted.saturating_sub(self.opening.granted)
+    }
+
     /// Devices licensed in the period.
     pub fn issued(&self) -> u32 {
         self.closing.issued.saturating_sub(self.opening.issued)

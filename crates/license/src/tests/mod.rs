@@ -1,6 +1,7 @@
 //! Tests that make what no vendor would: they need the crate's insides.
 
 mod containers;
+mod devices;
 mod files;
 mod hostseal;
 mod packages;

@@ -2,7 +2,7 @@
 
 use super::{World, more_randomness};
 use crate::product::{ClusterId, WallTime};
-use crate::report::{self, Body, Issue, Report, ReportError, Statement, Usage};
+use crate::report::{self, Body, Devices, Issue, Report, ReportError, Statement, Usage};
 use crate::share::{Share, SignRefusal};
 
 fn statement(from: i64, to: i64) -> Statement {
@@ -73,4 +73,37 @@ fn a_series_shows_gaps_overlaps_restores_and_missing_records() {
     let mut other = of(10, 30);
     other.terms.cluster = ClusterId([0xff; 16]);
     assert_eq!(check(&[of(0, 10), other]), [(Issue::Missing, 10, 30), (Issue::Missing, 0, 10)]);
+}
+
+#[test]
+fn a_chain_of_device_reports_shows_gaps_forks_truncation_and_excess() {
+    let terms = World::new(1).terms();
+    let next = |before: Option<&Report>, issued, excess| {
+        let mut devices = Devices { number: 1, latest: 3, ..Devices::default() };
+        if let Some(Report { statement, .. }) = before {
+            let before = statement.devices().unwrap();
+            (devices.number, devices.opening) = (before.number + 1, before.closing);
+            devices.previous = statement.digest();
+        }
+        (devices.closing.issued, devices.closing.excess) = (issued, excess);
+        let period = statement(devices.number.into(), (devices.number + 1).into());
+        Report {
+            terms: terms.clone(),
+            statement: Statement { body: Body::Devices(devices), ..period },
+        }
+    };
+    let check = |reports: &[&Report]| -> Vec<_> {
+        let reports: Vec<_> = reports.iter().copied().cloned().collect();
+        report::check_series(&reports, None, None).iter().map(|it| it.issue).collect()
+    };
+    let one = next(None, 5, 0);
+    let (two, fork) = (next(Some(&one), 9, 0), next(Some(&one), 6, 0));
+    let three = next(Some(&two), 9, 0);
+    assert_eq!(check(&[&three, &one, &two]), []);
+    assert_eq!(check(&[&one, &three]), [Issue::Missing, Issue::BrokenChain]);
+    assert_eq!(check(&[&two, &three]), [Issue::BrokenChain]);
+    assert_eq!(check(&[&one, &two]), [Issue::Truncated]);
+    assert_eq!(check(&[&one, &fork, &two, &three]), [Issue::Overlap, Issue::BrokenChain]);
+    assert_eq!(check(&[&one, &two, &next(Some(&two), 8, 0)]), [Issue::BrokenChain]);
+    assert_eq!(check(&[&one, &two, &next(Some(&two), 10, 1)]), [Issue::StationExcess]);
 }
