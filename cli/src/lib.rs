@@ -9,7 +9,6 @@
 pub mod args;
 pub mod commands;
 pub mod devcluster;
-pub mod passphrase;
 pub mod sealed;
 pub mod server;
 pub mod version;
@@ -31,7 +30,7 @@ pub use {
     self::commands as verb,
     admin::{connection as online, context, report, terminal as console, usage},
     common::{dates, exit, failure, files},
-    vendor::directory as vendor_dir,
+    vendor::{directory as vendor_dir, passphrase},
 };
 
 /// Parses the command line, does what it asks, says how it went.

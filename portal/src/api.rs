@@ -2,8 +2,10 @@
 
 pub(crate) mod idempotency;
 mod openapi;
+mod reports;
 mod routes;
 
+use axum::body::Body;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
@@ -11,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, on};
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::idempotency::IdempotencyKey;
@@ -46,6 +49,8 @@ struct Call {
 
 pub(crate) fn router(portal: Portal) -> Router {
     let mut router = Router::new()
+        .merge(reports::routes())
+        .merge(crate::issuing::site::routes())
         .route("/healthz", get(health))
         .route("/v1/openapi.json", get(async || Json(openapi::document())))
         .route("/v1/{*unknown}", any(async || Error::NotFound("route; see /v1/openapi.json")));
@@ -114,13 +119,23 @@ impl Operation {
             filter[&*name] = number.map_or_else(|| text.into(), Value::from);
         }
         let body = match self.input {
-            Some(_) => serde_json::from_slice(&input::to_utf8(body))
-                .map(Value::Object)
-                .map_err(|error| Error::field("body", format!("Send a JSON object: {error}.")))?,
+            Some(_) => json_object(body)?,
             None => Value::Null,
         };
         Ok(Call { id: id("{id}"), user_id: id("{user_id}"), filter: parse(filter)?, body })
     }
+}
+
+/// The input of a route that is not an [`Operation`].
+pub(crate) async fn read_json<T: DeserializeOwned>(body: Body, bytes_max: usize) -> Result<T> {
+    let too_long = |_| Error::field("body", format!("Send at most {} KiB.", bytes_max >> 10));
+    parse(json_object(&axum::body::to_bytes(body, bytes_max).await.map_err(too_long)?)?)
+}
+
+fn json_object(body: &[u8]) -> Result<Value> {
+    serde_json::from_slice(&input::to_utf8(body))
+        .map(Value::Object)
+        .map_err(|error| Error::field("body", format!("Send a JSON object: {error}.")))
 }
 
 /// The holder of the request's API key.

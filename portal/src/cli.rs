@@ -13,10 +13,12 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::domain::{Actor, KeyInput, Scope};
+use crate::issuing::{Import, Passphrase};
 use crate::portal::Portal;
 
 const EXAMPLES: &str = "\
 Examples:
+  trine-portal import acme
   trine-portal serve
   trine-portal serve --database postgres://portal@db.example.com/portal?sslmode=verify-full
   trine-portal admin you@example.com
@@ -44,6 +46,8 @@ pub(crate) struct Cli {
 enum Command {
     /// Serve the pages and the API, and renew subscriptions
     Serve(Serve),
+    /// Import a vendor directory's firm key and issued licenses; safe to repeat
+    Import(Import),
     /// Create or recover an administrator, and print a link that sets the password
     Admin {
         /// The address that the administrator signs in with
@@ -79,6 +83,8 @@ struct Serve {
     /// Reverse proxies whose X-Forwarded-For names the client, comma-separated
     #[arg(long, value_name = "IP[/BITS]", value_delimiter = ',', value_parser = network)]
     trusted_proxy: Vec<IpNet>,
+    #[command(flatten)]
+    passphrase: Passphrase,
 }
 
 fn network(text: &str) -> Result<IpNet, &'static str> {
@@ -91,6 +97,10 @@ impl Cli {
         let operator = Actor::system("command line");
         match &self.command {
             Command::Serve(serve) => self.serve(serve).await,
+            Command::Import(import) => {
+                let imported = import.run(&self.open().await?, &operator).await?;
+                self.print(&imported.to_string(), &json!(imported))
+            }
             Command::Admin { email } => {
                 let mut tx = self.open_existing().await?.write(&operator).await?;
                 let invitation = tx.recover_admin(email).await?;
@@ -124,6 +134,7 @@ impl Cli {
             .map_err(|error| Failure::usage(error).next("see --tls-cert, --tls-key and --url"))?;
         let mut portal = self.open().await?;
         portal.proxies = serve.trusted_proxy.as_slice().into();
+        portal.unlock(&serve.passphrase).await?;
         portal.run_due_work().await?;
 
         let mut text = format!("The portal is at {address}");

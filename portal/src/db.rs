@@ -16,7 +16,8 @@ pub(crate) use self::tx::Tx;
 pub(crate) const FILE: &str = "portal.sqlite";
 
 /// A released migration must never change: databases store its checksum.
-const MIGRATIONS: &[&str] = &[include_str!("../migrations/0001_core.sql")];
+const MIGRATIONS: &[&str] =
+    &[include_str!("../migrations/0001_core.sql"), include_str!("../migrations/0002_issuing.sql")];
 
 type Transaction = sqlx::Transaction<'static, Any>;
 

@@ -8,8 +8,10 @@ mod cli;
 mod db;
 mod domain;
 mod error;
+mod issuing;
 mod limiter;
 mod portal;
+mod reports;
 
 use std::process::ExitCode;
 

@@ -17,6 +17,7 @@ use tokio::sync::Semaphore;
 use crate::db::{Database, Tx};
 use crate::domain::Actor;
 use crate::error::{Error, Result};
+use crate::issuing::Signer;
 pub(crate) use crate::limiter::Client;
 use crate::limiter::Limiter;
 
@@ -28,6 +29,7 @@ pub(crate) fn now() -> WallTime {
 #[derive(Clone)]
 pub(crate) struct Portal {
     pub db: Database,
+    pub signer: Arc<Signer>,
     pub proxies: Arc<[IpNet]>,
     /// Unknown ticket codes.
     pub guesses: Arc<Limiter>,
@@ -41,6 +43,7 @@ impl Portal {
     pub(crate) async fn open(dir: &Path, url: Option<&str>) -> Result<Self, Failure> {
         Ok(Self {
             db: Database::open(dir, url).await?,
+            signer: Arc::default(),
             proxies: Arc::default(),
             guesses: Arc::default(),
             logins: Arc::default(),
@@ -50,12 +53,12 @@ impl Portal {
 
     /// Begins a transaction that reads one snapshot.
     pub(crate) async fn read(&self, actor: &Actor) -> Result<Tx> {
-        Ok(Tx::new(self.db.read().await?, actor.clone(), now()))
+        Ok(Tx::new(self.db.read().await?, actor.clone(), now(), self.signer.clone()))
     }
 
     /// Begins a transaction that excludes all other writers. Do not hold two transactions.
     pub(crate) async fn write(&self, actor: &Actor) -> Result<Tx> {
-        Ok(Tx::new(self.db.write().await?, actor.clone(), now()))
+        Ok(Tx::new(self.db.write().await?, actor.clone(), now(), self.signer.clone()))
     }
 
     pub(crate) fn client(&self, peer: IpAddr, headers: &HeaderMap) -> Client {

@@ -1,11 +1,15 @@
 //! `trine license`: the customer's side.
 
+mod activate;
 mod bundle;
 mod emergency;
+mod portal;
+mod receipt;
 mod remove;
 pub(crate) mod repair;
 mod roots;
 mod select;
+mod sync;
 mod users;
 
 use std::path::PathBuf;
@@ -33,6 +37,7 @@ use super::Call;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  trine license activate TICKET --portal https://portal.example.com
   trine license request -o our-cluster.request
   trine license install cad-pro.license
   trine license list
@@ -44,8 +49,11 @@ pub struct License {
 
 #[derive(Debug, Subcommand)]
 enum Action {
+    Activate(activate::Activate),
+    Sync(sync::SyncLicenses),
     Request(Request),
     Install(Install),
+    Receipt(receipt::Receipt),
     List(List),
     Show(Show),
     WithdrawShare(WithdrawShare),
@@ -193,17 +201,20 @@ struct Withdrawn {
 impl License {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         connection::runtime()?.block_on(async {
-            let connection = Connection::find(&call.global, Purpose::Operator).await?;
+            let connection = Connection::find(&call.global, Purpose::Operator);
             match self.action {
-                Action::Request(request) => request.run(call, &connection).await,
-                Action::Install(install) => install.run(call, &connection).await,
-                Action::List(List {}) => list(call, &connection).await,
-                Action::Show(show) => show.run(call, &connection).await,
-                Action::WithdrawShare(withdraw) => withdraw.run(call, &connection).await,
-                Action::Repair(repair) => repair.run(call, &connection).await,
-                Action::Users(users) => users.run(call, &connection).await,
-                Action::Emergency(emergency) => emergency.run(call, &connection).await,
-                Action::Remove(remove) => remove.run(call, &connection).await,
+                Action::Activate(activate) => activate.run(call, &connection.await?).await,
+                Action::Sync(sync) => sync.run(call).await,
+                Action::Receipt(receipt) => receipt.run(call, &connection.await?).await,
+                Action::Request(request) => request.run(call, &connection.await?).await,
+                Action::Install(install) => install.run(call, &connection.await?).await,
+                Action::List(List {}) => list(call, &connection.await?).await,
+                Action::Show(show) => show.run(call, &connection.await?).await,
+                Action::WithdrawShare(withdraw) => withdraw.run(call, &connection.await?).await,
+                Action::Repair(repair) => repair.run(call, &connection.await?).await,
+                Action::Users(users) => users.run(call, &connection.await?).await,
+                Action::Emergency(emergency) => emergency.run(call, &connection.await?).await,
+                Action::Remove(remove) => remove.run(call, &connection.await?).await,
             }
         })
     }
@@ -335,6 +346,20 @@ async fn installed(connection: &Connection) -> Result<Vec<report::License>, Fail
     Ok(licenses)
 }
 
+/// The license with this id, or all licenses of this product.
+async fn matching(connection: &Connection, name: &str) -> Result<Vec<report::License>, Failure> {
+    let mut licenses = installed(connection).await?;
+    licenses.retain(|license| license.product.eq_ignore_ascii_case(name) || license.id == name);
+    if licenses.is_empty() {
+        return Err(Failure::refused(
+            "UNKNOWN_LICENSE",
+            format!("no license or product {name:?} is installed"),
+        )
+        .next("see `trine license list`"));
+    }
+    Ok(licenses)
+}
+
 async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
     let serving = connection.operator().list_licenses().await;
     let serving = serving.map_err(|error| connection.unread(&error))?.licenses;
@@ -369,17 +394,7 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
 
 impl Show {
     async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
-        let mut licenses = installed(connection).await?;
-        licenses.retain(|license| {
-            license.product.eq_ignore_ascii_case(&self.license) || license.id == self.license
-        });
-        if licenses.is_empty() {
-            return Err(Failure::refused(
-                "UNKNOWN_LICENSE",
-                format!("no license or product {:?} is installed", self.license),
-            )
-            .next("see `trine license list`"));
-        }
+        let licenses = matching(connection, &self.license).await?;
         let mut pending_updates = pending_updates(connection).await?;
         pending_updates.retain(|update| licenses.iter().any(|shown| shown.id == update.license));
         let shown = Shown { licenses: roots::fetch(connection, &licenses).await?, pending_updates };

@@ -3,7 +3,7 @@
 use axum::http::Method;
 use serde_json::{Value, json};
 use utoipa::openapi::{RefOr, Schema};
-use utoipa::{PartialSchema, ToSchema};
+use utoipa::{OpenApi, PartialSchema, ToSchema};
 
 use super::{Operation, idempotency, routes};
 use crate::domain::Filter;
@@ -21,7 +21,7 @@ pub(super) fn describe<T: ToSchema>(schemas: &mut Schemas) -> Value {
 
 pub(super) fn document() -> Value {
     // Routes with handlers of their own are described by utoipa.
-    let mut document = json!(utoipa::openapi::OpenApi::default());
+    let mut document = json!(super::reports::Document::openapi());
     document["info"] = json!({"title": "Trine portal", "version": env!("CARGO_PKG_VERSION")});
     document["security"] = json!([{"key": []}]);
     document["components"]["securitySchemes"]["key"] = json!({"type": "http", "scheme": "bearer"});

@@ -2,11 +2,13 @@
 
 use axum::http::{Method, StatusCode};
 use serde_json::json;
+use trine_activation::{Activated, Uploaded};
 
 use super::Operation;
 use super::openapi::describe;
 use crate::domain::*;
 use crate::error::parse;
+use crate::issuing::{ActivationInput, Upload};
 
 /// Each entry is `name: METHOD path [filters of a list] (Input), Scope => STATUS Output,` and
 /// the method of `Tx` that it calls. The input becomes that method's last argument.
@@ -148,6 +150,15 @@ operations! { |call|
     /// List a subscription's periods
     list_periods: GET "/v1/tickets/{id}/periods" [],
         TicketsRead => OK Period, periods(call.id, &call.filter);
+
+    /// Activate a ticket for a cluster's request, or reissue it after a node was replaced
+    activate_ticket: POST "/v1/tickets/{id}/activate" (ActivationInput),
+        TicketsWrite => OK Activated, activate_ticket(call.id);
+    /// Fetch an activated ticket's license, signing an update if one is due
+    fetch_license: POST "/v1/tickets/{id}/license",
+        TicketsWrite => OK Activated, current_license(call.id);
+    /// Upload receipts, usage reports or production reports
+    upload_signed: POST "/v1/signed-files" (Upload), ReportsWrite => OK Uploaded, upload_signed();
 
     /// List API keys
     list_keys: GET "/v1/keys" [q], Access => OK Key, keys(&call.filter);

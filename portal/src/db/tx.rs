@@ -4,6 +4,8 @@
 //! column `x_flag` if it is a boolean, and in `x_json` if it is an object or an array.
 //! SQL text is built from constants and integers only; all other values are bound.
 
+use std::sync::Arc;
+
 use license::product::WallTime;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -13,17 +15,24 @@ use sqlx::{AnyConnection, AssertSqlSafe, Column, Row};
 use super::Transaction;
 use crate::domain::{Actor, Day};
 use crate::error::{Error, Result};
+use crate::issuing::Signer;
 
 /// What one actor does at one time. Dropping it rolls back.
 pub(crate) struct Tx {
     transaction: Transaction,
     pub actor: Actor,
     pub now: WallTime,
+    pub signer: Arc<Signer>,
 }
 
 impl Tx {
-    pub(crate) fn new(transaction: Transaction, actor: Actor, now: WallTime) -> Self {
-        Self { transaction, actor, now }
+    pub(crate) fn new(
+        transaction: Transaction,
+        actor: Actor,
+        now: WallTime,
+        signer: Arc<Signer>,
+    ) -> Self {
+        Self { transaction, actor, now, signer }
     }
 
     pub(crate) fn today(&self) -> Day {

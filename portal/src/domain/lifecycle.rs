@@ -154,7 +154,7 @@ impl Tx {
     }
 
     /// Sets the dates of a ticket that has no subscription period yet.
-    pub(super) async fn start_ticket(&mut self, mut ticket: Ticket) -> Result<Ticket> {
+    pub(crate) async fn start_ticket(&mut self, mut ticket: Ticket) -> Result<Ticket> {
         ticket.status = Status::Active;
         if let Some(schedule) = ticket.terms.schedule() {
             self.add_period(&mut ticket, schedule, None).await?;

@@ -1,0 +1,97 @@
+//! `trine license receipt`: proof for the vendor of which revision is in force.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use admin::connection::Connection;
+use clap::Args;
+use common::exit::Exit;
+use common::failure::Failure;
+use common::files::{self, Access, Existing};
+use license::product::WallTime;
+use serde_json::json;
+use trine_activation::RECEIPT_PERIOD;
+use wire::v2::SignReportRequest;
+
+use super::{Call, matching};
+
+/// Write a receipt for an installed license, to upload to the vendor's portal
+///
+/// Two nodes sign it with their shares. It shows which revision is in force, also a
+/// revocation, and contains no usage. `trine license activate` and `sync` send receipts
+/// themselves. Needs feature level 2.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine license receipt cad-pro
+  trine license receipt 6000010:1:1000001 --armor -o cad-pro.receipt")]
+pub(super) struct Receipt {
+    /// License id (FIRM:PRODUCT:TMR) or product name
+    license: String,
+    /// Output file
+    #[arg(short, long, value_name = "FILE", default_value = "license.receipt")]
+    output: PathBuf,
+    /// Write the text form, for mail
+    #[arg(long)]
+    armor: bool,
+    /// Overwrite an existing file
+    #[arg(long)]
+    force: bool,
+}
+
+impl Receipt {
+    pub(super) async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
+        let existing = Existing::forced(self.force);
+        files::must_be_new("receipt", &self.output, existing)?;
+        let (mut file, mut licenses) = (Vec::new(), Vec::new());
+        for license in matching(connection, &self.license).await? {
+            file.extend(sign(connection, &license.product, &license.id).await?);
+            licenses.push(json!({ "license": license.id, "serial": license.serial }));
+        }
+        let file = files::armored_if(self.armor, &file);
+        files::write("receipt", &self.output, &file, Access::Shared, existing)?;
+        let output = self.output.display().to_string();
+        call.console.result(&json!({ "receipt": output, "licenses": licenses }), |page| {
+            page.line(format_args!("Upload {output} to the vendor's portal"));
+        })?;
+        Ok(Exit::Done)
+    }
+}
+
+/// A receipt for the revision in force.
+pub(super) async fn sign(
+    connection: &Connection,
+    product: &str,
+    license: &str,
+) -> Result<Vec<u8>, Failure> {
+    // A revocation is in force before the nodes have opened their shares of it.
+    for _ in 0..50 {
+        let status =
+            connection.operator().status().await.map_err(|error| connection.unread(&error))?;
+        let shares = status.licenses.iter().filter(|it| it.id == license).flat_map(|it| &it.shares);
+        if shares.filter(|share| share.state == "live").count() >= 2 {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    sign_period(connection, product, license, RECEIPT_PERIOD).await
+}
+
+/// The product's usage report for a period, signed with `license`.
+pub(super) async fn sign_period(
+    connection: &Connection,
+    product: &str,
+    license: &str,
+    (from, to): (WallTime, WallTime),
+) -> Result<Vec<u8>, Failure> {
+    let (product, license) = (product.to_owned(), license.to_owned());
+    let mut request = SignReportRequest { product, license, from_ms: from.0, to_ms: to.0, job: 0 };
+    loop {
+        let reply = connection.operator().sign_report(&request).await;
+        let reply = reply.map_err(|error| connection.unread(&error))?;
+        if !reply.report.is_empty() {
+            return Ok(reply.report);
+        }
+        request.job = reply.job;
+    }
+}

@@ -1,0 +1,120 @@
+//! The signed reports that `trine license sync` sends.
+
+use clap::{Args, ValueEnum};
+use common::failure::Failure;
+use ledger::limits::DEVICE_REPORTS_KEPT;
+use license::product::WallTime;
+use license::terms::{Counting, Terms};
+use trine_activation::{Offer, periods, printable};
+
+use super::{Round, Synced, receipt};
+
+const DAY_MS: i64 = 86_400_000;
+/// Most reports of one kind for one license in a round. The next round sends more.
+const REPORTS_MAX: usize = 64;
+
+#[derive(Debug, Args)]
+pub(super) struct ReportArgs {
+    /// Send these signed reports, at most once a day [default: none]
+    #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',', num_args = 0..=1, default_missing_value = "usage,production")]
+    send_reports: Vec<Kind>,
+    /// Report up to this moment, without waiting for the end of the UTC day
+    #[arg(long, requires = "send_reports")]
+    until_now: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    /// Totals of seats and units, which name no user or machine
+    Usage,
+    /// Counts of licensed devices
+    Production,
+}
+
+impl Round<'_> {
+    /// Sends the reports that the operator allows and the portal lacks.
+    pub(super) async fn send_reports(
+        &mut self,
+        terms: &Terms,
+        offer: &Offer,
+        synced: &mut Synced,
+    ) -> Result<(), Failure> {
+        let allowed = &self.allowed.send_reports;
+        if allowed.contains(&Kind::Production) && terms.model().devices.is_some() {
+            self.send_production(terms, offer, synced).await?;
+        }
+        let has_usage = terms.seats > 0
+            || terms.counting == Counting::Unlimited
+            || terms.model().units.is_some();
+        if allowed.contains(&Kind::Usage)
+            && has_usage
+            && is_open(terms, offer.usage_from_ms)
+            && self.reported.insert(synced.product.clone())
+        {
+            for period in periods(offer.usage_from_ms, self.due_until()).take(REPORTS_MAX) {
+                let report = receipt::sign_period(
+                    &self.connection,
+                    &synced.product,
+                    &synced.license,
+                    period,
+                )
+                .await?;
+                self.upload(report, synced).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_production(
+        &self,
+        terms: &Terms,
+        offer: &Offer,
+        synced: &mut Synced,
+    ) -> Result<(), Failure> {
+        let (operator, failed) =
+            (self.connection.operator(), |error| self.connection.failed(&error));
+        let quotas = operator.device_quotas(Some(&synced.product)).await.map_err(failed)?;
+        let Some(quota) = quotas.iter().find(|it| it.license == synced.license) else {
+            return Ok(());
+        };
+        let is_due = offer
+            .production_until_ms
+            .is_none_or(|until| until < self.due_until() && is_open(terms, until));
+        // A restored cluster may have fewer reports than the portal.
+        let sent = offer
+            .production_reports
+            .clamp(quota.reports.saturating_sub(DEVICE_REPORTS_KEPT), quota.reports);
+        // While uploads fail, no further period is closed.
+        let last =
+            quota.reports + u32::from(self.allowed.until_now || (is_due && sent == quota.reports));
+        let mut file = Vec::new();
+        for number in (sent + 1..=last).take(REPORTS_MAX) {
+            file.extend(operator.device_report(&synced.license, number).await.map_err(failed)?);
+        }
+        if file.is_empty() { Ok(()) } else { self.upload(file, synced).await }
+    }
+
+    async fn upload(&self, report: Vec<u8>, synced: &mut Synced) -> Result<(), Failure> {
+        let uploaded = self.portal.upload(report).await?;
+        for finding in uploaded.findings {
+            self.call.console.progress(format_args!("warning: {}", printable(&finding)));
+        }
+        synced.reports = synced.reports.saturating_add(uploaded.reports);
+        Ok(())
+    }
+
+    fn due_until(&self) -> WallTime {
+        let WallTime(now) = self.now;
+        WallTime(if self.allowed.until_now {
+            (now / 1_000 + 1) * 1_000
+        } else {
+            now / DAY_MS * DAY_MS
+        })
+    }
+}
+
+/// Whether there may be use to report after `date`. Held seats, emergency mode and offline
+/// stations can outlast a license.
+fn is_open(terms: &Terms, date: WallTime) -> bool {
+    terms.expiration.is_none_or(|end| date < end.plus_millis(31 * DAY_MS))
+}

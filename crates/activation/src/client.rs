@@ -1,0 +1,178 @@
+//! The site's HTTP client.
+
+use std::error::Error;
+use std::time::Duration;
+
+use common::failure::Failure;
+use reqwest::{Certificate, RequestBuilder, StatusCode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use url::{Host, Url};
+
+use crate::{Activate, Activated, Contact, Offers, Uploaded};
+
+const REPLY_BYTES_MAX: usize = 12 << 20;
+const CONNECT_WITHIN: Duration = Duration::from_secs(10);
+const ANSWER_WITHIN: Duration = Duration::from_secs(60);
+
+/// A vendor's portal. Every call is safe to repeat.
+#[derive(Debug)]
+pub struct Portal {
+    url: String,
+    http: reqwest::Client,
+}
+
+impl Portal {
+    /// `ca` holds PEM certificates that replace the system's. Plain HTTP is accepted only
+    /// on loopback.
+    pub fn new(address: &str, ca: Option<&str>) -> Result<Self, Failure> {
+        let url = parse(address).map_err(|why| {
+            Failure::usage(format!("the portal's address {why}"))
+                .next("write it as https://portal.example.com")
+        })?;
+        // reqwest uses the process's default provider. An error means that there is one.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut http = reqwest::Client::builder()
+            .redirect(reqwest::redirect::Policy::none())
+            .connect_timeout(CONNECT_WITHIN)
+            .timeout(ANSWER_WITHIN);
+        if is_loopback(&url) {
+            http = http.no_proxy();
+        }
+        if let Some(pem) = ca {
+            let roots = Certificate::from_pem_bundle(pem.as_bytes()).unwrap_or_default();
+            if roots.is_empty() {
+                return Err(Failure::usage("the portal's CA file has no PEM certificate"));
+            }
+            http = http.tls_certs_only(roots);
+        }
+        let http = http.build().map_err(|error| Failure::failed(cause(&error)))?;
+        Ok(Self { url: url.as_str().trim_end_matches('/').to_owned(), http })
+    }
+
+    /// The vendor's root file.
+    pub async fn vendor_root(&self) -> Result<Vec<u8>, Failure> {
+        self.send(self.http.get(format!("{}/site/v1/vendor.root", self.url))).await
+    }
+
+    /// Redeems a ticket.
+    pub async fn activate(&self, activate: &Activate) -> Result<Activated, Failure> {
+        self.call(self.post("activate").json(activate)).await
+    }
+
+    /// Fetches the cluster's current licenses.
+    pub async fn sync(&self, contact: &Contact) -> Result<Offers, Failure> {
+        self.call(self.post("sync").json(contact)).await
+    }
+
+    /// Sends receipts or reports.
+    pub async fn upload(&self, file: Vec<u8>) -> Result<Uploaded, Failure> {
+        self.call(self.post("upload").body(file)).await
+    }
+
+    /// The failure for a reply that breaks the protocol.
+    pub fn invalid_reply(&self, what: impl std::fmt::Display) -> Failure {
+        Failure::failed(format!("{} did not answer as a Trine portal: {what}", self.url))
+            .next("check the address with the vendor")
+    }
+
+    fn post(&self, route: &str) -> RequestBuilder {
+        self.http.post(format!("{}/site/v1/{route}", self.url))
+    }
+
+    async fn call<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, Failure> {
+        let reply = self.send(request).await?;
+        serde_json::from_slice(&reply).map_err(|_| self.invalid_reply("unexpected content"))
+    }
+
+    async fn send(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
+        let lost = |error: reqwest::Error| self.unavailable(&cause(&error));
+        let mut response = request.send().await.map_err(lost)?;
+        let (status, mut body) = (response.status(), Vec::new());
+        while let Some(chunk) = response.chunk().await.map_err(lost)? {
+            body.extend_from_slice(&chunk);
+            if body.len() > REPLY_BYTES_MAX {
+                return Err(self.invalid_reply("the reply is larger than 12 MiB"));
+            }
+        }
+        if status.is_success() { Ok(body) } else { Err(self.refusal(status, &body)) }
+    }
+
+    fn refusal(&self, status: StatusCode, body: &[u8]) -> Failure {
+        #[derive(Deserialize)]
+        struct Problem {
+            message: String,
+        }
+        let problem = serde_json::from_slice::<Problem>(body).ok();
+        let message = problem.map(|problem| printable(&problem.message));
+        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+            return self.unavailable(&message.unwrap_or_else(|| format!("HTTP {status}")));
+        }
+        match message {
+            Some(why) => Failure::refused("PORTAL_REFUSED", why).during("the portal refused"),
+            None => self.invalid_reply(format_args!("HTTP {status}")),
+        }
+    }
+
+    fn unavailable(&self, why: &str) -> Failure {
+        let message = format!("the portal {} is unavailable: {why}", self.url);
+        Failure::unreachable("PORTAL_UNAVAILABLE", message).next(if why.contains("certificate") {
+            "if the portal uses a private CA, give its certificate with --portal-ca"
+        } else {
+            "try again later; installed licenses are not affected"
+        })
+    }
+}
+
+/// Shortens text from a portal, and removes what could control a terminal.
+pub fn printable(text: &str) -> String {
+    let text: String = text.chars().filter(|letter| !letter.is_control()).take(1_000).collect();
+    common::text::visible(&text)
+}
+
+fn parse(address: &str) -> Result<Url, &'static str> {
+    let scheme = if address.contains("://") { "" } else { "https://" };
+    let url = Url::parse(&format!("{scheme}{}", address.trim())).map_err(|_| "is not a URL")?;
+    if url.scheme() != "https" && !(url.scheme() == "http" && is_loopback(&url)) {
+        return Err("must use HTTPS, except on loopback");
+    }
+    if url.authority().contains('@') || url.query().or(url.fragment()).is_some() {
+        return Err("must have no user name, query or fragment");
+    }
+    Ok(url)
+}
+
+fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Ipv4(address)) => address.is_loopback(),
+        Some(Host::Ipv6(address)) => address.is_loopback(),
+        host => host == Some(Host::Domain("localhost")),
+    }
+}
+
+/// The innermost error, which names the cause.
+fn cause(error: &dyn Error) -> String {
+    error.source().map_or_else(|| error.to_string(), cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_http_is_accepted_only_on_loopback() {
+        for address in ["http://localhost:1", "http://[::1]", "https://a.example/portal/"] {
+            assert!(parse(address).is_ok(), "{address}");
+        }
+        assert_eq!(parse(" a.example:8443").unwrap().as_str(), "https://a.example:8443/");
+        for address in [
+            "",
+            "http://localhost.example",
+            "ftp://localhost",
+            "https://u:p@a.example",
+            "a.example?b",
+        ] {
+            assert!(parse(address).is_err(), "{address}");
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! The JSON messages under `/site/v1`. Both sides ignore fields that they do not know.
+
+use std::fmt;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use license::product::WallTime;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use utoipa::ToSchema;
+
+/// A receipt is a signed report for this period, in which no cluster ran. It shows which
+/// revision of a license is in force, and discloses no usage.
+pub const RECEIPT_PERIOD: (WallTime, WallTime) = (WallTime(0), WallTime(1));
+
+/// The contents of a file, in base64.
+#[derive(Debug, Clone, PartialEq, Eq, ToSchema)]
+#[schema(value_type = String, format = Byte)]
+pub struct File(pub Vec<u8>);
+
+impl Serialize for File {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&BASE64_STANDARD.encode(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for File {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut text = String::deserialize(deserializer)?;
+        text.retain(|letter| !letter.is_ascii_whitespace());
+        let bytes = BASE64_STANDARD.decode(text);
+        bytes.map(Self).map_err(|_| serde::de::Error::custom("send the file in base64"))
+    }
+}
+
+/// The body of `POST /site/v1/activate`.
+#[derive(Serialize, Deserialize)]
+pub struct Activate {
+    /// The ticket's code.
+    pub ticket: String,
+    /// The file from `trine license request`.
+    pub request: File,
+}
+
+/// A ticket's license.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Activated {
+    /// The file for `trine license install`.
+    pub license: File,
+}
+
+/// The body of `POST /site/v1/sync`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Contact {
+    /// The cluster id.
+    pub cluster: String,
+    /// The serials of its containers.
+    pub containers: Vec<String>,
+    /// Its license request. A cluster with a node down cannot make one.
+    pub request: Option<File>,
+}
+
+/// The reply to a [`Contact`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Offers {
+    /// One for each ticket that the cluster has activated.
+    pub licenses: Vec<Offer>,
+}
+
+/// What the portal has of one license.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Offer {
+    /// FIRM:PRODUCT:TMR
+    pub license: String,
+    /// The latest revision, if the portal signed it.
+    pub package: Option<File>,
+    /// Why the portal could not sign an update that is due.
+    pub problem: Option<String>,
+    /// The highest serial that has a receipt, or 0.
+    pub confirmed: u64,
+    /// Where the product's next usage report starts.
+    pub usage_from_ms: WallTime,
+    /// The number of the portal's latest production report, or 0.
+    pub production_reports: u32,
+    /// The end of that report.
+    pub production_until_ms: Option<WallTime>,
+}
+
+/// What an uploaded file contained.
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct Uploaded {
+    /// New receipts.
+    pub receipts: u32,
+    /// New reports.
+    pub reports: u32,
+    /// Receipts and reports that the portal already had.
+    pub duplicates: u32,
+    /// Gaps and other findings that the new reports revealed.
+    pub findings: Vec<String>,
+}
+
+impl fmt::Display for Uploaded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { receipts, reports, duplicates, findings } = self;
+        write!(f, "Verified. New receipts: {receipts}. New reports: {reports}.")?;
+        if *duplicates > 0 {
+            write!(f, " Received before: {duplicates}.")?;
+        }
+        findings.iter().try_for_each(|finding| write!(f, " {finding}."))
+    }
+}

@@ -1,0 +1,210 @@
+//! `trine-portal import`: takes over a vendor directory. It never reads the root key.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+
+use clap::Args;
+use common::failure::Failure;
+use common::files;
+use license::product::LicenseId;
+use license::trust::{FirmCertificate, VendorRoot};
+use serde::Serialize;
+use serde_json::json;
+use trine_activation::File;
+use vendor::directory::{FILE_BYTES_MAX, LogLine, VendorDir, system_randomness};
+
+use super::Passphrase;
+use crate::db::Tx;
+use crate::domain::{Actor, CustomerInput, NameInput, ProductInput, Status, Terms};
+use crate::error::{Error, Result};
+use crate::portal::Portal;
+
+const PRODUCT_GROUP: &str = "Imported";
+
+#[derive(Args)]
+pub(crate) struct Import {
+    /// The directory from `trine vendor init`
+    vendor_dir: PathBuf,
+    /// Sign with this directory's key from now on, after replacing your root
+    #[arg(long)]
+    replace_key: bool,
+    #[command(flatten)]
+    passphrase: Passphrase,
+}
+
+/// What was added.
+#[derive(Default, Serialize)]
+pub(crate) struct Imported {
+    root_fingerprint: String,
+    products: u32,
+    customers: u32,
+    tickets: u32,
+    revisions: u32,
+    warnings: Vec<String>,
+}
+
+impl Import {
+    pub(crate) async fn run(&self, portal: &Portal, actor: &Actor) -> Result<Imported, Failure> {
+        let dir = VendorDir::new(&self.vendor_dir);
+        let mut licenses = BTreeMap::<_, Vec<LogLine>>::new();
+        for line in dir.log().map_err(|failure| failure.next("fix the log and import again"))? {
+            let key = (line.entry.cluster.clone(), LicenseId::parse(&line.entry.license)?);
+            licenses.entry(key).or_default().push(line);
+        }
+        let root_fingerprint = self.store_key(&dir, portal, actor).await?;
+        let (mut imported, total) =
+            (Imported { root_fingerprint, ..Imported::default() }, licenses.len());
+        // One transaction for each license, so that a running portal is not held up.
+        for (done, ((cluster, license), mut lines)) in (1..).zip(licenses) {
+            lines.sort_by_key(|line| line.entry.serial);
+            let name = format!("license {license} of cluster {cluster}");
+            let mut tx = portal.write(actor).await?;
+            let warning = imported.license(&mut tx, &lines).await;
+            let warning = warning.map_err(|error| Failure::from(error).during(&name))?;
+            tx.commit().await?;
+            imported.warnings.extend(warning.map(|why| format!("{name}: {why}")));
+            if done % 500 == 0 {
+                tracing::info!(done, total, "importing licenses");
+            }
+        }
+        Ok(imported)
+    }
+
+    /// Returns the root's fingerprint.
+    async fn store_key(
+        &self,
+        dir: &VendorDir,
+        portal: &Portal,
+        actor: &Actor,
+    ) -> Result<String, Failure> {
+        let certificate =
+            dir.certificate().map_err(|it| it.next("name a directory from `trine vendor init`"))?;
+        let root_file = files::read("vendor root", &dir.root_file(), FILE_BYTES_MAX)?;
+        let root = VendorRoot::decode(&root_file).ok().filter(|root| certificate.verify(root));
+        let root =
+            root.ok_or_else(|| Failure::usage("vendor.root is not the root of firm.cert"))?;
+        let passphrase = self.passphrase.read()?;
+        let encrypted =
+            dir.open(&passphrase)?.export(passphrase.as_bytes(), &mut system_randomness());
+        let encrypted = encrypted.map_err(Failure::usage)?;
+
+        let mut tx = portal.write(actor).await?;
+        if let Some(current) = tx.firm_keys().await?.pop() {
+            let current =
+                FirmCertificate::decode(&current.certificate.0).map_err(Failure::failed)?;
+            if current == certificate {
+                return Ok(root.fingerprint());
+            }
+            if current.firm() != certificate.firm() {
+                return Err(Failure::usage(format!(
+                    "this portal belongs to firm {}",
+                    current.firm().0
+                ))
+                .next("run a separate portal for each firm"));
+            }
+            if !self.replace_key {
+                return Err(Failure::usage("the portal has another key for this firm")
+                    .next("if you have replaced your root, add --replace-key"));
+            }
+        }
+        let row = json!({
+            "root": File(root_file), "certificate": File(certificate.encode()),
+            "encrypted_key": *encrypted,
+        });
+        let id = tx.insert("firm_keys", row).await?;
+        tx.audit("firm_key.import", id, json!({"root": root.fingerprint()})).await?;
+        tx.commit().await?;
+        Ok(root.fingerprint())
+    }
+}
+
+impl Imported {
+    /// Adds what the portal lacks of one license, and returns a warning if there is one.
+    async fn license(&mut self, tx: &mut Tx, lines: &[LogLine]) -> Result<Option<&'static str>> {
+        let Some((last, terms)) = lines.last().and_then(|last| Some((last, terms_of(last)?)))
+        else {
+            return Ok(Some("skipped, because the log lacks its terms; issue it again first"));
+        };
+        let mut ticket = match tx.ticket_of(&last.entry.cluster, &last.entry.license).await? {
+            Some(id) => tx.ticket(id).await?,
+            None => {
+                let product = self.product(tx, last).await?;
+                let customer = self.customer(tx, &last.entry.cluster).await?;
+                self.tickets += 1;
+                tx.import_ticket(product, customer, terms.clone()).await?
+            }
+        };
+        let history = tx.history(ticket.id).await?;
+        let is_new = |line: &LogLine| history.iter().all(|known| known.line.entry != line.entry);
+        for line in lines.iter().filter(|line| is_new(line)) {
+            tx.add_revision(ticket.id, line).await?;
+            tx.audit("ticket.import", ticket.id, json!(line)).await?;
+            self.revisions += 1;
+        }
+        if !is_new(last) || ticket.terms == terms {
+            return Ok(None);
+        }
+        let before =
+            history.iter().rfind(|it| it.package.is_none()).and_then(|it| terms_of(&it.line));
+        if before.as_ref() != Some(&ticket.terms) || ticket.status == Status::Revoked {
+            return Ok(Some(
+                "also changed in the portal, whose terms apply from the next sync; check its ticket",
+            ));
+        }
+        ticket.terms = terms;
+        tx.start_ticket(ticket).await.map(|_| None)
+    }
+
+    async fn product(&mut self, tx: &mut Tx, line: &LogLine) -> Result<i64> {
+        let sql = "SELECT MIN(id) FROM products WHERE LOWER(REPLACE(name, '*', '.')) = $1";
+        if let Some(id) = tx.number(sql, json!([line.entry.product])).await? {
+            return Ok(id);
+        }
+        let sql = "SELECT id FROM product_groups WHERE name = $1";
+        let product_group_id = match tx.number(sql, json!([PRODUCT_GROUP])).await? {
+            Some(id) => id,
+            None => tx.save_product_group(None, NameInput { name: PRODUCT_GROUP.into() }).await?.id,
+        };
+        // An imported license keeps its id even if the catalog has given its code away.
+        let code = LicenseId::parse(&line.entry.license).map_err(Error::internal)?.product.0;
+        let taken = tx.number("SELECT id FROM products WHERE code = $1", json!([code])).await?;
+        let name = line.spelling.as_ref().unwrap_or(&line.entry.product).clone();
+        let code = taken.is_none().then_some(code);
+        let input =
+            ProductInput { product_group_id, item: name.clone(), name, code, ..Default::default() };
+        self.products += 1;
+        Ok(tx.save_product(None, input).await?.id)
+    }
+
+    /// The log names no customers, so each cluster becomes one. Only earlier imports are
+    /// consulted, because a ticket's holder can claim any cluster id.
+    async fn customer(&mut self, tx: &mut Tx, cluster: &str) -> Result<i64> {
+        let sql = "SELECT customer_id FROM tickets t JOIN revisions r ON r.ticket_id = t.id \
+                   WHERE cluster = $1 AND package IS NULL \
+                   UNION ALL SELECT id FROM customers WHERE reference = $1 AND reseller_id IS NULL";
+        if let Some(id) = tx.number(sql, json!([cluster])).await? {
+            return Ok(id);
+        }
+        self.customers += 1;
+        let input = CustomerInput { name: format!("Cluster {cluster}"), ..Default::default() };
+        Ok(tx.save_customer(None, input).await?.id)
+    }
+}
+
+fn terms_of(line: &LogLine) -> Option<Terms> {
+    Some(Terms::from_sold(line.entry.sold.as_ref()?, &line.model.unwrap_or_default()))
+}
+
+impl fmt::Display for Imported {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { root_fingerprint, products, customers, tickets, revisions, warnings } = self;
+        writeln!(f, "The portal signs under the root {root_fingerprint}.")?;
+        writeln!(
+            f,
+            "New products: {products}, customers: {customers}, tickets: {tickets}, revisions: {revisions}."
+        )?;
+        write!(f, "Run `trine-portal serve` with the same passphrase.")?;
+        warnings.iter().try_for_each(|warning| write!(f, "\nwarning: {warning}"))
+    }
+}

@@ -1,0 +1,109 @@
+//! The firm key. The database holds it encrypted, and never the passphrase.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+use common::failure::Failure;
+use license::trust::{FirmCertificate, VendorRoot};
+use license::vendor::Vendor;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::sync::Mutex;
+use trine_activation::File;
+use vendor::passphrase::{self, Typing};
+use zeroize::Zeroizing;
+
+use crate::db::Tx;
+use crate::domain::Actor;
+use crate::error::{Error, Result};
+use crate::portal::Portal;
+
+#[derive(Args)]
+pub(crate) struct Passphrase {
+    /// File with the firm key's passphrase [default: TRINE_VENDOR_PASSPHRASE, or a prompt]
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
+}
+
+impl Passphrase {
+    pub(super) fn read(&self) -> Result<Zeroizing<String>, Failure> {
+        passphrase::find(self.passphrase_file.as_deref(), Typing::Once)
+    }
+
+    fn is_given(&self) -> bool {
+        self.passphrase_file.is_some()
+            || std::env::var_os(passphrase::VARIABLE).is_some_and(|it| !it.is_empty())
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct StoredKey {
+    pub id: i64,
+    pub root: File,
+    pub certificate: File,
+    encrypted_key: String,
+}
+
+/// Decrypts stored keys, also one that is imported while the portal runs.
+#[derive(Default)]
+pub(crate) struct Signer {
+    passphrase: Zeroizing<String>,
+    /// The id of the last key tried, and the result. Decryption is slow by design.
+    opened: Mutex<(i64, Option<Arc<Vendor>>)>,
+}
+
+impl Signer {
+    pub(super) async fn open(&self, key: &StoredKey) -> Result<Arc<Vendor>> {
+        let mut opened = self.opened.lock().await;
+        if opened.0 != key.id {
+            let certificate =
+                FirmCertificate::decode(&key.certificate.0).map_err(Error::internal)?;
+            let decrypt =
+                || Vendor::import(certificate, &key.encrypted_key, self.passphrase.as_bytes());
+            *opened = (key.id, tokio::task::block_in_place(decrypt).ok().map(Arc::new));
+        }
+        let locked =
+            "The firm key is locked. The vendor must restart the portal with its passphrase.";
+        opened.1.clone().ok_or(Error::Conflict(locked.into()))
+    }
+}
+
+impl Portal {
+    /// Reads and checks the passphrase. A portal without a key starts without one.
+    pub(crate) async fn unlock(&mut self, passphrase: &Passphrase) -> Result<(), Failure> {
+        let key = self.read(&Actor::portal()).await?.firm_keys().await?.pop();
+        if key.is_some() || passphrase.is_given() {
+            self.signer = Arc::new(Signer { passphrase: passphrase.read()?, ..Signer::default() });
+        }
+        let Some(key) = key else {
+            tracing::warn!("tickets cannot be activated before `trine-portal import VENDOR_DIR`");
+            return Ok(());
+        };
+        self.signer.open(&key).await.map(drop).map_err(|_| {
+            Failure::usage("the passphrase does not open the firm key")
+                .next("give the passphrase of the imported vendor directory")
+        })
+    }
+
+    pub(crate) async fn vendor_root(&self) -> Result<Vec<u8>> {
+        Ok(self.read(&Actor::portal()).await?.firm_key().await?.root.0)
+    }
+}
+
+impl Tx {
+    /// Oldest first.
+    pub(super) async fn firm_keys(&mut self) -> Result<Vec<StoredKey>> {
+        self.all("SELECT * FROM firm_keys ORDER BY id", json!([])).await
+    }
+
+    pub(super) async fn firm_key(&mut self) -> Result<StoredKey> {
+        let missing = "The portal has no firm key yet. The vendor must run `trine-portal import`.";
+        self.firm_keys().await?.pop().ok_or(Error::Conflict(missing.into()))
+    }
+
+    pub(super) async fn vendor_roots(&mut self) -> Result<Vec<VendorRoot>> {
+        let keys = self.firm_keys().await?;
+        keys.iter().map(|key| VendorRoot::decode(&key.root.0).map_err(Error::internal)).collect()
+    }
+}

@@ -1,0 +1,193 @@
+//! The revisions of a ticket's license, and the rules for signing the next.
+
+use common::dates::show_date;
+use license::product::{LicenseId, ProductCode, WallTime};
+use license::request::ClusterRequest;
+use serde::Deserialize;
+use serde_json::json;
+use trine_activation::{Activated, File};
+use vendor::containers::Exchange;
+use vendor::directory::{self, LogLine};
+use vendor::draft::Sale;
+
+use crate::db::Tx;
+use crate::domain::{Actor, Delivery, Status, Ticket};
+use crate::error::{Error, Result};
+use crate::portal::Portal;
+use crate::reports::Table;
+
+/// A ticket's TMR id is this plus its id. So it is never taken for an update of another
+/// ticket, or of a license from `trine vendor issue`.
+const TMR_BASE: i64 = 1_000_000;
+
+#[derive(Deserialize)]
+pub(super) struct Revision {
+    pub id: i64,
+    pub line: LogLine,
+    pub package: Option<File>,
+    pub confirmed_at: Option<String>,
+    revoked: bool,
+    firm_key_id: Option<i64>,
+    request: Option<File>,
+}
+
+impl Revision {
+    pub(super) fn is_for(&self, containers: &[String]) -> bool {
+        let own = &self.line.entry.containers;
+        !own.is_empty() && own.iter().all(|it| containers.contains(it))
+    }
+}
+
+impl Tx {
+    /// Oldest first.
+    pub(super) async fn history(&mut self, ticket: i64) -> Result<Vec<Revision>> {
+        self.all(
+            "SELECT * FROM revisions WHERE ticket_id = $1 ORDER BY serial, id",
+            json!([ticket]),
+        )
+        .await
+    }
+
+    /// The ticket that a cluster has this license from.
+    pub(super) async fn ticket_of(&mut self, cluster: &str, license: &str) -> Result<Option<i64>> {
+        let sql = "SELECT t.id FROM tickets t JOIN revisions r ON r.ticket_id = t.id \
+                   WHERE t.cluster = $1 AND r.license = $2 LIMIT 1";
+        self.number(sql, json!([cluster, license])).await
+    }
+
+    /// The latest revision if it is up to date, or else a new one. Without a request, it is
+    /// for the containers of the latest.
+    pub(super) async fn issue(
+        &mut self,
+        ticket: &Ticket,
+        request: Option<&ClusterRequest>,
+        containers_gone: bool,
+    ) -> Result<Activated> {
+        let history = self.history(ticket.id).await?;
+        let last = history.last();
+        let stored = last.and_then(|last| last.request.as_ref());
+        let stored =
+            stored.map(|it| ClusterRequest::decode(&it.0)).transpose().map_err(Error::internal)?;
+        let request = request.or(stored.as_ref()).ok_or_else(needs_request)?;
+        if stored.as_ref().is_some_and(|stored| imitates(request, stored)) {
+            return Err(Error::field("request", "A container has another container's serial."));
+        }
+        let (containers, key) = (directory::containers(request), self.firm_key().await?);
+        let ((sold, model), revoked) = (ticket.sold()?, ticket.status == Status::Revoked);
+        if let Some(last @ Revision { package: Some(package), line, .. }) = last
+            && last.is_for(&containers)
+            && (last.firm_key_id, last.revoked) == (Some(key.id), revoked)
+            && (revoked
+                || (line.entry.sold.as_ref() == Some(&sold)
+                    && line.model.unwrap_or_default() == model))
+        {
+            return Ok(Activated { license: package.clone() });
+        }
+        // A revocation grants nothing, so any containers may have it.
+        let gone = if revoked {
+            Vec::new()
+        } else {
+            check_exchange(&history, &containers, containers_gone)?
+        };
+        let vendor = self.signer.open(&key).await?;
+        let license = match last {
+            Some(last) => LicenseId::parse(&last.line.entry.license).map_err(Error::internal)?,
+            None => directory::license_id(
+                vendor.certificate().firm(),
+                ProductCode(ticket.product_code),
+                (TMR_BASE + ticket.id).try_into().map_err(Error::internal)?,
+            ),
+        };
+        let serial = last.map_or(1, |last| last.line.entry.serial + 1);
+        let sale = Sale { license, serial, product: &ticket.product, sold: &sold, model: &model };
+        let mut terms = sale.terms(request, self.now).map_err(Error::internal)?;
+        if revoked {
+            terms.revoke();
+        }
+        let (package, line) =
+            directory::sign(&vendor, request, terms, gone).map_err(Error::internal)?;
+        let package = File(package.encode());
+        let id = self.add_revision(ticket.id, &line).await?;
+        let signed = json!({
+            "revoked": revoked, "firm_key_id": key.id,
+            "request": File(request.encode()), "package": package,
+        });
+        self.update("revisions", id, signed).await?;
+        let action = if last.is_none() { "ticket.activate" } else { "ticket.reissue" };
+        self.audit(action, ticket.id, json!(line)).await?;
+        Ok(Activated { license: package })
+    }
+
+    pub(super) async fn add_revision(&mut self, ticket: i64, line: &LogLine) -> Result<i64> {
+        let entry = &line.entry;
+        let delivered = json!({"delivery": Delivery::Issued, "cluster": entry.cluster});
+        self.update("tickets", ticket, delivered).await?;
+        let row = json!({
+            "ticket_id": ticket, "license": entry.license, "serial": entry.serial, "line": line,
+        });
+        self.insert("revisions", row).await
+    }
+}
+
+impl Portal {
+    /// Newest first.
+    pub(crate) async fn revisions(&self, actor: &Actor, ticket: i64) -> Result<Table> {
+        let mut tx = self.read(actor).await?;
+        tx.ticket(ticket).await?;
+        let rows = tx.history(ticket).await?.into_iter().rev().map(|revision| {
+            let entry = revision.line.entry;
+            json!({
+                "serial": entry.serial, "license": entry.license, "seats": entry.seats,
+                "expires": entry.sold.and_then(|sold| sold.expiration_ms).map(show_date),
+                "issued": show_date(WallTime(entry.issued_ms)),
+                "confirmed": revision.confirmed_at, "revoked": revision.revoked,
+            })
+        });
+        Ok(Table::new("serial license seats expires issued confirmed revoked", rows))
+    }
+}
+
+/// Applies the rule against clones, and returns the containers to record as destroyed.
+fn check_exchange(
+    history: &[Revision],
+    containers: &[String],
+    are_gone: bool,
+) -> Result<Vec<String>> {
+    let Some(last) = history.last().filter(|last| !last.is_for(containers)) else {
+        return Ok(Vec::new());
+    };
+    let entries = history.iter().map(|it| &it.line.entry);
+    let Some(exchange) = Exchange::since(entries.clone(), containers) else {
+        return Ok(Vec::new());
+    };
+    if are_gone {
+        return Ok(exchange.gone);
+    }
+    // Otherwise anyone with an old request could take the new node's share away.
+    let mut earlier = entries.flat_map(|entry| &entry.containers);
+    if earlier.any(|it| containers.contains(it) && !last.line.entry.containers.contains(it)) {
+        return Err(Error::Conflict(
+            "This request names a node that was replaced. Make a new request.".into(),
+        ));
+    }
+    exchange.check(false).map(|()| Vec::new()).map_err(|why| {
+        Error::Conflict(format!(
+            "{}. Ask the vendor to record that they were destroyed.",
+            why.message()
+        ))
+    })
+}
+
+/// Whether `request` has a known serial with another key. A serial is only a short hash.
+fn imitates(request: &ClusterRequest, known: &ClusterRequest) -> bool {
+    request.requests().iter().map(|it| it.identity()).any(|new| {
+        let mut known = known.requests().iter().map(|it| it.identity());
+        known.any(|old| old.serial() == new.serial() && old.key() != new.key())
+    })
+}
+
+pub(super) fn needs_request() -> Error {
+    Error::Conflict(
+        "The portal needs a new request from the cluster, made with all three nodes up.".into(),
+    )
+}

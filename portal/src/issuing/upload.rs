@@ -1,0 +1,262 @@
+//! Verifies and stores what clusters sign: receipts, usage reports and production reports.
+
+use common::dates::show_date;
+use license::product::WallTime;
+use license::report::{self, Body, Report, Statement};
+use license::trust::VendorRoot;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use trine_activation::{File, RECEIPT_PERIOD, Uploaded};
+use utoipa::ToSchema;
+
+use crate::db::Tx;
+use crate::domain::{Actor, Delivery, Ticket};
+use crate::error::{Error, Result};
+use crate::portal::Portal;
+
+/// Keeps figures exact in JSON.
+const FIGURE_MAX: u64 = 10_u64.pow(15);
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Upload {
+    /// The file as `trine` wrote it.
+    file: File,
+}
+
+/// A file whose signatures are valid.
+struct Verified {
+    file: File,
+    reports: Vec<Report>,
+}
+
+impl Verified {
+    fn new(file: &[u8], roots: &[VendorRoot]) -> Result<Self> {
+        let file = File(input::to_binary(file).map_err(refuse)?.into());
+        let reports = tokio::task::block_in_place(|| report::verify(&file.0, roots));
+        Ok(Self { reports: reports.map_err(refuse)?, file })
+    }
+}
+
+#[derive(Deserialize)]
+struct Stored {
+    statement: Statement,
+}
+
+impl Portal {
+    /// Verifies before it takes the write lock, because anyone may call this.
+    pub(crate) async fn upload_signed(&self, file: &[u8]) -> Result<Uploaded> {
+        let site = Actor::system("site");
+        let roots = self.read(&site).await?.vendor_roots().await?;
+        let verified = Verified::new(file, &roots)?;
+        let mut tx = self.write(&site).await?;
+        let uploaded = tx.store_signed(verified).await?;
+        tx.commit().await?;
+        Ok(uploaded)
+    }
+}
+
+impl Tx {
+    pub(crate) async fn upload_signed(&mut self, upload: Upload) -> Result<Uploaded> {
+        let verified = Verified::new(&upload.file.0, &self.vendor_roots().await?)?;
+        self.store_signed(verified).await
+    }
+
+    async fn store_signed(&mut self, Verified { file, reports }: Verified) -> Result<Uploaded> {
+        let (mut uploaded, mut file_id) = (Uploaded::default(), None);
+        let mut grown = std::collections::BTreeMap::new();
+        for report in &reports {
+            let (ticket, statement) = (self.signer(report).await?, &report.statement);
+            if (statement.from, statement.to) == RECEIPT_PERIOD {
+                uploaded.receipts += u32::from(self.confirm(ticket.id, report, &file).await?);
+                continue;
+            }
+            let series = if statement.devices().is_some() {
+                production_series(&ticket)
+            } else {
+                usage_series(&ticket)
+            };
+            if !self.is_new(&series, statement).await? {
+                continue;
+            }
+            if file_id.is_none() {
+                file_id = Some(self.insert("report_files", json!({"content": file})).await?);
+            }
+            let (ticket, mut row) =
+                (self.billed_ticket(&ticket, statement).await?, figures(statement)?);
+            (row["from_ms"], row["to_ms"]) = (json!(statement.from), json!(statement.to));
+            self.audit("ticket.report", ticket, row.clone()).await?;
+            (row["file_id"], row["ticket_id"]) = (json!(file_id), json!(ticket));
+            (row["series"], row["statement"]) = (json!(series), json!(statement));
+            self.insert("reports", row).await?;
+            grown.insert(series, (ticket, report));
+            uploaded.reports += 1;
+        }
+        for (series, (ticket, report)) in grown {
+            uploaded.findings.extend(self.update_findings(&series, ticket, report).await?);
+        }
+        uploaded.duplicates = reports.len() as u32 - uploaded.receipts - uploaded.reports;
+        Ok(uploaded)
+    }
+
+    async fn signer(&mut self, report: &Report) -> Result<Ticket> {
+        let license = report.terms.license.to_string();
+        let id = self.ticket_of(&report.terms.cluster.to_string(), &license).await?;
+        self.ticket(id.ok_or_else(|| not_imported(report))?).await
+    }
+
+    /// Records a receipt, and returns whether it is new.
+    async fn confirm(&mut self, ticket: i64, receipt: &Report, file: &File) -> Result<bool> {
+        let (history, serial) = (self.history(ticket).await?, receipt.terms.serial.0);
+        let signed = (serial, receipt.terms.issued.0);
+        let position =
+            history.iter().position(|it| (it.line.entry.serial, it.line.entry.issued_ms) == signed);
+        let position = position.ok_or_else(|| not_imported(receipt))?;
+        if history[position].confirmed_at.is_some() {
+            return Ok(false);
+        }
+        let confirmed = json!({"confirmed_at": show_date(self.now), "receipt": file});
+        self.update("revisions", history[position].id, confirmed).await?;
+        if position + 1 == history.len() {
+            self.update("tickets", ticket, json!({"delivery": Delivery::Confirmed})).await?;
+        }
+        self.audit("ticket.confirm", ticket, json!({"serial": serial})).await?;
+        Ok(true)
+    }
+
+    /// False for a duplicate. Refuses usage that would be billed twice. Production reports
+    /// overlap only after a restore; they are kept, with a finding.
+    async fn is_new(&mut self, series: &str, new: &Statement) -> Result<bool> {
+        if new.from > new.to || new.to > self.today().plus(2).start() {
+            return Err(refuse(format!(
+                "The report ends at {}. Check the cluster's date.",
+                show_date(new.to)
+            )));
+        }
+        let sql = "SELECT statement_json FROM reports \
+                   WHERE series = $1 AND to_ms >= $2 AND from_ms <= $3 ORDER BY to_ms";
+        let near: Vec<Stored> = self.all(sql, json!([series, new.from, new.to])).await?;
+        let mut near = near.iter().map(|it| &it.statement);
+        if near.clone().any(|old| old.digest() == new.digest()) {
+            return Ok(false);
+        }
+        match near.rfind(|old| old.from < new.to && new.from < old.to) {
+            Some(old) if new.devices().is_none() => Err(refuse(format!(
+                "Usage from {} to {} is already reported. Choose a period that does not overlap.",
+                show_date(old.from),
+                show_date(old.to)
+            ))),
+            _ => Ok(true),
+        }
+    }
+
+    /// Any license of a product may sign its usage, but units belong to one that sells units.
+    async fn billed_ticket(&mut self, signer: &Ticket, statement: &Statement) -> Result<i64> {
+        if matches!(&statement.body, Body::Usage(usage) if usage.units > 0) {
+            for id in self.tickets_on(signer.cluster.as_deref().unwrap_or_default()).await? {
+                let other = self.ticket(id).await?;
+                if other.terms.units.is_some() && usage_series(&other) == usage_series(signer) {
+                    return Ok(id);
+                }
+            }
+        }
+        Ok(signer.id)
+    }
+
+    /// Checks the series of which `sample` is a part, and returns the findings that are new.
+    async fn update_findings(
+        &mut self,
+        series: &str,
+        ticket: i64,
+        sample: &Report,
+    ) -> Result<Vec<String>> {
+        let sql = "SELECT statement_json FROM reports WHERE series = $1";
+        let stored: Vec<Stored> = self.all(sql, json!([series])).await?;
+        let mut reports = vec![sample.clone(); stored.len()];
+        for (report, stored) in reports.iter_mut().zip(stored) {
+            report.statement = stored.statement;
+        }
+        let sql = "DELETE FROM findings WHERE series = $1 RETURNING message";
+        let (known, mut new) = (self.all::<Value>(sql, json!([series])).await?, Vec::new());
+        for finding in report::check_series(&reports, None, None) {
+            let (from, to) = (show_date(finding.from), show_date(finding.to));
+            let message = format!("{}, {from} to {to}: {}", finding.product, finding.issue);
+            let row = json!({
+                "ticket_id": ticket, "series": series, "message": message,
+                "from_ms": finding.from, "to_ms": finding.to,
+            });
+            self.insert("findings", row).await?;
+            if known.iter().all(|row| row["message"] != message) {
+                new.push(message);
+            }
+        }
+        Ok(new)
+    }
+
+    /// The end of the latest usage report.
+    pub(super) async fn usage_reported(&mut self, ticket: &Ticket) -> Result<Option<WallTime>> {
+        let sql = "SELECT MAX(to_ms) FROM reports WHERE series = $1";
+        Ok(self.number(sql, json!([usage_series(ticket)])).await?.map(WallTime))
+    }
+
+    /// The number and end of the latest production report.
+    pub(super) async fn production_reported(
+        &mut self,
+        ticket: &Ticket,
+    ) -> Result<(u32, Option<WallTime>)> {
+        #[derive(Deserialize)]
+        struct Row {
+            number: u32,
+            to_ms: WallTime,
+        }
+        let sql = "SELECT number, to_ms FROM reports WHERE series = $1 ORDER BY to_ms DESC LIMIT 1";
+        let last: Option<Row> = self.first(sql, json!([production_series(ticket)])).await?;
+        Ok(last.map_or((0, None), |last| (last.number, Some(last.to_ms))))
+    }
+}
+
+/// Includes the customer, because another customer could claim the same cluster id.
+fn usage_series(ticket: &Ticket) -> String {
+    let cluster = ticket.cluster.as_deref().unwrap_or_default();
+    format!("usage/{}/{cluster}/{}", ticket.customer_id, ticket.product_name())
+}
+
+fn production_series(ticket: &Ticket) -> String {
+    format!("production/{}", ticket.id)
+}
+
+/// The columns that billing sums.
+fn figures(statement: &Statement) -> Result<Value> {
+    let seconds = |millis: u64| millis.saturating_add(500) / 1_000;
+    let figures = match &statement.body {
+        Body::Usage(usage) => vec![
+            ("leases", usage.granted),
+            ("peak_seats", usage.peak_seats),
+            ("seat_seconds", seconds(usage.seat_ms)),
+            ("overdraft_seconds", seconds(usage.overdraft_ms)),
+            ("emergency_seconds", seconds(usage.emergency_ms)),
+            ("units", usage.units),
+        ],
+        Body::Devices(devices) => vec![
+            ("number", devices.number.into()),
+            ("devices", devices.invoiced().into()),
+            ("development_devices", (devices.issued() - devices.invoiced()).into()),
+        ],
+        _ => return Err(refuse("The portal does not know this kind of report.")),
+    };
+    if figures.iter().any(|(_, figure)| *figure > FIGURE_MAX) {
+        return Err(refuse("The report has a figure above 10^15."));
+    }
+    Ok(figures.into_iter().collect())
+}
+
+fn not_imported(report: &Report) -> Error {
+    let (license, serial) = (report.terms.license, report.terms.serial.0);
+    refuse(format!(
+        "The portal does not know license {license} serial {serial}. Ask the vendor to import it."
+    ))
+}
+
+fn refuse(why: impl std::fmt::Display) -> Error {
+    Error::field("file", why)
+}

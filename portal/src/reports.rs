@@ -1,0 +1,271 @@
+//! The four billing reports. Each covers only the tickets that its actor sees.
+
+mod table;
+
+use std::collections::BTreeMap;
+
+use common::dates::show_date;
+use license::product::WallTime;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use utoipa::{IntoParams, ToSchema};
+
+pub(crate) use self::table::Table;
+use self::table::text;
+use crate::db::Tx;
+use crate::domain::{Actor, Day};
+use crate::error::{Error, Result};
+use crate::portal::Portal;
+
+const ROWS_MAX: usize = 100_000;
+
+const TICKETS: &str = "tickets t JOIN customers c ON c.id = t.customer_id \
+                       JOIN products p ON p.id = t.product_id";
+const NAMES: &str =
+    "c.name AS customer, c.reference AS customer_reference, p.item, p.name AS product";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Kind {
+    Renewals,
+    Subscriptions,
+    Royalties,
+    Usage,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Renewals, Self::Subscriptions, Self::Royalties, Self::Usage];
+
+    pub(crate) fn slug(self) -> &'static str {
+        match self {
+            Self::Renewals => "renewals",
+            Self::Subscriptions => "subscriptions",
+            Self::Royalties => "royalties",
+            Self::Usage => "usage",
+        }
+    }
+
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Self::Renewals => "Renewed subscriptions",
+            Self::Subscriptions => "Active subscriptions by reseller",
+            Self::Royalties => "Royalties",
+            Self::Usage => "Usage by customer and item",
+        }
+    }
+}
+
+/// An empty field counts as absent.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct Filter {
+    /// The first day, in UTC; by default there is none.
+    pub from: Option<String>,
+    /// The last day, inclusive; by default there is none.
+    pub to: Option<String>,
+    /// The day on which subscriptions are active; by default today.
+    pub day: Option<String>,
+    /// A customer's whole name or reference.
+    pub customer: Option<String>,
+    /// An item or a product name.
+    pub item: Option<String>,
+}
+
+/// A checked [`Filter`].
+pub(crate) struct Selection {
+    /// The start and the exclusive end.
+    period: (WallTime, WallTime),
+    day: Option<Day>,
+    customer: String,
+    item: String,
+    /// An SQL pattern for the license id.
+    pub license: Option<String>,
+}
+
+impl Filter {
+    pub(crate) fn check(&self) -> Result<Selection> {
+        let given = |text: &Option<String>| text.as_deref().unwrap_or_default().trim().to_owned();
+        let day = |field, text| {
+            let day = Some(given(text)).filter(|it| !it.is_empty()).map(|it| it.parse::<Day>());
+            day.transpose().map_err(|why| Error::field(field, why))
+        };
+        let (from, to) = (day("from", &self.from)?, day("to", &self.to)?);
+        if to.is_some() && from > to {
+            return Err(Error::field("to", "Enter a day that is not before the first."));
+        }
+        // The start of the year 9000.
+        let end = to.map_or(WallTime(221_845_392_000_000), |to| to.plus(1).start());
+        Ok(Selection {
+            period: (from.map_or(WallTime(0), Day::start), end),
+            day: day("day", &self.day)?,
+            customer: given(&self.customer),
+            item: given(&self.item),
+            license: None,
+        })
+    }
+}
+
+impl Portal {
+    pub(crate) async fn report(&self, actor: &Actor, kind: Kind, filter: &Filter) -> Result<Table> {
+        let (selection, mut tx) = (filter.check()?, self.read(actor).await?);
+        match kind {
+            Kind::Renewals => tx.renewals(&selection).await,
+            Kind::Subscriptions => tx.subscriptions(&selection).await,
+            Kind::Royalties => tx.royalties(&selection).await,
+            Kind::Usage => tx.usage(&selection).await,
+        }
+    }
+}
+
+impl Tx {
+    async fn renewals(&mut self, selection: &Selection) -> Result<Table> {
+        let days = [selection.period.0, selection.period.1].map(Day::of);
+        let rest = "s.renewed_on >= $1 AND s.renewed_on < $2 ORDER BY s.renewed_on, s.id";
+        self.period_table(selection, rest, days).await
+    }
+
+    async fn subscriptions(&mut self, selection: &Selection) -> Result<Table> {
+        let rest = "s.starts_on <= $1 AND s.ends_on >= $2 \
+                    AND (t.revoked_on IS NULL OR t.revoked_on > $1) \
+                    ORDER BY COALESCE(r.name, ''), c.name, t.id";
+        self.period_table(selection, rest, [selection.day.unwrap_or(self.today()); 2]).await
+    }
+
+    async fn period_table(
+        &mut self,
+        selection: &Selection,
+        rest: &str,
+        days: [Day; 2],
+    ) -> Result<Table> {
+        let select = format!(
+            "SELECT r.name AS reseller, {NAMES}, t.id AS ticket_id, t.reference, t.status, \
+             s.seats, s.starts_on, s.ends_on, s.renewed_on FROM {TICKETS} \
+             JOIN periods s ON s.ticket_id = t.id LEFT JOIN resellers r ON r.id = s.reseller_id"
+        );
+        let rows = self.report_rows(selection, &select, rest, json!(days)).await?;
+        let mut totals = BTreeMap::<_, (u64, u64)>::new();
+        for row in &rows {
+            let total = totals.entry(row["reseller"].as_str()).or_default();
+            *total = (total.0 + 1, total.1 + number(row, "seats"));
+        }
+        let notes = totals.iter().map(|(reseller, (count, seats))| {
+            format!("{}: subscriptions {count}, seats {seats}", reseller.unwrap_or("Direct sales"))
+        });
+        let columns = "reseller customer customer_reference item ticket_id reference seats \
+                       starts_on ends_on renewed_on status";
+        Ok(Table { notes: notes.collect(), ..Table::new(columns, rows) })
+    }
+
+    /// Also lists counted licenses that have no report in the period.
+    async fn royalties(&mut self, selection: &Selection) -> Result<Table> {
+        let select = format!(
+            "SELECT {NAMES}, t.id AS ticket_id, p.royalty, p.currency, MAX(r.to_ms) AS until_ms{} \
+             FROM {TICKETS} LEFT JOIN reports r ON r.ticket_id = t.id \
+             AND r.to_ms > $1 AND r.to_ms <= $2 AND (r.number IS NOT NULL OR {})",
+            sums("devices development_devices units"),
+            sells("units"),
+        );
+        let rest = format!(
+            "t.cluster IS NOT NULL AND ({} OR {}) \
+             AND (r.id IS NOT NULL OR t.status IN ('active', 'canceled')) \
+             GROUP BY c.id, p.id, t.id ORDER BY c.name, p.item, t.id",
+            sells("devices"),
+            sells("units"),
+        );
+        let mut rows = self.report_rows(selection, &select, &rest, json!(selection.period)).await?;
+        let (mut totals, shows_prices) = (BTreeMap::<_, u128>::new(), self.actor.is_seller());
+        for row in &mut rows {
+            row["reported_until"] =
+                json!(row["until_ms"].as_i64().map(|it| show_date(WallTime(it))));
+            let Some(royalty) = row["royalty"].as_u64().filter(|_| shows_prices) else {
+                (row["royalty"], row["currency"]) = (Value::Null, Value::Null);
+                continue;
+            };
+            let amount = royalty.saturating_mul(number(row, "devices") + number(row, "units"));
+            *totals.entry(text(&row["currency"])).or_default() += u128::from(amount);
+            row["amount"] = amount.into();
+        }
+        let mut notes = self.findings(selection, "%").await?;
+        for (currency, total) in totals {
+            notes.push(format!("Total in minor units of {currency}: {total}"));
+        }
+        let columns = "customer customer_reference item ticket_id devices development_devices \
+                       units royalty amount currency reported_until";
+        Ok(Table { notes, ..Table::new(columns, rows) })
+    }
+
+    pub(crate) async fn usage(&mut self, selection: &Selection) -> Result<Table> {
+        let select = format!(
+            "SELECT {NAMES}, MAX(r.peak_seats) AS peak_seats{} FROM {TICKETS} \
+             JOIN reports r ON r.ticket_id = t.id",
+            sums("leases seat_seconds overdraft_seconds emergency_seconds units"),
+        );
+        let rest = "r.number IS NULL AND r.to_ms > $1 AND r.to_ms <= $2 \
+                    GROUP BY c.id, p.id ORDER BY c.name, c.id, p.item";
+        let rows = self.report_rows(selection, &select, rest, json!(selection.period)).await?;
+        let columns = "customer customer_reference item product leases peak_seats seat_seconds \
+                       overdraft_seconds emergency_seconds units";
+        Ok(Table { notes: self.findings(selection, "usage/%").await?, ..Table::new(columns, rows) })
+    }
+
+    async fn findings(
+        &mut self,
+        selection: &Selection,
+        series: &'static str,
+    ) -> Result<Vec<String>> {
+        let select = format!(
+            "SELECT c.name, f.message FROM {TICKETS} JOIN findings f ON f.ticket_id = t.id"
+        );
+        let rest = format!(
+            "f.series LIKE '{series}' AND f.to_ms > $1 AND f.from_ms < $2 ORDER BY c.name, f.id"
+        );
+        let rows = self.report_rows(selection, &select, &rest, json!(selection.period)).await?;
+        Ok(rows
+            .iter()
+            .map(|row| format!("{}: {}", text(&row["name"]), text(&row["message"])))
+            .collect())
+    }
+
+    /// Runs a query on [`TICKETS`] for the visible and selected ones. `rest` continues the
+    /// WHERE clause, and `bounds` holds $1 and $2.
+    async fn report_rows(
+        &mut self,
+        selection: &Selection,
+        select: &str,
+        rest: &str,
+        bounds: Value,
+    ) -> Result<Vec<Value>> {
+        let sql = format!(
+            "{select} WHERE ({}) \
+             AND ($3 = '' OR LOWER(c.name) = LOWER($3) OR c.reference = $3) \
+             AND ($4 = '' OR LOWER($4) IN (LOWER(p.item), LOWER(p.name))) \
+             AND ($5 = '' OR t.id IN (SELECT ticket_id FROM revisions WHERE license LIKE $5)) \
+             AND {rest} LIMIT {}",
+            self.actor.visible_tickets(),
+            ROWS_MAX + 1,
+        );
+        let license = selection.license.as_deref().unwrap_or_default();
+        let args = json!([bounds[0], bounds[1], selection.customer, selection.item, license]);
+        let rows: Vec<Value> = self.all(&sql, args).await?;
+        if rows.len() > ROWS_MAX {
+            return Err(Error::field("item", "There are over 100,000 rows. Narrow the filter."));
+        }
+        Ok(rows)
+    }
+}
+
+/// More items for a SELECT list: the sums of these columns of `reports r`.
+fn sums(columns: &str) -> String {
+    let sum = |it| format!(", CAST(COALESCE(SUM(r.{it}), 0) AS BIGINT) AS {it}");
+    columns.split(' ').map(sum).collect()
+}
+
+/// An SQL condition: the ticket has this term. The databases share no JSON operator on text.
+fn sells(term: &str) -> String {
+    format!(r#"t.terms_json LIKE '%"{term}":%'"#)
+}
+
+fn number(row: &Value, column: &str) -> u64 {
+    row[column].as_u64().unwrap_or(0)
+}
