@@ -71,4 +71,5 @@ pub enum Verb {
     Units(commands::units::Units),
     Agent(commands::agent::Agent),
     Console(Box<commands::console::Console>),
+    Device(Box<commands::device::Device>),
 }

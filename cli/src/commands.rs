@@ -10,6 +10,7 @@ pub mod cluster;
 pub mod completions;
 pub(crate) mod console;
 pub mod demo;
+pub(crate) mod device;
 pub mod drill;
 pub mod license;
 pub mod lmstat;
@@ -74,6 +75,7 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Return(command) => command.run(&call),
         Verb::Lmstat(lmstat) => lmstat.run(&call),
         Verb::Run(run) => run.run(&call),
+        Verb::Device(device) => device.run(&call),
         Verb::Units(units) => units.run(&call),
         Verb::Products(products) => products.run(&call),
         Verb::Seats(seats) => seats.run(&call),

@@ -116,7 +116,15 @@ fn typed_in_tests() -> Vec<String> {
     }
     let mut all = Vec::new();
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for part in ["cli", "agent", "console", "crates/policy", "crates/reports", "crates/rest"] {
+    for part in [
+        "cli",
+        "agent",
+        "console",
+        "crates/device",
+        "crates/policy",
+        "crates/reports",
+        "crates/rest",
+    ] {
         let tests = root.join(part).join("tests");
         if tests.exists() {
             read(&tests, &mut all);

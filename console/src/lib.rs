@@ -84,6 +84,7 @@ pub async fn build(
         seats: Cache::live(),
         policy: Cache::live(),
         access: Cache::live(),
+        devices: Cache::live(),
     };
     let site = Site::new(application, config.address, config.oidc, clock);
     let key = site.link_key();
@@ -101,6 +102,7 @@ struct App {
     seats: Cache<pages::product::Seats>,
     policy: Cache<admin::policy::Current>,
     access: Cache<pages::access::Access>,
+    devices: Cache<pages::devices::Devices>,
 }
 
 impl App {
@@ -115,6 +117,7 @@ impl App {
         self.seats.expire();
         self.policy.expire();
         self.access.expire();
+        self.devices.expire();
         result.map_err(|error| self.connection.failed(&error))
     }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 mod credentials;
+pub(crate) mod devices;
 mod licenses;
 mod overview;
 mod policy;
@@ -21,6 +22,7 @@ use crate::show::Text;
 pub(crate) const SECTIONS: &[(&str, &str)] = &[
     ("Overview", "/"),
     ("Licenses", "/licenses"),
+    ("Devices", "/devices"),
     ("Policy", "/policy"),
     ("Reports", "/reports"),
     ("Access", "/access"),
@@ -40,6 +42,8 @@ pub(crate) fn routes() -> Router<Arc<App>> {
         .route("/licenses/cluster.request", get(licenses::download_request))
         .route("/licenses/preview", post(licenses::preview))
         .route("/licenses/install", post(licenses::install))
+        .route("/devices", get(devices::show))
+        .route("/devices/deny", post(devices::deny))
         .route("/policy", get(policy::show))
         .route("/policy/policy.toml", get(policy::download))
         .route("/policy/edit", get(policy::edit).post(policy::resume))

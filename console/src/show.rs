@@ -31,6 +31,16 @@ impl Count for u64 {
     }
 }
 
+impl Count for u32 {
+    fn grouped(&self) -> String {
+        u64::from(*self).grouped()
+    }
+
+    fn span(&self) -> String {
+        u64::from(*self).span()
+    }
+}
+
 /// Milliseconds since 1970, shown in UTC as on the command line.
 pub(crate) trait Date {
     /// The time is omitted at midnight.

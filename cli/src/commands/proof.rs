@@ -207,6 +207,6 @@ pub(super) fn read_root(path: &Path) -> Result<VendorRoot, Failure> {
     root.map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
 }
 
-fn read_roots(paths: &[PathBuf]) -> Result<Vec<VendorRoot>, Failure> {
+pub(super) fn read_roots(paths: &[PathBuf]) -> Result<Vec<VendorRoot>, Failure> {
     paths.iter().map(|path| read_root(path)).collect()
 }

@@ -1,0 +1,104 @@
+"""Licenses as files, from a real cluster."""
+
+import base64
+import struct
+import subprocess
+import zlib
+
+from production_line import Line
+
+ID = "00124b0001a2b3c4"
+
+
+def test_a_known_id_is_free_even_with_an_empty_quota(cluster):
+    line = Line(cluster, "single", 1)
+    first = line.license(ID)
+    assert line.license("00:12:4B:00:01:A2:B3:C4") == line.license("0x124b0001a2b3c4") == first
+    assert not line.issue(ID)["new"]
+    line.issue("b2", file="other", code=3)
+    assert not (line.dir / "other").exists()
+    assert line.counts() == (1, 0, 0)
+    assert "empty" in cluster.run("device", "status").stdout
+
+
+def test_a_bad_destination_costs_nothing(cluster):
+    line = Line(cluster, "output", 5)
+    (line.dir / "notes").write_text("keep")
+    for flags in (["notes"], ["no/dir"], ["."], ["new/"], ["a.hex"], ["a", "--page-size", 512]):
+        line.run("device", "issue", "output", "--id", ID, "-o", *flags, code=2)
+    assert line.counts() == (0, 0, 5)
+    for device, flags, code in [(ID, [], 0), (ID, [], 0), ("b2", [], 2), ("b2", ["--force"], 0)]:
+        line.run("device", "issue", "output", "--id", device, "-o", "a", *flags, code=code)
+
+
+def test_formats_agree_with_zlib_and_srecord(cluster):
+    line = Line(cluster, "formats", 1, "--development")
+    raw = line.license(ID, "--development")
+    page = b"TRNP" + struct.pack("<I", len(raw)) + raw
+    page = (page + struct.pack("<I", zlib.crc32(page))).ljust(2048, b"\xff")
+    assert line.license(ID, "--format", "page", "--page-size", "0x800") == page
+    # This page crosses a 64 KiB boundary.
+    text = line.license(ID, "--page-size", 2048, "--address", "0x0800ff08")
+
+    def srecord(*args):
+        return subprocess.check_output(["srec_cat", "-", "-intel", *args], input=text)
+
+    assert srecord("-offset", "-0x0800ff08", "-o", "-", "-binary") == page
+    rewritten = srecord("-unfill", "0xff", "16", "-o", "-", "-intel", "-crlf")
+    for content in (raw, page, text, rewritten, base64.encodebytes(raw)):
+        (line.dir / "file").write_bytes(content)
+        assert line.verify("file", ID)["development"]
+        line.verify("file", "b2", code=3)
+        (line.dir / "file").write_bytes(content[:99] + bytes([content[99] ^ 1]) + content[100:])
+        line.verify("file", ID, code=3)
+    assert "not other" in line.verify("out", ID, "--product", "other", code=3)
+
+
+def test_a_list_is_checked_before_anything_is_counted(cluster):
+    line = Line(cluster, "checked", 300)
+    command = line.lot("lot", range(1, 302))
+    assert "new ids: 301, licenses left: 300" in line.run(*command, code=3)
+    line.run("device", "deny", "add", "checked", "--id", f"{300:x}")
+    assert "line 300:" in line.run(*line.lot("lot", range(1, 301)), code=3)
+    (line.dir / "lot.csv").write_text("n;MAC\n1;a1\n2;1,2E+15\n3;\n4;xyz\n", encoding="utf-16")
+    problems = line.run(*command, "--column", "mac", code=2).splitlines()[1:]
+    assert [problem.split(":")[0].strip() for problem in problems] == ["line 3", "line 4", "line 5"]
+    cost = line.run(*line.lot("lot", [1, 2, 1]), "--dry-run")
+    assert (cost["new"], cost["repeated"], cost["remaining"]) == (2, 1, 298)
+    assert line.counts() == (0, 0, 300)
+    assert not (line.dir / "lot").exists()
+
+
+def test_a_line_needs_permission_and_obeys_the_deny_list(cluster):
+    line = Line(cluster, "denied", 5)
+    token = line.dir / "token"
+    token.write_text(cluster.run("token", "issue", "line-1").stdout)
+    env = cluster.env | {"TRINE_CA": cluster.ca, "TRINE_TOKEN_FILE": str(token)}
+    line.issue(ID, env=env, code=5)
+    line.run("device", "allow", "denied", "line-1")
+    line.issue(ID, env=env)
+    line.run("device", "deny", "add", "denied", "--id", ID.upper())
+    assert line.run("device", "deny", "list", "denied")["ids"] == [ID]
+    assert line.run("device", "list", "denied", "--id", ID)["devices"][0]["denied"]
+    line.issue(ID, env=env, code=3)
+    (line.dir / "ids").write_text(ID)
+    line.run("device", "deny", "remove", "denied", "--csv", "ids", env=env, code=5)
+    line.run("device", "deny", "remove", "denied", "--csv", "ids")
+    assert not line.issue(ID, env=env)["new"]
+    line.run("device", "allow", "denied", "line-1", "--remove")
+    line.issue(ID, env=env, code=5)
+
+
+def test_a_killed_list_resumes_during_a_failover(cluster):
+    line = Line(cluster, "resumed", 2500)
+    command = line.lot("lot", range(1, 2501))
+    before = line.kill_while_issuing("lot", *command)
+    cluster.kill_leader()
+    assert "Issuing: 1024 of 2500" in cluster.run(*command, cwd=line.dir).stderr
+    after = line.files("lot")
+    assert len(after) == 2500 and before.items() <= after.items()
+    assert line.counts() == (2500, 0, 0)
+    (last,) = line.run("device", "list", "resumed", "--last", 1)["devices"]
+    line.verify(f"lot/{last['id']}.lic", f"{2500:x}")
+    (line.dir / "lot.csv").write_text(cluster.run("device", "list", "resumed", "--csv").stdout)
+    assert line.run(*command, "--dry-run")["known"] == 2500

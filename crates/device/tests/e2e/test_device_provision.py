@@ -1,0 +1,113 @@
+"""Provisioning through scripts, and through the real pyOCD and OpenOCD on a simulated chip."""
+
+import os
+import socketserver
+import subprocess
+import sys
+import threading
+from pathlib import Path
+
+import pytest
+from production_line import Line
+from simulated_chip import FLASH_BYTES, ID_ADDRESS, Chip, Jtag
+
+# The chip's two little-endian id words, in address order.
+ID = "1122334455667788"
+
+
+def provision(line, *flags, **options):
+    flags = ("--id-bytes", 8, "--address", "0xfe000", *flags)
+    return line.run("device", "provision", line.product, *flags, **options)
+
+
+def scripts(read_id=f"echo {ID}", flash="cp {file} flash", read_back="cat flash"):
+    return "--read-id", read_id, "--flash", flash, "--read-back", read_back
+
+
+def test_a_failure_before_flashing_costs_nothing(cluster):
+    line = Line(cluster, "unread", 5)
+    for read_id, message in [
+        (f"sh -c 'echo {ID}; echo no probe >&2; exit 1'", "no probe"),
+        ("true", "expected 8 bytes"),
+        ("true {file}", "did not write"),
+        ("echo 11223344", "expected 8 bytes"),
+        ("echo 10000060: 44332211 88776655", "expected 8 bytes"),
+        ("echo FFFFFFFFFFFFFFFF", "blank"),
+        ("truncate -s {size} {file}", "blank"),
+    ]:
+        assert message in provision(line, *scripts(read_id), code=1)
+    for flash in ("no-such-programmer {file}", "true", "cat {file} > flash"):
+        provision(line, *scripts(flash=flash), code=2)
+    hung = scripts("flock probe sleep 600")
+    assert "--timeout" in provision(line, *hung, "--timeout", "1s", code=1)
+    # The lock is free only if the command's child was killed too.
+    subprocess.run(["flock", "--wait", "30", line.dir / "probe", "true"], check=True)
+    assert line.counts() == (0, 0, 5)
+
+
+def test_a_failed_write_is_found_and_retried_at_no_cost(cluster):
+    line = Line(cluster, "retried", 5)
+    page = ("--format", "page", "--page-size", 1024)
+    assert "not provisioned" in provision(line, *scripts(flash="false {file}"), code=1)
+    assert "byte 900" in provision(line, *page, *scripts(read_back="head -c 900 flash"), code=1)
+    assert "byte 0" in provision(line, *page, *scripts(read_back="sed s/T/U/ flash"), code=1)
+    name = "'{id} {address} $HOME'"
+    assert not provision(line, *scripts(flash=f"cp {{file}} {name}", read_back=f"cat {name}"))[
+        "new"
+    ]
+    line.verify(f"{ID} 0xfe000 $HOME", ID)
+    assert line.counts() == (1, 0, 4)
+
+
+def test_a_station_provisions_without_credentials(cluster):
+    line = Line(cluster, "remote", 5, "--development")
+    station = ("--station", "station", "--development")
+    line.run("device", "station", "draw", "remote", "--count", 1, *station)
+    provision(line, *scripts(), *station, "--offline", env=cluster.bare_env)
+    assert line.verify("flash", ID)["draw"] == 1
+
+
+@pytest.fixture
+def flash(tmp_path):
+    (tmp_path / "flash").write_bytes(b"\x5a" * FLASH_BYTES)
+    return tmp_path / "flash"
+
+
+def check_preset(cluster, flash, preset, page_size, *options, env):
+    line = Line(cluster, preset, 1)
+    flags = ("--id-address", hex(ID_ADDRESS), "--page-size", page_size, "--preset", preset)
+    assert provision(line, *flags, "--", *options, env=cluster.env | env)["id"] == ID
+    expected = b"\x5a" * 0xFE000 + line.license(ID, "--page-size", page_size)
+    assert flash.read_bytes() == expected.ljust(FLASH_BYTES, b"\x5a")
+
+
+def test_pyocd_keeps_the_rest_of_the_sector(cluster, flash, tmp_path):
+    (package := tmp_path / "simulated-1.dist-info").mkdir()
+    (package / "entry_points.txt").write_text("[pyocd.probe]\nprobe = simulated_probe:ProbePlugin")
+    env = {
+        "PYTHONPATH": f"{tmp_path}:{Path(__file__).parent}",
+        "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+    }
+    options = ("--target", "nrf52840", "--probe", f"simulated:{flash}")
+    check_preset(cluster, flash, "pyocd", 1024, *options, env=env)
+
+
+def test_openocd_writes_only_the_page(cluster, flash):
+    with socketserver.TCPServer(("127.0.0.1", 0), Jtag) as server:
+        server.chip = Chip(flash)
+        threading.Thread(target=server.serve_forever).start()
+        board = f"""
+            adapter driver remote_bitbang
+            remote_bitbang host 127.0.0.1
+            remote_bitbang port {server.server_address[1]}
+            jtag newtap chip cpu -irlen 4
+            dap create chip.dap -chain-position chip.cpu
+            target create chip.cpu cortex_m -dap chip.dap
+            cortex_m reset_config sysresetreq
+            flash bank chip.flash nrf5 0 0 1 1 chip.cpu
+        """
+        try:
+            check_preset(cluster, flash, "openocd", 4096, "-c", board, env={})
+        finally:
+            server.shutdown()
+    assert not server.chip.halted
