@@ -1,6 +1,7 @@
 """Runs `trine-portal` on SQLite or PostgreSQL.
 
 A test file gets the fixtures with `pytest_plugins = ["portal_fixtures"]`.
+That imports this module too late for rewriting assertions: PYTEST_DONT_REWRITE.
 """
 
 import json
@@ -38,7 +39,7 @@ def psql(url, sql):
 def postgres_server():
     """Runs PostgreSQL on a Unix socket, and yields a function that creates a database."""
     initdb = shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-    tools = Path(initdb).parent
+    tools = Path(initdb).resolve().parent
     with tempfile.TemporaryDirectory(prefix="trine-pg-") as home:
         options = {"cwd": home, "stdout": subprocess.DEVNULL}
         if os.getuid() == 0:  # PostgreSQL refuses to run as root.
