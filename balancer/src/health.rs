@@ -11,7 +11,8 @@ use axum::{Json, Router};
 use http::{StatusCode, header};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncRead, AsyncWrite};
+use proxy_protocol::{begins_header, skip_header};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 
 use crate::board::Board;
 
@@ -29,11 +30,19 @@ pub(crate) fn router(board: Arc<Board>) -> Router {
         .with_state(board)
 }
 
-/// Answers one request on this connection.
+/// Answers one request on this connection. A PROXY header, which cloud balancers send with
+/// their checks, is ignored.
 pub(crate) async fn serve(router: Router, stream: impl AsyncRead + AsyncWrite + Unpin) {
-    let answer = hyper::server::conn::http1::Builder::new()
-        .keep_alive(false)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+    let answer = async {
+        let mut stream = BufReader::new(stream);
+        if stream.fill_buf().await.is_ok_and(begins_header) && !skip_header(&mut stream).await {
+            return Ok(());
+        }
+        hyper::server::conn::http1::Builder::new()
+            .keep_alive(false)
+            .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
+            .await
+    };
     // A caller that hangs up or dawdles is its own loss.
     let _ = tokio::time::timeout(CONNECTION_PERIOD, answer).await;
 }

@@ -28,6 +28,11 @@ pub trait Connector: Send + Sync + 'static {
     /// Opens one to `endpoint`, ready for HTTP/2.
     fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a>;
 
+    /// Like [`connect`](Self::connect), but fails unless the server proves to be this node.
+    fn connect_to_node<'a>(&'a self, _endpoint: &'a Endpoint, _node: u64) -> Connecting<'a> {
+        Box::pin(async { Err(io::Error::other("this connection cannot authenticate a node")) })
+    }
+
     /// Whether a bearer token may be sent over these connections.
     fn carries_credentials(&self) -> bool {
         true
@@ -55,15 +60,40 @@ impl Tls {
         let config = pki::client_config(&files.trust, files.shown.as_ref())?;
         Ok(Self { files: Some(files), ..Self::new(config) })
     }
+
+    async fn open(&self, endpoint: &Endpoint, node: Option<u64>) -> io::Result<Box<dyn Stream>> {
+        self.files.iter().for_each(Files::refresh);
+        let tcp = self.resolver.connect(endpoint.host(), endpoint.port()).await?;
+        let tls = self.config.connect(self.name.clone(), tcp).await?;
+        if let Some(node) = node
+            && pki::peer_of(tls.get_ref().1.peer_certificates()) != Ok(node)
+        {
+            let problem = format!("the certificate at {endpoint} is not node-{node}'s");
+            return Err(io::Error::other(rustls::Error::General(problem)));
+        }
+        Ok(Box::new(tls))
+    }
 }
 
 impl Connector for Tls {
     fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
-        Box::pin(async move {
-            self.files.iter().for_each(Files::refresh);
-            let tcp = self.resolver.connect(endpoint.host(), endpoint.port()).await?;
-            let tls = self.config.connect(self.name.clone(), tcp).await?;
-            Ok(Box::new(tls) as Box<dyn Stream>)
-        })
+        Box::pin(self.open(endpoint, None))
+    }
+
+    fn connect_to_node<'a>(&'a self, endpoint: &'a Endpoint, node: u64) -> Connecting<'a> {
+        Box::pin(self.open(endpoint, Some(node)))
+    }
+}
+
+/// Restricts a connector to one node.
+pub(crate) struct OnlyNode(pub(crate) Arc<dyn Connector>, pub(crate) u64);
+
+impl Connector for OnlyNode {
+    fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
+        self.0.connect_to_node(endpoint, self.1)
+    }
+
+    fn carries_credentials(&self) -> bool {
+        self.0.carries_credentials()
     }
 }

@@ -4,6 +4,7 @@
 //! single node says of itself is asked [`at`](Operator::at) that node.
 
 mod devices;
+mod enrollment;
 mod entitlements;
 mod policy;
 mod reports;

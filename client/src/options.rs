@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crate::borrow::Store;
 use crate::clock::{BootClock, Clock};
-use crate::connect::{Connector, Tls, local};
+use crate::connect::{Connector, OnlyNode, Tls, local};
 use crate::endpoints::{Endpoint, InvalidEndpoint};
 use crate::identity::{Bearer, Files, Named};
 use crate::observe::Observer;
@@ -134,6 +134,12 @@ impl Options {
             vendor_roots: Vec::new(),
             release_secret: None,
         }
+    }
+
+    /// Refuses every server that does not present the certificate of this node.
+    pub fn only_node(mut self, node: u64) -> Self {
+        self.connector = Arc::new(OnlyNode(self.connector, node));
+        self
     }
 
     /// Pins a vendor root: grants and renewals then need a [proof](crate::proof) under it.

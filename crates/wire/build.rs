@@ -10,6 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "trine/v2/products.proto",
         "trine/v2/licensing.proto",
         "trine/v2/entitlements.proto",
+        "trine/v2/enrollment.proto",
         "trine/v2/cluster.proto",
         "trine/v2/policy.proto",
         "trine/peer/v1/peer.proto",

@@ -130,6 +130,7 @@ pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
         .add_service(
             LicensingServer::new(grpc::Licensing(seats)).max_decoding_message_size(seat_bytes_max),
         )
+        .add_service(cluster::enroll::service(cluster.clone()))
         .add_service(licensing_v2.max_decoding_message_size(seat_bytes_max))
         .add_service(
             EntitlementsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max),

@@ -4,6 +4,7 @@ mod backup;
 mod backup_key;
 mod clock_reset;
 mod doctor;
+mod enroll;
 mod replace;
 mod restore;
 mod status;
@@ -43,6 +44,7 @@ enum Action {
     Init(Init),
     Status(status::Status),
     ClockReset(clock_reset::ClockReset),
+    Enroll(enroll::Enroll),
     Doctor(doctor::Doctor),
     TransferLeader(transfer_leader::TransferLeader),
     Upgrade(upgrade::Upgrade),
@@ -87,6 +89,7 @@ impl Cluster {
                 Action::BackupKey(key) => key.run(call),
                 Action::Restore(restore) => restore.run(call, target()?).await,
                 Action::ClockReset(reset) => reset.run(call, target()?).await,
+                Action::Enroll(enroll) => enroll.run(call, target()?).await,
                 Action::Doctor(doctor) => doctor.run(call, target()?).await,
                 Action::TransferLeader(transfer) => transfer.run(call).await,
                 Action::Upgrade(upgrade) => upgrade.run(call, target()?).await,

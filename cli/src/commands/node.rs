@@ -57,14 +57,15 @@ impl Node {
         };
         let (config, extras) = Config::load_with_extras(&server.config).map_err(Failure::usage)?;
         if server.check {
-            config.check(call.world.wall_time()).map_err(|wrong| {
+            let now = call.world.wall_time();
+            let files = config.check(now).map_err(|wrong| {
                 let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
                 Failure::usage(wrong.join("\n"))
             })?;
             // The container may not exist yet, or be readable only by the service's user.
             let container = node::host::look(&config).ok().and_then(|seal| seal.container);
-            let serial = container.map(|(sealed, _)| sealed.identity().serial().to_string());
-            config.check_enrollment(serial.as_deref()).map_err(Failure::usage)?;
+            let container = container.map(|(sealed, _)| sealed.identity().clone());
+            config.check_later_use(&files, container.as_ref(), now).map_err(Failure::usage)?;
             let checked = Checked::of_node(&server.config, &config.tls.container);
             call.console.result(&checked, |page| checked.show(page))?;
             return Ok(Exit::Done);

@@ -1,14 +1,16 @@
 //! `trine pki`: a small cluster CA and the certificates it signs.
 
+mod check;
 mod enroll;
 mod list;
 mod renew;
+mod request;
 mod revoke;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use admin::certificates::{self, PEM_BYTES_MAX};
+use admin::certificates::{self, PemFile};
 use admin::terminal::Tone;
 use clap::{Args, Subcommand};
 use common::dates::show_date;
@@ -17,7 +19,7 @@ use common::failure::Failure;
 use common::files::{self, Access, Existing};
 pub use enroll::certify;
 use license::product::WallTime;
-use pki::{Authority, Issued, Pem, UnixTime, Validity};
+use pki::{Authority, Issued, Profile, UnixTime, Validity};
 use serde::Serialize;
 
 use super::Call;
@@ -27,9 +29,8 @@ use crate::world::World;
 ///
 /// Nodes, operators and applications authenticate with certificates from one cluster
 /// CA. These commands keep a small CA in a directory; keys are readable by their owner
-/// only. An organization with a CA of its own may issue the same PEM files itself: each
-/// certificate carries one URI, trine://peer/node-N, trine://application/NAME or
-/// trine://operator/NAME.
+/// only. With your company's CA, use `trine pki request` and `trine pki check` instead;
+/// Trine does not need that CA's key.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -49,6 +50,8 @@ pub struct Pki {
 enum Action {
     Init(Init),
     Issue(Issue),
+    Request(request::Request),
+    Check(check::Check),
     Enroll(enroll::Enroll),
     List(list::List),
     Renew(renew::Renew),
@@ -121,6 +124,11 @@ Examples:
         #[command(flatten)]
         terms: IssueTerms,
     },
+    /// For enrolling nodes without ca.key, for ten years: writes enroller.pem and .key
+    #[command(after_help = "\
+Examples:
+  trine pki issue enroller")]
+    Enroller(Place),
 }
 
 #[derive(Debug, Args)]
@@ -162,6 +170,8 @@ impl Pki {
         let written = match self.action {
             Action::Init(init) => init.run(&call.world)?,
             Action::Issue(issue) => issue.run(&call.world)?,
+            Action::Request(request) => return request.run(call),
+            Action::Check(check) => return check.run(call),
             Action::Enroll(enroll) => return enroll.run(call),
             Action::List(list) => return list.run(call),
             Action::Renew(renew) => return renew.run(call),
@@ -201,20 +211,35 @@ impl Issue {
             Whom::Node { id, san, terms } => (Certificate::Node { id, hosts: san }, terms),
             Whom::Application { name, terms } => (Certificate::Application(name), terms),
             Whom::Operator { name, terms } => (Certificate::Operator(name), terms),
+            Whom::Enroller(place) => return place.issue_enroller(world),
         };
-        let dir = &terms.place.dir;
-        let authority = open_authority(dir)?;
-        let existing = Existing::forced(terms.place.force);
-        let stem = request.file_stem();
-        let replaced = dir.join(format!("{stem}.pem"));
-        // It is good until it expires, and can be revoked by its name as long as it is here.
-        if terms.place.force
-            && let Ok(old) = certificates::read(&replaced, stem, false)
-        {
-            certificates::keep(dir, &old)?;
-        }
+        let (dir, existing) = (&terms.place.dir, Existing::forced(terms.place.force));
+        let authority = terms.place.open_to_issue(&request.file_stem())?;
         let files = issue(&authority, dir, &request, terms.days, existing, world)?;
         written(dir, &files, request.identity()?, terms.days, &authority, world)
+    }
+}
+
+impl Place {
+    /// Opens the CA, and keeps a certificate that is replaced so that it can be revoked by name.
+    fn open_to_issue(&self, stem: &str) -> Result<Authority, Failure> {
+        let authority = open_authority(&self.dir)?;
+        let replaced = self.dir.join(format!("{stem}.pem"));
+        if self.force
+            && let Ok(old) = certificates::read(&replaced, stem.to_owned(), false)
+        {
+            certificates::keep(&self.dir, &old)?;
+        }
+        Ok(authority)
+    }
+
+    fn issue_enroller(&self, world: &World) -> Result<Written, Failure> {
+        let (profile, days) = (Profile::enroller(), admin::enroll::DAYS);
+        let authority = self.open_to_issue("enroller")?;
+        let issued =
+            authority.issue_for(&profile, validity(days, world)).map_err(Failure::usage)?;
+        write_pair(&self.dir, "enroller", &issued, Existing::forced(self.force))?;
+        written(&self.dir, "enroller", profile.uri(), days, &authority, world)
     }
 }
 
@@ -271,17 +296,13 @@ pub fn create_authority(
 
 /// Reads the CA in `dir`.
 pub fn open_authority(dir: &Path) -> Result<Authority, Failure> {
-    let (certificate_path, key_path) = (dir.join("ca.pem"), dir.join("ca.key"));
-    let hint = "make a CA with `trine pki init`, or name its directory with --dir";
-    let certificate = files::read_raw("CA certificate", &certificate_path, PEM_BYTES_MAX)
-        .map_err(|failure| failure.next(hint))?;
-    let key = files::read_raw("CA key", &key_path, PEM_BYTES_MAX)
-        .map_err(|failure| failure.next(hint))?;
-    Authority::from_pem(
-        Pem::new(&certificate_path.to_string_lossy(), &certificate),
-        Pem::new(&key_path.to_string_lossy(), &key),
-    )
-    .map_err(Failure::usage)
+    let hint = "make a CA with `trine pki init`, or name its directory with --dir; with your \
+                company's CA, use `trine pki request`";
+    let read = |what: &str, name: &str| {
+        PemFile::read(what, &dir.join(name)).map_err(|failure| failure.next(hint))
+    };
+    let (certificate, key) = (read("CA certificate", "ca.pem")?, read("CA key", "ca.key")?);
+    Authority::from_pem(certificate.pem(), key.pem()).map_err(Failure::usage)
 }
 
 /// Issues a certificate into `dir`; gives the stem of the two files.

@@ -48,7 +48,7 @@ pub struct Filed {
 pub struct Row {
     /// What its files are called, without the ending.
     pub name: String,
-    /// `trine://ROLE/NAME`, or `authority`, or `container`.
+    /// `trine://ROLE/NAME`, or `authority`, `container` or `enroller`.
     pub identity: String,
     /// RFC 3339.
     pub expires: String,
@@ -78,6 +78,7 @@ impl Filed {
             Ok(identity) => identity.to_string(),
             Err(_) if self.certificate.is_authority => "authority".to_owned(),
             Err(_) if self.name.ends_with(".container") => "container".to_owned(),
+            Err(_) if pki::enroller_of(&self.certificate.der).is_some() => "enroller".to_owned(),
             Err(_) => "nobody".to_owned(),
         }
     }
@@ -94,6 +95,21 @@ impl Filed {
             fingerprint: self.certificate.fingerprint.to_string(),
             certificate: self.path.clone(),
         }
+    }
+}
+
+/// The name and contents of a PEM file.
+pub struct PemFile(String, Vec<u8>);
+
+impl PemFile {
+    /// Reads the file; errors call it `what`.
+    pub fn read(what: &str, path: &Path) -> Result<Self, Failure> {
+        Ok(Self(path.display().to_string(), files::read_raw(what, path, PEM_BYTES_MAX)?))
+    }
+
+    /// For parsing.
+    pub fn pem(&self) -> Pem<'_> {
+        Pem::new(&self.0, &self.1)
     }
 }
 

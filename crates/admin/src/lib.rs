@@ -7,6 +7,7 @@ pub mod certificates;
 pub mod connection;
 pub mod context;
 pub mod doctor;
+pub mod enroll;
 pub mod global;
 pub mod health;
 pub mod policy;

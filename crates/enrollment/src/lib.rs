@@ -9,6 +9,7 @@
 
 use std::time::Duration;
 
+use license::container::ContainerIdentity;
 use license::product::{NodeId, WallTime};
 use license::request::{ClusterRequest, ContainerRequest};
 use pki::{Ca, ContainerRefusal, ContainerSubject, UnixTime};
@@ -22,6 +23,14 @@ pub trait Enrolled: Send + Sync + 'static {
     /// # Errors
     /// Why it cannot be read.
     fn chain(&self) -> Result<Vec<Vec<u8>>, String>;
+
+    /// Replaces the chain with this one, PEM.
+    ///
+    /// # Errors
+    /// Why it cannot be stored.
+    fn install(&self, _chain: &str) -> Result<(), String> {
+        Err("this node cannot store a container certificate".to_owned())
+    }
 }
 
 /// Why a container is not taken for its node's.
@@ -57,10 +66,10 @@ impl NotVouched {
 fn way_out(why: &ContainerRefusal) -> &'static str {
     match why {
         ContainerRefusal::OtherKey | ContainerRefusal::OtherName { .. } => {
-            "the container may have been substituted: investigate first, then enroll the node again (`trine node enroll` there, `trine pki enroll` where the CA's key is)"
+            "the container may have been substituted: investigate first, then enroll the node again (`trine node enroll` there, then `trine pki enroll`)"
         }
         _ => {
-            "enroll the node (`trine node enroll` there, then `trine pki enroll` where the CA's key is)"
+            "enroll the node with `trine cluster enroll` (or `trine node enroll` there, then `trine pki enroll`)"
         }
     }
 }
@@ -74,11 +83,35 @@ pub fn check(
     counts: impl FnOnce(&[u8; 32]) -> bool,
     now: WallTime,
 ) -> Result<Ca, NotVouched> {
-    let (serial, key) = (request.identity().serial().to_string(), request.identity().key());
-    let key = key.to_spki_der();
-    let subject = ContainerSubject { node: request.node().0, serial: &serial, key: &key };
-    pki::verify_container(request.chain(), &subject, counts, unix(now))
-        .map_err(|why| NotVouched::Container { node: request.node(), why })
+    verify(request.node(), request.identity(), request.chain(), counts, now)
+}
+
+/// Like [`check`], for a chain that may continue above the cluster CA, to a company's root.
+///
+/// # Errors
+/// [`NotVouched`], with the remedy.
+pub fn check_chain(
+    node: NodeId,
+    container: &ContainerIdentity,
+    chain: &[Vec<u8>],
+    counts: impl Fn(&[u8; 32]) -> bool,
+    now: WallTime,
+) -> Result<Ca, NotVouched> {
+    let ca = chain.iter().rposition(|der| counts(&Ca::of_der(der.clone()).digest()));
+    verify(node, container, ca.map_or(chain, |ca| &chain[..=ca]), counts, now)
+}
+
+fn verify(
+    node: NodeId,
+    container: &ContainerIdentity,
+    chain: &[Vec<u8>],
+    counts: impl FnOnce(&[u8; 32]) -> bool,
+    now: WallTime,
+) -> Result<Ca, NotVouched> {
+    let (serial, key) = (container.serial().to_string(), container.key().to_spki_der());
+    let subject = ContainerSubject { node: node.0, serial: &serial, key: &key };
+    pki::verify_container(chain, &subject, counts, unix(now))
+        .map_err(|why| NotVouched::Container { node, why })
 }
 
 /// Checks the three containers of a request against the CA it names, as the
@@ -88,7 +121,7 @@ pub fn check(
 /// [`NotVouched`], with the way out.
 pub fn check_request(request: &ClusterRequest, now: WallTime) -> Result<(), NotVouched> {
     let counts = |digest: &[u8; 32]| digest == request.ca_digest();
-    request.requests().iter().try_for_each(|container| check(container, counts, now).map(drop))
+    check_all(request.requests(), counts, now).map(drop)
 }
 
 /// What `verify` finds at the moment that this node's clock shows or, where that
@@ -119,9 +152,11 @@ pub fn check_all(
     now: WallTime,
 ) -> Result<Ca, NotVouched> {
     let [first, others @ ..] = requests;
-    let ca = check(first, &counts, now)?;
+    let check =
+        |one: &ContainerRequest| check_chain(one.node(), one.identity(), one.chain(), &counts, now);
+    let ca = check(first)?;
     for request in others {
-        if check(request, &counts, now)? != ca {
+        if check(request)? != ca {
             return Err(NotVouched::CasDiffer { node: request.node() });
         }
     }

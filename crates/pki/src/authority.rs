@@ -2,20 +2,20 @@
 //! nodes, applications and operators.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, SanType,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
 };
-use rustls_pki_types::UnixTime;
+use rustls_pki_types::{CertificateDer, UnixTime};
 use time::OffsetDateTime;
 
+use crate::chain::path;
 use crate::credentials::{Ca, CredentialError, dates, key_fits};
 use crate::identity::{Identity, InvalidIdentity, Role};
 use crate::pem::{self, Pem, PemError};
-use crate::tls::SERVER_NAME;
+use crate::profile::Profile;
 
 /// When a certificate counts, both ends included. X.509 counts whole seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub enum AuthorityError {
     },
     /// The key is of a kind that cannot sign here.
     #[error(
-        "the key in {file} cannot be used: ECDSA P-256 or P-384, Ed25519 or RSA in PKCS#8 is needed"
+        "the key in {file} cannot be used: ECDSA P-256 or P-384, Ed25519 or RSA in PKCS#8 is needed; `openssl pkey -in FILE -out NEW` converts to PKCS#8"
     )]
     KeyKind {
         /// The key file.
@@ -112,7 +112,7 @@ pub enum AuthorityError {
 
 /// A certificate authority that can sign.
 pub struct Authority {
-    issuer: Issuer<'static, KeyPair>,
+    pub(crate) issuer: Issuer<'static, KeyPair>,
     pair: Issued,
     ca: Ca,
 }
@@ -142,20 +142,24 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, key), pair, ca })
     }
 
-    /// Reads an authority that [`create`](Self::create) or someone else made.
+    /// Reads an authority that [`create`](Self::create) or someone else made. The file of an
+    /// intermediate CA may also hold its issuers.
     pub fn from_pem(certificate: Pem<'_>, key: Pem<'_>) -> Result<Self, AuthorityError> {
-        let der = pem::certificate(certificate)?;
-        key_fits(std::slice::from_ref(&der), &pem::key(key)?, certificate.name, key.name)?;
-        let kind = || AuthorityError::KeyKind { file: key.name.to_owned() };
-        let key_pem = input::to_pem(key.bytes);
-        let pair = KeyPair::from_pem(&key_pem).map_err(|_| kind())?;
+        let (all, key_der) = (pem::certificates(certificate)?, pem::key(key)?);
+        let fits = |der: &CertificateDer<'static>| {
+            key_fits(std::slice::from_ref(der), &key_der, certificate.name, key.name)
+        };
+        let der = all.iter().find(|der| fits(der).is_ok()).unwrap_or(&all[0]).clone();
+        fits(&der)?;
+        let pair = signing_key(key)?;
         let not_an_authority =
             || AuthorityError::NotAnAuthority { file: certificate.name.to_owned() };
         let issuer = Issuer::from_ca_cert_der(&der, pair).map_err(|_| not_an_authority())?;
         if !crate::credentials::is_authority(&der) {
             return Err(not_an_authority());
         }
-        let pair = Issued { certificate_pem: input::to_pem(certificate.bytes), key_pem };
+        let certificate_pem = pem::encode(&path(&der, all.iter()));
+        let pair = Issued { certificate_pem, key_pem: input::to_pem(key.bytes) };
         let authority = Self { issuer, pair, ca: Ca::from_der(der) };
         if !authority.is_known_by_its_name() {
             return Err(AuthorityError::Unlike { file: certificate.name.to_owned() });
@@ -178,10 +182,6 @@ impl Authority {
         &self.ca
     }
 
-    pub(crate) fn issuer(&self) -> &Issuer<'static, KeyPair> {
-        &self.issuer
-    }
-
     /// The authority's own certificate and key, to be kept.
     pub fn pem(&self) -> &Issued {
         &self.pair
@@ -197,22 +197,8 @@ impl Authority {
         hosts: &[&str],
         validity: Validity,
     ) -> Result<Issued, AuthorityError> {
-        let identity = Identity::node(id)?;
-        let mut names = vec![
-            dns(SERVER_NAME)?,
-            dns(identity.name())?,
-            dns("localhost")?,
-            SanType::IpAddress(Ipv4Addr::LOCALHOST.into()),
-            SanType::IpAddress(Ipv6Addr::LOCALHOST.into()),
-        ];
-        for host in hosts {
-            let name = host_name(host)?;
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
-        let usages = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        self.issue(&identity, names, &usages, validity)
+        let hosts = [&["localhost", "127.0.0.1", "::1"], hosts].concat();
+        self.issue_for(&Profile::new(&Identity::node(id)?, &hosts)?, validity)
     }
 
     /// A certificate for an application, as client only.
@@ -235,29 +221,37 @@ impl Authority {
         name: &str,
         validity: Validity,
     ) -> Result<Issued, AuthorityError> {
-        let identity = Identity::new(role, name)?;
-        self.issue(&identity, Vec::new(), &[ExtendedKeyUsagePurpose::ClientAuth], validity)
+        self.issue_for(&Profile::new(&Identity::new(role, name)?, &[])?, validity)
     }
 
-    fn issue(
+    /// A certificate with this profile, and a new key.
+    pub fn issue_for(
         &self,
-        identity: &Identity,
-        names: Vec<SanType>,
-        usages: &[ExtendedKeyUsagePurpose],
+        profile: &Profile,
         validity: Validity,
     ) -> Result<Issued, AuthorityError> {
-        // X.520 bounds a common name at 64; the identity is in the URI in full.
-        let common_name: String = identity.name().chars().take(64).collect();
-        let mut params = params(&common_name, validity)?;
-        let uri = identity.to_string().try_into().map_err(AuthorityError::Failed)?;
-        params.subject_alt_names = names;
-        params.subject_alt_names.push(SanType::URI(uri));
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = usages.to_vec();
+        self.certify(profile, &KeyPair::generate().map_err(AuthorityError::Failed)?, validity)
+    }
+
+    /// A certificate with this profile for an existing key.
+    pub fn issue_for_key(
+        &self,
+        profile: &Profile,
+        key: Pem<'_>,
+        validity: Validity,
+    ) -> Result<Issued, AuthorityError> {
+        self.certify(profile, &signing_key(key)?, validity)
+    }
+
+    fn certify(
+        &self,
+        profile: &Profile,
+        key: &KeyPair,
+        validity: Validity,
+    ) -> Result<Issued, AuthorityError> {
+        let mut params = dated(profile.params()?, validity)?;
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate().map_err(AuthorityError::Failed)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(AuthorityError::Failed)?;
+        let certificate = params.signed_by(key, &self.issuer).map_err(AuthorityError::Failed)?;
         Ok(Issued { certificate_pem: certificate.pem(), key_pem: key.serialize_pem() })
     }
 }
@@ -266,13 +260,24 @@ pub(crate) fn params(
     common_name: &str,
     validity: Validity,
 ) -> Result<CertificateParams, AuthorityError> {
-    if validity.not_after < validity.not_before {
-        return Err(AuthorityError::Validity);
-    }
+    dated(named(common_name), validity)
+}
+
+pub(crate) fn named(common_name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "Trine");
     params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+}
+
+fn dated(
+    mut params: CertificateParams,
+    validity: Validity,
+) -> Result<CertificateParams, AuthorityError> {
+    if validity.not_after < validity.not_before {
+        return Err(AuthorityError::Validity);
+    }
     params.not_before = date(validity.not_before)?;
     params.not_after = date(validity.not_after)?;
     Ok(params)
@@ -283,17 +288,7 @@ fn date(time: UnixTime) -> Result<OffsetDateTime, AuthorityError> {
     OffsetDateTime::from_unix_timestamp(seconds).map_err(|_| AuthorityError::Validity)
 }
 
-fn dns(name: &str) -> Result<SanType, AuthorityError> {
-    let name = name.to_owned().try_into().map_err(AuthorityError::Failed)?;
-    Ok(SanType::DnsName(name))
-}
-
-fn host_name(host: &str) -> Result<SanType, AuthorityError> {
-    if let Ok(address) = host.parse::<IpAddr>() {
-        return Ok(SanType::IpAddress(address));
-    }
-    if rustls_pki_types::DnsName::try_from(host).is_err() {
-        return Err(AuthorityError::HostName { name: host.to_owned() });
-    }
-    dns(host)
+pub(crate) fn signing_key(key: Pem<'_>) -> Result<KeyPair, AuthorityError> {
+    KeyPair::try_from(&pem::key(key)?)
+        .map_err(|_| AuthorityError::KeyKind { file: key.name.to_owned() })
 }

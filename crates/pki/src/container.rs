@@ -5,17 +5,16 @@
 //! is no [`Identity`](crate::Identity): with such a certificate nobody is let
 //! in anywhere. Whoever collects three containers checks it, and the vendor.
 
-use rcgen::{IsCa, KeyUsagePurpose, SanType, SubjectPublicKeyInfo};
+use rcgen::{IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType, SubjectPublicKeyInfo};
 use rustls::CertificateError;
-use rustls::server::WebPkiClientVerifier;
 use rustls_pki_types::{CertificateDer, UnixTime};
-use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::authority::{Authority, AuthorityError, Validity, params};
+use crate::chain::{verify_client, x509};
 use crate::credentials::{Ca, date, dates, is_authority};
-use crate::identity::SCHEME;
+use crate::enroller::enroller_of;
+use crate::identity::{SCHEME, trine_uris};
 use crate::pem::{self, Pem, PemError};
-use crate::tls;
 
 /// The container that a certificate is, or should be, of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,16 +90,25 @@ impl Authority {
         subject: &ContainerSubject<'_>,
         validity: Validity,
     ) -> Result<String, AuthorityError> {
-        let key = SubjectPublicKeyInfo::from_der(subject.key).map_err(AuthorityError::Failed)?;
-        let mut params = params(&format!("container {}", subject.serial), validity)?;
-        let uri = subject.uri().try_into().map_err(AuthorityError::Failed)?;
-        params.subject_alt_names = vec![SanType::URI(uri)];
-        params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyAgreement];
-        params.use_authority_key_identifier_extension = true;
-        let certificate = params.signed_by(&key, self.issuer()).map_err(AuthorityError::Failed)?;
-        Ok(certificate.pem() + &self.pem().certificate_pem)
+        Ok(certify(&self.issuer, subject, validity)? + &self.pem().certificate_pem)
     }
+}
+
+/// A container's certificate, as PEM.
+pub(crate) fn certify(
+    issuer: &Issuer<'_, KeyPair>,
+    subject: &ContainerSubject<'_>,
+    validity: Validity,
+) -> Result<String, AuthorityError> {
+    let key = SubjectPublicKeyInfo::from_der(subject.key).map_err(AuthorityError::Failed)?;
+    let mut params = params(&format!("container {}", subject.serial), validity)?;
+    let uri = subject.uri().try_into().map_err(AuthorityError::Failed)?;
+    params.subject_alt_names = vec![SanType::URI(uri)];
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyAgreement];
+    params.use_authority_key_identifier_extension = true;
+    let certificate = params.signed_by(&key, issuer).map_err(AuthorityError::Failed)?;
+    Ok(certificate.pem())
 }
 
 /// The certificates in a file, in its order, DER: a container's own, then any
@@ -112,9 +120,7 @@ pub fn container_chain(file: Pem<'_>) -> Result<Vec<Vec<u8>>, PemError> {
 /// The node id and container serial that a certificate (DER) names, if it is a
 /// container's. Verifies nothing.
 pub fn container_of(certificate: &[u8]) -> Option<(u64, String)> {
-    let (_, x509) = X509Certificate::from_der(certificate).ok()?;
-    x509.subject_alternative_name().ok()??.value.general_names.iter().find_map(|name| {
-        let GeneralName::URI(uri) = name else { return None };
+    trine_uris(certificate)?.iter().find_map(|uri| {
         let (node, serial) =
             uri.strip_prefix(SCHEME)?.strip_prefix("container/node-")?.split_once('/')?;
         Some((node.parse().ok()?, serial.to_owned()))
@@ -124,7 +130,7 @@ pub fn container_of(certificate: &[u8]) -> Option<(u64, String)> {
 /// Whether a chain (DER: the container's own certificate first, the CA's last)
 /// vouches for this container at `now`, by a CA whose digest `counts`.
 ///
-/// Gives that CA.
+/// Gives that CA. The second certificate may be an [`Enroller`](crate::Enroller)'s.
 ///
 /// # Errors
 /// [`ContainerRefusal`], the first thing that is wrong.
@@ -154,7 +160,16 @@ pub fn verify_container(
             return Err(ContainerRefusal::Expired { expired });
         }
     }
-    signed(own, intermediates, &ca, now)?;
+    match intermediates {
+        [enroller, above @ ..] if enroller_of(enroller).is_some() => {
+            signed(enroller, above, &ca, now)?;
+            let (own, enroller) =
+                x509(own).zip(x509(enroller)).ok_or(ContainerRefusal::Unreadable)?;
+            own.verify_signature(Some(enroller.public_key()))
+                .map_err(|_| ContainerRefusal::NotSignedByCa)?;
+        }
+        _ => signed(own, intermediates, &ca, now)?,
+    }
     names(own, subject)?;
     Ok(ca)
 }
@@ -165,19 +180,18 @@ fn signed(
     ca: &Ca,
     now: UnixTime,
 ) -> Result<(), ContainerRefusal> {
-    let refused = |reason: String| ContainerRefusal::Refused { reason };
-    let roots = tls::roots(std::slice::from_ref(ca)).map_err(|error| refused(error.to_string()))?;
-    WebPkiClientVerifier::builder_with_provider(roots.into(), tls::provider())
-        .build()
-        .map_err(|error| refused(error.to_string()))?
-        .verify_client_cert(own, intermediates, now)
-        .map(drop)
-        .map_err(|error| match error {
-            rustls::Error::InvalidCertificate(
-                CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            ) => ContainerRefusal::NotSignedByCa,
-            other => refused(other.to_string()),
-        })
+    use CertificateError as E;
+    use rustls::Error::InvalidCertificate;
+    verify_client(std::slice::from_ref(ca), own, intermediates, now).map_err(|error| match error {
+        InvalidCertificate(E::UnknownIssuer | E::BadSignature) => ContainerRefusal::NotSignedByCa,
+        InvalidCertificate(E::ExpiredContext { not_after, .. }) => {
+            ContainerRefusal::Expired { expired: not_after }
+        }
+        InvalidCertificate(E::NotValidYetContext { not_before, .. }) => {
+            ContainerRefusal::NotYetValid { from: not_before }
+        }
+        other => ContainerRefusal::Refused { reason: other.to_string() },
+    })
 }
 
 /// Whether the certificate is of exactly this node, container and key.
@@ -185,17 +199,7 @@ fn names(
     certificate: &CertificateDer<'_>,
     subject: &ContainerSubject<'_>,
 ) -> Result<(), ContainerRefusal> {
-    let unreadable = |_| ContainerRefusal::Unreadable;
-    let (_, x509) = X509Certificate::from_der(certificate).map_err(unreadable)?;
-    let alternatives = x509.subject_alternative_name().map_err(|_| ContainerRefusal::Unreadable)?;
-    let uris: Vec<&str> = alternatives
-        .iter()
-        .flat_map(|names| &names.value.general_names)
-        .filter_map(|name| match name {
-            GeneralName::URI(uri) if uri.starts_with(SCHEME) => Some(*uri),
-            _ => None,
-        })
-        .collect();
+    let uris = trine_uris(certificate).ok_or(ContainerRefusal::Unreadable)?;
     let wanted = subject.uri();
     if uris != [wanted.as_str()] {
         let shown: Vec<String> = uris.iter().map(|uri| uri.chars().take(80).collect()).collect();
@@ -203,7 +207,7 @@ fn names(
             if shown.is_empty() { "no Trine identity".to_owned() } else { shown.join(", ") };
         return Err(ContainerRefusal::OtherName { found, wanted });
     }
-    if x509.tbs_certificate.subject_pki.raw != subject.key {
+    if x509(certificate).is_none_or(|x509| x509.public_key().raw != subject.key) {
         return Err(ContainerRefusal::OtherKey);
     }
     Ok(())

@@ -4,19 +4,19 @@
 use std::fmt;
 use std::time::Duration;
 
+use rustls::InconsistentKeys;
 use rustls::crypto::ring;
-use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, InconsistentKeys};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use sha2::{Digest, Sha256};
 use time::OffsetDateTime;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use crate::chain::{Chain, verify_client};
 use crate::identity::{Identity, IdentityError, identity_of};
 use crate::pem::{self, Pem, PemError};
-use crate::tls;
 use crate::trust::Fingerprint;
+use crate::{profile, tls};
 
 /// The cluster CA's certificate: whom this process believes.
 #[derive(Clone, PartialEq, Eq)]
@@ -44,6 +44,11 @@ impl Ca {
         Ok(found.into_iter().map(Self::from_der).collect())
     }
 
+    /// The CA in `cas` that is nearest above `certificate`, or else the first. Verifies nothing.
+    pub fn nearest(cas: Pem<'_>, certificate: Pem<'_>) -> Result<Self, CredentialError> {
+        Ok(Chain::parse(cas, certificate)?.cas.swap_remove(0))
+    }
+
     /// A CA whose certificate was read before. Not looked at here: what is none
     /// is believed by nobody.
     pub fn of_der(certificate: Vec<u8>) -> Self {
@@ -62,14 +67,7 @@ impl Ca {
         let Some((own, intermediates)) = chain.split_first() else { return false };
         let first_second = chain.iter().chain([&self.der]).filter_map(dates).map(|(from, _)| from);
         let Some(then) = first_second.max() else { return false };
-        tls::roots(std::slice::from_ref(self))
-            .ok()
-            .and_then(|roots| {
-                WebPkiClientVerifier::builder_with_provider(roots.into(), tls::provider())
-                    .build()
-                    .ok()
-            })
-            .is_some_and(|judge| judge.verify_client_cert(own, intermediates, then).is_ok())
+        verify_client(std::slice::from_ref(self), own, intermediates, then).is_ok()
     }
 
     pub(crate) fn from_der(der: CertificateDer<'static>) -> Self {
@@ -130,7 +128,7 @@ pub enum CredentialError {
     },
     /// A key this build cannot use.
     #[error(
-        "the key in {file} is of a kind that TLS here cannot use; issue another with `trine pki issue`"
+        "the key in {file} is of a kind that TLS here cannot use; use P-256, P-384, Ed25519 or RSA of 2048 to 4096 bits, or issue another with `trine pki issue`"
     )]
     KeyKind {
         /// The key file.
@@ -168,7 +166,7 @@ pub enum CredentialError {
     },
     /// Signed by someone else.
     #[error(
-        "the certificate in {file} was not signed by the CA in {ca_file}; issue it with that CA, or name the CA that signed it"
+        "the certificate in {file} was not signed by the CA in {ca_file}; issue it with that CA, or name the CA that signed it; if an intermediate CA did, add its certificate to {ca_file}"
     )]
     NotSignedByCa {
         /// The certificate file.
@@ -178,7 +176,7 @@ pub enum CredentialError {
     },
     /// A node's certificate that cannot serve, or anyone's that cannot dial.
     #[error(
-        "the certificate in {file} may not be used as TLS {usage}; issue it with `trine pki issue`"
+        "the certificate in {file} may not be used as TLS {usage}; issue it with `trine pki issue`, or have your CA grant the extended key usage {usage}Auth"
     )]
     Usage {
         /// The certificate file.
@@ -201,14 +199,9 @@ pub enum CredentialError {
 /// Key and certificate belong together and the certificate names an
 /// [`Identity`]; dates and signature are [`check`](Self::check)ed against a time.
 pub struct Credentials {
-    /// The one that signed the certificate first; never empty.
-    cas: Vec<Ca>,
-    ca_file: String,
-    /// Own first; never empty.
-    chain: Vec<CertificateDer<'static>>,
-    certificate_file: String,
+    pub(crate) chain: Chain,
     key: PrivateKeyDer<'static>,
-    identity: Identity,
+    pub(crate) identity: Identity,
 }
 
 impl fmt::Debug for Credentials {
@@ -220,10 +213,7 @@ impl fmt::Debug for Credentials {
 impl Clone for Credentials {
     fn clone(&self) -> Self {
         Self {
-            cas: self.cas.clone(),
-            ca_file: self.ca_file.clone(),
             chain: self.chain.clone(),
-            certificate_file: self.certificate_file.clone(),
             key: self.key.clone_key(),
             identity: self.identity.clone(),
         }
@@ -231,68 +221,47 @@ impl Clone for Credentials {
 }
 
 impl Credentials {
-    /// Reads the three files: the CA's certificate, one's own (followed by
-    /// intermediate ones, if any), and its key. Of several CAs the one counts
-    /// that signed one's own.
+    /// Reads the three files: the CAs, one's own certificate, and its key.
+    /// Intermediates may be in either certificate file, in any order.
     pub fn parse(ca: Pem<'_>, certificate: Pem<'_>, key: Pem<'_>) -> Result<Self, CredentialError> {
-        let ca_file = ca.name.to_owned();
-        let mut cas = Ca::parse_all(ca)?;
-        let chain = pem::certificates(certificate)?;
-        let signer = cas.iter().position(|ca| ca.signed(&chain)).unwrap_or(0);
-        cas.swap(0, signer);
+        let chain = Chain::parse(ca, certificate)?;
         let key_der = pem::key(key)?;
-        key_fits(&chain, &key_der, certificate.name, key.name)?;
-        let certificate_file = certificate.name.to_owned();
-        let identity = match chain.first().map(identity_of) {
-            Some(Ok(identity)) => identity,
-            Some(Err(source)) => {
-                return Err(CredentialError::Identity { file: certificate_file, source });
-            }
-            None => return Err(PemError::NoCertificate { file: certificate_file }.into()),
-        };
-        Ok(Self { cas, ca_file, chain, certificate_file, key: key_der, identity })
+        key_fits(&chain.presented, &key_der, certificate.name, key.name)?;
+        let identity = identity_of(chain.own())
+            .map_err(|source| CredentialError::Identity { file: chain.file.clone(), source })?;
+        Ok(Self { chain, key: key_der, identity })
     }
 
     /// Whether others will believe this certificate at `now`: the CA signed it,
     /// both are within their dates, and it may be used for what its role does
     /// (a node's as server under the name `trine`, everyone's as client).
     pub fn check(&self, now: UnixTime) -> Result<(), CredentialError> {
-        self.check_by(&self.cas[..1], now)
+        self.check_by(&self.cas()[..1], now)
     }
 
     /// The same, where others believe these CAs and not the one it came with.
     pub fn check_by(&self, cas: &[Ca], now: UnixTime) -> Result<(), CredentialError> {
-        let in_date = |ca: &&Ca| within_dates(ca.der(), &self.ca_file, now).is_ok();
-        let believed: Vec<Ca> = cas.iter().filter(in_date).cloned().collect();
-        if let (Some(ca), []) = (cas.first(), &believed[..]) {
-            within_dates(ca.der(), &self.ca_file, now)?;
-        }
-        let Some((own, intermediates)) = self.chain.split_first() else {
-            return Err(CredentialError::Unreadable { file: self.certificate_file.clone() });
-        };
-        within_dates(own, &self.certificate_file, now)?;
-        let roots = tls::roots(&believed).map_err(|error| self.refused(&error, "client"))?;
-        WebPkiClientVerifier::builder_with_provider(roots.into(), tls::provider())
-            .build()
-            .map_err(|error| CredentialError::Refused {
-                file: self.ca_file.clone(),
-                reason: error.to_string(),
-            })?
-            .verify_client_cert(own, intermediates, now)
-            .map_err(|error| self.refused(&error, "client"))?;
-        if self.identity.node_id().is_some() {
-            tls::verify_server(&believed, own, intermediates, now)
-                .map_err(|error| self.refused(&error, "server"))?;
-        }
-        Ok(())
+        let name = self.identity.node_id().map(|_| tls::server_name());
+        self.chain.verify(cas, name.as_slice(), now)
+    }
+
+    /// Checks that a node's certificate has the name `node-N`, under which its peers dial it.
+    pub fn check_peer_name(&self) -> Result<(), CredentialError> {
+        let name = self.identity.node_id().map(tls::node_server_name);
+        self.chain.verify(&self.cas()[..1], name.as_slice(), self.first_moment()?)
+    }
+
+    /// Checks what Trine's TLS ignores, but other TLS libraries or a license request do not.
+    pub fn check_portable(&self) -> Result<(), CredentialError> {
+        profile::check_portable(&self.chain)
     }
 
     /// The first moment at which the certificate and its CA's were both in
     /// date: to check all but whether they still are.
     pub fn first_moment(&self) -> Result<UnixTime, CredentialError> {
-        let begins = self.chain.iter().chain([self.ca().der()]).map(dates);
+        let begins = self.chain().iter().chain([self.ca().der()]).map(dates);
         let begins = begins.map(|dates| dates.map(|(from, _)| from)).max().flatten();
-        begins.ok_or_else(|| unreadable(&self.certificate_file))
+        begins.ok_or_else(|| unreadable(&self.chain.file))
     }
 
     /// Whom the certificate speaks for.
@@ -300,54 +269,51 @@ impl Credentials {
         &self.identity
     }
 
-    /// The CA that signed it.
+    /// The nearest of its issuers in the CA file.
     pub fn ca(&self) -> &Ca {
-        &self.cas[0]
+        &self.chain.cas[0]
+    }
+
+    /// Its issuers in the CA file, nearest first.
+    pub fn issuers(&self) -> &[Ca] {
+        &self.chain.cas[..self.chain.issuers]
+    }
+
+    /// The CAs that a node trusts: all but those above [`ca`](Self::ca), which also sign for
+    /// others than this cluster.
+    pub fn cluster_cas(&self) -> Vec<Ca> {
+        [&self.cas()[..1], &self.cas()[self.chain.issuers..]].concat()
     }
 
     /// All CAs it came with: several while a cluster changes from one to another.
     pub fn cas(&self) -> &[Ca] {
-        &self.cas
+        &self.chain.cas
     }
 
     /// The last second of the certificate, or of the CA's if that is sooner.
     pub fn expires(&self) -> Result<UnixTime, CredentialError> {
-        let ca = self.ca().expires().ok_or_else(|| unreadable(&self.ca_file))?;
+        let ca = self.ca().expires().ok_or_else(|| unreadable(&self.chain.ca_file))?;
         Ok(self.expires_itself()?.min(ca))
     }
 
     /// The last second of the certificate, or of an intermediate one if that is sooner.
     pub fn expires_itself(&self) -> Result<UnixTime, CredentialError> {
-        let ends = self.chain.iter().map(expires);
-        ends.min().flatten().ok_or_else(|| unreadable(&self.certificate_file))
+        let ends = self.chain().iter().map(expires);
+        ends.min().flatten().ok_or_else(|| unreadable(&self.chain.file))
     }
 
     /// What names the certificate.
     pub fn fingerprint(&self) -> Fingerprint {
-        Fingerprint::of(&self.chain[0])
+        Fingerprint::of(self.chain.own())
     }
 
     /// The certificate and its intermediate ones, own first.
     pub fn chain(&self) -> &[CertificateDer<'static>] {
-        &self.chain
+        &self.chain.presented
     }
 
     pub(crate) fn key(&self) -> &PrivateKeyDer<'static> {
         &self.key
-    }
-
-    fn refused(&self, error: &rustls::Error, usage: &'static str) -> CredentialError {
-        use rustls::Error::InvalidCertificate;
-        let file = self.certificate_file.clone();
-        match error {
-            InvalidCertificate(
-                CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            ) => CredentialError::NotSignedByCa { file, ca_file: self.ca_file.clone() },
-            InvalidCertificate(
-                CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. },
-            ) => CredentialError::Usage { file, usage },
-            other => CredentialError::Refused { file, reason: other.to_string() },
-        }
     }
 }
 
@@ -366,7 +332,7 @@ pub(crate) fn dates(certificate: &CertificateDer<'_>) -> Option<(UnixTime, UnixT
     Some((time(validity.not_before.timestamp()), time(validity.not_after.timestamp())))
 }
 
-fn within_dates(
+pub(crate) fn within_dates(
     certificate: &CertificateDer<'_>,
     file: &str,
     now: UnixTime,

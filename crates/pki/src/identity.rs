@@ -65,7 +65,7 @@ pub enum IdentityError {
     /// No identity, or more than one.
     #[error(
         "the certificate has {count} trine:// names where exactly one is needed; \
-         issue it with `trine pki issue`"
+         issue it with `trine pki issue`, or have your CA keep the URI that `trine pki request` asks for"
     )]
     NotOneName {
         /// How many `trine://` URIs it carries.
@@ -151,22 +151,22 @@ impl FromStr for Identity {
 ///
 /// Says nothing about who signed it; TLS, or [`crate::Credentials::check`], does.
 pub fn identity_of(certificate: &CertificateDer<'_>) -> Result<Identity, IdentityError> {
-    let (_, x509) =
-        X509Certificate::from_der(certificate).map_err(|_| IdentityError::Unreadable)?;
-    let names = x509.subject_alternative_name().map_err(|_| IdentityError::Unreadable)?;
-    let uris: Vec<&str> = names
-        .iter()
-        .flat_map(|names| &names.value.general_names)
-        .filter_map(|name| match name {
-            GeneralName::URI(uri) => Some(*uri),
-            _ => None,
-        })
-        .filter(|uri| uri.starts_with(SCHEME))
-        .collect();
-    match uris[..] {
+    match &trine_uris(certificate).ok_or(IdentityError::Unreadable)?[..] {
         [uri] => uri.parse().map_err(IdentityError::Invalid),
-        _ => Err(IdentityError::NotOneName { count: uris.len() }),
+        uris => Err(IdentityError::NotOneName { count: uris.len() }),
     }
+}
+
+/// The `trine://` URIs of a certificate; `None` if it is not X.509.
+pub(crate) fn trine_uris(certificate: &[u8]) -> Option<Vec<String>> {
+    let (_, x509) = X509Certificate::from_der(certificate).ok()?;
+    let names = x509.subject_alternative_name().ok()?;
+    let names = names.iter().flat_map(|names| &names.value.general_names);
+    let uris = names.filter_map(|name| match name {
+        GeneralName::URI(uri) if uri.starts_with(SCHEME) => Some((*uri).to_owned()),
+        _ => None,
+    });
+    Some(uris.collect())
 }
 
 #[cfg(test)]

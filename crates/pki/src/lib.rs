@@ -12,10 +12,13 @@
 #![forbid(unsafe_code)]
 
 mod authority;
+mod chain;
 mod container;
 mod credentials;
+mod enroller;
 mod identity;
 mod pem;
+mod profile;
 mod shown;
 mod summary;
 mod tls;
@@ -26,8 +29,10 @@ pub use container::{
     ContainerRefusal, ContainerSubject, container_chain, container_of, verify_container,
 };
 pub use credentials::{Ca, CredentialError, Credentials, expires};
+pub use enroller::{Enroller, enroller_of};
 pub use identity::{Identity, IdentityError, InvalidIdentity, Role, identity_of};
 pub use pem::{Pem, PemError};
+pub use profile::{Profile, SigningRequest};
 pub use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 pub use shown::Shown;
 pub use summary::Summary;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
@@ -93,6 +95,16 @@ pub(crate) fn certificate(pem: Pem<'_>) -> Result<CertificateDer<'static>, PemEr
             Err(PemError::NotOneCertificate { file: pem.name.to_owned(), count: others + 1 })
         }
     }
+}
+
+/// The certificates as PEM text.
+pub(crate) fn encode(certificates: &[CertificateDer<'_>]) -> String {
+    let block = |der: &CertificateDer<'_>| {
+        let lines: String =
+            der.chunks(48).map(|line| BASE64_STANDARD.encode(line) + "\n").collect();
+        format!("-----BEGIN CERTIFICATE-----\n{lines}-----END CERTIFICATE-----\n")
+    };
+    certificates.iter().map(block).collect()
 }
 
 /// The first private key in the file.

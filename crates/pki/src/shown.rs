@@ -11,7 +11,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::UnixTime;
 
-use crate::credentials::{CredentialError, Credentials};
+use crate::credentials::{Ca, CredentialError, Credentials};
 use crate::tls::refused;
 use crate::trust::Fingerprint;
 
@@ -24,7 +24,8 @@ struct Pair {
     key: Arc<CertifiedKey>,
     fingerprint: Fingerprint,
     expires: UnixTime,
-    ca: [u8; 32],
+    /// Nearest first; never empty.
+    issuers: Vec<Ca>,
 }
 
 impl Shown {
@@ -55,7 +56,7 @@ impl Shown {
     /// Whether it is this one that is shown, with these intermediate ones and under this CA.
     pub fn is(&self, credentials: &Credentials) -> bool {
         let pair = self.pair();
-        pair.key.cert == credentials.chain() && pair.ca == credentials.ca().digest()
+        pair.key.cert == credentials.chain() && pair.issuers == credentials.issuers()
     }
 
     /// Its last second, or that of an intermediate one if sooner.
@@ -65,7 +66,12 @@ impl Shown {
 
     /// SHA-256 of the CA certificate that it is under.
     pub fn ca(&self) -> [u8; 32] {
-        self.pair().ca
+        self.pair().issuers[0].digest()
+    }
+
+    /// See [`Credentials::issuers`].
+    pub fn issuers(&self) -> Vec<Ca> {
+        self.pair().issuers.clone()
     }
 
     fn pair(&self) -> Arc<Pair> {
@@ -80,7 +86,7 @@ impl Pair {
             key: Arc::new(CertifiedKey::new(credentials.chain().to_vec(), signer)),
             fingerprint: credentials.fingerprint(),
             expires: credentials.expires_itself()?,
-            ca: credentials.ca().digest(),
+            issuers: credentials.issuers().to_vec(),
         })
     }
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-use crate::credentials::dates;
+use crate::credentials::{dates, is_authority};
 use crate::identity::{Identity, IdentityError, identity_of};
 use crate::pem::{self, Pem, PemError};
 use crate::trust::Fingerprint;
@@ -54,9 +54,9 @@ impl Summary {
         })
     }
 
-    /// Of the first certificate in a file; those behind it are intermediate ones.
+    /// Of the first certificate in a file that is not a CA's, or else of the first.
     pub fn read(file: Pem<'_>) -> Result<Self, PemError> {
-        let first = pem::certificates(file)?.into_iter().next();
+        let first = pem::certificates(file)?.into_iter().min_by_key(is_authority);
         let damaged = |reason: String| PemError::Damaged { file: file.name.to_owned(), reason };
         let first = first.ok_or_else(|| PemError::NoCertificate { file: file.name.to_owned() })?;
         Self::of(&first).map_err(|error| damaged(error.to_string()))

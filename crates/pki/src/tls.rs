@@ -163,13 +163,14 @@ pub(crate) fn verify_server(
     cas: &[Ca],
     certificate: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
+    name: &ServerName<'_>,
     now: UnixTime,
 ) -> Result<(), rustls::Error> {
     let roots = Arc::new(roots(cas)?);
     WebPkiServerVerifier::builder_with_provider(roots, provider())
         .build()
         .map_err(|error| rustls::Error::General(error.to_string()))?
-        .verify_server_cert(certificate, intermediates, &server_name(), &[], now)?;
+        .verify_server_cert(certificate, intermediates, name, &[], now)?;
     Ok(())
 }
 

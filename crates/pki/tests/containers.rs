@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use pki::{
-    Authority, CertificateDer, ContainerRefusal, ContainerSubject, Pem, UnixTime, Validity,
-    container_chain, identity_of, verify_container,
+    Authority, CertificateDer, ContainerRefusal, ContainerSubject, Enroller, Pem, Profile,
+    UnixTime, Validity, container_chain, identity_of, verify_container,
 };
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -126,4 +126,21 @@ fn a_chain_ends_with_an_authority() {
     }
     let garbled = [vec![0x30, 3, 1, 2, 3], ca.ca().der().to_vec()];
     assert_eq!(judge(&garbled, &key, &ca, now()), Err(ContainerRefusal::Unreadable));
+}
+
+#[test]
+fn an_enroller_certifies_until_it_expires_and_is_no_identity() {
+    let (ca, key) = (authority(), key());
+    let issued = ca.issue_for(&Profile::enroller(), Validity::starting(now(), DAY)).unwrap();
+    let [ca_pem, pem, key_pem] =
+        [&ca.pem().certificate_pem, &issued.certificate_pem, &issued.key_pem]
+            .map(|text| Pem::new("file", text.as_bytes()));
+    let enroller = Enroller::parse(ca_pem, pem, key_pem, now()).unwrap();
+    let chain = enroller.certify_container(&subject(&key), Validity::starting(now(), 9 * DAY));
+    let chain = container_chain(Pem::new("chain", chain.unwrap().as_bytes())).unwrap();
+    assert!(judge(&chain, &key, &ca, now()).is_ok());
+    let expired = ContainerRefusal::Expired { expired: later(1) };
+    assert_eq!(judge(&chain, &key, &ca, later(2)), Err(expired));
+    assert!(Enroller::parse(ca_pem, pem, key_pem, later(2)).is_err());
+    assert!(identity_of(&chain[1].as_slice().into()).is_err());
 }

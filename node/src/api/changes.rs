@@ -164,9 +164,9 @@ mod tests {
     use crate::api::roles::CALLS;
     use crate::net::identity::Role;
 
-    /// Reads, early steps of a restore, and `SignReport`, which records itself.
+    /// Reads, early steps of a restore, a node's own files, and `SignReport`, which records itself.
     const NOT_RECORDED: &str = "List Get Status NodeStatus Seats RequestLicense UsagePages Backup BeginRestore \
-         RestorePart SignReport";
+         RestorePart InstallEnrollment SignReport";
 
     #[test]
     fn every_operator_call_is_classified_and_its_fields_exist() {

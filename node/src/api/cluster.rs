@@ -3,6 +3,7 @@
 mod backup;
 mod certificates;
 pub(super) mod devices;
+pub(super) mod enroll;
 mod entitlements;
 mod history;
 pub(super) mod policy;

@@ -21,6 +21,7 @@ pub(crate) const DEVICE_REQUEST_BYTES: u32 = 64 * 1_024;
 const LICENSING: &str = "trine.v1.Licensing";
 const LICENSING_V2: &str = "trine.v2.Licensing";
 const ENTITLEMENTS: &str = "trine.v2.Entitlements";
+const ENROLLMENT: &str = "trine.v2.Enrollment";
 const CLUSTER: &str = "trine.v1.Cluster";
 const CLUSTER_V2: &str = "trine.v2.Cluster";
 const REPORTS: &str = "trine.v2.Reports";
@@ -57,6 +58,8 @@ pub const CALLS: &[Call] = &[
     call(LICENSING_V2, "Session", ANYONE),
     call(LICENSING_V2, "ContentKey", ANYONE),
     call(CATALOG, "Products", ANYONE),
+    call(ENROLLMENT, "GetEnrollment", OPERATORS),
+    call(ENROLLMENT, "InstallEnrollment", OPERATORS),
     call(CLUSTER, "Init", OPERATORS),
     call(CLUSTER, "Status", OPERATORS),
     call(CLUSTER, "NodeStatus", OPERATORS),

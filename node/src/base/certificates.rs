@@ -55,7 +55,15 @@ impl Certificates {
     /// SHA-256 of the CA certificate that this node's own are under; `None` in a
     /// world without certificates.
     pub fn ca(&self) -> Option<[u8; 32]> {
-        self.shown.last().map(|(_, shown)| shown.ca())
+        let ((_, shown), trusted) = (self.shown.last()?, self.trust.cas());
+        // The cluster may have been formed under a root above the nearest issuer.
+        let issuer = shown.issuers().into_iter().find(|issuer| trusted.contains(issuer));
+        Some(issuer.map_or_else(|| shown.ca(), |issuer| issuer.digest()))
+    }
+
+    /// SHA-256 of each configured CA above the client listener's certificate.
+    pub(crate) fn issuers(&self) -> impl Iterator<Item = [u8; 32]> {
+        self.shown.iter().take(1).flat_map(|(_, shown)| shown.issuers()).map(|ca| ca.digest())
     }
 
     /// Every certificate that this node's connections stand on.

@@ -40,7 +40,7 @@ pub struct Config {
     /// Its certificates.
     pub tls: Tls,
     /// The networks of the balancers: from there, and only from there, a
-    /// connection to the client listener begins with a PROXY protocol header.
+    /// connection to the client listener may begin with a PROXY protocol header.
     pub proxies: Vec<Network>,
     /// How it stores.
     pub engine: EngineKind,

@@ -8,12 +8,12 @@ use std::time::Duration;
 use ledger::command::{Command, Genesis, GenesisRefusal, Member, Outcome, Refusal, Reply};
 use ledger::level::{HIGHEST, Level};
 use ledger::{CodecError, Ledger};
-use license::container::VirtualSerial;
+use license::container::{ContainerIdentity, VirtualSerial};
 use license::product::{ClusterId, NodeId, WallTime};
 use license::request::{ClusterRequest, ContainerRequest};
 use license::trust::VendorRoot;
 use openraft::errors::{InitializeError, RaftError};
-use pki::Ca;
+use pki::{Ca, ContainerRefusal, Fingerprint};
 use tokio::time::Instant;
 use tonic::Code;
 use wire::peer::ContainerReply;
@@ -252,6 +252,7 @@ impl Formation {
                 );
                 return Err(FormationError::Containers(what));
             }
+            self.check_not_revoked(request.node(), request.chain())?;
         }
         let counts = |ca: &[u8; 32]| charter.trusts_ca(ca);
         let ca = self.in_date(|now| enrollment::check_all(&requests, counts, now))?;
@@ -345,7 +346,7 @@ impl Formation {
             return Err(missing("it presented a container of another node or cluster".into()));
         }
         let counts = |ca: &[u8; 32]| charter.trusts_ca(ca);
-        self.in_date(|now| enrollment::check(&shown.0, counts, now))?;
+        self.check_container(node, shown.0.identity(), shown.0.chain(), counts)?;
         Ok(shown)
     }
 
@@ -369,6 +370,28 @@ impl Formation {
                 _ => format!("node-{stays} did not ask it: {}", status.message()),
             })?;
         shown(answer.into_inner())
+    }
+
+    /// Checks one container's chain, including revocation.
+    pub(crate) fn check_container(
+        &self,
+        node: NodeId,
+        container: &ContainerIdentity,
+        chain: &[Vec<u8>],
+        counts: impl Fn(&[u8; 32]) -> bool,
+    ) -> Result<(), NotVouched> {
+        self.in_date(|now| enrollment::check_chain(node, container, chain, &counts, now))?;
+        self.check_not_revoked(node, chain)
+    }
+
+    fn check_not_revoked(&self, node: NodeId, chain: &[Vec<u8>]) -> Result<(), NotVouched> {
+        let signer = chain.get(1).map(|der| Fingerprint::of(&der.as_slice().into()));
+        if signer.is_some_and(|signer| self.service.peek(|ledger| ledger.is_revoked(&signer.0))) {
+            let reason =
+                "its enroller's certificate was revoked, so a new enroller is needed".to_owned();
+            return Err(NotVouched::Container { node, why: ContainerRefusal::Refused { reason } });
+        }
+        Ok(())
     }
 
     /// By this node's clock or the cluster's date.

@@ -136,6 +136,10 @@ impl Shares {
             .map_err(|refusal| refusal.to_string())
     }
 
+    pub(crate) fn enrolled(&self) -> &dyn Enrolled {
+        &*self.inner.enrolled
+    }
+
     pub(crate) fn container(&self) -> &Container {
         &self.inner.container
     }

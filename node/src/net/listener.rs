@@ -6,7 +6,6 @@
 //! its own.
 
 mod plain;
-pub mod proxy;
 mod slots;
 mod tcp;
 mod tls;
@@ -15,6 +14,7 @@ use std::future::Future;
 use std::io;
 
 pub use plain::PlainIncoming;
+pub use proxy_protocol as proxy;
 pub(crate) use slots::Slot;
 pub use slots::Slots;
 pub use tcp::LateListener;

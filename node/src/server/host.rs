@@ -156,7 +156,7 @@ pub async fn run_with_extras(
     let slots = |listener, connections| {
         Slots::new(listener, connections, limits.connections_per_address, metrics.clone())
     };
-    let trust = Trust::new(peers.cas())?;
+    let trust = Trust::new(&peers.cluster_cas())?;
     let client_shown = Shown::new(&clients)?;
     let peer_shown = Shown::new(&peers)?;
     let client_door = Door {
@@ -211,7 +211,8 @@ pub async fn run_with_extras(
         dial: Arc::new(dial),
         clients: TlsIncoming::new(bind("listen.client", listen.client)?, client_door),
         peers: TlsIncoming::new(bind("listen.peer", listen.peer)?, peer_door),
-        health: PlainIncoming::new(bind("listen.health", listen.health)?, health_slots),
+        health: PlainIncoming::new(bind("listen.health", listen.health)?, health_slots)
+            .header_timeout(limits.header),
         metrics,
         certificates,
         onlooker: Box::new(drop),
@@ -254,7 +255,11 @@ pub async fn enroll(
         }
         let wrong = |wrong| HostError::Config { wrong: vec![wrong] };
         config.data_folder().map_err(wrong)?;
-        let ca = config.ca().map_err(wrong)?;
+        // The CA that a first start would derive the activation id from.
+        let ca = match config.check_certificates(None) {
+            Ok((client, _)) => client.ca().clone(),
+            Err(_) => config.ca().map_err(wrong)?,
+        };
         match store::open(&config.data, config.engine) {
             Ok(disk) => {
                 let act = config.act.unwrap_or_else(|| container::first_act(&ca));

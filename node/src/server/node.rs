@@ -374,9 +374,10 @@ where
     onlooker(Window::new(raft.clone(), view.clone()));
     background.spawn(within(startup::run(acquaintances, links.clone(), clearance.clone())));
 
+    let issuers: Vec<_> = certificates.issuers().chain([setup.ca.digest()]).collect();
     let ended = tokio::select! {
         () = shutdown => Ok(()),
-        error = watchdog::stranger(&view, setup.ca.digest(), setup.id, &identity) => Err(error),
+        error = watchdog::stranger(&view, &issuers, setup.id, &identity) => Err(error),
         reason = watchdog::raft_stopped(&raft) => Err(stop_reason::raft_stopped(&view, reason)),
         level = reach.exceeded(&view) => Err(stop_reason::too_old(level)),
         error = watchdog::gone(&view, setup.id, &links) => Err(error),

@@ -53,7 +53,7 @@ pub(crate) async fn raft_stopped(raft: &Raft) -> String {
 /// Resolves when the ledger turns out to be of a cluster this node is not part of.
 pub(crate) async fn stranger(
     view: &View,
-    ca_digest: [u8; 32],
+    issuers: &[[u8; 32]],
     node: NodeId,
     ours: &ContainerIdentity,
 ) -> NodeError {
@@ -62,7 +62,7 @@ pub(crate) async fn stranger(
         let found = view.look(|ledger| {
             let charter = ledger.charter()?;
             let known = charter.belonging(node);
-            let trusted = charter.trusts_ca(&ca_digest);
+            let trusted = issuers.iter().any(|ca| charter.trusts_ca(ca));
             Some((trusted, known.map(|member| member.container == *ours)))
         });
         match found {

@@ -83,7 +83,7 @@ fn expected(service: &str, at: Listener, caller: Caller) -> Heard {
     use Caller::{Anonymous, Certificate, Guesser, Stranger, Token};
     use pki::Role::{Application, Operator, Peer};
     let home = match service {
-        "trine.v2.Catalog" | "trine.v2.Entitlements" => Listener::Clients,
+        "trine.v2.Catalog" | "trine.v2.Entitlements" | "trine.v2.Enrollment" => Listener::Clients,
         "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v1.Cluster" | "trine.v2.Cluster" => {
             Listener::Clients
         }

@@ -168,10 +168,13 @@ fn a_balancer_says_whom_it_forwards() {
 }
 
 #[test]
-fn a_balancer_that_does_not_say_is_refused() {
+fn a_trusted_address_may_connect_without_a_header() {
     play(async {
         let served = Served::start(limits(), &["127.0.0.0/8"]).await;
-        assert!(served.ask(&served.application(), Vec::new()).await.is_err());
+        let subject = served.ask(&served.application(), Vec::new()).await;
+        assert_eq!(subject.as_deref(), Ok("127.0.0.1"));
+        let malformed = b"PROXY TCP4 nowhere\r\n".to_vec();
+        assert!(served.ask(&served.application(), malformed).await.is_err());
         served.refused("proxy_header").await;
     });
 }

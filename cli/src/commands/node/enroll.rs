@@ -23,8 +23,8 @@ use super::{Call, SystemEntropy};
 /// Run this on the node, before or after its first start. Run it as the service user,
 /// who must own the files in the data directory. The container holds the node's secret
 /// key, to which license shares are encrypted; it is created if missing. The request is
-/// not secret. Copy it to the machine with the CA key, run `trine pki enroll` there,
-/// and install the certificate at the path in tls.container.
+/// not secret. Copy it to the machine with the CA's or enroller's key, run
+/// `trine pki enroll` there, and install the certificate at the path in tls.container.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -90,7 +90,7 @@ impl Enroll {
                 ("request", format!("{}  (not secret)", asked.request.display())),
             ]);
             page.line(format_args!(
-                "Sign it with `trine pki enroll` on the machine with the CA key, and install the certificate at {}",
+                "Sign it with `trine pki enroll` on the machine with the CA's or enroller's key, and install the certificate at {}",
                 asked.certificate.display()
             ));
         })?;

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use admin::enroll::{self, DAYS, open_enroller};
 use admin::terminal::Tone;
 use clap::Args;
 use common::exit::Exit;
@@ -12,7 +13,7 @@ use pki::{Authority, ContainerSubject};
 use serde::Serialize;
 use vendor::directory::FILE_BYTES_MAX;
 
-use super::{Call, open_authority, validity};
+use super::{Call, validity};
 use crate::world::World;
 
 /// Sign nodes' enrollment requests
@@ -28,7 +29,7 @@ pub(super) struct Enroll {
     /// Request files from `trine node enroll`
     #[arg(required = true, value_name = "REQUEST")]
     requests: Vec<PathBuf>,
-    /// The CA's directory
+    /// The directory with ca.pem, and ca.key or enroller.pem and enroller.key
     #[arg(long, default_value = "pki", value_name = "DIR")]
     dir: PathBuf,
     /// How long the certificates are valid
@@ -38,9 +39,6 @@ pub(super) struct Enroll {
     #[arg(long)]
     force: bool,
 }
-
-/// A container lives as long as its node, and nobody is let in by its certificate.
-const DAYS: u32 = 3_650;
 
 /// `trine pki enroll --json`
 #[derive(Debug, Serialize)]
@@ -63,7 +61,8 @@ struct Certified {
 
 impl Enroll {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        let authority = open_authority(&self.dir)?;
+        let now = call.world.wall_time();
+        let enroller = open_enroller(&self.dir, now)?;
         let requests = self.requests.iter().map(|path| read(path));
         let requests = requests.collect::<Result<Vec<_>, _>>()?;
         let existing = Existing::forced(self.force);
@@ -72,7 +71,9 @@ impl Enroll {
             files::must_be_new("certificate", &file(&self.dir, request), existing)?;
         }
         let certify = |request: &EnrollmentRequest| {
-            let path = certify(&authority, &self.dir, request, self.days, existing, &call.world)?;
+            let chain = enroll::certify(request, self.days, now, &enroller)?;
+            let path = file(&self.dir, request);
+            files::write("certificate", &path, chain.as_bytes(), Access::Shared, existing)?;
             Ok(Certified {
                 node: request.node().0,
                 container: request.container().serial().to_string(),

@@ -20,8 +20,11 @@ pub(super) fn read(der: &[u8], by: Subject) -> Result<RevokeCertificate, String>
         ));
     }
     let read = Summary::of(&CertificateDer::from(der)).map_err(|error| error.to_string())?;
-    let identity = read.identity.map_err(|error| error.to_string())?;
-    let subject = subject_of(&identity).map_err(|name| name.to_string())?;
+    let subject = match pki::enroller_of(der) {
+        Some(_) => Subject::parse("enroller"),
+        None => subject_of(&read.identity.map_err(|error| error.to_string())?),
+    };
+    let subject = subject.map_err(|name| name.to_string())?;
     let (from, expires) = (wall(read.from), wall(read.expires));
     Ok(RevokeCertificate { fingerprint: read.fingerprint.0, subject, from, expires, by })
 }

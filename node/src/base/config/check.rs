@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use license::container::ContainerIdentity;
 use license::product::WallTime;
 use license::trust::VendorRoot;
 use nix::unistd::{AccessFlags, access};
@@ -153,6 +154,9 @@ impl Config {
             );
             return Err(self.wrong(cert_key, shown(&pair.cert), rule));
         }
+        if **pair == self.tls.peer {
+            credentials.check_peer_name().map_err(because)?;
+        }
         Ok(credentials)
     }
 
@@ -191,6 +195,35 @@ impl Config {
             "{problem}; use this node's file, or make one with `trine node enroll` and `trine pki enroll`"
         );
         Err(self.wrong("tls.container", shown(&self.tls.container), rule))
+    }
+
+    /// Checks what does not stop a start, but would fail later: with other TLS libraries, in
+    /// forming the cluster or in a license request. `container` is this node's, if known.
+    ///
+    /// # Errors
+    /// The first problem, with its remedy.
+    pub fn check_later_use(
+        &self,
+        checked: &Checked,
+        container: Option<&ContainerIdentity>,
+        now: WallTime,
+    ) -> Result<(), ConfigError> {
+        let Checked { client, peer, .. } = checked;
+        client.check_portable().map_err(|error| {
+            self.wrong("tls.cert", shown(&self.tls.client.cert), error.to_string())
+        })?;
+        if !peer.issuers().contains(client.ca()) {
+            let rule = "it is from another CA than tls.cert; have one CA sign both";
+            return Err(self.wrong("tls.peer.cert", shown(&self.tls.peer.cert), rule));
+        }
+        self.check_enrollment(container.map(|own| own.serial().to_string()).as_deref())?;
+        let chain = self.container_chain()?;
+        let Some(container) = container.filter(|_| !chain.is_empty()) else { return Ok(()) };
+        let cas = client.cluster_cas();
+        let counts = |digest: &[u8; 32]| cas.iter().any(|ca| ca.digest() == *digest);
+        enrollment::check_chain(self.id, container, &chain, counts, now)
+            .map(drop)
+            .map_err(|why| self.wrong("tls.container", shown(&self.tls.container), why.to_string()))
     }
 
     /// A node that is not enrolled runs, and is enrolled later; what is there

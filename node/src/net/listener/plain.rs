@@ -1,10 +1,16 @@
 //! The health listener's door: a count, no TLS, no identity.
+//!
+//! Cloud balancers send a PROXY header with their checks. It is ignored, so anyone may send it.
 
 use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
-use super::{Connection, Incoming, Slots};
+use super::{Connection, Incoming, Slots, proxy};
 use crate::net::identity::Peer;
 use crate::net::listener::tcp::LateListener;
 
@@ -13,12 +19,37 @@ use crate::net::listener::tcp::LateListener;
 pub struct PlainIncoming {
     listener: LateListener,
     slots: Slots,
+    header_timeout: Duration,
+    /// Connections that wait for their first bytes.
+    pending: JoinSet<Option<Connection<TcpStream>>>,
 }
 
 impl PlainIncoming {
     /// Lets in whoever connects to `listener`, while there is room.
     pub fn new(listener: LateListener, slots: Slots) -> Self {
-        Self { listener, slots }
+        Self { listener, slots, header_timeout: Duration::from_secs(5), pending: JoinSet::new() }
+    }
+
+    /// How long the first bytes, or a whole PROXY header, may take.
+    pub(crate) fn header_timeout(self, header_timeout: Duration) -> Self {
+        Self { header_timeout, ..self }
+    }
+
+    fn admit(&mut self, mut stream: TcpStream, from: SocketAddr) {
+        let address = from.ip().to_canonical();
+        let Some(mut slot) = self.slots.take() else { return };
+        if !slot.count_address(address) {
+            return self.slots.refused("address_limit");
+        }
+        let ready = timeout(self.header_timeout, async move {
+            if proxy::header_follows(&stream).await && !proxy::skip_header(&mut stream).await {
+                slot.refused("proxy_header");
+                return None;
+            }
+            let peer = Peer { address, identity: None, certificate: None };
+            Some(Connection::counted(stream, peer, slot))
+        });
+        self.pending.spawn(async { ready.await.ok().flatten() });
     }
 }
 
@@ -31,17 +62,14 @@ impl Incoming for PlainIncoming {
 
     async fn accept(&mut self) -> Connection<TcpStream> {
         loop {
-            let (stream, from) = self.listener.accept().await;
-            let address = from.ip().to_canonical();
-            let Some(mut slot) = self.slots.take() else { continue };
-            if slot.count_address(address) {
-                return Connection::counted(
-                    stream,
-                    Peer { address, identity: None, certificate: None },
-                    slot,
-                );
+            tokio::select! {
+                Some(ready) = self.pending.join_next() => {
+                    if let Ok(Some(connection)) = ready {
+                        return connection;
+                    }
+                }
+                (stream, from) = self.listener.accept() => self.admit(stream, from),
             }
-            self.slots.refused("address_limit");
         }
     }
 }

@@ -2,14 +2,14 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use pki::{Fingerprint, IdentityError, Trust};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -26,7 +26,7 @@ use crate::net::revocable_stream::Guarded;
 pub struct Door {
     /// Certificates, and whether the caller must show one.
     pub tls: Arc<ServerConfig>,
-    /// From these networks, and only from these, a PROXY header comes first.
+    /// From these networks, and only from these, a PROXY header may come first.
     pub proxies: Arc<[Network]>,
     /// PROXY header and handshake together.
     pub handshake: Duration,
@@ -46,6 +46,22 @@ pub struct TlsIncoming {
     door: Door,
     /// Those that knocked; each task ends by the handshake's deadline.
     knocking: JoinSet<Option<Connection<Guarded<TlsStream<TcpStream>>>>>,
+    warnings: Arc<Throttle>,
+}
+
+/// Allows one warning a minute.
+#[derive(Debug, Default)]
+struct Throttle(Mutex<Option<Instant>>);
+
+impl Throttle {
+    fn allows(&self) -> bool {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = last.is_none_or(|last| last.elapsed() >= Duration::from_mins(1));
+        if is_due {
+            *last = Some(Instant::now());
+        }
+        is_due
+    }
 }
 
 /// Why a connection was closed at the door.
@@ -90,15 +106,15 @@ impl Refused {
 impl TlsIncoming {
     /// Lets in through `door` whoever connects to `listener`.
     pub fn new(listener: impl Into<LateListener>, door: Door) -> Self {
-        Self { listener: listener.into(), door, knocking: JoinSet::new() }
+        Self { listener: listener.into(), door, knocking: JoinSet::new(), warnings: Arc::default() }
     }
 
     fn knock(&mut self, stream: TcpStream, from: SocketAddr) {
         // Beyond the limit the socket is closed unheard: a handshake costs more.
         let Some(slot) = self.door.slots.take() else { return };
-        let door = self.door.clone();
+        let (door, warnings) = (self.door.clone(), self.warnings.clone());
         self.knocking.spawn(async move {
-            let entered = timeout(door.handshake, door.enter(stream, from, slot)).await;
+            let entered = timeout(door.handshake, door.enter(stream, from, slot, &warnings)).await;
             match entered.unwrap_or(Err(Refused::TooSlow(door.handshake))) {
                 Ok(connection) => Some(connection),
                 Err(refused) => {
@@ -139,14 +155,29 @@ impl Door {
         mut stream: TcpStream,
         from: SocketAddr,
         mut slot: Slot,
+        warnings: &Throttle,
     ) -> Result<Connection<Guarded<TlsStream<TcpStream>>>, Refused> {
         let mut address = from.ip().to_canonical();
         let is_balancer = self.proxies.iter().any(|network| network.contains(address));
-        if is_balancer && let Forwarded::For(client) = proxy::read_header(&mut stream).await? {
+        if is_balancer
+            && proxy::header_follows(&stream).await
+            && let Forwarded::For(client) = proxy::read_header(&mut stream).await?
+        {
             address = client.to_canonical();
         }
         if !slot.count_address(address) {
             return Err(Refused::TooManyFromAddress);
+        }
+        // TLS rejects such a header with an alert, which tells the client more than a reset.
+        if proxy::header_follows(&stream).await && warnings.allows() {
+            let remedy = match (self.nodes_only, is_balancer) {
+                (true, _) => "the peer port takes none; point the balancer at the client port",
+                (_, true) => "it follows another; let only the balancer next to the nodes send one",
+                _ => {
+                    "if this is your balancer, add its address to [proxy] trusted and restart the node"
+                }
+            };
+            tracing::warn!(from = %from.ip().to_canonical(), "refused a PROXY header: {remedy}");
         }
         let stream =
             TlsAcceptor::from(self.tls.clone()).accept(stream).await.map_err(Refused::Handshake)?;

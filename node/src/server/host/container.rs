@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use license::container::Container;
 use license::hostseal::Opened;
@@ -77,7 +77,7 @@ impl ChainFile {
     pub(super) fn warn_if_absent(&self, node: NodeId) {
         if !self.0.exists() {
             let file = self.0.display();
-            tracing::warn!(%node, %file, "this node is not enrolled: run `trine node enroll` here, then `trine pki enroll` where the CA's key is");
+            tracing::warn!(%node, %file, "this node is not enrolled: run `trine cluster enroll`, or `trine node enroll` here and then `trine pki enroll`");
         }
     }
 }
@@ -91,11 +91,24 @@ impl Enrolled for ChainFile {
             Err(error) => Err(format!("cannot read {name}: {error}")),
         }
     }
+
+    fn install(&self, chain: &str) -> Result<(), String> {
+        // Concurrent calls would share the temporary file.
+        static WRITING: Mutex<()> = Mutex::new(());
+        let _writing = WRITING.lock();
+        keep(&self.0, chain.as_bytes()).map_err(|error| {
+            format!(
+                "the node cannot write {}: {error}; remove tls.container from its configuration \
+                 and restart it, or enroll by file with `trine node enroll`",
+                self.0.display()
+            )
+        })
+    }
 }
 
 /// Writes a secret file so that after a crash it is there whole or not at all.
 pub(super) fn keep(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let unfinished = path.with_extension("part");
+    let unfinished = path.with_added_extension("part");
     let mut file = fs::OpenOptions::new()
         .write(true)
         .create(true)

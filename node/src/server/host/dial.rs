@@ -70,7 +70,14 @@ impl Dial for TlsDial {
                 let stream = resolver.connect(host, port).await?;
                 let proved = tls.connect(pki::node_server_name(id), stream).await;
                 let stream = proved.map_err(|error| in_words(error, id, &address))?;
-                let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                let shown = stream.get_ref().1.peer_certificates();
+                // A company's CA may have certified an unrelated host called node-N.
+                if pki::peer_of(shown) != Ok(id) {
+                    let what =
+                        format!("the certificate at {address} is not for trine://peer/node-{id}");
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+                }
+                let shown = shown.and_then(<[_]>::first);
                 let shown = shown.map(Fingerprint::of).ok_or(io::ErrorKind::PermissionDenied)?;
                 Ok(Box::new(Guarded::new(stream, Some((shown, trust)))) as Box<dyn Stream>)
             };
