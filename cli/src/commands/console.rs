@@ -196,7 +196,7 @@ async fn bind_loopback(client_port: u16) -> Result<(TcpListener, SocketAddr), Fa
     }
 }
 
-async fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Failure> {
+pub(super) async fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Failure> {
     let bound = TcpListener::bind(address).await;
     bound.and_then(|listener| listener.local_addr().map(|local| (listener, local))).map_err(
         |error| {
@@ -206,6 +206,6 @@ async fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Failure>
     )
 }
 
-fn read_pem(what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
+pub(super) fn read_pem(what: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     Ok(input::to_pem(&common::files::read_raw(what, path, PEM_BYTES_MAX)?).into_bytes())
 }

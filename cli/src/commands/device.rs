@@ -6,6 +6,7 @@ mod issue;
 mod list;
 mod progress;
 mod provision;
+mod serve;
 mod source;
 mod station;
 mod verify;
@@ -38,6 +39,7 @@ pub struct Device {
 enum Action {
     Issue(issue::Issue),
     Provision(provision::Provision),
+    Serve(Box<serve::Serve>),
     Verify(verify::Verify),
     Status(list::Status),
     List(list::List),
@@ -54,6 +56,7 @@ impl Device {
             match self.action {
                 Action::Issue(issue) => issue.run(call).await,
                 Action::Provision(provision) => provision.run(call).await,
+                Action::Serve(serve) => serve.run(call).await,
                 Action::Verify(verify) => verify.run(call),
                 Action::Status(status) => status.run(call).await,
                 Action::List(list) => list.run(call).await,

@@ -10,6 +10,7 @@ pub mod image;
 mod issuer;
 pub mod output;
 pub mod provision;
+pub mod serve;
 pub mod station;
 
 pub use issuer::{Issued, Issuer};
