@@ -3,6 +3,7 @@
 mod bundle;
 mod clock_reset;
 mod convert;
+mod header;
 mod inspect;
 mod issue;
 mod protect;
@@ -48,6 +49,7 @@ enum Action {
     Protect(protect::Protect),
     Inspect(inspect::Inspect),
     Convert(convert::Convert),
+    Header(header::Header),
     ClockReset(clock_reset::ClockReset),
     VerifyReport(verify_report::VerifyReport),
 }
@@ -110,6 +112,7 @@ impl Vendor {
             Action::Protect(protect) => protect.run(call),
             Action::Inspect(inspect) => inspect.run(call),
             Action::Convert(convert) => convert.run(call),
+            Action::Header(header) => header.run(call),
             Action::ClockReset(reset) => reset.run(call),
             Action::VerifyReport(verify) => verify.run(call),
         }
