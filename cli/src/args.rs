@@ -62,6 +62,7 @@ pub enum Verb {
     Seats(commands::seats::Seats),
     Usage(commands::usage::Usage),
     Completions(commands::completions::Completions),
+    Man(commands::man::Man),
     Proof(commands::proof::Proof),
     Products(commands::products::Products),
     Borrow(commands::borrow::Borrow),

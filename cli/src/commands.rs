@@ -14,6 +14,7 @@ pub(crate) mod device;
 pub mod drill;
 pub mod license;
 pub mod lmstat;
+pub(crate) mod man;
 pub mod node;
 pub mod pki;
 pub mod policy;
@@ -80,6 +81,7 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Products(products) => products.run(&call),
         Verb::Seats(seats) => seats.run(&call),
         Verb::Usage(usage) => usage.run(&call),
+        Verb::Man(man) => man.run(&call),
         Verb::Proof(proof) => proof.run(&call),
         Verb::Completions(completions) => completions.run(&call),
     }
