@@ -71,8 +71,7 @@ pub async fn build(
     let application = Application {
         name: "Trine console",
         sections: pages::SECTIONS,
-        link_command: "trine console link",
-        link_user: identity.name().to_owned(),
+        login: web::Login::Link { command: "trine console link", user: identity.name().to_owned() },
     };
     let app = App {
         connection,
@@ -88,7 +87,7 @@ pub async fn build(
     };
     let site = Site::new(application, config.address, config.oidc, clock);
     let key = site.link_key();
-    Ok((site.router(pages::routes().with_state(Arc::new(app))), key))
+    Ok((Arc::new(site).router(pages::routes().with_state(Arc::new(app)), Router::new()), key))
 }
 
 /// The state that all pages share.

@@ -147,6 +147,7 @@ impl Cli {
         self.print(&text, &json!({"url": address.to_string(), "setup_link": setup_link}))?;
 
         let router = crate::api::router(portal.clone());
+        let router = router.merge(crate::pages::router(portal.clone(), address));
         tokio::select! {
             never = web::serve(listener, tls, router) => match never {},
             never = portal.keep_running_due_work() => match never {},

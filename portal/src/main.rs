@@ -10,6 +10,7 @@ mod domain;
 mod error;
 mod issuing;
 mod limiter;
+mod pages;
 mod portal;
 mod reports;
 

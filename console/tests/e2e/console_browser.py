@@ -1,7 +1,8 @@
-"""Browser fixtures and helpers for the console's tests. PYTEST_DONT_REWRITE"""
+"""Browser fixtures and helpers for the console's and the portal's tests. PYTEST_DONT_REWRITE"""
 
 import re
 import shutil
+from contextlib import contextmanager
 
 import pytest
 import requests
@@ -25,16 +26,21 @@ def chromium():
         yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=FLAGS)
 
 
-@pytest.fixture
-def signed_out(chromium, cluster):
+@contextmanager
+def new_tab(chromium, url):
     """A new browser tab. A script error or a CSP violation in it fails the test."""
-    url = cluster.ready["console"]["url"]
     with chromium.new_context(base_url=url, ignore_https_errors=True) as context:
         tab, errors = context.new_page(), []
         tab.on("pageerror", lambda error: errors.append(error))
         tab.on("console", lambda line: "Security Policy" in line.text and errors.append(line.text))
         yield tab
         assert not errors, errors
+
+
+@pytest.fixture
+def signed_out(chromium, cluster):
+    with new_tab(chromium, cluster.ready["console"]["url"]) as tab:
+        yield tab
 
 
 @pytest.fixture

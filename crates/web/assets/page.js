@@ -76,6 +76,8 @@ const actions = {
 };
 
 addEventListener("click", (event) => {
+  // A double click must not submit a form twice.
+  if (event.detail > 1 && event.target.type === "submit") event.preventDefault();
   const button = event.target.closest("[data-action]");
   if (button) actions[button.dataset.action](button);
 });

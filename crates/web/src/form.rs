@@ -10,7 +10,7 @@ use axum::http::{StatusCode, header};
 use crate::Problem;
 
 pub(crate) const BYTES_MAX: usize = 8 << 20;
-const FIELDS_MAX: usize = 64;
+const FIELDS_MAX: usize = 1_024;
 const READ_WITHIN: Duration = Duration::from_secs(60);
 
 /// The fields of a form whose CSRF token was checked.
@@ -26,6 +26,12 @@ impl Form {
     /// A field as text; empty if it is missing.
     pub fn text(&self, name: &str) -> Cow<'_, str> {
         String::from_utf8_lossy(self.bytes(name))
+    }
+
+    /// Every value of a repeated field.
+    pub fn all(&self, name: &str) -> impl Iterator<Item = String> {
+        let fields = self.0.iter().filter(move |(field, _)| field == name);
+        fields.map(|(_, value)| String::from_utf8_lossy(value).into_owned())
     }
 
     pub(crate) async fn read(request: Request) -> Result<Self, Problem> {

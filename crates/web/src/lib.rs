@@ -27,8 +27,8 @@ pub use oidc::{Oidc, OidcConfig};
 pub use page::{Page, Problem, Prose, download};
 pub use roles::{Role, Roles};
 pub use server::{Tls, serve};
-pub use session::Visitor;
-pub use site::{Application, Site};
+pub use session::{Account, Visitor};
+pub use site::{Application, Login, Sections, Site};
 
 /// A setting that the site cannot start with.
 #[derive(Debug, thiserror::Error)]

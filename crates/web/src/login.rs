@@ -11,7 +11,7 @@ use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use serde::Deserialize;
 
 use crate::oidc::Attempt;
-use crate::{Page, Role, Site, secret, session};
+use crate::{Account, Login, Page, Role, Site, secret, session};
 
 pub(crate) const LOGOUT: &str = "/logout";
 pub(crate) const CALLBACK: &str = "/login/callback";
@@ -30,14 +30,14 @@ pub(crate) struct Parameters {
 
 #[derive(Template)]
 #[template(path = "login.html")]
-struct Login<'a> {
+struct LoginPage<'a> {
     site: &'a Site,
     next: &'a str,
     error: Option<&'a str>,
 }
 
 pub(crate) fn page(site: &Site, next: &str, error: Option<&str>) -> Response {
-    let page = Page::new("Sign in", &Login { site, next, error });
+    let page = Page::new("Sign in", &LoginPage { site, next, error });
     (StatusCode::UNAUTHORIZED, page).into_response()
 }
 
@@ -48,8 +48,11 @@ pub(crate) async fn by_link(
     headers: HeaderMap,
 ) -> Response {
     // Link checkers send HEAD, which must not use up the link.
-    if method == Method::GET && site.links.redeem(&query.token, (site.now)()) {
-        return sign_in(&site, site.application.link_user.clone(), Role::Operator, "/");
+    if let Login::Link { user, .. } = &site.application.login
+        && method == Method::GET
+        && site.links.redeem(&query.token, (site.now)())
+    {
+        return sign_in(&site, user.clone(), Role::Operator, None, "/");
     }
     if site.visitor(&headers).is_some() {
         return Redirect::to("/").into_response();
@@ -88,7 +91,7 @@ pub(crate) async fn from_provider(
         None => oidc.identify(&attempt, query.code).await,
     };
     let response = match person {
-        Ok((name, Some(role))) => sign_in(&site, name, role, &attempt.next()),
+        Ok((name, Some(role))) => sign_in(&site, name, role, None, &attempt.next()),
         Ok((name, None)) => {
             tracing::warn!(name, "sign-in refused: no role");
             let error = format!("{name} has no role here. Ask an administrator for access.");
@@ -101,18 +104,26 @@ pub(crate) async fn from_provider(
 }
 
 pub(crate) async fn logout(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {
-    if let Some(cookie) = site.address.cookie(session::COOKIE, &headers) {
-        site.sessions.end(&cookie);
-    }
-    let removal = site.address.set_cookie(session::COOKIE, "", Duration::ZERO);
-    ([(SET_COOKIE, removal)], Redirect::to("/login")).into_response()
+    site.sign_out(&headers)
 }
 
-fn sign_in(site: &Site, name: String, role: Role, next: &str) -> Response {
+pub(crate) fn sign_in(
+    site: &Site,
+    name: String,
+    role: Role,
+    account: Option<Account>,
+    next: &str,
+) -> Response {
     tracing::info!(name, ?role, "signed in");
-    let value = site.sessions.start(name, role, (site.now)());
+    let value = site.sessions.start(name, role, account, (site.now)());
     let cookie = site.address.set_cookie(session::COOKIE, &value, session::LIFETIME);
-    ([(SET_COOKIE, cookie)], Redirect::to(next)).into_response()
+    ([(SET_COOKIE, cookie)], Redirect::to(local_path(next))).into_response()
+}
+
+/// `path` if it leads to this site, else the start page.
+pub(crate) fn local_path(path: &str) -> &str {
+    let plain = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    if plain && path.starts_with('/') && !path.starts_with("//") { path } else { "/" }
 }
 
 fn failed(site: &Site, attempt: &Attempt, error: &str) -> Response {

@@ -178,8 +178,7 @@ impl Attempt {
     pub(crate) fn next(&self) -> String {
         let bytes = self.0.split_once('.').and_then(|it| BASE64_URL_SAFE_NO_PAD.decode(it.1).ok());
         let path = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).unwrap_or_default();
-        let plain = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
-        if plain && path.starts_with('/') && !path.starts_with("//") { path } else { "/".into() }
+        login::local_path(&path).to_owned()
     }
 
     pub(crate) fn state(&self) -> String {

@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 
-use crate::{Application, Visitor, assets};
+use crate::{Application, Sections, Visitor, assets};
 
 /// A page's content. The site adds the layout.
 #[derive(Clone)]
@@ -25,6 +25,7 @@ struct Layout<'a> {
     page: &'a Page,
     application: &'a Application,
     visitor: Option<&'a Visitor>,
+    sections: Sections,
     notice: Option<String>,
     version: &'a str,
 }
@@ -52,7 +53,10 @@ impl Page {
         visitor: Option<&Visitor>,
         notice: Option<String>,
     ) -> String {
-        Layout { page: self, application, visitor, notice, version: &assets::VERSION }.to_string()
+        let account = visitor.and_then(|visitor| visitor.account.as_ref());
+        let sections = account.map_or(application.sections, |account| account.sections);
+        Layout { page: self, application, visitor, sections, notice, version: &assets::VERSION }
+            .to_string()
     }
 }
 

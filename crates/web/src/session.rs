@@ -6,12 +6,23 @@ use std::time::{Duration, SystemTime};
 
 use axum::response::Redirect;
 
-use crate::{Role, secret};
+use crate::{Role, Sections, secret};
 
 pub(crate) const COOKIE: &str = "session";
 pub(crate) const LIFETIME: Duration = Duration::from_secs(12 * 60 * 60);
 /// A further login ends that person's oldest session.
 const PER_PERSON_MAX: usize = 32;
+
+/// An account that the application keeps, and whose rights it checks on each request.
+#[derive(Clone)]
+pub struct Account {
+    /// The application's id for it.
+    pub id: i64,
+    /// Lets the application refuse sessions from before a password change.
+    pub stamp: String,
+    /// Its navigation.
+    pub sections: Sections,
+}
 
 /// The person who is signed in.
 #[derive(Clone)]
@@ -20,6 +31,8 @@ pub struct Visitor {
     pub name: String,
     /// What they may do.
     pub role: Role,
+    /// Present after a login with a password.
+    pub account: Option<Account>,
     /// The value of the `csrf` field that every form must have.
     pub csrf: String,
     expires: SystemTime,
@@ -49,7 +62,13 @@ pub(crate) struct Sessions(Mutex<BTreeMap<String, Visitor>>);
 
 impl Sessions {
     /// Returns the cookie's value.
-    pub(crate) fn start(&self, name: String, role: Role, now: SystemTime) -> String {
+    pub(crate) fn start(
+        &self,
+        name: String,
+        role: Role,
+        account: Option<Account>,
+        now: SystemTime,
+    ) -> String {
         let mut sessions = lock(&self.0);
         sessions.retain(|_, visitor| visitor.expires > now);
         let own = sessions.iter().filter(|(_, visitor)| visitor.name == name);
@@ -59,7 +78,8 @@ impl Sessions {
             sessions.remove(&oldest);
         }
         let (cookie, csrf) = (secret::random(), secret::random());
-        let visitor = Visitor { name, role, csrf, expires: now + LIFETIME, notice: Arc::default() };
+        let visitor =
+            Visitor { name, role, account, csrf, expires: now + LIFETIME, notice: Arc::default() };
         sessions.insert(secret::hash(&cookie), visitor);
         cookie
     }
@@ -86,7 +106,7 @@ mod tests {
     #[test]
     fn a_session_ends_with_time_or_its_owners_later_logins() {
         let sessions = Sessions::default();
-        let start = |name: &str, now| sessions.start(name.into(), Role::Viewer, now);
+        let start = |name: &str, now| sessions.start(name.into(), Role::Viewer, None, now);
         let (alice, bob) = (start("alice", UNIX_EPOCH), start("bob", UNIX_EPOCH));
         let later = UNIX_EPOCH + LIFETIME / 2;
         for _ in 0..PER_PERSON_MAX {

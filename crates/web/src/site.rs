@@ -1,29 +1,47 @@
 //! A site: an application's routes behind the login.
 
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use axum::http::HeaderMap;
+use axum::http::header::SET_COOKIE;
 use axum::middleware::from_fn_with_state;
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 
 use crate::link::Links;
 use crate::session::{self, Sessions};
-use crate::{Address, LinkKey, Oidc, Problem, Visitor, assets, form, guard, login};
+use crate::{Account, Address, LinkKey, Oidc, Problem, Role, Visitor, assets, form, guard, login};
+
+/// The label and path of each entry in the navigation.
+pub type Sections = &'static [(&'static str, &'static str)];
+
+/// How people sign in without an identity provider.
+#[derive(Debug, Clone)]
+pub enum Login {
+    /// With a one-time link from the command line.
+    Link {
+        /// The command that prints a link.
+        command: &'static str,
+        /// The name of whoever signs in with one.
+        user: String,
+    },
+    /// With a form that posts `email`, `password` and `next` to `/login`. The application
+    /// serves that route and calls [`Site::sign_in`].
+    Password,
+}
 
 /// What the layout and the login page say about an application.
 #[derive(Debug, Clone)]
 pub struct Application {
     /// Its name, for window titles.
     pub name: &'static str,
-    /// The label and path of each entry in the navigation.
-    pub sections: &'static [(&'static str, &'static str)],
-    /// The command that prints a login link.
-    pub link_command: &'static str,
-    /// The name of whoever signs in with a link.
-    pub link_user: String,
+    /// The navigation, unless the visitor's account has its own.
+    pub sections: Sections,
+    /// How people sign in.
+    pub login: Login,
 }
 
 /// The login state of one running application.
@@ -53,14 +71,39 @@ impl Site {
         self.links.key.clone()
     }
 
-    /// Puts `pages` behind the login, and adds the login routes and the assets.
-    pub fn router(self, pages: Router) -> Router {
-        let site = Arc::new(self);
+    /// Starts a session for an account and redirects to `next`, if that is on this site.
+    pub fn sign_in(&self, name: String, account: Account, next: &str) -> Response {
+        login::sign_in(self, name, Role::Operator, Some(account), next)
+    }
+
+    /// Ends the request's session and redirects to the login page.
+    pub fn sign_out(&self, headers: &HeaderMap) -> Response {
+        if let Some(cookie) = self.address.cookie(session::COOKIE, headers) {
+            self.sessions.end(&cookie);
+        }
+        let removal = self.address.set_cookie(session::COOKIE, "", Duration::ZERO);
+        ([(SET_COOKIE, removal)], Redirect::to("/login")).into_response()
+    }
+
+    /// Where browsers reach the site.
+    pub fn address(&self) -> &Address {
+        &self.address
+    }
+
+    /// The login page with an error.
+    pub fn refuse(&self, next: &str, error: &str) -> Response {
+        login::page(self, next, Some(error))
+    }
+
+    /// Puts `pages` behind the login, and adds `public`, the login routes and the assets.
+    pub fn router(self: Arc<Self>, pages: Router, public: Router) -> Router {
+        let site = self;
         pages
             .route(login::LOGOUT, post(login::logout).with_state(site.clone()))
             .fallback(async || Problem::not_found("There is no page at this address."))
             .method_not_allowed_fallback(async || Problem::wrong_method())
             .layer(from_fn_with_state(site.clone(), guard::require_session))
+            .merge(public)
             .route("/login", get(login::by_link).with_state(site.clone()))
             .route("/login/oidc", get(login::to_provider).with_state(site.clone()))
             .route(login::CALLBACK, get(login::from_provider).with_state(site.clone()))

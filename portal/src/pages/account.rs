@@ -1,0 +1,106 @@
+//! Signing in, and setting a password.
+
+use std::sync::Arc;
+
+use askama::Template;
+use axum::extract::{Query, State};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Form};
+use serde::Deserialize;
+use web::{Account, Page, Site};
+
+use super::editor::{Editor, Field, Kind};
+use super::visit::{Reply, Visit};
+use crate::domain::{Actor, Role};
+use crate::error::Error;
+use crate::portal::{Client, Portal};
+
+/// Each role sees a prefix of this list.
+const SECTIONS: web::Sections = &[
+    ("Tickets", "/"),
+    ("Reports", super::reports::FIRST),
+    ("Users", "/users"),
+    ("Customers", "/customers"),
+    ("Products", "/products"),
+    ("API keys", "/keys"),
+    ("Audit log", "/audit"),
+];
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Input {
+    email: String,
+    current: String,
+    password: String,
+    next: String,
+    token: String,
+}
+
+#[derive(Template)]
+#[template(path = "invitation.html")]
+struct Invitation {
+    email: String,
+    error: Option<Error>,
+}
+
+/// A session ends when this changes.
+pub(super) fn stamp(actor: &Actor) -> String {
+    format!("{} {}", actor.user.role, actor.stamp)
+}
+
+fn start_session(site: &Site, actor: Actor, next: &str) -> Response {
+    let sections = match actor.user.role {
+        Role::CustomerUser => &SECTIONS[..2],
+        Role::CustomerAdmin => &SECTIONS[..3],
+        Role::Reseller | Role::Staff => &SECTIONS[..5],
+        Role::Admin => SECTIONS,
+    };
+    let account = Account { id: actor.user.id, stamp: stamp(&actor), sections };
+    site.sign_in(actor.user.email, account, next)
+}
+
+pub(super) async fn log_in(
+    State(portal): State<Portal>,
+    Extension(site): Extension<Arc<Site>>,
+    client: Client,
+    Form(input): Form<Input>,
+) -> Response {
+    match portal.log_in(client, &input.email, &input.password).await {
+        Ok(actor) => start_session(&site, actor, &input.next),
+        Err(error) => {
+            (error.status(), site.refuse(&input.next, &error.to_string())).into_response()
+        }
+    }
+}
+
+pub(super) async fn invitation(State(portal): State<Portal>, Query(link): Query<Input>) -> Reply {
+    invitation_form(&portal, &link.token, None).await
+}
+
+pub(super) async fn accept_invitation(
+    State(portal): State<Portal>,
+    Extension(site): Extension<Arc<Site>>,
+    Query(link): Query<Input>,
+    Form(input): Form<Input>,
+) -> Reply {
+    match portal.accept_invitation(&link.token, &input.password).await {
+        Ok(actor) => Ok(start_session(&site, actor, "/")),
+        Err(error) => invitation_form(&portal, &link.token, Some(error)).await,
+    }
+}
+
+async fn invitation_form(portal: &Portal, token: &str, error: Option<Error>) -> Reply {
+    let status = error.as_ref().map(Error::status).unwrap_or_default();
+    let email = portal.invited(token).await?.user.email;
+    Ok((status, Page::new("Choose your password", &Invitation { email, error })).into_response())
+}
+
+pub(super) async fn change_password(client: Client, visit: Visit) -> Reply {
+    let mut editor = Editor::new(&visit, "Change your password", "/");
+    editor.explanation = "This signs you out in all other browsers.".into();
+    let new = Field::new(Kind::Password, "password", "New password").hint("At least 12 characters");
+    editor.add("", vec![Field::new(Kind::Password, "current", "Current password"), new]);
+    let Input { current, password, .. } = editor.input()?;
+    let changed = visit.portal.change_password(&visit.actor, client, &current, &password).await;
+    Ok(start_session(&visit.site, editor.check(changed)?, "/"))
+}

@@ -1,0 +1,78 @@
+//! Customers and resellers.
+
+use serde_json::json;
+
+use super::editor::{Editor, Field, menu};
+use super::view::{Labels, Table, View, facts};
+use super::visit::{Reply, Visit};
+use super::{tickets, users};
+use crate::domain::Filter;
+
+pub(super) const COLUMNS: Labels =
+    &[("Name", "name"), ("Customer number", "reference"), ("Reseller", "reseller")];
+
+pub(super) async fn list(visit: Visit) -> Reply {
+    let customers = visit.begin().await?.customers(&visit.filter).await?;
+    View::list(&visit, "Customers", Table::new(&visit, customers, COLUMNS, "/customers/{id}"))
+        .action(visit.actor.is_admin(), "Resellers", "/resellers")
+        .action(visit.actor.is_seller(), "New customer", "/customers/new")
+        .reply()
+}
+
+pub(super) async fn show(visit: Visit) -> Reply {
+    let (mut tx, id, actor) = (visit.begin().await?, visit.id()?, &visit.actor);
+    let customer = tx.customer(id).await?;
+    let filter = Filter { customer_id: Some(id), limit: Some(10), ..Filter::default() };
+    let own = |path| format!("{path}?customer_id={id}");
+    let tickets = tickets::table(&visit, tx.tickets(&filter).await?);
+    let users = users::table(&visit, tx.users(&filter).await?);
+    let groups = users::group_table(&visit, tx.groups(&filter).await?);
+    let mut view = View::new(&visit, &customer.name);
+    view.facts.push(("Customer", facts(&customer, COLUMNS.iter().copied())));
+    view.action(actor.is_seller(), "Edit", &format!("/customers/{id}/edit"))
+        .action(actor.is_manager(), "New user", &own("/users/new"))
+        .action(actor.is_manager(), "New group", &own("/groups/new"))
+        .action(tickets::may_sell(actor), "New ticket", &own("/tickets/new"))
+        .table(tickets.titled("Tickets").continued_at(own("/")))
+        .table(users.titled("Users").continued_at(own("/users")))
+        .table(groups.titled("Groups").continued_at(own("/groups")))
+        .reply()
+}
+
+pub(super) async fn edit(visit: Visit) -> Reply {
+    let (mut tx, mut editor) =
+        (visit.begin().await?, Editor::new(&visit, "Customer", "/customers"));
+    if let Some(id) = visit.id {
+        editor.initial = json!(tx.customer(id).await?);
+    }
+    let mut fields = vec![Field::text("name", "Name"), Field::text("reference", "Customer number")];
+    if visit.actor.is_vendor() {
+        let reseller = Field::row("reseller_id", "Reseller", &tx.resellers(&menu(None)).await?);
+        fields.push(reseller.hint("Sees all of this customer's tickets"));
+    }
+    editor.add("", fields);
+    let input = editor.input()?;
+    let customer = editor.check(tx.save_customer(visit.id, input).await)?;
+    visit.commit(tx, &format!("/customers/{}", customer.id), "Saved the customer.").await
+}
+
+pub(super) async fn resellers(visit: Visit) -> Reply {
+    visit.actor.require_admin()?;
+    let resellers = visit.begin().await?.resellers(&visit.filter).await?;
+    let table = Table::new(&visit, resellers, &[("Name", "name")], "/resellers/{id}");
+    View::list(&visit, "Resellers", table).action(true, "New reseller", "/resellers/new").reply()
+}
+
+pub(super) async fn edit_reseller(visit: Visit) -> Reply {
+    visit.actor.require_admin()?;
+    let (mut tx, mut editor) =
+        (visit.begin().await?, Editor::new(&visit, "Reseller", "/resellers"));
+    if let Some(id) = visit.id {
+        editor.initial = json!(tx.reseller(id).await?);
+        editor.link = Some(("Its customers", format!("/customers?reseller_id={id}")));
+    }
+    editor.add("", vec![Field::text("name", "Name")]);
+    let input = editor.input()?;
+    editor.check(tx.save_reseller(visit.id, input).await)?;
+    visit.commit(tx, "/resellers", "Saved the reseller.").await
+}

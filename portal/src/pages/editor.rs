@@ -1,0 +1,219 @@
+//! Forms. A submitted form becomes the JSON that the API takes, and errors return to its fields.
+
+use std::fmt::Display;
+
+use askama::Template;
+use axum::http::StatusCode;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use web::{Page, Prose};
+
+use super::view::text;
+use super::visit::{EarlyReply, Visit};
+use crate::domain::{Filter, List};
+use crate::error::{Error, Result, parse};
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Kind {
+    #[default]
+    Text,
+    Number,
+    Date,
+    Flag,
+    Password,
+    File,
+}
+
+#[derive(Default, Template)]
+#[template(path = "field.html")]
+pub(super) struct Field {
+    /// A path such as `terms.seats`.
+    name: String,
+    label: String,
+    kind: Kind,
+    hint: String,
+    /// Value and label. Without options the field takes any text.
+    options: Option<Vec<(String, String)>>,
+    multiple: bool,
+    values: Vec<String>,
+    pub error: String,
+}
+
+impl askama::filters::HtmlSafe for Field {}
+
+/// Selects the rows that a menu offers.
+pub(super) fn menu(customer_id: Option<i64>) -> Filter {
+    Filter { limit: Some(1000), customer_id, ..Filter::default() }
+}
+
+impl Field {
+    pub(super) fn new(kind: Kind, name: &str, label: &str) -> Self {
+        Self { name: name.into(), label: label.into(), kind, ..Self::default() }
+    }
+
+    pub(super) fn text(name: &str, label: &str) -> Self {
+        Self::new(Kind::Text, name, label)
+    }
+
+    /// A choice among rows, by their email address or else their name.
+    pub(super) fn row(name: &str, label: &str, rows: &List<impl Serialize>) -> Self {
+        let option =
+            |row: Value| (text(&row["id"]), text(row.get("email").unwrap_or(&row["name"])));
+        let mut options: Vec<_> = rows.items.iter().map(|row| option(json!(row))).collect();
+        options.sort_by_cached_key(|(_, label)| label.to_lowercase());
+        Self { options: Some(options), ..Self::new(Kind::Number, name, label) }
+    }
+
+    pub(super) fn among(self, words: impl IntoIterator<Item = impl Display>) -> Self {
+        let options = words.into_iter().map(|word| (word.to_string(), word.to_string()));
+        Self { options: Some(options.collect()), ..self }
+    }
+
+    pub(super) fn multiple(self) -> Self {
+        Self { multiple: true, ..self }
+    }
+
+    pub(super) fn hint(self, hint: &str) -> Self {
+        Self { hint: hint.into(), ..self }
+    }
+
+    pub(super) fn filled(mut self, values: impl IntoIterator<Item = String>) -> Self {
+        self.values = values.into_iter().filter(|value| !value.is_empty()).collect();
+        // A stored value that is no longer on offer must survive a save.
+        for value in &self.values {
+            if let Some(options) = &mut self.options
+                && options.iter().all(|option| option.0 != *value)
+            {
+                options.push((value.clone(), value.clone()));
+            }
+        }
+        self
+    }
+
+    fn value(&self) -> Value {
+        let mut values = self.values.iter().map(|text| match self.kind {
+            Kind::Number => text.trim().parse::<u64>().map_or(json!(text), Value::from),
+            Kind::Flag => json!(true),
+            Kind::Password => json!(text),
+            _ => json!(text.trim()),
+        });
+        if self.multiple { values.collect() } else { values.next().unwrap_or_default() }
+    }
+}
+
+struct Group {
+    title: &'static str,
+    open: bool,
+    fields: Vec<Field>,
+}
+
+#[derive(Template)]
+#[template(path = "editor.html")]
+pub(super) struct Editor<'a> {
+    visit: &'a Visit,
+    title: String,
+    pub explanation: String,
+    pub button: &'static str,
+    pub destructive: bool,
+    /// A second button's label and address.
+    pub link: Option<(&'static str, String)>,
+    back: String,
+    /// The values that the form starts with.
+    pub initial: Value,
+    /// Input that the page determines.
+    pub fixed: Value,
+    groups: Vec<Group>,
+    error: String,
+}
+
+impl<'a> Editor<'a> {
+    pub(super) fn new(visit: &'a Visit, title: &str, back: &str) -> Self {
+        Self {
+            visit,
+            title: title.into(),
+            explanation: String::new(),
+            button: "Save",
+            destructive: false,
+            link: None,
+            back: back.into(),
+            initial: Value::Null,
+            fixed: json!({}),
+            groups: Vec::new(),
+            error: String::new(),
+        }
+    }
+
+    /// Returns only once the visitor has confirmed a destructive action.
+    pub(super) fn confirm(mut self, button: &'static str, effect: &str) -> Result<(), EarlyReply> {
+        (self.button, self.explanation, self.destructive) = (button, effect.into(), true);
+        self.input::<Value>().map(drop)
+    }
+
+    /// Adds a group of fields. One with a title is folded while all its fields are empty.
+    pub(super) fn add(&mut self, title: &'static str, fields: Vec<Field>) {
+        let fill = |field: Field| {
+            let initial = field.name.split('.').fold(&self.initial, |value, name| &value[name]);
+            let values = match (&self.visit.form, initial) {
+                _ if field.kind == Kind::File => Vec::new(),
+                (Some(form), _) => form.all(&field.name).collect(),
+                (None, Value::Array(items)) => items.iter().map(text).collect(),
+                (None, value) => vec![text(value)],
+            };
+            field.filled(values)
+        };
+        let fields: Vec<_> = fields.into_iter().map(fill).collect();
+        let open = fields.iter().any(|field| !field.values.is_empty());
+        self.groups.push(Group { title, open, fields });
+    }
+
+    /// The submitted input. Without any, or if it is malformed, the reply is the form.
+    pub(super) fn input<T: DeserializeOwned>(&mut self) -> Result<T, EarlyReply> {
+        if self.visit.form.is_none() {
+            return Err(self.page(StatusCode::OK));
+        }
+        let mut input = self.fixed.clone();
+        for field in self.groups.iter().flat_map(|group| &group.fields) {
+            let value = field.value();
+            // `terms` is a patch, in which only null removes a value.
+            if !value.is_null() || field.name.starts_with("terms.") {
+                *field.name.split('.').fold(&mut input, |value, name| &mut value[name]) = value;
+            }
+        }
+        self.check(parse(input))
+    }
+
+    /// The submitted file in a field.
+    pub(super) fn file(&mut self, name: &str) -> Result<&'a [u8], EarlyReply> {
+        let form = self.visit.form.as_ref().ok_or_else(|| self.page(StatusCode::OK))?;
+        let bytes = Some(form.bytes(name)).filter(|bytes| !bytes.is_empty());
+        self.check(bytes.ok_or_else(|| Error::field(name, "Choose a file that is not empty.")))
+    }
+
+    /// On an error, the reply is the form as submitted, with each message at its field.
+    pub(super) fn check<T>(&mut self, result: Result<T>) -> Result<T, EarlyReply> {
+        result.map_err(|error| {
+            let Error::Invalid(errors) = &error else {
+                self.error = error.to_string();
+                return self.page(error.status());
+            };
+            self.error = "Check your input.".into();
+            for error in errors {
+                let field = self.groups.iter_mut().find_map(|group| {
+                    let field = group.fields.iter_mut().find(|it| it.name == error.field)?;
+                    group.open = true;
+                    Some(field)
+                });
+                match field {
+                    Some(field) => field.error.clone_from(&error.message),
+                    None => self.error.push_str(&format!(" {error}")),
+                }
+            }
+            self.page(error.status())
+        })
+    }
+
+    fn page(&self, status: StatusCode) -> EarlyReply {
+        EarlyReply::new((status, Page::new(&self.title, self).section(self.visit.section())))
+    }
+}

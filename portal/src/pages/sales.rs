@@ -1,0 +1,134 @@
+//! The forms that create and change a ticket.
+
+use serde_json::{Value, json};
+
+use super::editor::{Editor, Field, Kind, menu};
+use super::view::{Table, View};
+use super::visit::{Reply, Visit};
+use super::{catalog, customers, terms};
+use crate::db::Tx;
+use crate::domain::{Right, Ticket};
+use crate::error::Result;
+
+const UPDATED: &str = "Saved. The site receives the change at its next sync.";
+
+/// Asks for the customer, then the product, then the terms.
+pub(super) async fn create(visit: Visit) -> Reply {
+    let mut tx = visit.begin().await?;
+    let Some(customer) = visit.filter.customer_id.or(visit.actor.user.customer_id) else {
+        let customers = tx.customers(&visit.filter).await?;
+        let table = Table::new(&visit, customers, customers::COLUMNS, "?customer_id={id}");
+        let view = View::list(&visit, "Choose a customer", table);
+        return view.action(true, "New customer", "/customers/new").reply();
+    };
+    let customer = tx.customer(customer).await?;
+    let Some(product) = visit.filter.product_id else {
+        let mut products = tx.products(&visit.filter).await?;
+        let may_create = |group| visit.actor.may(Right::Create, group);
+        products.items.retain(|it| !it.archived && may_create(it.product_group_id));
+        let link = format!("?customer_id={}&product_id={{id}}", customer.id);
+        let table = Table::new(&visit, products, &catalog::COLUMNS[..4], &link);
+        return View::list(&visit, &format!("Choose a product for {}", customer.name), table)
+            .reply();
+    };
+    let product = tx.product(product).await?;
+    let mut editor = Editor::new(&visit, &format!("{} for {}", product.item, customer.name), "/");
+    editor.button = "Create ticket";
+    editor.initial = json!({"terms": product.defaults});
+    editor.fixed = json!({"customer_id": customer.id, "product_id": product.id});
+    let mut fields = vec![
+        Field::text("reference", "Order"),
+        Field::new(Kind::Date, "starts_on", "Starts").hint("By default today"),
+    ];
+    if visit.actor.is_manager() {
+        fields.extend(assignment(&mut tx, customer.id).await?);
+    }
+    editor.add("", fields);
+    terms::add(&mut editor, &product, &[]);
+    let input = editor.input()?;
+    let ticket = editor.check(tx.create_ticket(input).await)?;
+    visit.commit(tx, &path(&ticket), "Created the ticket.").await
+}
+
+async fn assignment(tx: &mut Tx, customer: i64) -> Result<Vec<Field>> {
+    let filter = menu(Some(customer));
+    let (users, groups) = (tx.users(&filter).await?, tx.groups(&filter).await?);
+    Ok(vec![
+        Field::row("user_id", "Person", &users).hint("The customer's admins see it in any case"),
+        Field::row("group_id", "Group", &groups).hint("Instead of a person"),
+        Field::new(Kind::Flag, "admins_only", "Group admins only"),
+    ])
+}
+
+pub(super) fn path(ticket: &Ticket) -> String {
+    format!("/tickets/{}", ticket.id)
+}
+
+/// The ticket in the path, and a form whose title starts with `verb`.
+pub(super) async fn open<'a>(visit: &'a Visit, verb: &str) -> Result<(Tx, Ticket, Editor<'a>)> {
+    let mut tx = visit.begin().await?;
+    let ticket = tx.ticket(visit.id()?).await?;
+    let title = format!("{verb} {} for {}", ticket.item, ticket.customer);
+    let mut editor = Editor::new(visit, &title, &path(&ticket));
+    editor.initial = json!(ticket);
+    Ok((tx, ticket, editor))
+}
+
+pub(super) async fn change_terms(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Change").await?;
+    visit.actor.require_right(Right::Create, ticket.product_group_id)?;
+    let mut fixed = vec!["units", "devices", "emergencies", "development"];
+    if ticket.ends_on.is_some() {
+        fixed.extend(["subscription", "notice_days", "fiscal_start_month", "expiration"]);
+    }
+    terms::add(&mut editor, &tx.product(ticket.product_id).await?, &fixed);
+    let input = editor.input()?;
+    editor.check(tx.change_terms(ticket.id, input).await)?;
+    visit.commit(tx, &path(&ticket), UPDATED).await
+}
+
+pub(super) async fn refill(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Add to").await?;
+    let fields = [
+        ticket.terms.devices.map(|_| Field::new(Kind::Number, "devices", "Devices to add")),
+        ticket.terms.units.map(|_| Field::new(Kind::Number, "units", "Units to add")),
+        Some(Field::new(Kind::Number, "emergencies", "Emergency starts to add")),
+    ];
+    editor.add("", fields.into_iter().flatten().collect());
+    let input = editor.input()?;
+    editor.check(tx.refill_ticket(ticket.id, input).await)?;
+    visit.commit(tx, &path(&ticket), UPDATED).await
+}
+
+pub(super) async fn assign(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Assign").await?;
+    let fields = assignment(&mut tx, ticket.customer_id).await?;
+    editor.add("", fields);
+    let input = editor.input()?;
+    editor.check(tx.assign_ticket(ticket.id, input).await)?;
+    visit.commit(tx, &path(&ticket), "Assigned the ticket.").await
+}
+
+pub(super) async fn cancel(visit: Visit) -> Reply {
+    let (mut tx, ticket, editor) = open(&visit, "Cancel").await?;
+    let end = ticket.ends_on.map_or("its end".into(), |day| day.to_string());
+    editor.confirm("Cancel subscription", &format!("It runs through {end} and does not renew."))?;
+    tx.cancel_ticket(ticket.id).await?;
+    visit.commit(tx, &path(&ticket), "Canceled the subscription.").await
+}
+
+pub(super) async fn resume(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Resume").await?;
+    editor.button = "Resume subscription";
+    editor.explanation = "It renews again until it is canceled.".into();
+    editor.input::<Value>()?;
+    tx.resume_ticket(ticket.id).await?;
+    visit.commit(tx, &path(&ticket), "Resumed the subscription.").await
+}
+
+pub(super) async fn revoke(visit: Visit) -> Reply {
+    let (mut tx, ticket, editor) = open(&visit, "Revoke").await?;
+    editor.confirm("Revoke", "The license ends at the site's next sync. This cannot be undone.")?;
+    tx.revoke_ticket(ticket.id).await?;
+    visit.commit(tx, &path(&ticket), "Revoked the ticket.").await
+}

@@ -1,0 +1,59 @@
+//! The labels and form fields of license terms.
+
+use super::editor::Kind::{self, Flag, Number, Text};
+use super::editor::{Editor, Field};
+use crate::domain::{PeriodEnd, Product, SeatCounting};
+
+/// Name, kind, label and hint.
+type Term = (&'static str, Kind, &'static str, &'static str);
+
+/// How many of [`TERMS`] a form always shows.
+pub(super) const USUAL: usize = 8;
+pub(super) const TERMS: &[Term] = &[
+    ("seats", Number, "Seats", ""),
+    ("counting", Text, "Counting", "What takes a seat; by default each instance"),
+    ("trial_days", Number, "Trial days", "Counted from the first use"),
+    ("expiration", Text, "Expires", "YYYY-MM-DD, without a subscription"),
+    ("subscription", Text, "Subscription", "When each period ends"),
+    ("notice_days", Number, "Notice days", "The cancellation period; by default 30"),
+    ("fiscal_start_month", Number, "First fiscal month", "1 to 12"),
+    ("devices", Number, "Devices", "A production quota"),
+    ("development", Flag, "Development quota", "Its devices are not invoiced"),
+    ("units", Number, "Units", "For pay per use"),
+    ("activation", Text, "Valid from", "YYYY-MM-DD"),
+    ("version_max", Text, "Highest version", "Such as 4.2"),
+    ("maintenance_until", Text, "Maintenance until", "YYYY-MM-DD"),
+    ("feature_map", Number, "Feature map", "32 bits, as a decimal number"),
+    ("text", Text, "Feature text", ""),
+    ("borrow", Text, "Longest borrow", "Such as 7d"),
+    ("usage_period", Text, "Usage period", "From the first use, such as 90d"),
+    ("linger", Text, "Linger time", "Such as 5m"),
+    ("outage_tolerance", Text, "Outage tolerance", "Such as 1h"),
+    ("named_users", Number, "Named users", ""),
+    ("devices_per_user", Number, "Machines per user", ""),
+    ("overdraft", Number, "Overdraft", "Seats beyond the limit"),
+    ("emergencies", Number, "Emergency starts", ""),
+];
+
+/// `rule` is what the product allows. A plain list of values becomes a menu.
+pub(super) fn field(prefix: &str, term: &Term, rule: Option<&String>) -> Field {
+    let (name, kind, label, hint) = *term;
+    let field = Field::new(kind, &format!("{prefix}{name}"), label).hint(hint);
+    match (name, rule) {
+        (_, Some(rule)) if kind == Flag || rule.contains("..") => {
+            field.hint(&format!("Allowed: {rule}"))
+        }
+        (_, Some(rule)) => field.among(rule.split(',').map(str::trim).filter(|it| *it != "none")),
+        ("counting", None) => field.among(SeatCounting::ALL),
+        ("subscription", None) => field.among(PeriodEnd::ALL),
+        _ => field,
+    }
+}
+
+/// Adds the terms of a ticket to a form.
+pub(super) fn add(editor: &mut Editor<'_>, product: &Product, except: &[&str]) {
+    for (title, terms) in [("", &TERMS[..USUAL]), ("More terms", &TERMS[USUAL..])] {
+        let terms = terms.iter().filter(|term| !except.contains(&term.0));
+        editor.add(title, terms.map(|it| field("terms.", it, product.allowed.get(it.0))).collect());
+    }
+}

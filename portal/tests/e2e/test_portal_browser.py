@@ -1,0 +1,190 @@
+"""The portal in Chromium, against a real cluster."""
+
+import csv
+import json
+from datetime import datetime, timedelta, timezone
+
+import pytest
+from console_browser import new_tab, press
+from playwright.sync_api import expect
+from portal_fixtures import Portal
+
+from conftest import eventually
+
+pytest_plugins = ["console_browser"]
+
+PASSWORD = "a long enough password"
+CUSTOMER = '=Acme "><img src=x onerror=alert(1)>'
+
+
+@pytest.fixture(scope="module")
+def shop(cluster):
+    portal = Portal(cluster.home)
+    portal.run("import", cluster.dir / "vendor")
+    with portal:
+        yield portal
+
+
+def submit(tab, button, fields):
+    """Fills in fields by their labels and presses a button."""
+    for label, value in fields.items():
+        field = tab.get_by_label(label, exact=True)
+        if value is True:
+            field.check()
+        elif field.evaluate("it => it.tagName") == "SELECT":
+            field.select_option(label=value)
+        elif field.get_attribute("type") == "file":
+            field.set_input_files(value)
+        else:
+            field.fill(value)
+    press(tab, button)
+
+
+def follow(tab, *names):
+    for name in names:
+        press(tab, name)
+
+
+def accept(tab, link):
+    tab.goto(link)
+    tab.get_by_label("Password").fill(PASSWORD)
+    press(tab, "Sign in")
+    expect(tab.get_by_role("heading", name="Tickets")).to_be_visible()
+
+
+def fact(tab, name):
+    return tab.locator(f"dt:text-is('{name}') + dd")
+
+
+def secret(tab):
+    return tab.locator(".copy code").first.inner_text()
+
+
+def download(tab, name):
+    with tab.expect_download() as file:
+        press(tab, name)
+    return file.value.path()
+
+
+def test_from_product_to_billing_report(chromium, cluster, shop):
+    today = datetime.now(timezone.utc).date()
+    # The sale takes place shortly before a cancellation deadline that has passed by today.
+    shop.start(at=today - timedelta(days=10))
+    acquire = ("acquire", "cad-pro", "--vendor-root", cluster.vendor_root)
+
+    def installed():
+        return next(it for it in cluster.json("products")["products"] if it["name"] == "cad-pro")
+
+    with new_tab(chromium, shop.url) as tab:
+        accept(tab, shop.setup_link)
+        follow(tab, "Products", "Product groups", "New product group")
+        submit(tab, "Save", {"Name": "Design"})
+        press(tab, "New product")
+        tab.get_by_text("Allowed values", exact=True).click()
+        product = {"Item": "CAD Pro", "License name": "cad-pro", "Product group": "Design"}
+        terms = {"Seats": "5", "Subscription": "anniversary", "Seats: allowed": "1..50"}
+        submit(tab, "Save", product | terms)
+        follow(tab, "Customers", "New customer")
+        submit(tab, "Save", {"Name": CUSTOMER})
+        expect(tab.locator("h1")).to_have_text(CUSTOMER)
+
+        follow(tab, "New ticket", "CAD Pro")
+        start = str(today - timedelta(days=340))
+        submit(tab, "Create ticket", {"Order": "PO-17", "Starts": start, "Seats": "51"})
+        seats = tab.get_by_label("Seats", exact=True)
+        expect(seats).to_have_accessible_description("This product allows: 1..50.")
+        assert not shop.api.get("tickets", reference="PO-17")["items"]
+        submit(tab, "Create ticket", {"Seats": "7"})
+        expect(fact(tab, "Order")).to_have_text("PO-17")
+        first_end = fact(tab, "Subscription ends").inner_text()
+
+        cluster.run("license", "activate", secret(tab), "--portal", shop.url)
+        tab.reload()
+        expect(fact(tab, "License")).to_have_text("confirmed")
+        assert cluster.json(*acquire)["proof"]
+        before = installed()
+
+        shop.start()
+        tab.reload()
+        submit(tab, "Sign in", {"Email": "admin@localhost", "Password": PASSWORD})
+        assert fact(tab, "Subscription ends").inner_text() > first_end
+        cluster.run("license", "sync", "--portal", shop.url)
+        renewed = installed()["expiration_ms"]
+        assert renewed - before["expiration_ms"] >= 365 * 86_400_000
+
+        follow(tab, "Cancel subscription", "Cancel subscription")
+        expect(fact(tab, "Status")).to_have_text("canceled")
+        cluster.run("license", "sync", "--portal", shop.url)
+        assert installed()["expiration_ms"] == renewed
+        cluster.run(*acquire)
+
+        follow(tab, "Revoke", "Revoke")
+        expect(fact(tab, "Status")).to_have_text("revoked")
+        cluster.run("license", "sync", "--portal", shop.url)
+        assert "expired" in cluster.run(*acquire, code=4).stderr
+
+        press(tab, "History")
+        for action in ("create", "renew", "cancel", "revoke"):
+            expect(tab.get_by_role("cell", name=f"ticket.{action}", exact=True)).to_have_count(1)
+        press(tab, "Reports")
+        submit(tab, "Show", {"From": start, "To": str(today)})
+        expect(tab.locator("tbody tr")).to_contain_text([CUSTOMER])
+        [row] = csv.DictReader(download(tab, "CSV").read_text("utf-8-sig").splitlines())
+        assert (row["customer"], row["seats"]) == (f"'{CUSTOMER}", "7")
+        [row] = json.loads(download(tab, "JSON").read_text())["rows"]
+        assert (row["customer"], row["seats"]) == (CUSTOMER, 7)
+
+
+def test_a_customer_assigns_a_ticket_and_activates_it_offline(chromium, cluster, shop):
+    ticket = shop.api.ticket()
+    admin = shop.api.user("customer-admin", customer_id=ticket["customer_id"])
+    page = f"/tickets/{ticket['id']}"
+    with new_tab(chromium, shop.url) as manager, new_tab(chromium, shop.url) as member:
+        accept(manager, shop.api.post(f"users/{admin['id']}/invitation")["path"])
+        follow(manager, "Users", "New user")
+        submit(manager, "Save", {"Email": "lab@example.com", "Role": "customer-user"})
+        accept(member, secret(manager))
+        follow(manager, "Done", "New group")
+        submit(manager, "Save", {"Name": "Lab"})
+        press(manager, "Add or remove a member")
+        submit(manager, "Save", {"Person": "lab@example.com"})
+        follow(manager, "Tickets", ticket["item"], "Assign")
+        submit(manager, "Save", {"Group": "Lab", "Group admins only": True})
+        press(manager, "Assign")
+        assert member.goto(page).status == 404
+        manager.get_by_label("Group admins only").uncheck()
+        press(manager, "Save")
+        eventually(lambda: member.goto(page).ok)
+
+        press(member, "Activate offline")
+        submit(member, "Issue license", {"License request": cluster.ca})
+        expect(member.get_by_label("License request")).to_have_attribute("aria-invalid", "true")
+        submit(member, "Issue license", {"License request": cluster.request["request"]})
+        cluster.run("license", "install", download(member, "Download license"))
+        cluster.run("license", "receipt", ticket["product"], "-o", "site.receipt")
+        press(member, "Upload receipt")
+        submit(member, "Upload", {"Signed file": cluster.home / "site.receipt"})
+        expect(member.locator("tbody tr")).to_contain_text(["confirmed"])
+
+
+def test_saving_a_form_changes_only_what_was_edited(chromium, shop):
+    defaults = {"seats": 3, "units": 10, "trial_days": 30, "text": "42", "linger": "5m"}
+    product = shop.api.product(defaults=defaults, allowed={"trial_days": "5, 30, 60, 90, none"})
+    ticket = shop.api.ticket(product)
+    groups = sorted([product["product_group_id"], shop.api.product()["product_group_id"]])
+    staff = shop.api.user("staff", may_create=groups[:1], may_revoke=groups[1:])
+    with new_tab(chromium, shop.url) as tab:
+        accept(tab, shop.api.post(f"users/{shop.api.user('admin')['id']}/invitation")["path"])
+        for kind, record in (("products", product), ("users", staff)):
+            tab.goto(f"/{kind}/{record['id']}")
+            press(tab, "Save")
+            expect(tab.get_by_role("status")).to_contain_text("Saved")
+            assert shop.api.get(f"{kind}/{record['id']}") == record
+        tab.goto(f"/tickets/{ticket['id']}/terms")
+        submit(tab, "Save", {"Trial days": "60", "Linger time": ""})
+        press(tab, "Refill")
+        tab.get_by_label("Units to add").fill("5")
+        tab.get_by_role("button", name="Save").dblclick()
+        expect(fact(tab, "Units")).to_have_text("15")
+        terms = shop.api.get(f"tickets/{ticket['id']}")["terms"]
+        assert terms == {"seats": 3, "units": 15, "trial_days": 60, "text": "42"}
