@@ -116,18 +116,13 @@ fn typed_in_tests() -> Vec<String> {
     }
     let mut all = Vec::new();
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for part in [
-        "cli",
-        "agent",
-        "console",
-        "crates/device",
-        "crates/policy",
-        "crates/reports",
-        "crates/rest",
-    ] {
-        let tests = root.join(part).join("tests");
-        if tests.exists() {
-            read(&tests, &mut all);
+    read(&root.join("cli/tests"), &mut all);
+    for folder in [root.join("crates"), root.join("sdk"), root] {
+        for part in std::fs::read_dir(folder).expect("the workspace is there").flatten() {
+            let tests = part.path().join("tests/e2e");
+            if tests.exists() {
+                read(&tests, &mut all);
+            }
         }
     }
     all

@@ -2,7 +2,7 @@
 
 import csv
 import json
-from datetime import datetime, timedelta, timezone
+from datetime import date, datetime, timedelta, timezone
 
 import pytest
 from console_browser import new_tab, press
@@ -68,12 +68,11 @@ def download(tab, name):
 
 def test_from_product_to_billing_report(chromium, cluster, shop):
     today = datetime.now(timezone.utc).date()
-    # The sale takes place shortly before a cancellation deadline that has passed by today.
-    shop.start(at=today - timedelta(days=10))
+    later = today + timedelta(days=10)
     acquire = ("acquire", "cad-pro", "--vendor-root", cluster.vendor_root)
 
-    def installed():
-        return next(it for it in cluster.json("products")["products"] if it["name"] == "cad-pro")
+    def expiration():
+        return date.fromisoformat(cluster.json("license", "show", "cad-pro")["expiration"][:10])
 
     with new_tab(chromium, shop.url) as tab:
         accept(tab, shop.setup_link)
@@ -89,7 +88,7 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
         expect(tab.locator("h1")).to_have_text(CUSTOMER)
 
         follow(tab, "New ticket", "CAD Pro")
-        start = str(today - timedelta(days=340))
+        start = str(today - timedelta(days=330))
         submit(tab, "Create ticket", {"Order": "PO-17", "Starts": start, "Seats": "51"})
         seats = tab.get_by_label("Seats", exact=True)
         expect(seats).to_have_accessible_description("This product allows: 1..50.")
@@ -102,20 +101,22 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
         tab.reload()
         expect(fact(tab, "License")).to_have_text("confirmed")
         assert cluster.json(*acquire)["proof"]
-        before = installed()
+        before = expiration()
 
+        # The cancellation deadline passes. Then the clock returns to that of the cluster.
+        shop.start(at=later)
         shop.start()
         tab.reload()
         submit(tab, "Sign in", {"Email": "admin@localhost", "Password": PASSWORD})
         assert fact(tab, "Subscription ends").inner_text() > first_end
         cluster.run("license", "sync", "--portal", shop.url)
-        renewed = installed()["expiration_ms"]
-        assert renewed - before["expiration_ms"] >= 365 * 86_400_000
+        renewed = expiration()
+        assert renewed - before >= timedelta(days=365)
 
         follow(tab, "Cancel subscription", "Cancel subscription")
         expect(fact(tab, "Status")).to_have_text("canceled")
         cluster.run("license", "sync", "--portal", shop.url)
-        assert installed()["expiration_ms"] == renewed
+        assert expiration() == renewed
         cluster.run(*acquire)
 
         follow(tab, "Revoke", "Revoke")
@@ -127,7 +128,7 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
         for action in ("create", "renew", "cancel", "revoke"):
             expect(tab.get_by_role("cell", name=f"ticket.{action}", exact=True)).to_have_count(1)
         press(tab, "Reports")
-        submit(tab, "Show", {"From": start, "To": str(today)})
+        submit(tab, "Show", {"From": start, "To": str(later)})
         expect(tab.locator("tbody tr")).to_contain_text([CUSTOMER])
         [row] = csv.DictReader(download(tab, "CSV").read_text("utf-8-sig").splitlines())
         assert (row["customer"], row["seats"]) == (f"'{CUSTOMER}", "7")
