@@ -1,7 +1,7 @@
 //! What a ticket sells, and its translation to license terms. Pure.
 
 use common::dates::{parse_date, parse_duration, show_date, show_millis};
-use license::model::{Model, NamedUsers, Station};
+use license::model::{DeviceQuota, Model, NamedUsers, Station};
 use license::product::{Version, WallTime};
 use license::terms::{Counting, Feature};
 use serde::{Deserialize, Serialize};
@@ -142,6 +142,11 @@ impl Terms {
         model.overdraft = self.overdraft.unwrap_or(0);
         model.emergencies = self.emergencies.unwrap_or(0);
         model.units = self.units;
+        model.devices = self.devices.map(|total| DeviceQuota {
+            total: total as u32,
+            development: self.development.unwrap_or(false),
+            stations: self.offline_stations.unwrap_or(true),
+        });
         let (counting, station) = self.seat_counting().parts();
         model.station = station;
 
@@ -184,7 +189,7 @@ impl Terms {
             ("named_users", self.named_users.map(u64::from), 1, 100_000),
             ("devices_per_user", self.devices_per_user.map(u64::from), 1, 16),
             ("units", self.units, 1, 10_u64.pow(15)),
-            ("devices", self.devices, 1, 10_000_000),
+            ("devices", self.devices, 1, DeviceQuota::TOTAL_MAX.into()),
         ] {
             let fits = value.is_none_or(|value| (min..=max).contains(&value));
             checks.require(field, fits, format!("Enter a number from {min} to {max}."));
@@ -242,6 +247,9 @@ impl Terms {
             overdraft: positive(model.overdraft),
             emergencies: positive(model.emergencies),
             units: model.units,
+            devices: model.devices.map(|quota| quota.total.into()),
+            development: model.devices.map(|quota| quota.development),
+            offline_stations: model.devices.map(|quota| quota.stations),
             ..Self::default()
         }
     }
@@ -259,6 +267,7 @@ mod tests {
             "version_max": "3.1", "maintenance_until": "2027-06-01T00:00:00Z", "feature_map": 9,
             "text": "gold", "borrow": "7d", "linger": "15m", "outage_tolerance": "2h",
             "named_users": 8, "devices_per_user": 2, "overdraft": 3, "emergencies": 1, "units": 70,
+            "devices": 500, "development": true, "offline_stations": false,
         }))
         .unwrap();
         let (sold, model) = terms.sold().unwrap();

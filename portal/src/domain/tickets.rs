@@ -89,7 +89,7 @@ pub(crate) struct Assignment {
 }
 
 impl Ticket {
-    /// The present terms of its license, apart from revocation and devices.
+    /// The present terms of its license, apart from revocation.
     pub(crate) fn sold(&self) -> Result<(Sold, Model)> {
         let (mut sold, model) = self.terms.sold()?;
         // Only a later start enters the license: a cluster's date may lag behind the portal's.

@@ -61,7 +61,7 @@ def postgres_server():
                 eventually(lambda: subprocess.call(ready) == 0)
                 yield create
             finally:
-                server.send_signal(signal.SIGINT)
+                server.send_signal(signal.SIGQUIT)  # Skips the final checkpoint.
 
 
 class Api:
