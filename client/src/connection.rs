@@ -260,7 +260,7 @@ impl Connections {
         let dialing = async {
             let mut current = slot.lock().await;
             match &*current {
-                Dialed::Open(open) if !open.sender.is_closed() => return Ok(open.clone()),
+                Dialed::Open(open) if self.is_usable(open) => return Ok(open.clone()),
                 Dialed::Failed(why, at) if at.elapsed() < FAILURE_LASTS => return Err(why.clone()),
                 _ => {}
             }
@@ -277,6 +277,10 @@ impl Connections {
         }
     }
 
+    fn is_usable(&self, open: &Connection) -> bool {
+        !open.sender.is_closed() && !self.bearer.has_replaced(open.authorization.as_ref())
+    }
+
     /// Lets go of a connection that let a call down, unless somebody dialed anew
     /// already. Calls still on it may finish.
     pub(crate) fn discard(&self, endpoint: &Endpoint, lane: Lane, let_down: &Connection) {
@@ -286,6 +290,8 @@ impl Connections {
             && matches!(&*current, Dialed::Open(one) if one.generation == let_down.generation)
         {
             *current = Dialed::Nothing;
+            // If the token was rotated, the retry must not use another connection with the old one.
+            self.bearer.refreshed();
         }
     }
 

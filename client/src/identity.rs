@@ -123,6 +123,12 @@ impl Bearer {
         Ok(Self { file: Some(PathBuf::from(&named.path)), value: Mutex::new(Some(value)) })
     }
 
+    /// Whether the file held another token than `token` when it was last read.
+    pub(crate) fn has_replaced(&self, token: Option<&HeaderValue>) -> bool {
+        token.is_some()
+            && self.value.lock().unwrap_or_else(PoisonError::into_inner).as_ref() != token
+    }
+
     /// The token for a new connection; the last good one while the file has none.
     pub(crate) fn refreshed(&self) -> Option<HeaderValue> {
         let mut value = self.value.lock().unwrap_or_else(PoisonError::into_inner);

@@ -88,7 +88,11 @@ pub(crate) struct Sources {
 }
 
 /// Every call of the client listener, behind its gate.
-pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
+pub(crate) fn routes(
+    sources: Sources,
+    accounts: Option<Arc<service_accounts::Verifier>>,
+    limits: &Limits,
+) -> Router {
     let Sources {
         service,
         entropy,
@@ -162,6 +166,7 @@ pub(crate) fn routes(sources: Sources, limits: &Limits) -> Router {
     Gate::new(limits, metrics, find_token)
         .refusing(move |shown| revoked.peek(|ledger| ledger.is_revoked(&shown.0)))
         .waiting_while(move || !service.leads())
+        .admitting(accounts)
         .guard(routes)
         .layer(middleware::from_fn_with_state(calls, json::pass))
 }

@@ -57,6 +57,7 @@ impl Node {
         };
         let (config, extras) = Config::load_with_extras(&server.config).map_err(Failure::usage)?;
         if server.check {
+            extras.load_service_accounts(&config).map_err(Failure::usage)?;
             let now = call.world.wall_time();
             let files = config.check(now).map_err(|wrong| {
                 let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();

@@ -14,6 +14,7 @@ use http::header::AUTHORIZATION;
 use http::request::Parts;
 use ledger::name::Subject;
 use pki::Fingerprint;
+use service_accounts::{Rejection, Token, Verifier};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
@@ -27,7 +28,7 @@ use crate::base::config::Limits;
 use crate::base::outcome::NotAnswered;
 use crate::base::telemetry::Metrics;
 use crate::net::http::Admission;
-use crate::net::identity::{Caller, NoCaller, Peer, caller_of};
+use crate::net::identity::{Caller, NoCaller, Peer, Role, application, bearer_token, caller_of};
 
 /// A call whose answer has not begun by then is ended. The longest that is meant to be so long
 /// holds a queued acquire open for 5 s; this ends those whose body never comes.
@@ -54,6 +55,7 @@ pub struct Gate {
     /// Whether a token may be there that `find_token` does not find yet.
     may_lag: Box<dyn Fn() -> bool + Send + Sync>,
     tokens_sought: Semaphore,
+    accounts: Option<Arc<Verifier>>,
     room: Room,
     calls_per_session: usize,
     request_bytes: u32,
@@ -79,6 +81,7 @@ impl Gate {
             is_revoked: Box::new(|_| false),
             may_lag: Box::new(|| false),
             tokens_sought: Semaphore::new(TOKENS_SOUGHT_MAX),
+            accounts: None,
             room: Room::new(limits),
             calls_per_session: usize::try_from(limits.streams_per_connection).unwrap_or(usize::MAX),
             request_bytes: limits.request_bytes,
@@ -103,6 +106,11 @@ impl Gate {
         self
     }
 
+    /// Also admits pods by their ServiceAccount tokens.
+    pub(super) fn admitting(self, accounts: Option<Arc<Verifier>>) -> Self {
+        Self { accounts, ..self }
+    }
+
     /// Puts the gate before `routes`. What passes carries its
     /// [`Caller`](crate::net::identity::Caller) and its [`Place`] in its extensions, and a
     /// [`Turnstile`] if it opens a session.
@@ -119,7 +127,10 @@ impl Gate {
         if call.is_public() {
             return Ok(None);
         }
-        let caller = self.caller(request).await.map_err(|why| error::no_caller(&why))?;
+        let caller = match self.account_token(request) {
+            Some((verifier, token)) => self.account_caller(verifier, &token).await?,
+            None => self.caller(request).await.map_err(|why| error::no_caller(&why))?,
+        };
         if !call.allows(caller.role) {
             return Err(error::wrong_role(caller.role, call.name));
         }
@@ -164,6 +175,25 @@ impl Gate {
     /// Whose token this is, if it is anybody's.
     pub(super) fn bearer(&self, token: &[u8; 32]) -> Option<Subject> {
         (self.find_token)(token)
+    }
+
+    /// The request's ServiceAccount token, unless a certificate identifies the caller.
+    pub(super) fn account_token(&self, request: &Parts) -> Option<(&Arc<Verifier>, Token)> {
+        let verifier = self.accounts.as_ref()?;
+        request.extensions.get::<Peer>().filter(|peer| peer.identity.is_none())?;
+        Some((verifier, Token::recognize(bearer_token(&request.headers).ok()?)?))
+    }
+
+    async fn account_caller(&self, verifier: &Verifier, token: &Token) -> Result<Caller, No> {
+        let mut name = verifier.application(token);
+        if name == Err(Rejection::UnknownKey)
+            && let Ok(_turn) = self.tokens_sought.try_acquire()
+        {
+            name = verifier.application_after_fetch(token).await;
+        }
+        let name = name.map_err(|why| error::account_rejected(&why))?;
+        let subject = application(&name).map_err(|why| error::invalid_name(&why))?;
+        Ok(Caller { subject, role: Role::Application })
     }
 
     /// Who asks. Waits a moment for a token that may be on its way to this node.

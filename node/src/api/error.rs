@@ -317,6 +317,11 @@ pub(super) fn no_caller(why: &NoCaller) -> No {
     No::new(verdict, why.to_string(), NOT_DONE, [])
 }
 
+/// A ServiceAccount token is not accepted.
+pub(super) fn account_rejected(why: &service_accounts::Rejection) -> No {
+    No::new((Code::Unauthenticated, "NO_IDENTITY"), why.to_string(), NOT_DONE, [])
+}
+
 /// The caller may not make this call.
 pub(super) fn wrong_role(role: Role, call: &str) -> No {
     let message = format!(

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use http::request::Parts;
+use service_accounts::{Token, Verifier};
 use tonic::Status;
 
-use super::error;
+use super::error::{self, No};
 use super::roles::Call;
 use crate::api::auth::{Counted, Gate};
 use crate::api::concurrency::Place;
-use crate::net::identity::{Caller, NoCaller, Peer, shown_token};
+use crate::net::identity::{Caller, NoCaller, Peer, application_name, shown_token};
 
 /// In the extensions of the call that opens a session. Cloning shares the gate.
 #[derive(Clone)]
@@ -28,6 +29,7 @@ enum Proof {
     Certificate(Peer),
     /// A token, by its digest.
     Token([u8; 32]),
+    ServiceAccount(Arc<Verifier>, Token),
 }
 
 /// A call that was let in: its place and its count last as long as their fields.
@@ -46,8 +48,9 @@ impl Turnstile {
         request: &Parts,
     ) -> Result<Self, NoCaller> {
         let peer = request.extensions.get::<Peer>().ok_or(NoCaller::Nobody)?;
-        let proof = match peer.identity {
-            Some(_) => Proof::Certificate(peer.clone()),
+        let proof = match gate.account_token(request) {
+            Some((verifier, token)) => Proof::ServiceAccount(verifier.clone(), token),
+            None if peer.identity.is_some() => Proof::Certificate(peer.clone()),
             None => Proof::Token(shown_token(&request.headers)?),
         };
         Ok(Self { gate: gate.clone(), call, caller: caller.clone(), proof })
@@ -61,7 +64,7 @@ impl Turnstile {
     /// Lets one more call in, or says why not.
     pub(super) fn pass(&self, call: &'static str) -> Result<Passage, Status> {
         let mut counted = self.gate.count(call);
-        let caller = self.caller().map_err(|why| error::no_caller(&why));
+        let caller = self.caller();
         match caller.and_then(|caller| self.gate.place(&caller).map(|place| (caller, place))) {
             Ok((caller, place)) => Ok(Passage { caller, place, counted }),
             Err(no) => {
@@ -78,14 +81,20 @@ impl Turnstile {
     }
 
     /// Whoever opened the session, if that may still be believed.
-    pub(super) fn caller(&self) -> Result<Caller, NoCaller> {
-        match &self.proof {
-            Proof::Certificate(peer) => self.gate.require_unrevoked(peer)?,
+    pub(super) fn caller(&self) -> Result<Caller, No> {
+        let valid = match &self.proof {
+            Proof::Certificate(peer) => self.gate.require_unrevoked(peer),
             Proof::Token(token) => {
                 let bearer = self.gate.bearer(token).filter(|who| *who == self.caller.subject);
-                bearer.ok_or(NoCaller::UnknownToken)?;
+                bearer.map(drop).ok_or(NoCaller::UnknownToken)
             }
-        }
-        Ok(self.caller.clone())
+            Proof::ServiceAccount(verifier, token) => {
+                let name =
+                    verifier.application(token).map_err(|why| error::account_rejected(&why))?;
+                let is_same = *name == *application_name(&self.caller.subject);
+                is_same.then_some(()).ok_or(NoCaller::UnknownToken)
+            }
+        };
+        valid.map(|()| self.caller.clone()).map_err(|why| error::no_caller(&why))
     }
 }

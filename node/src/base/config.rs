@@ -62,6 +62,23 @@ pub struct Config {
 pub struct Extras {
     /// Whether the client listener also accepts TLS 1.2.
     pub allow_tls12: bool,
+    /// The file that admits Kubernetes service accounts.
+    pub service_accounts: Option<PathBuf>,
+}
+
+impl Extras {
+    /// Reads the service accounts file, if there is one.
+    pub fn load_service_accounts(
+        &self,
+        config: &Config,
+    ) -> Result<Option<service_accounts::Settings>, ConfigError> {
+        let load = |file: &Path| {
+            service_accounts::Settings::load(file).map_err(|problem| {
+                config.wrong("trust.service_accounts", format!("{file:?}"), problem)
+            })
+        };
+        self.service_accounts.as_deref().map(load).transpose()
+    }
 }
 
 /// The three listeners.

@@ -145,6 +145,11 @@ pub fn caller_of(
 
 /// The digest of the bearer token that these headers show.
 pub(crate) fn shown_token(headers: &HeaderMap) -> Result<[u8; 32], NoCaller> {
+    bearer_token(headers).map(token_digest)
+}
+
+/// The bearer token in these headers.
+pub(crate) fn bearer_token(headers: &HeaderMap) -> Result<&str, NoCaller> {
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let value = values.next().ok_or(NoCaller::Nobody)?;
     if values.next().is_some() {
@@ -155,7 +160,7 @@ pub(crate) fn shown_token(headers: &HeaderMap) -> Result<[u8; 32], NoCaller> {
     if !scheme.eq_ignore_ascii_case("bearer") {
         return Err(NoCaller::NotBearer);
     }
-    Ok(token_digest(secret.trim()))
+    Ok(secret.trim())
 }
 
 #[cfg(test)]

@@ -39,14 +39,20 @@ impl Roster {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let logged = metrics.membership_config.membership().nodes();
-        let logged: Vec<_> = logged.map(|(id, found)| (NodeId(*id), found.clone())).collect();
+        let current = |id, logged| (id, self.configured_for(id).unwrap_or(logged));
+        let logged: Vec<_> =
+            logged.map(|(id, found)| current(NodeId(*id), found.clone())).collect();
         if logged.is_empty() { self.configured.clone() } else { logged }
     }
 
     /// Where a node is found.
     pub(crate) fn endpoints(&self, node: NodeId) -> Option<Endpoints> {
-        let configured = self.configured.iter().find(|(id, _)| *id == node);
-        self.logged(node.0).or_else(|| configured.map(|(_, endpoints)| endpoints.clone()))
+        self.configured_for(node).or_else(|| self.logged(node.0))
+    }
+
+    /// Takes precedence over the log, as it does for dialing: the node may have been renamed.
+    fn configured_for(&self, node: NodeId) -> Option<Endpoints> {
+        self.configured.iter().find(|(id, _)| *id == node).map(|(_, endpoints)| endpoints.clone())
     }
 
     fn logged(&self, node: u64) -> Option<Endpoints> {

@@ -21,6 +21,7 @@ use license::hostseal::OtherHost;
 use license::trust::VendorRoot;
 use pki::{Ca, ClientAuth, Shown, Trust};
 use reload::Reload;
+use service_accounts::Verifier;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -143,6 +144,7 @@ pub async fn run_with_extras(
 ) -> Result<(), HostError> {
     let Checked { client: clients, peer: peers, vendor_roots } = check(&config, &*machine.clock)?;
     let setup = setup(&config, clients.ca(), vendor_roots);
+    let accounts = account_verifier(&config, &extras, machine.clock.clone())?;
     // The lock on the directory comes first: a second process changes nothing.
     let disk = store::open(&config.data, config.engine)?;
     let act = config.act.unwrap_or_else(|| container::first_act(clients.ca()));
@@ -218,9 +220,24 @@ pub async fn run_with_extras(
         onlooker: Box::new(drop),
     };
     let _reloading = AbortOnDropHandle::new(tokio::spawn(reload.run()));
-    crate::raft::seeded(u64::from_le_bytes(seed), crate::server::node::run(setup, world, shutdown))
-        .await?;
+    let _following_accounts = accounts
+        .clone()
+        .map(|verifier| AbortOnDropHandle::new(tokio::spawn(verifier.keep_current())));
+    let running = crate::server::node::run_with_accounts(setup, world, accounts, shutdown);
+    crate::raft::seeded(u64::from_le_bytes(seed), running).await?;
     Ok(())
+}
+
+fn account_verifier(
+    config: &Config,
+    extras: &Extras,
+    clock: Arc<dyn Clock>,
+) -> Result<Option<Arc<Verifier>>, HostError> {
+    let settings = extras
+        .load_service_accounts(config)
+        .map_err(|wrong| HostError::Config { wrong: vec![wrong] })?;
+    let unix_seconds = move || clock.wall().0 / 1_000;
+    Ok(settings.map(|settings| Arc::new(Verifier::new(settings, &config.data, unix_seconds))))
 }
 
 /// Certificates that are out of date by this machine's clock alone stop no

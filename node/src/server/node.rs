@@ -189,6 +189,16 @@ where
     P: Incoming + 'static,
     H: Incoming + 'static,
 {
+    run_with_accounts(setup, world, None, shutdown).await
+}
+
+/// Like [`run`], and also admits Kubernetes service accounts.
+pub(super) async fn run_with_accounts(
+    setup: Setup,
+    world: World<impl Incoming + 'static, impl Incoming + 'static, impl Incoming + 'static>,
+    accounts: Option<Arc<service_accounts::Verifier>>,
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), NodeError> {
     let World {
         clock,
         entropy,
@@ -344,7 +354,7 @@ where
         proxies: setup.proxies.clone(),
         acquaintances: acquaintances.clone(),
     };
-    let routes = api::routes(sources, &setup.limits);
+    let routes = api::routes(sources, accounts, &setup.limits);
     let serving_clients = spawn(serve(clients, routes, bounds, closing_clients));
     let door = PeerDoor {
         raft: raft.clone(),

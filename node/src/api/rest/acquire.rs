@@ -111,7 +111,7 @@ impl Attempt<'_> {
                 return Err(self.unsettled(error::not_answered(&NotAnswered::Draining)));
             }
             if let Some(Err(revoked)) = self.context.get::<Turnstile>().map(Turnstile::caller) {
-                return Err(self.unsettled(error::no_caller(&revoked)));
+                return Err(self.unsettled(revoked));
             }
             let mut waiter = service.wait_for(LeaseId(self.id));
             let pause = match self.send().await.map_err(problem) {

@@ -25,7 +25,11 @@ pub(super) fn parse(text: &str, file: &Path) -> Result<(Config, Extras), ConfigE
         file: file.to_owned(),
         problem: one_line(&error, text),
     })?;
-    let extras = Extras { allow_tls12: read.tls.allow_tls12.unwrap_or(false) };
+    let accounts_path = |path| Reader { file }.path("trust.service_accounts", path);
+    let extras = Extras {
+        allow_tls12: read.tls.allow_tls12.unwrap_or(false),
+        service_accounts: read.trust.service_accounts.clone().map(accounts_path).transpose()?,
+    };
     Ok((Reader { file }.config(read)?, extras))
 }
 
@@ -424,6 +428,7 @@ mod tests {
         // What is not for everybody stands there as a comment.
         let all = EXAMPLE.replace("\n# act = ", "\nact = ");
         let all = all.replace("\n# key_file = ", "\nkey_file = ");
+        let all = all.replace("\n# service_accounts = ", "\nservice_accounts = ");
         let file: File = toml::from_str(&all).expect("the example parses");
         parse(&all, Path::new("/etc/trine/node.toml")).expect("the whole example holds");
         let mut keys = Vec::new();

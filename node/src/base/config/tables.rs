@@ -82,6 +82,7 @@ pub(super) struct ContainerTable {
 #[serde(deny_unknown_fields)]
 pub(super) struct TrustTable {
     pub(super) vendor_roots: Vec<PathBuf>,
+    pub(super) service_accounts: Option<PathBuf>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
