@@ -1,0 +1,61 @@
+{{- if not .Values.external.hosts }}
+{{- $any := include "trine.anyAddress" . }}
+{{- $allow := dict }}
+{{- range $name, $_ := .Values.applications }}
+{{- $_ := set $allow (printf "%s/%s" $.Release.Namespace $name) $name }}
+{{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "trine.metadata" (list . "node" "node") | nindent 2 }}
+data:
+  service-accounts.toml: |
+    [[clusters]]
+    audience = {{ quote .Values.serviceAccounts.audience }}
+    keys_url = "https://kubernetes.default.svc/openid/v1/jwks"
+    ca = "kubernetes/ca.crt"
+    token_file = "kubernetes/token"
+    [clusters.allow]
+    {{- range $account, $application := mergeOverwrite $allow .Values.serviceAccounts.allow }}
+    {{ quote $account }} = {{ quote $application }}
+    {{- end }}
+  {{- range .Values.node.ids }}
+  node-{{ . }}.toml: |
+    id = {{ . }}
+    data = "/var/lib/trine/node"
+    {{- with $.Values.node.activationId }}
+    act = {{ int64 . }}
+    {{- end }}
+    [listen]
+    client = "{{ $any }}:22450"
+    peer = "{{ $any }}:22451"
+    health = "{{ $any }}:22452"
+    {{- range $.Values.node.ids }}
+    [[members]]
+    id = {{ . }}
+    peer = "{{ include "trine.nodeHost" (list $ .) }}:22451"
+    client = "{{ include "trine.nodeHost" (list $ .) }}:22450"
+    {{- end }}
+    [tls]
+    ca = "ca.pem"
+    cert = "tls.crt"
+    key = "tls.key"
+    [container]
+    key_file = "container.key"
+    [proxy]
+    trusted = {{ toJson $.Values.podNetworks }}
+    {{- with $.Values.node.storage.engine }}
+    [storage]
+    engine = {{ quote . }}
+    {{- end }}
+    [trust]
+    vendor_roots = ["vendor.root"]
+    service_accounts = "service-accounts.toml"
+    [limits]
+    {{- range $key, $value := $.Values.node.limits }}
+    {{ $key }} = {{ int64 $value }}
+    {{- end }}
+    [log]
+    level = {{ quote $.Values.node.logLevel }}
+    format = "json"
+  {{- end }}
+{{- end }}

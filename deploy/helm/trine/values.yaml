@@ -1,0 +1,127 @@
+# See docs/operate/kubernetes.md. Keys are not values: deploy/helm/create-secrets stores them.
+
+image:
+  repository: trine
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Set both to deploy only applications and their agents, for a Trine cluster elsewhere.
+external:
+  # HOST[:PORT] of its virtual IP or balancers.
+  hosts: []
+  # Its CA certificate: --set-file external.ca=ca.pem
+  ca: ""
+
+# Deployments with the agent as a sidecar, by name. Each gets a ServiceAccount of that name.
+#   cad:
+#     image: registry.example.com/cad:4   # default: Trine's image
+#     replicas: 2
+# Also: command, args, env, envFrom, ports, resources, volumeMounts, volumes,
+# securityContext, nodeSelector and tolerations.
+applications: {}
+
+serviceAccounts:
+  # Accounts that may take seats besides those of `applications`.
+  # NAMESPACE/NAME or NAMESPACE/*: application name
+  allow: {}
+  # Use another audience for each Trine cluster that trusts this Kubernetes cluster.
+  audience: trine
+
+agent:
+  # The kubelet replaces a token after 80% of this time. The rest covers an API server outage.
+  tokenSeconds: 86400
+  resources:
+    requests: {cpu: 50m, memory: 32Mi}
+    limits: {memory: 128Mi}
+
+# A Job that enrolls the nodes and forms the cluster. It does not change a formed cluster.
+bootstrap:
+  enabled: true
+
+node:
+  ids: [1, 2, 3]
+  # For a replacement node: the activation id from `trine cluster status`.
+  activationId: ""
+  logLevel: info
+  # The [limits] table of node.example.toml.
+  limits: {}
+  storage:
+    # rocksdb or embedded. Default: rocksdb if the image includes it.
+    engine: ""
+    size: 10Gi
+    className: ""
+    # Node id: name of a PersistentVolumeClaim to use instead of a new one.
+    existingClaims: {}
+  resources:
+    requests: {cpu: 500m, memory: 256Mi}
+    limits: {memory: 1Gi}
+
+balancer:
+  replicas: 2
+  resources:
+    requests: {cpu: 200m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+# The balancers' Service. Clients outside Kubernetes also need networkPolicy.clients.
+service:
+  type: ClusterIP
+  annotations: {}
+
+console:
+  enabled: true
+  # Without a URL, only `kubectl port-forward` reaches the console. With one, it gets a
+  # Service on port 443, and needs tlsSecret and oidc.
+  url: ""
+  # A Secret with tls.crt and tls.key.
+  tlsSecret: ""
+  oidc:
+    issuer: ""
+    clientId: ""
+    # A Secret with the key client-secret. Omit it for a public client.
+    secret: ""
+    operators: []
+    viewers: []
+  extraArgs: []
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 512Mi}
+
+# Nodes accept a client's address in a PROXY header from these networks. They must
+# include the balancers' pods.
+podNetworks: [10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16, "fc00::/7"]
+# Listen on IPv6 as well as IPv4.
+ipv6: false
+
+networkPolicy:
+  enabled: true
+  # Each list holds NetworkPolicy peers. Clients reach the balancers.
+  clients:
+    - namespaceSelector: {}
+      podSelector:
+        matchLabels: {trine.example/uses-licenses: "true"}
+  # Operators reach the balancers and each node. The console and the bootstrap Job always do.
+  operators:
+    - podSelector:
+        matchLabels: {trine.example/operator: "true"}
+  # Monitoring reaches the health ports.
+  monitoring:
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: monitoring}
+  # Nodes fetch the API server's public keys. See `kubectl get endpoints kubernetes -n default`.
+  apiServerPorts: [443, 6443, 8443]
+
+# No two nodes, and no two balancers, share a value of this label. Set it to "" for a
+# trial on fewer than three machines.
+topologyKey: kubernetes.io/hostname
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
