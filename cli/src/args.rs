@@ -20,8 +20,9 @@ A host list works everywhere: 10.0.0.11,10.0.0.12:22450. A bare host means the
 default port.
 
 Identity: TRINE_CA with TRINE_CERT and TRINE_KEY, or with TRINE_TOKEN_FILE; else
-the context. The context is the file named by --context or TRINE_CONTEXT, else
-trine/context.toml in the user's configuration directory; `trine up` writes one.";
+the context. The context is the file named by --context, TRINE_CREDENTIALS or
+TRINE_CONTEXT, else trine/context.toml in the user's configuration directory;
+`trine up` writes one.";
 
 /// A high-availability floating-license server
 #[derive(Debug, Parser)]

@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use http::HeaderValue;
 use pki::{Ca, Credentials, Pem, Shown, Trust};
 
+use crate::credentials::CredentialsFile;
 use crate::options::OptionsError;
 
 /// The largest certificate, key or token file.
@@ -20,6 +21,16 @@ pub(crate) struct Named {
 }
 
 impl Named {
+    /// The servers that this credentials file lists.
+    pub(crate) fn hosts(&self) -> Result<String, OptionsError> {
+        let file = CredentialsFile::parse(&self.read()?).ok_or_else(|| OptionsError::File {
+            variable: self.variable,
+            path: self.path.clone(),
+            source: std::io::Error::new(std::io::ErrorKind::InvalidData, CredentialsFile::INVALID),
+        })?;
+        Ok(file.hosts)
+    }
+
     pub(crate) fn read(&self) -> Result<Vec<u8>, OptionsError> {
         input::read(Path::new(&self.path), FILE_BYTES_MAX).map_err(|source| OptionsError::File {
             variable: self.variable,
@@ -76,7 +87,8 @@ impl Files {
 
 fn contents(ca: &Named, pair: Option<&(Named, Named)>) -> Result<Contents, OptionsError> {
     let pair = pair.into_iter().flat_map(|(certificate, key)| [certificate, key]);
-    std::iter::once(ca).chain(pair).map(Named::read).collect()
+    let pair = pair.map(|file| file.read().map(CredentialsFile::identity_of));
+    std::iter::once(ca.read().map(CredentialsFile::ca_of)).chain(pair).collect()
 }
 
 fn parse(

@@ -74,6 +74,7 @@ mod connection;
 mod consume;
 pub mod content;
 mod core;
+pub mod credentials;
 pub mod endpoints;
 mod error;
 pub mod hold;

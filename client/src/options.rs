@@ -3,6 +3,7 @@
 //!
 //! | variable | meaning |
 //! |---|---|
+//! | `TRINE_CREDENTIALS` | one [file](crate::credentials) with servers, CA, certificate and key; the variables below override its parts |
 //! | `TRINE_HOST`, else `CODEMETER_HOST` | servers: `host`, `host:port`, `[ipv6]:port`, `port@host`, or a list with commas |
 //! | `TRINE_CA` | PEM file of the cluster's CA |
 //! | `TRINE_CERT`, `TRINE_KEY` | PEM files of our certificate and its key |
@@ -58,7 +59,7 @@ pub struct Options {
 pub enum OptionsError {
     /// Nobody says where the servers are.
     #[error(
-        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450"
+        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450, or TRINE_CREDENTIALS to a credentials file"
     )]
     NoHost,
     /// The list of servers cannot be read.
@@ -193,20 +194,24 @@ impl Options {
         let var = |name: &'static str| {
             var(name).filter(|value| !value.trim().is_empty()).map(|value| (name, value))
         };
-        let (variable, hosts) =
-            var("TRINE_HOST").or_else(|| var("CODEMETER_HOST")).ok_or(OptionsError::NoHost)?;
+        let named = |(variable, path): (&'static str, String)| Named { variable, path };
+        let file = var("TRINE_CREDENTIALS").map(named);
+        let listed = file.as_ref().map(Named::hosts).transpose()?;
+        let (variable, hosts) = var("TRINE_HOST")
+            .or_else(|| var("CODEMETER_HOST"))
+            .or(listed.map(|hosts| ("TRINE_CREDENTIALS", hosts)))
+            .ok_or(OptionsError::NoHost)?;
         let endpoints = Endpoint::parse_list(&hosts)
             .map_err(|source| OptionsError::Host { variable, source })?;
         if local::is_agent(&endpoints, |name| var(name).is_some()) {
             return Ok(Self::new(endpoints, Arc::new(local::Local)));
         }
-        let named = |(variable, path): (&'static str, String)| Named { variable, path };
-        let ca = named(var("TRINE_CA").ok_or(OptionsError::NoCa)?);
+        let ca = var("TRINE_CA").map(named).or(file.clone()).ok_or(OptionsError::NoCa)?;
         let token = var("TRINE_TOKEN_FILE").map(named);
         let pair = match (var("TRINE_CERT"), var("TRINE_KEY")) {
             (Some(_), Some(_)) if token.is_some() => return Err(OptionsError::TwoIdentities),
             (Some(certificate), Some(key)) => Some((named(certificate), named(key))),
-            (None, None) => None,
+            (None, None) => file.filter(|_| token.is_none()).map(|file| (file.clone(), file)),
             (Some((present, _)), None) => {
                 return Err(OptionsError::HalfPair { present, absent: "TRINE_KEY" });
             }

@@ -3,8 +3,12 @@
 mod backup;
 mod backup_key;
 mod clock_reset;
+mod credentials;
 mod doctor;
 mod enroll;
+mod form;
+mod install;
+mod plan;
 mod replace;
 mod restore;
 mod status;
@@ -24,7 +28,7 @@ use trine_client::{CallError, Endpoint, Outcome, Reason};
 
 use super::Call;
 
-/// Form, inspect, maintain, back up and restore the cluster
+/// Plan, form, inspect, maintain, back up and restore the cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -41,6 +45,10 @@ pub struct Cluster {
 
 #[derive(Debug, Subcommand)]
 enum Action {
+    Plan(plan::Plan),
+    Install(install::Install),
+    Form(form::Form),
+    Credentials(credentials::Credentials),
     Init(Init),
     Status(status::Status),
     ClockReset(clock_reset::ClockReset),
@@ -82,6 +90,10 @@ impl Cluster {
             // Not before it is known that there is somebody to ask.
             let target = || Target::resolve(&call.global, Purpose::Operator);
             match self.action {
+                Action::Plan(plan) => plan.run(call),
+                Action::Install(install) => install.run(call),
+                Action::Form(form) => form.run(call).await,
+                Action::Credentials(credentials) => credentials.run(call),
                 Action::Init(Init {}) => init(call, target()?).await,
                 Action::Status(status) => status.run(call, target()?).await,
                 Action::Backup(backup) if backup.is_offline() => backup.check(call),

@@ -16,7 +16,9 @@ const TLS_ALERT: u8 = 21;
 
 /// Whether the configuration names an agent: a socket, or loopback with no TLS setting.
 pub(crate) fn is_agent(endpoints: &[Endpoint], is_set: impl Fn(&'static str) -> bool) -> bool {
-    let tls = ["TRINE_CA", "TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"].into_iter().any(is_set);
+    let tls = ["TRINE_CREDENTIALS", "TRINE_CA", "TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"]
+        .into_iter()
+        .any(is_set);
     endpoints.iter().all(|one| one.socket().is_some() || !(tls || one.loopback().is_empty()))
 }
 

@@ -8,10 +8,13 @@ use common::files;
 use input::place;
 use serde::{Deserialize, Serialize};
 use trine_client::Endpoint;
+use trine_client::credentials::CredentialsFile;
 
 use crate::global::Global;
 
 mod agent;
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// What a command does, and so in which role it speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,12 +95,21 @@ impl Target {
         Self::resolve_in(global, purpose, &environment)
     }
 
+    /// The operator of a context file, whatever the environment says.
+    pub fn operator_of(context: &Path) -> Result<Self, Failure> {
+        let global = Global { host: None, context: Some(context.to_owned()), json: false };
+        Self::resolve_in(&global, Purpose::Operator, &|_| None)
+    }
+
     /// Where the user named the servers.
     pub(crate) fn hosts_origin(&self) -> &'static str {
         let Some((name, list)) =
             SERVERS.into_iter().find_map(|name| Some((name, environment(name)?)))
         else {
-            return "--host or the context file";
+            return match environment("TRINE_CREDENTIALS") {
+                Some(_) => "--host or TRINE_CREDENTIALS",
+                None => "--host or the context file",
+            };
         };
         let listed = Endpoint::parse_list(&list.to_string_lossy()).unwrap_or_default();
         if self.hosts.iter().all(|host| listed.contains(host)) { name } else { "--host" }
@@ -118,7 +130,7 @@ impl Target {
             // Other servers than the context's, so other nodes too.
             (context.nodes, context.development) = (Vec::new(), None);
         }
-        if environment("TRINE_CA").is_some() {
+        if environment("TRINE_CA").is_some() && environment("TRINE_CREDENTIALS").is_none() {
             // Another cluster, which the context's identities are unknown to.
             (context.application, context.operator, context.token_file) = (None, None, None);
         }
@@ -145,7 +157,7 @@ impl Target {
 /// The variables that name servers, the first that is set counts.
 const SERVERS: [&str; 2] = ["TRINE_HOST", "CODEMETER_HOST"];
 
-const HOW_TO_CONNECT: &str = "run `trine up` for a development cluster, or set TRINE_HOST, TRINE_CA, \
+const HOW_TO_CONNECT: &str = "run `trine up` for a development cluster, set TRINE_CREDENTIALS, or set TRINE_HOST, TRINE_CA, \
      and TRINE_CERT with TRINE_KEY or TRINE_TOKEN_FILE";
 
 /// Where the servers are named already.
@@ -225,6 +237,11 @@ fn read_context(global: &Global, environment: Environment<'_>) -> Result<Context
     if let Some(path) = &global.context {
         return load(path);
     }
+    if let Some(path) = environment("TRINE_CREDENTIALS").map(PathBuf::from) {
+        return files::read_text("credentials file", &path, FILE_BYTES_MAX)
+            .and_then(|text| from_credentials(&path, &text))
+            .map_err(|failure| failure.during("TRINE_CREDENTIALS"));
+    }
     if let Some(path) = environment("TRINE_CONTEXT") {
         return load(Path::new(&path)).map_err(|failure| failure.during("TRINE_CONTEXT"));
     }
@@ -242,9 +259,27 @@ pub fn default_path(environment: Environment<'_>) -> Option<PathBuf> {
     Some(config.join("trine").join("context.toml"))
 }
 
-/// Reads a context file. Relative paths in it start at its folder.
+/// The context of a credentials file. The server checks the role of its one identity.
+fn from_credentials(path: &Path, text: &str) -> Result<ContextFile, Failure> {
+    let file = CredentialsFile::parse(text.as_bytes()).ok_or_else(|| {
+        Failure::usage(format!("{}: {}", path.display(), CredentialsFile::INVALID))
+    })?;
+    let pair = Pair { cert: path.to_owned(), key: path.to_owned() };
+    Ok(ContextFile {
+        hosts: vec![file.hosts],
+        ca: Some(path.to_owned()),
+        application: Some(pair.clone()),
+        operator: Some(pair),
+        ..ContextFile::default()
+    })
+}
+
+/// Reads a context file or a credentials file. Relative paths in it start at its folder.
 pub fn load(path: &Path) -> Result<ContextFile, Failure> {
-    let text = files::read_text("context file", path, 1 << 20)?;
+    let text = files::read_text("context file", path, FILE_BYTES_MAX)?;
+    if input::to_pem(text.as_bytes()).contains("\n-----BEGIN ") {
+        return from_credentials(path, &text);
+    }
     let mut context: ContextFile = toml::from_str(&text).map_err(|error| {
         Failure::usage(format!("the context file {} is not readable: {error}", path.display()))
     })?;

@@ -10,7 +10,7 @@ pub struct Global {
     /// Servers to connect to: comma-separated HOST[:PORT] or PORT@HOST
     #[arg(long, global = true, value_name = "HOSTS", help_heading = "Global options")]
     pub host: Option<String>,
-    /// Context file with servers and identity [env: TRINE_CONTEXT]
+    /// Context or credentials file with servers and identity [env: TRINE_CONTEXT]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Global options")]
     pub context: Option<PathBuf>,
     /// Print results as JSON on stdout, and errors as JSON on stderr

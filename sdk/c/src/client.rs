@@ -37,7 +37,7 @@ pub extern "C" fn trine_options_new() -> Box<trine_options> {
     Box::new(trine_options(Ok(Settings::default())))
 }
 
-/// Sets "host", "ca", "cert", "key", "token_file", "user" or "machine", in place of the
+/// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user" or "machine", in place of the
 /// variable TRINE_HOST, TRINE_CA and so on.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_options_set(

@@ -14,7 +14,9 @@ use crate::executor::Executor;
 use crate::{Borrowed, Error, ProcessLocal, Product, Request, Result, Seat, Task};
 
 /// Each setting replaces the variable with its name in upper case after `TRINE_`.
-const SETTINGS: [&str; 7] = ["host", "ca", "cert", "key", "token_file", "user", "machine"];
+const SETTINGS: [&str; 8] =
+    ["credentials", "host", "ca", "cert", "key", "token_file", "user", "machine"];
+const CLUSTER: [&str; 3] = ["TRINE_HOST", "CODEMETER_HOST", "TRINE_CA"];
 const IDENTITY: [&str; 3] = ["TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"];
 
 /// Client settings. The environment supplies those that are not set.
@@ -43,9 +45,11 @@ impl Settings {
     fn options(&self) -> Result<Options> {
         // An explicit token must not conflict with a certificate in the environment.
         let has_identity = IDENTITY.iter().any(|name| self.variables.contains_key(*name));
+        let has_file = self.variables.contains_key("TRINE_CREDENTIALS");
         let mut options = Options::from_vars(|name| match self.variables.get(name) {
             Some(value) => Some(value.clone()),
-            None if has_identity && IDENTITY.contains(&name) => None,
+            None if (has_identity || has_file) && IDENTITY.contains(&name) => None,
+            None if has_file && CLUSTER.contains(&name) => None,
             None => std::env::var(name).ok(),
         })?;
         if let Some(timeout) = self.timeout {

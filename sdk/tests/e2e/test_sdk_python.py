@@ -82,6 +82,18 @@ def test_an_invalid_argument_is_named(name, value, error):
         trine.seat(**{"product": "demo", name: value})
 
 
+def test_a_credentials_file_replaces_the_other_settings(cluster, tmp_path, monkeypatch):
+    file = tmp_path / "app.credentials"
+    blocks = "".join(Path(path).read_text() for path in (*cluster.application, cluster.ca))
+    file.write_text(f"Trine-Hosts: {','.join(cluster.hosts)}\n{blocks}")
+    for name in ("TRINE_HOST", "TRINE_CA", "TRINE_CERT", "TRINE_KEY"):
+        monkeypatch.setenv(name, "not valid")
+    with trine.Client(credentials=file) as client:
+        assert client.products()
+    with pytest.raises(trine.ConfigError, match="not a complete credentials file"):
+        trine.Client(credentials=cluster.ca)
+
+
 def test_settings_override_the_environment(cluster, tmp_path):
     with pytest.raises(trine.ConfigError, match="missing.pem"):
         trine.Client(ca=tmp_path / "missing.pem")

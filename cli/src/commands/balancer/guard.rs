@@ -17,6 +17,7 @@ use balancer::keepalived::{AWAY, Keepalived};
 use clap::Args;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::{SigSet, Signal};
 use tokio::io::AsyncWriteExt;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -41,6 +42,8 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn run(self) -> Result<Exit, Failure> {
+        // systemd signals every process of the unit. The guard exits only after the balancer.
+        SigSet::from(Signal::SIGTERM).thread_block().map_err(Failure::failed)?;
         let mut stdin = io::stdin().lock();
         let mut silent = false;
         loop {

@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::Mutex;
 use trine_client::connect::{Connector as _, Tls};
+use trine_client::credentials::CredentialsFile;
 use trine_client::{Endpoint, LeaseId, Outcome};
 
 use super::crowd::{HOLDER, TTL};
@@ -37,6 +38,7 @@ impl RestClient {
         };
         let read = |path: &Path| common::files::read_raw("a credential", path, 1 << 20);
         let (ca, cert, key) = (read(&target.ca)?, read(&pair.cert)?, read(&pair.key)?);
+        let (ca, cert) = (CredentialsFile::ca_of(ca), CredentialsFile::identity_of(cert));
         let config =
             Credentials::parse(Pem::new("ca", &ca), Pem::new("cert", &cert), Pem::new("key", &key))
                 .and_then(|own| {

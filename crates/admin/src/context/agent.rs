@@ -37,7 +37,7 @@ pub(super) fn find(
         }
         (None, Purpose::Operator) => false,
         _ if hosts.iter().any(|host| host.loopback().is_empty()) => false,
-        _ if ["TRINE_CA", "TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"]
+        _ if ["TRINE_CREDENTIALS", "TRINE_CA", "TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"]
             .into_iter()
             .any(is_set) =>
         {

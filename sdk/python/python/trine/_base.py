@@ -27,6 +27,7 @@ class BaseClient:
         self,
         host: str | None = None,
         *,
+        credentials: FilePath | None = None,
         ca: FilePath | None = None,
         cert: FilePath | None = None,
         key: FilePath | None = None,
@@ -42,7 +43,7 @@ class BaseClient:
         then needs a proof. Calls retry for `timeout` without a definite answer.
         """
         files = {"ca": ca, "cert": cert, "key": key, "token_file": token_file}
-        given = {"host": host, "user": user, "machine": machine, **files}
+        given = {"host": host, "user": user, "machine": machine, "credentials": credentials} | files
         options = [(name, os.fspath(value)) for name, value in given.items() if value is not None]
         self._settings = (options, _roots(vendor_root), timeout)
         self._by_pid: dict[int, _native.Client] = {}

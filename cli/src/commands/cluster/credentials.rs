@@ -1,0 +1,41 @@
+//! `trine cluster credentials`
+
+use std::path::PathBuf;
+
+use clap::Args;
+use common::exit::Exit;
+use common::failure::Failure;
+use plan::PlanDir;
+
+use super::Call;
+use super::plan::{quoted, show_requests};
+
+/// Write an application's credentials file: servers, CA, certificate and key
+///
+/// Writes NAME.credentials in the plan's directory. An existing certificate is reused.
+/// With your own CA, the first run writes a signing request.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine cluster credentials render-farm")]
+pub(super) struct Credentials {
+    /// The application's name: 1 to 120 letters, digits and -._~!$&'()*+,;=:@
+    name: String,
+    /// The directory from `trine cluster plan`
+    #[arg(long, default_value = "cluster", value_name = "DIR")]
+    dir: PathBuf,
+}
+
+impl Credentials {
+    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        let planned = PlanDir(&self.dir).credentials(&self.name, call.world.wall_time())?;
+        call.console.result(&planned, |page| match &planned.credentials {
+            Some(file) => page.line(format_args!(
+                "Wrote {}. Keep it secret; the application sets TRINE_CREDENTIALS to it.",
+                quoted(file)
+            )),
+            None => show_requests(page, &planned.requests),
+        })?;
+        Ok(Exit::Done)
+    }
+}

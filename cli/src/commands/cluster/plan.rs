@@ -1,0 +1,104 @@
+//! `trine cluster plan`
+
+use std::path::{Path, PathBuf};
+
+use admin::terminal::Page;
+use clap::Args;
+use common::exit::Exit;
+use common::failure::Failure;
+use plan::{Inputs, PlanDir, Request};
+
+use super::Call;
+
+/// Plan a cluster and write one bundle for each of its five hosts
+///
+/// Also writes a CA, an operator's context and an application's credentials file. A host
+/// is ADDRESS, NAME or NAME=ADDRESS. A new plan needs --nodes, --balancers, --virtual-ip
+/// and --vendor-root. Running it again keeps all keys and the values of omitted flags.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine cluster plan --nodes n1,n2,n3 --balancers b1,b2 --virtual-ip 10.0.0.100 --vendor-root vendor.root
+  trine cluster plan --dir /secure/cluster")]
+pub(super) struct Plan {
+    /// The three nodes, comma-separated
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
+    nodes: Option<Vec<String>>,
+    /// The two balancers, comma-separated
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
+    balancers: Option<Vec<String>>,
+    /// An unused address in the balancers' subnet, to which clients connect
+    #[arg(long, value_name = "HOST[/PREFIX]")]
+    virtual_ip: Option<String>,
+    /// The vendor.root file from your license vendor
+    #[arg(long, value_name = "FILE")]
+    vendor_root: Option<PathBuf>,
+    /// The plan's directory, which holds secrets
+    #[arg(long, default_value = "cluster", value_name = "DIR")]
+    dir: PathBuf,
+    /// Certificates of your own CA; writes signing requests instead of creating a CA
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// Another name that HTTPS clients use for the cluster; may be repeated
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    san: Option<Vec<String>>,
+    /// The operator's name [default: admin]
+    #[arg(long, value_name = "NAME")]
+    operator: Option<String>,
+    /// The first application's name [default: app]
+    #[arg(long, value_name = "NAME")]
+    application: Option<String>,
+    /// The client port; the next three are used too [default: 22450]
+    #[arg(long)]
+    port: Option<u16>,
+    /// VRRP router id, unique in the subnet [default: the virtual IP's last byte]
+    #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
+    router_id: Option<u8>,
+}
+
+impl Plan {
+    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        let inputs = Inputs {
+            nodes: self.nodes,
+            balancers: self.balancers,
+            virtual_ip: self.virtual_ip,
+            vendor_root: self.vendor_root,
+            names: self.san,
+            port: self.port,
+            router_id: self.router_id,
+            operator: self.operator,
+            application: self.application,
+            ca: self.ca,
+        };
+        let planned = PlanDir(&self.dir).plan(inputs, call.world.wall_time())?;
+        call.console.result(&planned, |page| {
+            let (Some(context), Some(credentials)) = (&planned.context, &planned.credentials)
+            else {
+                return show_requests(page, &planned.requests);
+            };
+            let dir = quoted(&self.dir);
+            page.line(format_args!("The plan is in {dir}. Keep it secret and back it up. Next:"));
+            for one in &planned.bundles {
+                let (host, bundle) = (&one.host, quoted(&one.bundle));
+                page.line(format_args!("  ssh {host} sudo trine cluster install - < {bundle}"));
+            }
+            page.line(format_args!("  trine cluster form --dir {dir}"));
+            page.line(format_args!("  trine --context {} license request", quoted(context)));
+            page.line(format_args!("Applications set TRINE_CREDENTIALS={}", quoted(credentials)));
+        })?;
+        Ok(Exit::Done)
+    }
+}
+
+pub(super) fn show_requests(page: &mut Page, requests: &[Request]) {
+    page.line("Have your CA sign these requests, then run this command again.");
+    let row = |one: &Request| vec![quoted(&one.request), quoted(&one.certificate)];
+    page.table(&["request", "save the certificate as"], requests.iter().map(row));
+    page.line("The .ext file beside each request lists the extensions it needs.");
+}
+
+/// A path as a shell word.
+pub(super) fn quoted(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    shlex::try_quote(&text).map_or_else(|_| text.to_string(), String::from)
+}

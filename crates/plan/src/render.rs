@@ -1,0 +1,109 @@
+//! The files of each host. The installer fills in `@ROOT@`, `@USER@` and `@INTERFACE@`.
+
+use std::path::Path;
+
+use common::failure::Failure;
+
+use crate::bundle::{self, Bundle, Manifest, Role};
+use crate::certificates::Signed;
+use crate::spec::{Host, Port, Spec};
+
+const HEADER: &str =
+    "# Written by `trine cluster plan`. `trine cluster install` preserves local edits.";
+
+pub(crate) fn node(spec: &Spec, id: u64, host: &Host, own: &Signed) -> Bundle {
+    let [client, peer, health] =
+        [Port::Client, Port::Peer, Port::NodeHealth].map(|port| spec.socket(host, port));
+    let members = node_tables(spec, "members", "peer", Port::Peer);
+    let [first, second] = spec.balancers.each_ref().map(|host| host.address);
+    let config = format!(
+        r#"{HEADER}
+id = {id}
+data = "@ROOT@/var/lib/trine/node"
+
+[listen]
+client = "{client}"
+peer = "{peer}"
+health = "{health}"
+{members}
+[tls]
+ca = "tls/ca.pem"
+cert = "tls/node.pem"
+key = "tls/node.key"
+
+[proxy]
+trusted = ["{first}", "{second}"]
+
+[trust]
+vendor_roots = ["trust/vendor.root"]
+"#
+    );
+    let files = [
+        (bundle::NODE_CONFIG, config.as_str()),
+        (bundle::NODE_UNIT, include_str!("../files/trine-node.service")),
+        (bundle::CA, &own.ca),
+        (bundle::CERTIFICATE, &own.certificate),
+        (bundle::KEY, &own.key),
+        (bundle::VENDOR_ROOT, &spec.vendor_root),
+    ];
+    pack(Manifest::new(&spec.id, Role::Node, id, host.address), &files)
+}
+
+pub(crate) fn balancer(
+    spec: &Spec,
+    number: u64,
+    host: &Host,
+    peer: &Host,
+) -> Result<Bundle, Failure> {
+    let Spec { port, prefix, router_id, .. } = spec;
+    let (address, peer, virtual_ip) = (host.address, peer.address, spec.virtual_ip.address);
+    let any = if address.is_ipv4() { "0.0.0.0" } else { "[::]" };
+    let health = spec.socket(host, Port::BalancerHealth);
+    let nodes = node_tables(spec, "nodes", "health", Port::NodeHealth);
+    let config = format!(
+        r#"{HEADER}
+listen = "{any}:{port}"
+health = "{health}"
+source = "{address}"
+{nodes}
+[keepalived]
+virtual_ip = "{virtual_ip}/{prefix}"
+interface = "@INTERFACE@"
+router = {router_id}
+address = "{address}"
+peer = "{peer}"
+user = "@USER@"
+track_file = "/run/trine/balancer.weight"
+notify_fifo = "/run/trine/keepalived.fifo"
+"#
+    );
+    let parsed = balancer::config::Config::parse(&config).map_err(Failure::usage)?;
+    let pair = parsed.keepalived.expect("the template has a [keepalived] table");
+    let path = Path::new("@ROOT@").join(bundle::BALANCER_CONFIG);
+    let keepalived = pair.render(Path::new(bundle::PROGRAM), &path);
+    // Only after parsing, which requires absolute paths.
+    let [config, keepalived] =
+        [config, keepalived].map(|text| text.replace("/run/", "@ROOT@/run/"));
+    let files = [
+        (bundle::BALANCER_CONFIG, config.as_str()),
+        (bundle::BALANCER_UNIT, include_str!("../files/trine-balancer.service")),
+        (bundle::KEEPALIVED, &keepalived),
+        (bundle::KEEPALIVED_UNIT, include_str!("../files/keepalived.conf")),
+        (bundle::SYSCTL, include_str!("../files/sysctl.conf")),
+    ];
+    Ok(pack(Manifest::new(&spec.id, Role::Balancer, number, address), &files))
+}
+
+/// A table for each node, with its id, its client listener and one more.
+fn node_tables(spec: &Spec, table: &str, key: &str, port: Port) -> String {
+    let one = |(id, host): (u64, &Host)| {
+        let (client, other) = (spec.socket(host, Port::Client), spec.socket(host, port));
+        format!("\n[[{table}]]\nid = {id}\nclient = \"{client}\"\n{key} = \"{other}\"\n")
+    };
+    (1..).zip(&spec.nodes).map(one).collect()
+}
+
+fn pack(manifest: Manifest, files: &[(&str, &str)]) -> Bundle {
+    let files = files.iter().map(|&(path, text)| (path.to_owned(), text.to_owned())).collect();
+    Bundle { manifest, files }
+}
