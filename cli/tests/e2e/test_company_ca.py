@@ -22,10 +22,10 @@ def openssl(*args):
 class Ca:
     """An RSA CA, with a name like those of Active Directory."""
 
-    def __init__(self, folder, name, parent=None):
+    def __init__(self, folder, name, parent=None, constraint=""):
         stem = folder / name
         self.key, self.file = f"{stem}.key", stem.with_suffix(".pem")
-        stem.with_suffix(".ext").write_text(CA_EXTENSIONS)
+        stem.with_suffix(".ext").write_text(CA_EXTENSIONS + constraint)
         subject = f"/DC=example/DC=acme/CN={name}"
         new = ("req", "-newkey", "rsa:2048", "-nodes", "-keyout", self.key, "-subj", subject)
         if parent:
@@ -200,7 +200,7 @@ def test_a_cluster_is_formed_renewed_and_repaired_without_the_ca_key(site, compa
     # Node 1 presents the intermediate that its certificate file lacks.
     only_root = {"TRINE_CA": str(company.root.file), "TRINE_HOST": site.host(1)}
     site.run("acquire", "cad", **only_root, **identity("application-user=o'neil,machine=pc$"))
-    
+
     def doctor_reaches_all():
         findings = json.dumps(site.run("cluster", "doctor", code=None)["findings"])
         return not any(code in findings for code in ("NODE_", "NO_QUORUM", "DOOR_"))
@@ -320,6 +320,21 @@ def test_checks_refuse_a_wrong_profile_with_the_remedy(site, company, old, new, 
     site.configure(1)
     assert remedy in site.check(1, code=2)
     assert remedy in site.run("pki", "check", "node-1", code=2)
+
+
+@pytest.mark.parametrize(
+    ("constraint", "remedy"),
+    [
+        ("nameConstraints=permitted;DNS:example.com", "use a CA that permits"),
+        ("extendedKeyUsage=clientAuth", "usage serverAuth"),
+    ],
+)
+def test_check_refuses_a_ca_that_may_not_sign_for_nodes(site, company, constraint, remedy):
+    ca = Ca(site.home, "constrained", company.root, constraint)
+    (site.pki / "ca.pem").write_text(ca.pem)
+    site.certify("node", 1, ca=ca)
+    site.configure(1)
+    assert remedy in site.check(1, code=2)
 
 
 def test_the_request_carries_the_profile_and_a_missing_intermediate_is_named(site, company):

@@ -116,6 +116,11 @@ impl Chain {
                 "a signature in its chain uses an unsupported algorithm; have it signed with \
                  SHA-256 or SHA-384 by an RSA, P-256 or P-384 key, or with Ed25519",
             ),
+            // rustls has no variant for this error.
+            E::Other(other) if format!("{other:?}").contains("NameConstraint") => self.refused(
+                "its CA's name constraints forbid one of its names; use a CA that permits the \
+                 DNS names `trine` and `node-N` and does not constrain URIs",
+            ),
             other => self.refused(format!(
                 "{other}; have it issued with the profile in docs/operate/company-ca.md"
             )),

@@ -10,7 +10,7 @@ use crate::authority::{AuthorityError, named, signing_key};
 use crate::chain::{Chain, x509};
 use crate::credentials::{CredentialError, Credentials};
 use crate::enroller::{self, CERTIFICATE_BYTES_MAX, Enroller};
-use crate::identity::Identity;
+use crate::identity::{Identity, identity_of};
 use crate::pem::Pem;
 use crate::tls::{node_server_name, server_name};
 
@@ -135,7 +135,14 @@ impl Profile {
 
 /// See [`Credentials::check_portable`].
 pub(crate) fn check_portable(chain: &Chain) -> Result<(), CredentialError> {
+    let is_server = identity_of(chain.own()).is_ok_and(|own| own.node_id().is_some());
     for certificate in chain.path().iter().filter_map(|der| x509(der)) {
+        let purposes = certificate.extended_key_usage().ok().flatten();
+        if is_server && purposes.is_some_and(|it| !it.value.server_auth && !it.value.any) {
+            return Err(chain.refused(
+                "its CA is not for TLS servers; use one with the extended key usage serverAuth",
+            ));
+        }
         let Ok(Some(usage)) = certificate.key_usage() else { continue };
         let missing = match certificate.is_ca() {
             true if !usage.value.key_cert_sign() => "keyCertSign",
