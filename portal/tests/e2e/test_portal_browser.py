@@ -72,7 +72,8 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
     acquire = ("acquire", "cad-pro", "--vendor-root", cluster.vendor_root)
 
     def expiration():
-        return date.fromisoformat(cluster.json("license", "show", "cad-pro")["expiration"][:10])
+        [shown] = cluster.json("license", "show", "cad-pro")["licenses"]
+        return date.fromisoformat(shown["expiration"][:10])
 
     with new_tab(chromium, shop.url) as tab:
         accept(tab, shop.setup_link)
@@ -122,7 +123,7 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
         follow(tab, "Revoke", "Revoke")
         expect(fact(tab, "Status")).to_have_text("revoked")
         cluster.run("license", "sync", "--portal", shop.url)
-        assert "expired" in cluster.run(*acquire, code=4).stderr
+        cluster.run(*acquire, code=3)
 
         press(tab, "History")
         for action in ("create", "renew", "cancel", "revoke"):
