@@ -6,6 +6,7 @@ mod issue;
 mod list;
 mod progress;
 mod provision;
+mod report;
 mod serve;
 mod source;
 mod station;
@@ -43,6 +44,7 @@ enum Action {
     Verify(verify::Verify),
     Status(list::Status),
     List(list::List),
+    Report(report::ReportArgs),
     Allow(access::Allow),
     #[command(subcommand)]
     Deny(access::Deny),
@@ -60,6 +62,7 @@ impl Device {
                 Action::Verify(verify) => verify.run(call),
                 Action::Status(status) => status.run(call).await,
                 Action::List(list) => list.run(call).await,
+                Action::Report(report) => report.run(call).await,
                 Action::Allow(allow) => allow.run(call).await,
                 Action::Deny(deny) => deny.run(call).await,
                 Action::Station(station) => station.run(call).await,

@@ -74,8 +74,9 @@ impl ReportArgs {
         }
         let contents = Contents::listing(report::read_unverified(&file).map_err(Failure::failed)?);
         let file = files::armored_if(self.armor, &file);
-        files::write("report", &self.output, &file, Access::Shared, existing)
-            .map_err(|failure| failure.next("the cluster keeps the report; fetch it with --number"))?;
+        files::write("report", &self.output, &file, Access::Shared, existing).map_err(
+            |failure| failure.next("the cluster keeps the report; fetch it with --number"),
+        )?;
         let written = Written { file: self.output.display().to_string(), contents };
         call.console.result(&written, |page| {
             written.contents.show(page);
@@ -86,8 +87,11 @@ impl ReportArgs {
     /// The license and number of each report. One file never has two vendors' products.
     fn wanted<'a>(&self, quotas: &'a [DeviceQuota]) -> Result<Vec<(&'a str, u32)>, Failure> {
         let Some(latest) = quotas.iter().map(|quota| quota.reports).max() else {
-            return Err(Failure::refused("NO_DEVICE_QUOTA", "there is no device quota to report on")
-                .next("see `trine device status`"));
+            return Err(Failure::refused(
+                "NO_DEVICE_QUOTA",
+                "there is no device quota to report on",
+            )
+            .next("see `trine device status`"));
         };
         let (mut wanted, mut firms) = (Vec::new(), BTreeSet::new());
         for quota in quotas {
