@@ -1,4 +1,4 @@
--- Written for PostgreSQL; db.rs translates BIGSERIAL and BYTEA for SQLite.
+-- Written for PostgreSQL; db.rs translates BIGSERIAL for SQLite.
 -- Days (*_on) are 2027-01-31 and times (*_at) are 2027-01-31T18:00:00Z, both in UTC.
 
 CREATE TABLE product_groups (

@@ -33,10 +33,7 @@ const SQLITE: Dialect = Dialect {
     on_connect: "PRAGMA busy_timeout = 30000; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL",
     begin_read: "BEGIN",
     begin_write: "BEGIN IMMEDIATE",
-    translate: |sql| {
-        sql.replace("BIGSERIAL PRIMARY KEY", "INTEGER PRIMARY KEY AUTOINCREMENT")
-            .replace("BYTEA", "BLOB")
-    },
+    translate: |sql| sql.replace("BIGSERIAL PRIMARY KEY", "INTEGER PRIMARY KEY AUTOINCREMENT"),
 };
 
 const POSTGRES: Dialect = Dialect {

@@ -1,7 +1,6 @@
 //! The vendor's portal: tickets, subscriptions, renewal and billing.
 
 #![forbid(unsafe_code)]
-#![allow(dead_code, unused_imports)]
 
 mod api;
 mod cli;

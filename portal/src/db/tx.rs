@@ -10,7 +10,7 @@ use license::product::WallTime;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use sqlx::any::AnyRow;
-use sqlx::{AnyConnection, AssertSqlSafe, Column, Row};
+use sqlx::{AssertSqlSafe, Column, Row};
 
 use super::Transaction;
 use crate::domain::{Actor, Day};
@@ -41,10 +41,6 @@ impl Tx {
 
     pub(crate) async fn commit(self) -> Result<()> {
         Ok(self.transaction.commit().await?)
-    }
-
-    pub(crate) fn conn(&mut self) -> &mut AnyConnection {
-        &mut self.transaction
     }
 
     /// `args` is an array with the values of `$1`, `$2` and so on. None may be null.
@@ -104,7 +100,7 @@ impl Tx {
                 json => query.bind(json.to_string()),
             };
         }
-        Ok(query.fetch_all(self.conn()).await?)
+        Ok(query.fetch_all(&mut *self.transaction).await?)
     }
 }
 

@@ -131,6 +131,7 @@ def test_no_route_reveals_or_changes_another_customers_data(api):
         "TicketInput": {"product_id": product["id"]} | theirs,
         "TermsInput": {"terms": {"seats": 1}},
         "ActivationInput": {"request": ""},
+        "ActivationInput": {"request": ""},
     }
     rights = {f"may_{it}": [product["product_group_id"]] for it in ("create", "cancel", "revoke")}
     own = {"customer_id": api.customer()["id"]}
@@ -145,16 +146,13 @@ def test_no_route_reveals_or_changes_another_customers_data(api):
         if (method, path) == ("post", "customers"):
             continue
         for caller in callers:
-            target = path.format_map(Ids(id=row["id"] if row else 1, user_id=user["id"]))
+            target = path.format(
+                id=row["id"] if row else 1, user_id=user["id"], report="subscriptions"
+            )
             reply = caller.request(method, target, json=body)
             assert victim["name"] not in reply.text and ticket["code"] not in reply.text, target
             assert not (row and "{id}" in path and reply.ok), (method, target)
     assert api.get("audit-log") == before
-
-
-class Ids(dict):
-    def __missing__(self, name):
-        return "renewals" if name in ("kind", "report") else 1
 
 
 def operations(api):
@@ -199,7 +197,7 @@ def test_managing_users_gains_no_rights(api):
 def test_every_route_needs_a_key_with_its_scope(api):
     without = {it: api.acting_as({"id": 1}, list(set(SCOPES) - {it})) for it in SCOPES}
     for method, path, operation in operations(api):
-        path = path.format_map(Ids())
+        path = path.format(id=1, user_id=1, report="usage")
         Api(api.portal, "wrong").call(method, path, 401)
         (scope,) = operation["security"][0]["key"]
         assert scope in without[scope].call(method, path, 403, json={})["message"]
