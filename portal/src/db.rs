@@ -38,7 +38,7 @@ const SQLITE: Dialect = Dialect {
 
 const POSTGRES: Dialect = Dialect {
     // A generic plan would scan all tickets for a rare status or a small customer.
-    on_connect: "SET synchronous_commit = on; SET plan_cache_mode = force_custom_plan; \
+    on_connect: "SET synchronous_commit = on; SET plan_cache_mode = force_custom_plan; SET jit = off; \
                  SET lock_timeout = '30s'; SET idle_in_transaction_session_timeout = '60s'",
     begin_read: "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY",
     // A stricter level would take its snapshot before the lock is granted.

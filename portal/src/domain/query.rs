@@ -71,7 +71,8 @@ impl Select {
     pub(super) fn search(self, expression: &str, filter: &Filter) -> Self {
         let escape = |text: &str| text.replace('!', "!!").replace('%', "!%").replace('_', "!_");
         let pattern = filter.search_text().map(|text| format!("%{}%", escape(text)));
-        self.and(&format!("LOWER({expression}) LIKE LOWER(?) ESCAPE '!'"), pattern)
+        // PostgreSQL expects a bare LIKE to match almost nothing, and would read every row.
+        self.and(&format!("COALESCE(LOWER({expression}) LIKE LOWER(?) ESCAPE '!', FALSE)"), pattern)
     }
 
     pub(super) async fn get<T: DeserializeOwned>(

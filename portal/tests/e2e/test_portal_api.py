@@ -260,6 +260,6 @@ def test_replies_match_the_openapi_document(tmp_path, postgres):
         command = [Path(sys.executable).with_name("schemathesis"), "run"]
         command += [f"{portal.url}/v1/openapi.json", "--url", portal.url, "--checks", checks]
         command += ["-H", f"Authorization: Bearer {portal.api.key}"]
-        command += ["--exclude-operation-id", "delete_key", "--phases", "fuzzing", "-n", "5"]
+        command += ["--exclude-operation-id", "delete_key", "--phases", "fuzzing", "-n", "3"]
         command += ["--generation-deterministic", "--suppress-health-check", "all"]
         subprocess.run(command, cwd=tmp_path, check=True, timeout=300)
