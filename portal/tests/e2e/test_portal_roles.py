@@ -46,7 +46,7 @@ def addresses(route, other):
     """The route with the other customer's ids, and with filters that would select its records."""
     kind = route.removeprefix("/v1").split("/")[1]
     ids = {"id": other.get(kind, {}).get("id"), "user_id": other["users"]["id"]}
-    paths = {route.format(**ids, kind=report) for report in REPORTS}
+    paths = {route.format(**ids, kind=report, report=report) for report in REPORTS}
     customer, product = other["customers"]["id"], other["products"]["id"]
     queries = [
         "",
