@@ -76,7 +76,8 @@ def flash(tmp_path):
 def check_preset(cluster, flash, preset, page_size, *options, env):
     line = Line(cluster, preset, 1)
     flags = ("--id-address", hex(ID_ADDRESS), "--page-size", page_size, "--preset", preset)
-    assert provision(line, *flags, "--", *options, env=cluster.env | env)["id"] == ID
+    flags += ("--timeout", "5m", "--", *options)
+    assert provision(line, *flags, env=cluster.env | env, timeout=900)["id"] == ID
     expected = b"\x5a" * 0xFE000 + line.license(ID, "--page-size", page_size)
     assert flash.read_bytes() == expected.ljust(FLASH_BYTES, b"\x5a")
 
