@@ -40,11 +40,14 @@ pub struct Checked {
     /// node starts without it, and is not let into a cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_enrolled: Option<PathBuf>,
+    /// Problems that do not stop a node from serving.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Checked {
     pub fn of(config: &Path) -> Self {
-        Self { config: config.to_owned(), valid: true, not_enrolled: None }
+        Self { config: config.to_owned(), valid: true, not_enrolled: None, warnings: Vec::new() }
     }
 
     /// The same of a node whose container's certificate belongs at `certificate`.
@@ -55,6 +58,10 @@ impl Checked {
 
     pub fn show(&self, page: &mut Page) {
         page.line(format_args!("{} is valid", self.config.display()));
+        for warning in &self.warnings {
+            let line = page.tone(Tone::Warning, &format!("Warning: {warning}"));
+            page.line(line);
+        }
         if let Some(certificate) = &self.not_enrolled {
             let line = format!(
                 "The node is not enrolled: there is no container certificate at {}. It can \

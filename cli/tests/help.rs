@@ -61,6 +61,7 @@ fn typed(line: &str) -> Option<Vec<String>> {
     // Comments, two spaces and more behind the command; pipes and redirections.
     let line = line.split("   ").next()?;
     let line = line.split(" | ").next()?.split(" > ").next()?.split(" && ").next()?;
+    let line = line.split(" < ").next()?;
     let start = if line.starts_with("trine ") { 0 } else { line.find(" trine ")? + 1 };
     let mut words = Vec::new();
     let mut quote = None;

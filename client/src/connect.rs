@@ -65,10 +65,14 @@ impl Tls {
         self.files.iter().for_each(Files::refresh);
         let tcp = self.resolver.connect(endpoint.host(), endpoint.port()).await?;
         let tls = self.config.connect(self.name.clone(), tcp).await?;
+        let chain = tls.get_ref().1.peer_certificates();
+        let is_foreign = |files: &Files| !files.is_under_cluster_ca(chain.unwrap_or_default());
         if let Some(node) = node
-            && pki::peer_of(tls.get_ref().1.peer_certificates()) != Ok(node)
+            && (pki::peer_of(chain) != Ok(node) || self.files.as_ref().is_some_and(is_foreign))
         {
-            let problem = format!("the certificate at {endpoint} is not node-{node}'s");
+            let problem = format!(
+                "the certificate at {endpoint} is not node-{node}'s from the CA that issued yours"
+            );
             return Err(io::Error::other(rustls::Error::General(problem)));
         }
         Ok(Box::new(tls))

@@ -63,6 +63,13 @@ impl Files {
         Ok(Self { ca, pair, trust, shown, seen: Mutex::new(contents) })
     }
 
+    /// Whether a trusted CA signed `chain`, not counting those above our own issuer, which
+    /// also sign for other clusters.
+    pub(crate) fn is_under_cluster_ca(&self, chain: &[pki::CertificateDer<'_>]) -> bool {
+        let above: Vec<Ca> = self.shown.iter().flat_map(Shown::issuers).skip(1).collect();
+        self.trust.cas().iter().any(|ca| !above.contains(ca) && ca.signed(chain))
+    }
+
     /// Reads them again. Files that do not hold, as when they are half replaced,
     /// change nothing.
     pub(crate) fn refresh(&self) {

@@ -66,8 +66,10 @@ impl Node {
             // The container may not exist yet, or be readable only by the service's user.
             let container = node::host::look(&config).ok().and_then(|seal| seal.container);
             let container = container.map(|(sealed, _)| sealed.identity().clone());
-            config.check_later_use(&files, container.as_ref(), now).map_err(Failure::usage)?;
-            let checked = Checked::of_node(&server.config, &config.tls.container);
+            let warnings =
+                config.check_later_use(&files, container.as_ref(), now).map_err(Failure::usage)?;
+            let mut checked = Checked::of_node(&server.config, &config.tls.container);
+            checked.warnings = warnings.iter().map(ToString::to_string).collect();
             call.console.result(&checked, |page| checked.show(page))?;
             return Ok(Exit::Done);
         }

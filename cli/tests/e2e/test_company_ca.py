@@ -3,7 +3,9 @@
 import json
 import os
 import shutil
+import signal
 import subprocess
+import time
 from contextlib import ExitStack
 
 import pytest
@@ -288,7 +290,8 @@ def test_only_an_enroller_of_the_cluster_ca_certifies_a_container(site, company)
     assert "another CA" in site.run("cluster", "enroll", code=3)
     site.run("pki", "enroll", "node-1.enroll")
     shutil.copy(site.pki / "node-1.container.pem", stored)
-    assert "another CA" in site.check(1, code=2)
+    # A warning, because every node is in this state during a CA rotation.
+    assert "another CA" in site.check(1)["warnings"][0]
 
     site.certify("enroller")
     site.stop(1)
@@ -360,3 +363,41 @@ def test_the_built_in_commands_issue_under_an_intermediate_with_its_key(site, co
     site.run("pki", "enroll", "node-1.enroll")
     shutil.copy(site.pki / "node-1.container.pem", site.home / "data-1/container.pem")
     assert "not_enrolled" not in site.check(1)
+
+
+def test_a_node_of_a_sibling_ca_is_not_enrolled(site, company):
+    site.certify("node", 1, ca=company.sibling, after=company.sibling.pem)
+    site.certify("operator", "ana")
+    site.certify("enroller")
+    site.configure(1)
+    config = site.home / "1.toml"
+    config.write_text(config.read_text().replace("pki/ca.pem", str(company.root.file)))
+    site.start(1)
+    refusal = site.run("cluster", "enroll", "--host", site.host(1), code=None)
+    assert not (site.home / "data-1/container.pem").exists()
+    assert "the CA that issued yours" in refusal
+
+
+def test_a_missing_peer_name_stops_a_reload_but_not_a_start(site, company):
+    site.certify("node", 1)
+    site.configure(1)
+    site.start(1)
+    extensions, log = site.pki / "node-1.ext", site.home / "1.log"
+    extensions.write_text(extensions.read_text().replace("= node-1\n", "= other\n"))
+    company.issuing.sign(site.pki / "node-1")
+    site.nodes[1].send_signal(signal.SIGHUP)
+    eventually(lambda: "were rejected" in log.read_text())
+    site.stop(1)
+    site.start(1)
+    assert "alternative name `node-1`" in log.read_text()
+
+
+def test_an_expired_copy_of_the_intermediate_in_the_ca_file_does_no_harm(site, company):
+    issuing = Ca(site.home, "renewed", company.root)
+    company.root.sign(site.home / "renewed", "-days", 0)
+    time.sleep(1.1)
+    (site.pki / "ca.pem").write_text(company.root.pem + issuing.file.read_text())
+    site.certify("node", 1, ca=issuing, after=issuing.pem)
+    site.configure(1)
+    site.check(1)
+    site.start(1)

@@ -176,6 +176,17 @@ def test_installing_again_keeps_the_container_and_local_edits(site):
     assert config.with_name("node.toml.old-1").read_text() == edited
 
 
+def test_a_bundle_from_a_new_ca_installs_on_an_enrolled_node(site):
+    site.plan()
+    first, state = site.install("node-1"), site.home / "node-1/var/lib/trine"
+    site.run("pki", "enroll", state / "node-1.enroll", "--dir", "cluster/pki")
+    shutil.copy(site.dir / "pki/node-1.container.pem", state / "node/container.pem")
+    shutil.rmtree(site.dir / "pki")
+    site.run("pki", "init", "--dir", "cluster/pki")
+    site.plan()
+    assert site.install("node-1")["fingerprint"] == first["fingerprint"]
+
+
 def test_from_a_plan_to_a_seat_without_a_substituted_container(site, vendor):
     site.plan()
     expected = ",".join(site.install(node)["fingerprint"] for node in NODES)

@@ -63,7 +63,7 @@ impl Ca {
     }
 
     /// Whether it signed this chain, at any time.
-    pub(crate) fn signed(&self, chain: &[CertificateDer<'_>]) -> bool {
+    pub fn signed(&self, chain: &[CertificateDer<'_>]) -> bool {
         let Some((own, intermediates)) = chain.split_first() else { return false };
         let first_second = chain.iter().chain([&self.der]).filter_map(dates).map(|(from, _)| from);
         let Some(then) = first_second.max() else { return false };
@@ -236,7 +236,9 @@ impl Credentials {
     /// both are within their dates, and it may be used for what its role does
     /// (a node's as server under the name `trine`, everyone's as client).
     pub fn check(&self, now: UnixTime) -> Result<(), CredentialError> {
-        self.check_by(&self.cas()[..1], now)
+        // The CA file may hold an expired copy of an intermediate that has been renewed.
+        let by_any = |error| self.check_by(self.issuers(), now).map_err(|_| error);
+        self.check_by(&self.cas()[..1], now).or_else(by_any)
     }
 
     /// The same, where others believe these CAs and not the one it came with.
@@ -248,7 +250,7 @@ impl Credentials {
     /// Checks that a node's certificate has the name `node-N`, under which its peers dial it.
     pub fn check_peer_name(&self) -> Result<(), CredentialError> {
         let name = self.identity.node_id().map(tls::node_server_name);
-        self.chain.verify(&self.cas()[..1], name.as_slice(), self.first_moment()?)
+        self.chain.verify(self.issuers(), name.as_slice(), self.first_moment()?)
     }
 
     /// Checks what Trine's TLS ignores, but other TLS libraries or a license request do not.

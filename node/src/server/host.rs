@@ -143,6 +143,9 @@ pub async fn run_with_extras(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), HostError> {
     let Checked { client: clients, peer: peers, vendor_roots } = check(&config, &*machine.clock)?;
+    if let Err(error) = peers.check_peer_name() {
+        tracing::error!(%error, "the other nodes cannot connect to this one");
+    }
     let setup = setup(&config, clients.ca(), vendor_roots);
     let accounts = account_verifier(&config, &extras, machine.clock.clone())?;
     // The lock on the directory comes first: a second process changes nothing.

@@ -3,10 +3,12 @@
 
 use std::path::Path;
 
+use enrollment::NotVouched;
 use license::container::ContainerIdentity;
 use license::product::WallTime;
 use license::trust::VendorRoot;
 use nix::unistd::{AccessFlags, access};
+use pki::ContainerRefusal::{Expired, OtherCa};
 use pki::{Ca, CredentialError, Credentials, Pem};
 
 use super::{Config, ConfigError, FILE_BYTES_MAX, Pair};
@@ -154,9 +156,6 @@ impl Config {
             );
             return Err(self.wrong(cert_key, shown(&pair.cert), rule));
         }
-        if **pair == self.tls.peer {
-            credentials.check_peer_name().map_err(because)?;
-        }
         Ok(credentials)
     }
 
@@ -200,30 +199,46 @@ impl Config {
     /// Checks what does not stop a start, but would fail later: with other TLS libraries, in
     /// forming the cluster or in a license request. `container` is this node's, if known.
     ///
+    /// Returns as warnings what an enrolled node can serve with, as it does during a CA rotation.
+    ///
     /// # Errors
-    /// The first problem, with its remedy.
+    /// The first other problem, with its remedy.
     pub fn check_later_use(
         &self,
         checked: &Checked,
         container: Option<&ContainerIdentity>,
         now: WallTime,
-    ) -> Result<(), ConfigError> {
+    ) -> Result<Vec<ConfigError>, ConfigError> {
         let Checked { client, peer, .. } = checked;
-        client.check_portable().map_err(|error| {
-            self.wrong("tls.cert", shown(&self.tls.client.cert), error.to_string())
-        })?;
+        let peer_key = if self.tls.peer == self.tls.client { "tls.cert" } else { "tls.peer.cert" };
+        let wrong_peer = |rule: String| self.wrong(peer_key, shown(&self.tls.peer.cert), rule);
+        peer.check_peer_name().map_err(|error| wrong_peer(error.to_string()))?;
+        self.check_enrollment(container.map(|own| own.serial().to_string()).as_deref())?;
+
+        let mut warnings = Vec::new();
+        if let Err(error) = client.check_portable() {
+            warnings.push(self.wrong("tls.cert", shown(&self.tls.client.cert), error.to_string()));
+        }
         if !peer.issuers().contains(client.ca()) {
             let rule = "it is from another CA than tls.cert; have one CA sign both";
-            return Err(self.wrong("tls.peer.cert", shown(&self.tls.peer.cert), rule));
+            warnings.push(wrong_peer(rule.to_owned()));
         }
-        self.check_enrollment(container.map(|own| own.serial().to_string()).as_deref())?;
         let chain = self.container_chain()?;
-        let Some(container) = container.filter(|_| !chain.is_empty()) else { return Ok(()) };
+        if chain.is_empty() {
+            return warnings.into_iter().next().map_or(Ok(Vec::new()), Err);
+        }
         let cas = client.cluster_cas();
         let counts = |digest: &[u8; 32]| cas.iter().any(|ca| ca.digest() == *digest);
-        enrollment::check_chain(self.id, container, &chain, counts, now)
-            .map(drop)
-            .map_err(|why| self.wrong("tls.container", shown(&self.tls.container), why.to_string()))
+        if let Some(container) = container
+            && let Err(why) = enrollment::check_chain(self.id, container, &chain, counts, now)
+        {
+            let problem = self.wrong("tls.container", shown(&self.tls.container), why.to_string());
+            if !matches!(why, NotVouched::Container { why: OtherCa { .. } | Expired { .. }, .. }) {
+                return Err(problem);
+            }
+            warnings.push(problem);
+        }
+        Ok(warnings)
     }
 
     /// A node that is not enrolled runs, and is enrolled later; what is there

@@ -106,6 +106,9 @@ impl Reload {
                 return self.refuse(wrong.iter().map(ToString::to_string).collect());
             }
         };
+        if let Err(error) = peer.check_peer_name() {
+            return self.refuse(vec![error.to_string()]);
+        }
         let believed = trust.cas();
         let wrong: Vec<String> = [&client, &peer]
             .into_iter()
