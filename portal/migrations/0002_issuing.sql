@@ -21,6 +21,8 @@ CREATE TABLE revisions (
     firm_key_id BIGINT REFERENCES firm_keys,
     request TEXT,
     package TEXT,
+    -- The serial and time of issue of a revision that the site has and a restored portal lacks.
+    lost_json TEXT,
     receipt TEXT,
     confirmed_at TEXT
 );
@@ -45,6 +47,7 @@ CREATE TABLE reports (
     number BIGINT,
     devices BIGINT NOT NULL DEFAULT 0,
     development_devices BIGINT NOT NULL DEFAULT 0,
+    held BIGINT NOT NULL DEFAULT 0,
     leases BIGINT NOT NULL DEFAULT 0,
     peak_seats BIGINT NOT NULL DEFAULT 0,
     seat_seconds BIGINT NOT NULL DEFAULT 0,

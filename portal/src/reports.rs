@@ -160,7 +160,9 @@ impl Tx {
     /// Also lists counted licenses that have no report in the period.
     async fn royalties(&mut self, selection: &Selection) -> Result<Table> {
         let select = format!(
-            "SELECT {NAMES}, t.id AS ticket_id, p.royalty, p.currency, MAX(r.to_ms) AS until_ms{} \
+            "SELECT {NAMES}, t.id AS ticket_id, p.royalty, p.currency, MAX(r.to_ms) AS until_ms{}, \
+             (SELECT held FROM reports h WHERE h.ticket_id = t.id AND h.number IS NOT NULL \
+             AND h.to_ms <= $2 ORDER BY h.to_ms DESC LIMIT 1) AS held_by_stations \
              FROM {TICKETS} LEFT JOIN reports r ON r.ticket_id = t.id \
              AND r.to_ms > $1 AND r.to_ms <= $2 AND (r.number IS NOT NULL OR {})",
             sums("devices development_devices units"),
@@ -191,7 +193,7 @@ impl Tx {
             notes.push(format!("Total in minor units of {currency}: {total}"));
         }
         let columns = "customer customer_reference item ticket_id devices development_devices \
-                       units royalty amount currency reported_until";
+                       held_by_stations units royalty amount currency reported_until";
         Ok(Table { notes, ..Table::new(columns, rows) })
     }
 

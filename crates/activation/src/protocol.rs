@@ -78,7 +78,7 @@ pub struct Offer {
     pub confirmed: u64,
     /// Where the product's next usage report starts.
     pub usage_from_ms: WallTime,
-    /// The number of the portal's latest production report, or 0.
+    /// The number of the portal's latest production report with no gap before it, or 0.
     pub production_reports: u32,
     /// The end of that report.
     pub production_until_ms: Option<WallTime>,

@@ -26,6 +26,9 @@ pub(super) struct Revision {
     pub line: LogLine,
     pub package: Option<File>,
     pub confirmed_at: Option<String>,
+    /// The serial and time of issue of a revision that was lost in a restore of the portal.
+    /// The site keeps it until the ticket changes.
+    pub lost: Option<(u64, i64)>,
     revoked: bool,
     firm_key_id: Option<i64>,
     request: Option<File>,
@@ -73,8 +76,15 @@ impl Tx {
             return Err(Error::field("request", "A container has another container's serial."));
         }
         let (containers, key) = (directory::containers(request), self.firm_key().await?);
-        let ((sold, model), revoked) = (ticket.sold()?, ticket.status == Status::Revoked);
+        let (sold, model) = ticket.sold()?;
+        // An expired update would not take effect, so only a revocation ends a longer revision.
+        let has_ended = sold.expiration_ms.is_some_and(|end| end <= self.now);
+        let revoked =
+            ticket.status == Status::Revoked || (has_ended && needs_revocation(&history, self.now));
+        let (lost_serial, lost_issued_ms) =
+            last.and_then(|last| last.lost).unwrap_or((0, i64::MAX));
         if let Some(last @ Revision { package: Some(package), line, .. }) = last
+            && line.entry.issued_ms < lost_issued_ms
             && last.is_for(&containers)
             && (last.firm_key_id, last.revoked) == (Some(key.id), revoked)
             && (revoked
@@ -83,12 +93,8 @@ impl Tx {
         {
             return Ok(Activated { license: package.clone() });
         }
-        // A revocation grants nothing, so any containers may have it.
-        let gone = if revoked {
-            Vec::new()
-        } else {
-            check_exchange(&history, &containers, containers_gone)?
-        };
+        // Also for a revocation, or a copy of the cluster could sign its receipt.
+        let gone = check_exchange(&history, &containers, containers_gone)?;
         let vendor = self.signer.open(&key).await?;
         let license = match last {
             Some(last) => LicenseId::parse(&last.line.entry.license).map_err(Error::internal)?,
@@ -98,7 +104,7 @@ impl Tx {
                 (TMR_BASE + ticket.id).try_into().map_err(Error::internal)?,
             ),
         };
-        let serial = last.map_or(1, |last| last.line.entry.serial + 1);
+        let serial = last.map_or(1, |last| last.line.entry.serial.max(lost_serial) + 1);
         let sale = Sale { license, serial, product: &ticket.product, sold: &sold, model: &model };
         let mut terms = sale.terms(request, self.now).map_err(Error::internal)?;
         if revoked {
@@ -145,6 +151,15 @@ impl Portal {
         });
         Ok(Table::new("serial license seats expires issued confirmed revoked", rows))
     }
+}
+
+/// Whether the site may have a revision that still serves, or was already sent a revocation.
+fn needs_revocation(history: &[Revision], now: WallTime) -> bool {
+    let confirmed = history.iter().rposition(|it| it.confirmed_at.is_some()).unwrap_or(0);
+    history[confirmed..].iter().any(|it| {
+        let end = it.line.entry.sold.as_ref().and_then(|sold| sold.expiration_ms);
+        it.revoked || end.is_none_or(|end| end > now)
+    })
 }
 
 /// Applies the rule against clones, and returns the containers to record as destroyed.

@@ -1,6 +1,8 @@
 //! The routes that `trine license activate` and `sync` call. They need no login: a ticket's
 //! code, a cluster's identifiers or a signature authorizes each.
 
+use std::collections::BTreeMap;
+
 use axum::body::Body;
 use axum::extract::State;
 use axum::routing::{get, post};
@@ -63,12 +65,22 @@ async fn sync(State(portal): State<Portal>, client: Client, body: Body) -> Resul
     let containers = request.as_ref().map_or(containers, vendor::directory::containers);
     let (site, mut licenses) = (actor(client), Vec::new());
     let tickets = portal.read(&site).await?.tickets_on(&cluster).await?;
-    for ticket in tickets {
+    // Usage covers a product, even if its tickets on this cluster have different customers.
+    let mut reported = BTreeMap::<String, Option<WallTime>>::new();
+    for id in tickets {
         let mut tx = portal.write(&site).await?;
-        licenses.extend(tx.offer(ticket, &containers, request.as_ref()).await?);
+        let Some(offer) = tx.offer(id, &containers, request.as_ref()).await? else { continue };
+        let ticket = tx.ticket(id).await?;
+        let until = reported.entry(ticket.product_name()).or_default();
+        *until = tx.usage_reported(&ticket).await?.max(*until);
         tx.commit().await?;
+        licenses.push((ticket.product_name(), offer));
     }
-    Ok(Json(Offers { licenses }))
+    let licenses = licenses.into_iter().map(|(product, offer)| Offer {
+        usage_from_ms: reported[&product].unwrap_or(offer.usage_from_ms),
+        ..offer
+    });
+    Ok(Json(Offers { licenses: licenses.collect() }))
 }
 
 impl Tx {
@@ -113,7 +125,7 @@ impl Tx {
             package,
             problem,
             confirmed: confirmed.map_or(0, |it| it.line.entry.serial),
-            usage_from_ms: self.usage_reported(&ticket).await?.unwrap_or(activated.start()),
+            usage_from_ms: activated.start(),
             production_reports,
             production_until_ms,
         }))

@@ -111,7 +111,17 @@ impl Tx {
         let signed = (serial, receipt.terms.issued.0);
         let position =
             history.iter().position(|it| (it.line.entry.serial, it.line.entry.issued_ms) == signed);
-        let position = position.ok_or_else(|| not_imported(receipt))?;
+        let Some(position) = position else {
+            // Unless the license was imported, the portal signed this revision and lost it.
+            let last = history.last().filter(|_| history[0].package.is_some());
+            let last = last.ok_or_else(|| not_imported(receipt))?;
+            let is_new = serial >= last.line.entry.serial && last.lost < Some(signed);
+            if is_new {
+                self.update("revisions", last.id, json!({"lost": signed})).await?;
+                self.audit("ticket.unknown_revision", ticket, json!({"serial": serial})).await?;
+            }
+            return Ok(is_new);
+        };
         if history[position].confirmed_at.is_some() {
             return Ok(false);
         }
@@ -152,15 +162,21 @@ impl Tx {
 
     /// Any license of a product may sign its usage, but units belong to one that sells units.
     async fn billed_ticket(&mut self, signer: &Ticket, statement: &Statement) -> Result<i64> {
+        let mut best = None;
         if matches!(&statement.body, Body::Usage(usage) if usage.units > 0) {
             for id in self.tickets_on(signer.cluster.as_deref().unwrap_or_default()).await? {
                 let other = self.ticket(id).await?;
                 if other.terms.units.is_some() && usage_series(&other) == usage_series(signer) {
-                    return Ok(id);
+                    let revoked = other.revoked_on.map(|day| day.plus(1).start());
+                    let ends = [revoked, other.sold()?.0.expiration_ms];
+                    let was_valid = ends.into_iter().flatten().all(|end| end > statement.from);
+                    let sql = "SELECT royalty FROM products WHERE id = $1";
+                    let royalty = self.number(sql, json!([other.product_id])).await?;
+                    best = best.max(Some((was_valid, royalty > Some(0), id)));
                 }
             }
         }
-        Ok(signer.id)
+        Ok(best.map_or(signer.id, |(_, _, id)| id))
     }
 
     /// Checks the series of which `sample` is a part, and returns the findings that are new.
@@ -199,7 +215,7 @@ impl Tx {
         Ok(self.number(sql, json!([usage_series(ticket)])).await?.map(WallTime))
     }
 
-    /// The number and end of the latest production report.
+    /// The number and end of the latest production report that has no gap before it.
     pub(super) async fn production_reported(
         &mut self,
         ticket: &Ticket,
@@ -209,9 +225,15 @@ impl Tx {
             number: u32,
             to_ms: WallTime,
         }
-        let sql = "SELECT number, to_ms FROM reports WHERE series = $1 ORDER BY to_ms DESC LIMIT 1";
-        let last: Option<Row> = self.first(sql, json!([production_series(ticket)])).await?;
-        Ok(last.map_or((0, None), |last| (last.number, Some(last.to_ms))))
+        let sql = "SELECT number, to_ms FROM reports WHERE series = $1 ORDER BY to_ms, number";
+        let mut last = (0, None);
+        for row in self.all::<Row>(sql, json!([production_series(ticket)])).await? {
+            // After a restore of the cluster, the numbers start again from the backup's.
+            if row.number <= last.0 + 1 {
+                last = (row.number, Some(row.to_ms));
+            }
+        }
+        Ok(last)
     }
 }
 
@@ -239,6 +261,7 @@ fn figures(statement: &Statement) -> Result<Value> {
         ],
         Body::Devices(devices) => vec![
             ("number", devices.number.into()),
+            ("held", devices.closing.held.into()),
             ("devices", devices.invoiced().into()),
             ("development_devices", (devices.issued() - devices.invoiced()).into()),
         ],

@@ -26,10 +26,6 @@ impl Table {
         json!({"rows": Value::from_iter(self.objects()), "notes": self.notes})
     }
 
-    pub(crate) fn text_rows(&self) -> Vec<Vec<String>> {
-        self.rows.iter().map(|row| row.iter().map(text).collect()).collect()
-    }
-
     /// Text that a spreadsheet would run as a formula is escaped.
     pub(crate) fn csv(&self) -> String {
         const IN_MEMORY: &str = "rows of equal length are written to memory";

@@ -129,6 +129,27 @@ def test_two_tickets_pool_their_seats_and_a_revocation_ends_one(site, cluster):
     cluster.run(*proven, code=3)
 
 
+def test_an_end_that_passed_between_syncs_takes_effect(site):
+    ticket = site.sell()
+    site.portal.sql(f"""UPDATE tickets SET terms_json = '{{"seats": 5, "expiration": "{day(-1)}"}}'
+        WHERE id = {ticket["id"]}""")
+    assert [site.sync(ticket)["serial"] for _ in "ab"] == [2, 2]
+    assert not site.shown(ticket)["serving"]
+    site.change(ticket, expiration=day(9))
+    assert site.sync(ticket)["status"] == "updated"
+
+
+def test_a_restored_portal_signs_above_the_installed_serial(site):
+    ticket = site.sell()
+    site.change(ticket, seats=6)
+    site.sync(ticket)
+    site.portal.sql(f"DELETE FROM revisions WHERE ticket_id = {ticket['id']} AND serial = 2")
+    site.api.post(f"tickets/{ticket['id']}/revoke")
+    assert site.run("sync", code=3)["reason"] == "PORTAL_BEHIND"
+    assert site.sync(ticket)["serial"] == 3
+    assert not site.shown(ticket)["serving"]
+
+
 def test_racing_clusters_get_one_license(site, foreign_request):
     ticket, both = site.api.ticket(), [encoded(site.request), foreign_request]
     with ThreadPoolExecutor(8) as pool:
@@ -201,6 +222,7 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
     api.post(f"tickets/{quota['id']}/refill", devices=5)
     assert site.sync(quota)["status"] == "updated"
     site.write("device", "issue", sensor["name"], "--id", "a2")
+    cluster.run("device", "station", "draw", sensor["name"], "--count", 2, "--station", unique("s"))
     cluster.run("units", "consume", metered["product"], 7)
     cluster.run("acquire", metered["product"], "--count", 3)
 
@@ -218,6 +240,9 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
     assert billed() == [(2, 0, 300), (0, 1, 0), (0, 0, 1050)]
     assert set(billed(to=day(-2))) == {(0, 0, 0)}
 
+    rows = api.get("reports/royalties", item=sensor["item"])["rows"]
+    assert [it["held_by_stations"] for it in rows] == [2, 0]
+
     (usage,) = api.get("reports/usage", item=metered["item"])["rows"]
     assert (usage["leases"], usage["peak_seats"], usage["units"]) == (1, 3, 7)
     wanted = {"from": day(-1) + "T00:00:00", "productCode": metered["product_code"]}
@@ -232,6 +257,18 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
     assert [it["amount"] for it in own.get("reports/royalties")["rows"]] == [None] * 3
     for report in ("renewals", "subscriptions", "royalties", "usage"):
         assert other.get(f"reports/{report}") == {"rows": [], "notes": []}
+
+    # A free item does not take over the units, and another customer's ticket repeats none.
+    free = api.product(name=metered["product"])
+    trial = site.sell(free, customer, terms={"units": 1})
+    cluster.run("units", "consume", metered["product"], 2)
+    site.run("sync", "--send-reports", "usage", "--until-now")
+    assert billed()[2:] == [(0, 0, 1350), (0, 0, None)]
+    site.sell(free)
+    for ticket in (metered, trial):
+        cluster.run("license", "remove", ticket["license"], "--yes")
+    site.run("sync", "--send-reports", "usage", "--until-now")
+    assert sum(it["units"] for it in api.get("reports/usage", item=free["name"])["rows"]) == 9
 
 
 def test_an_offline_site_exchanges_files(site, cluster):
@@ -292,6 +329,9 @@ def test_imported_licenses_get_updates_within_the_rule_against_clones(site):
     )
     owner = site.api.user("customer-admin", customer_id=ticket["customer_id"])
     site.api.acting_as(owner).post(path, 403, **gone)
+    for status in ("revoked", "active"):
+        site.portal.sql(f"UPDATE tickets SET status = '{status}' WHERE id = {ticket['id']}")
+        site.api.post(path, 409, request=gone["request"])
     site.api.post(path, **gone)
     before = site.shown(ticket)
     assert site.sync(ticket)["serial"] == 3

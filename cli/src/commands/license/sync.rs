@@ -154,14 +154,27 @@ impl Round<'_> {
     ) -> Result<(), Failure> {
         if let Some(File(file)) = &offer.package {
             let package = self.verify(file, &own.license)?;
-            self.install(own, &package, synced).await?;
+            let (terms, newest) =
+                (package.claimed_terms(), own.pending.or(own.current).unwrap_or_default());
+            let differs = (newest.seats, newest.expiration_ms.map(WallTime))
+                != (u64::from(terms.seats), terms.expiration);
+            let is_behind =
+                terms.serial.0 < newest.serial || (terms.serial.0 == newest.serial && differs);
+            if !is_behind {
+                self.install(own, &package, synced).await?;
+            }
             self.require_root(&own.license).await?;
-            if offer.confirmed < synced.serial && package.claimed_terms().serial.0 == synced.serial
-            {
+            if offer.confirmed < synced.serial && terms.serial.0 <= synced.serial {
                 let receipt = receipt::sign(&self.connection, &own.product, &own.license).await?;
                 self.portal.upload(receipt).await?;
             }
-            self.send_reports(package.claimed_terms(), offer, synced).await?;
+            self.send_reports(terms, offer, synced).await?;
+            if is_behind {
+                let what =
+                    format!("the portal does not know the installed serial {}", newest.serial);
+                return Err(Failure::refused("PORTAL_BEHIND", what)
+                    .next("sync again; if this persists, ask the vendor to update the ticket"));
+            }
         }
         let Some(problem) = &offer.problem else { return Ok(()) };
         synced.status = "failed";
@@ -200,11 +213,6 @@ impl Round<'_> {
     ) -> Result<(), Failure> {
         let (connection, terms) = (&self.connection, package.claimed_terms());
         let (serial, newest) = (terms.serial.0, own.pending.map_or(synced.serial, |it| it.serial));
-        if serial < newest {
-            let what = format!("serial {newest} is installed, but the portal's latest is {serial}");
-            return Err(Failure::refused("PORTAL_BEHIND", what)
-                .next("ask the vendor to run `trine-portal import` again"));
-        }
         let mut status = if own.pending.is_some() { "pending" } else { "current" };
         let has_expired = terms.expiration.is_some_and(|end| end <= self.now);
         if serial > newest && (terms.is_revocation() || !has_expired) {
