@@ -24,8 +24,8 @@ class Line:
         self.issue(device, *flags)
         return (self.dir / "out").read_bytes()
 
-    def verify(self, file, device, *flags, **options):
-        flags = ("--id", device, "--vendor-root", self.cluster.vendor_root, *flags)
+    def verify(self, file, device, **options):
+        flags = ("--id", device, "--vendor-root", self.cluster.vendor_root)
         return self.run("device", "verify", file, *flags, **options)
 
     def counts(self):

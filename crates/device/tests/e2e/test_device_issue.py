@@ -51,7 +51,8 @@ def test_formats_agree_with_zlib_and_srecord(cluster):
         line.verify("file", "b2", code=3)
         (line.dir / "file").write_bytes(content[:99] + bytes([content[99] ^ 1]) + content[100:])
         line.verify("file", ID, code=3)
-    assert "not other" in line.verify("out", ID, "--product", "other", code=3)
+    flags = ("--id", ID, "--vendor-root", cluster.vendor_root, "--product", "other")
+    assert "not other" in line.run("device", "verify", "out", *flags, code=3)
 
 
 def test_a_list_is_checked_before_anything_is_counted(cluster):

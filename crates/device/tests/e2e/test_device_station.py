@@ -104,7 +104,7 @@ def test_a_copied_station_shows_as_excess(cluster):
     draw(line, 2)
     shutil.copytree(line.dir / "station", line.dir / "copy")
     line.issue("a1", *OFFLINE)
-    line.issue("a2", "--station", "copy", "--offline")
+    line.run("device", "issue", "copied", "--id", "a2", "-o", "a", "--station", "copy", "--offline")
     give_back(line)
     assert line.run("device", "station", "return", "--station", "copy")["draws"][0]["excess"] == 1
     assert line.counts() == (2, 0, 3)
