@@ -102,9 +102,13 @@ impl Tx {
     }
 
     fn select_products(&self) -> Select {
+        let prices = if self.actor.is_seller() { "royalty, currency," } else { "" };
         Select::new(
-            "SELECT t.*, g.name AS product_group FROM products t \
-             JOIN product_groups g ON g.id = t.product_group_id",
+            &format!(
+                "SELECT t.id, product_group_id, item, t.name, code, defaults_json, allowed_json, \
+                 {prices} archived_flag, g.name AS product_group FROM products t \
+                 JOIN product_groups g ON g.id = t.product_group_id"
+            ),
             &self.actor.vendor_or("g.id", &self.actor.user.product_groups()),
         )
     }

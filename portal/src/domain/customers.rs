@@ -94,6 +94,9 @@ impl Tx {
             let sql = "UPDATE tickets SET reseller_id = \
                        (SELECT reseller_id FROM customers WHERE id = $1) WHERE customer_id = $1";
             self.execute(sql, json!([id])).await?;
+            let sql = "UPDATE periods SET reseller_id = t.reseller_id FROM tickets t \
+                       WHERE t.id = ticket_id AND t.customer_id = $1 AND periods.starts_on >= $2";
+            self.execute(sql, json!([id, self.today()])).await?;
         }
         self.customer(id).await
     }

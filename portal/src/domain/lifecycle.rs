@@ -18,7 +18,7 @@ pub(crate) struct Period {
     pub ends_on: Day,
     /// Null for the first period.
     pub renewed_on: Option<Day>,
-    /// At the time of the sale or renewal.
+    /// The most that the ticket had in this period.
     pub seats: Option<u32>,
 }
 
@@ -56,6 +56,10 @@ impl Tx {
         self.audit("ticket.change", id, json!({"before": ticket.terms, "terms": terms})).await?;
         ticket.terms = terms;
         if ticket.ends_on.is_some() {
+            // A running period keeps its highest number of seats. NULL is unlimited.
+            let sql = "UPDATE periods SET seats = NULLIF($2, 0) WHERE ticket_id = $1 AND \
+                       (starts_on >= $3 OR (ends_on >= $3 AND ($2 = 0 OR seats < $2)))";
+            self.execute(sql, json!([id, ticket.terms.seats.unwrap_or(0), self.today()])).await?;
             return self.advance(ticket).await;
         }
         if ticket.terms.subscription.is_some() {

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -177,6 +178,28 @@ def test_rights_are_given_by_product_group(api):
     assert seller.post(f"tickets/{other['id']}/cancel")["status"] == "canceled"
     api.put(f"customers/{customer['id']}", name="Now direct")
     assert ids(seller.get("tickets")) == []
+
+
+def test_billing_periods_follow_changes_of_seats_and_reseller(api):
+    customer, reseller = api.customer(), api.post("resellers", name=unique("reseller"))
+    start = str(datetime.now(UTC).date() - timedelta(days=720))
+    ticket = api.ticket(customer=customer, starts_on=start, terms={"subscription": "anniversary"})
+    change(api, ticket, seats=100)
+    change(api, ticket, seats=20)
+    periods = api.get(f"tickets/{ticket['id']}/periods")["items"]
+    assert [it["seats"] for it in periods] == [20, 100, 5]
+    api.put(f"customers/{customer['id']}", name=customer["name"], reseller_id=reseller["id"])
+    rows = api.get("reports/renewals", customer=customer["name"])["rows"]
+    assert [it["reseller"] for it in rows] == [None, reseller["name"]]
+
+
+def test_a_customer_with_rights_sees_no_prices(api):
+    product = api.product(royalty=150, currency="eur")
+    assert (product["royalty"], product["currency"]) == (150, "EUR")
+    groups = [product["product_group_id"]]
+    user = api.user("customer-admin", customer_id=api.customer()["id"], may_cancel=groups)
+    seen = api.acting_as(user).get("products")["items"]
+    assert seen == [product | {"royalty": None, "currency": None}]
 
 
 def test_managing_users_gains_no_rights(api):
