@@ -4,6 +4,8 @@ import os
 import shutil
 import signal
 
+import requests
+
 from conftest import eventually
 
 
@@ -22,6 +24,13 @@ def verify(cluster, *args, code=9):
     root = ("--vendor-root", cluster.vendor_root)
     done = cluster.run("vendor", "verify-report", *root, *args, code=code)
     return done.stdout + done.stderr
+
+
+def is_running(node):
+    try:
+        return requests.get(f"http://{node['health']}/metrics", timeout=10).ok
+    except requests.RequestException:
+        return False
 
 
 def test_edits_gaps_and_truncation_are_detected(cluster):
@@ -48,7 +57,7 @@ def test_edits_gaps_and_truncation_are_detected(cluster):
     verify(cluster, "all.report", code=0)
     whole = (cluster.home / "all.report").read_bytes()
     edited = bytearray(whole)
-    edited[-69] ^= 1  # The number of devices that the station reported.
+    edited[-70] ^= 1  # The number of devices that the station reported.
     for changed, finding in [
         (edited, "signature does not match"),
         (whole[:-1], "damaged"),
@@ -58,10 +67,15 @@ def test_edits_gaps_and_truncation_are_detected(cluster):
         assert finding in verify(cluster, "changed.report")
 
 
-def test_development_devices_are_not_invoiced(cluster):
+def test_development_devices_are_not_invoiced_and_cannot_hide_another_quota(cluster):
     cluster.license("fan", "--devices", 3, "--development")
     issue(cluster, "fan", "1")
-    assert report(cluster, "fan", "fan.report") == [(3, 1, 0, 2)]
+    cluster.license("fan", "--devices", 7, "--tmr-id", 2)
+    assert report(cluster, "fan", "fan.report") == [(3, 1, 0, 2), (7, 0, 0, 7)]
+    verify(cluster, "fan.report", code=0)
+    whole = (cluster.home / "fan.report").read_bytes()
+    (cluster.home / "fan.report").write_bytes(whole[: whole.rindex(b"TRINEU")])
+    assert "missing quota:" in verify(cluster, "fan.report")
 
 
 def test_a_restore_keeps_backed_up_licenses_and_shows_in_the_reports(cluster):
@@ -78,9 +92,12 @@ def test_a_restore_keeps_backed_up_licenses_and_shows_in_the_reports(cluster):
         os.kill(cluster.pid(node["server"]), signal.SIGKILL)
         home = cluster.dir / node["server"]
         shutil.move(home / "data", home / "old-data")
+        (home / "data").mkdir(mode=0o700)
+        shutil.copy(home / "old-data/container", home / "data")
     restore = ("--host", ",".join(node["client"] for node in nodes), "cluster", "restore")
     restore += ("old.backup", "--identity", "backup.key", "--quiet", "1s")
-    eventually(lambda: cluster.run(*restore, code=None).returncode == 0)
+    eventually(lambda: all(is_running(node) for node in nodes))
+    cluster.run(*restore)
 
     assert issue(cluster, "valve", "1") == first
     assert report(cluster, "valve", "after.report") == [(10, 1, 1, 9)]

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 pub use self::devices::{DeviceCounts, Devices, DrawCounts};
-pub use self::series::{Finding, Issue, check_series};
+pub use self::series::{Finding, Issue, check_quotas, check_series};
 use crate::device::GroupSignature;
 use crate::key::{self, Bytes};
 use crate::package::{License, Package, PackageRefusal};

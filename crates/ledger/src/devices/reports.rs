@@ -1,6 +1,6 @@
 //! The chain of a quota's reports. Every node computes them; two sign one on request.
 
-use license::product::LicenseId;
+use license::product::{LicenseId, ProductName};
 use license::report::{Body, Devices, Statement};
 
 use crate::command::{DeviceRefusal, Refusal};
@@ -23,6 +23,17 @@ impl Ledger {
         Ok(statement)
     }
 
+    /// Naming them shows the vendor when the reports of a whole quota are withheld.
+    fn other_quotas(&self, license: LicenseId, product: &ProductName) -> Vec<LicenseId> {
+        let others = self.device_accounts().filter(|(id, account)| {
+            let last = self.state.tagged.device_reports.get(&(*id, account.reports));
+            let reported = last.and_then(Statement::devices).map(|it| it.closing);
+            (*id != license && id.firm == license.firm && account.product == *product)
+                && (self.terms(*id).is_some() || reported != Some(account.counts))
+        });
+        others.map(|(id, _)| id).collect()
+    }
+
     pub(super) fn end_period(&mut self, license: LicenseId, number: u32) -> Result<(), Refusal> {
         // A removed license cannot sign.
         self.terms(license).ok_or(Refusal::UnknownLicense { license })?;
@@ -40,6 +51,7 @@ impl Ledger {
             opening: previous.and_then(Statement::devices).map(|it| it.closing).unwrap_or_default(),
             closing: account.counts,
             draws: changed.map(|draw| draw.counts).collect(),
+            other_quotas: self.other_quotas(license, &account.product),
         });
         let from = account.since;
         let to = self.device_date(license).max(from.plus_millis(1));

@@ -16,20 +16,27 @@ impl DeviceId {
     /// notations of a UUID make no difference.
     ///
     /// # Errors
-    /// It is not hexadecimal, is longer than 128 bits, or is zero.
+    /// It is not hexadecimal, has a shortened group, is longer than 128 bits, or is zero.
     pub fn parse(text: &str) -> Result<Self, InvalidName> {
         let invalid = |rule| InvalidName::new("device id", text, rule);
         let lower = text.trim().to_ascii_lowercase();
         let braced = lower.strip_prefix('{').and_then(|rest| rest.strip_suffix('}'));
         let bare = braced.or(lower.strip_prefix("urn:uuid:")).unwrap_or(&lower);
         let groups = bare.split(['-', ':', ' ', '_', '.']);
-        let digits: String =
-            groups.map(|group| group.strip_prefix("0x").unwrap_or(group)).collect();
+        let groups: Vec<_> = groups.map(|it| it.strip_prefix("0x").unwrap_or(it)).collect();
+        let digits = groups.concat();
         if digits.is_empty()
             || bare.starts_with('-')
             || !digits.bytes().all(|digit| digit.is_ascii_hexdigit())
         {
             return Err(invalid("use hexadecimal digits, such as 00124b0018ed3a7f, or a UUID"));
+        }
+        // `printf("%x:%x")` drops zeros inside the id, and they cannot be recovered.
+        let is_word_list = bare.matches("0x").count() > 1;
+        let is_short =
+            |it: &&str| it.len() % 2 == 1 || (is_word_list && it.len() < groups[0].len());
+        if groups[1..].iter().filter(|it| !it.is_empty()).any(is_short) {
+            return Err(invalid("write each group with its leading zeros, such as 12:0b:00"));
         }
         match u128::from_str_radix(&digits, 16) {
             Ok(0) => Err(invalid("it is zero, which usually means that reading it failed")),

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 use super::{Body, Issue, Statement};
 use crate::codec;
 use crate::key::Bytes;
-use crate::product::WallTime;
+use crate::product::{LicenseId, WallTime};
 
 /// One period of one license's device quota.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +26,8 @@ pub struct Devices {
     pub closing: DeviceCounts,
     /// The draws that changed in the period.
     pub draws: Vec<DrawCounts>,
+    /// The product's other quotas that were installed, or had unreported changes.
+    pub other_quotas: Vec<LicenseId>,
 }
 
 /// Totals since the quota was first installed.

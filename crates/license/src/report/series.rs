@@ -1,6 +1,6 @@
 //! Checks that the reports of each cluster and product cover time exactly once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Report, Statement, devices};
 use crate::product::{ClusterId, ProductName, WallTime};
@@ -40,6 +40,8 @@ pub enum Issue {
     Truncated,
     /// A station used a serial twice, or one that it had returned.
     StationExcess,
+    /// This device report names another quota of the product, which has no report.
+    MissingQuota,
 }
 
 impl std::fmt::Display for Issue {
@@ -50,6 +52,7 @@ impl std::fmt::Display for Issue {
             Self::Incomplete => "incomplete: the cluster lacked records of this period",
             Self::Restored => "restored: the cluster was restored from a backup before it signed",
             Self::BrokenChain => "broken chain: the report before this one is missing or differs",
+            Self::MissingQuota => "missing quota: another quota of this product has no report",
             Self::Truncated => "truncated: the reports after this one are missing",
             Self::StationExcess => "excess: a station used a serial twice, or after returning it",
         })
@@ -94,6 +97,25 @@ pub fn check_series(
         for (issue, statement) in devices::check_chain(&statements, from, to) {
             note(issue, statement.from, statement.to);
         }
+    }
+    findings
+}
+
+/// One finding for each device quota that a report names, but that has no report itself.
+pub fn check_quotas(reports: &[Report]) -> Vec<Finding> {
+    let reports = reports.iter().filter_map(|it| Some((it, it.statement.devices()?)));
+    let mut seen: BTreeSet<_> =
+        reports.clone().map(|(it, _)| (it.terms.cluster, it.terms.license)).collect();
+    let mut findings = Vec::new();
+    for (Report { terms, statement }, devices) in reports {
+        let missing = devices.other_quotas.iter().filter(|it| seen.insert((terms.cluster, **it)));
+        findings.extend(missing.map(|_| Finding {
+            cluster: terms.cluster,
+            product: terms.name.clone(),
+            issue: Issue::MissingQuota,
+            from: statement.from,
+            to: statement.to,
+        }));
     }
     findings
 }

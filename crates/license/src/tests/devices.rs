@@ -50,7 +50,19 @@ fn every_spelling_is_the_same_id() {
     ] {
         assert_eq!(DeviceId::parse(text).unwrap().to_string(), "00124b0018ed3a7f", "{text}");
     }
-    for text in ["", "0x", "0000", "-1", "+1", "1.2E+11", "12g4", "{12", &"1".repeat(33)] {
+    for text in [
+        "",
+        "0x",
+        "0000",
+        "-1",
+        "+1",
+        "1.2E+11",
+        "12g4",
+        "{12",
+        "12:0:4b",
+        "0x1234 0x56",
+        &"1".repeat(33),
+    ] {
         assert!(DeviceId::parse(text).is_err(), "{text}");
     }
     assert_eq!([1 << 64, 1 << 96].map(|it| id(it).to_string().len()), [24, 32]);

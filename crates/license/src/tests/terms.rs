@@ -103,7 +103,7 @@ fn a_model_has_a_stable_encoding_and_needs_level_two() {
     let mut terms = World::new(3).terms();
     let model = Model { units: Some(5), overdraft: 2, emergencies: 1, ..Model::default() };
     terms.set_model(&model);
-    let value = vec![0, 0, 1, 5, 0, 0, 0, 0, 0, 2, 0, 1];
+    let value = vec![0, 0, 1, 5, 0, 0, 0, 0, 0, 2, 0, 1, 0];
     assert_eq!(terms.extensions, [Extension { tag: 17, value }]);
     assert_eq!((terms.model(), terms.validate_at(Level::TWO)), (model, Ok(())));
     assert_eq!(terms.validate_at(Level::LOWEST), Err(TermsRefusal::UnknownExtension { tag: 17 }));
