@@ -118,6 +118,8 @@ impl Portal {
         let message = format!("the portal {} is unavailable: {why}", self.url);
         Failure::unreachable("PORTAL_UNAVAILABLE", message).next(if why.contains("certificate") {
             "if the portal uses a private CA, give its certificate with --portal-ca"
+        } else if why.contains("InvalidContentType") {
+            "the server does not use TLS; for a portal on loopback, start its address with http://"
         } else {
             "try again later; installed licenses are not affected"
         })

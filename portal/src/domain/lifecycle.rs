@@ -192,6 +192,7 @@ impl Tx {
             "canceled_on": ticket.canceled_on, "revoked_on": ticket.revoked_on,
         });
         self.update("tickets", ticket.id, fields).await?;
+        self.update_delivery(&mut ticket).await?;
         Ok(ticket)
     }
 

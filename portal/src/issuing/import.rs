@@ -170,6 +170,11 @@ impl Imported {
         let code = LicenseId::parse(&line.entry.license).map_err(Error::internal)?.product.0;
         let taken = tx.number("SELECT id FROM products WHERE code = $1", json!([code])).await?;
         let name = line.spelling.as_ref().unwrap_or(&line.entry.product).clone();
+        if taken.is_some() {
+            self.warnings.push(format!(
+                "another product has code {code}, so new tickets for {name} get another code"
+            ));
+        }
         let code = taken.is_none().then_some(code);
         let input =
             ProductInput { product_group_id, item: name.clone(), name, code, ..Default::default() };
@@ -204,6 +209,7 @@ impl fmt::Display for Imported {
             f,
             "New products: {products}, customers: {customers}, tickets: {tickets}, revisions: {revisions}."
         )?;
+        writeln!(f, "If you issue by hand again, import again before the site syncs.")?;
         write!(f, "Run `trine-portal serve` with the same passphrase.")?;
         warnings.iter().try_for_each(|warning| write!(f, "\nwarning: {warning}"))
     }

@@ -1,13 +1,14 @@
 //! The revisions of a ticket's license, and the rules for signing the next.
 
 use common::dates::show_date;
+use license::model::Model;
 use license::product::{LicenseId, ProductCode, WallTime};
 use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
 use trine_activation::{Activated, File};
 use vendor::containers::Exchange;
-use vendor::directory::{self, LogLine};
+use vendor::directory::{self, LogLine, Sold};
 use vendor::draft::Sale;
 
 use crate::db::Tx;
@@ -35,6 +36,10 @@ pub(super) struct Revision {
 }
 
 impl Revision {
+    fn sells(&self, sold: &Sold, model: &Model) -> bool {
+        self.line.entry.sold.as_ref() == Some(sold) && self.line.model.unwrap_or_default() == *model
+    }
+
     pub(super) fn is_for(&self, containers: &[String]) -> bool {
         let own = &self.line.entry.containers;
         !own.is_empty() && own.iter().all(|it| containers.contains(it))
@@ -87,9 +92,7 @@ impl Tx {
             && line.entry.issued_ms < lost_issued_ms
             && last.is_for(&containers)
             && (last.firm_key_id, last.revoked) == (Some(key.id), revoked)
-            && (revoked
-                || (line.entry.sold.as_ref() == Some(&sold)
-                    && line.model.unwrap_or_default() == model))
+            && (revoked || last.sells(&sold, &model))
         {
             return Ok(Activated { license: package.clone() });
         }
@@ -122,6 +125,24 @@ impl Tx {
         let action = if last.is_none() { "ticket.activate" } else { "ticket.reissue" };
         self.audit(action, ticket.id, json!(line)).await?;
         Ok(Activated { license: package })
+    }
+
+    /// Marks an activated ticket as confirmed only while a receipt covers its present terms.
+    pub(crate) async fn update_delivery(&mut self, ticket: &mut Ticket) -> Result<()> {
+        let Some(last) = self.history(ticket.id).await?.pop() else { return Ok(()) };
+        let (sold, model) = ticket.sold()?;
+        let is_current = if last.revoked {
+            ticket.status == Status::Revoked
+                || sold.expiration_ms.is_some_and(|end| end <= self.now)
+        } else {
+            ticket.status != Status::Revoked && last.sells(&sold, &model)
+        };
+        ticket.delivery = if is_current && last.confirmed_at.is_some() {
+            Delivery::Confirmed
+        } else {
+            Delivery::Issued
+        };
+        self.update("tickets", ticket.id, json!({"delivery": ticket.delivery})).await
     }
 
     pub(super) async fn add_revision(&mut self, ticket: i64, line: &LogLine) -> Result<i64> {

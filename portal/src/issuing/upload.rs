@@ -10,7 +10,7 @@ use trine_activation::{File, RECEIPT_PERIOD, Uploaded};
 use utoipa::ToSchema;
 
 use crate::db::Tx;
-use crate::domain::{Actor, Delivery, Ticket};
+use crate::domain::{Actor, Ticket};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
 
@@ -127,9 +127,8 @@ impl Tx {
         }
         let confirmed = json!({"confirmed_at": show_date(self.now), "receipt": file});
         self.update("revisions", history[position].id, confirmed).await?;
-        if position + 1 == history.len() {
-            self.update("tickets", ticket, json!({"delivery": Delivery::Confirmed})).await?;
-        }
+        let mut current = self.ticket(ticket).await?;
+        self.update_delivery(&mut current).await?;
         self.audit("ticket.confirm", ticket, json!({"serial": serial})).await?;
         Ok(true)
     }

@@ -118,7 +118,10 @@ def test_two_tickets_pool_their_seats_and_a_revocation_ends_one(site, cluster):
     cluster.run(*proven, "--count", 10)
     original = site.api.post(f"tickets/{first['id']}/license")
 
-    site.api.post(f"tickets/{first['id']}/revoke")
+    for seats, delivery in [(6, "issued"), (5, "confirmed")]:
+        site.change(first, seats=seats)
+        assert site.delivery(first) == delivery
+    assert site.api.post(f"tickets/{first['id']}/revoke")["delivery"] == "issued"
     assert site.sync(first)["status"] == "revoked"
     assert site.delivery(first) == "confirmed"
     site.install(original, code=3)
