@@ -48,7 +48,7 @@ class Kubernetes:
         self.api = self.site.network.start(
             *("api", "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=api"),
             *(f"--bind-address={API}", f"--advertise-address={API}", "--secure-port=443"),
-            *("--token-auth-file=users.csv", "--authorization-mode=RBAC"),
+            *("--token-auth-file=users.csv", "--authorization-mode=RBAC", "--watch-cache=false"),
             *("--service-cluster-ip-range=10.96.0.0/16", f"--service-account-issuer={ISSUER}"),
             f"--service-account-signing-key-file={keys[0]}",
             *(f"--service-account-key-file={key}" for key in keys),

@@ -259,6 +259,7 @@ def test_a_parent_chart_adds_the_sidecar_to_its_own_pod(site, chart):
         kind: Pod
         metadata: {name: own}
         spec:
+          automountServiceAccountToken: false
           securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
           initContainers: {{- include "trine.agent.container" .Subcharts.trine | nindent 12 }}
           volumes: {{- include "trine.agent.volumes" .Subcharts.trine | nindent 12 }}
