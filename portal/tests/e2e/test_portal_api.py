@@ -132,7 +132,6 @@ def test_no_route_reveals_or_changes_another_customers_data(api):
         "TicketInput": {"product_id": product["id"]} | theirs,
         "TermsInput": {"terms": {"seats": 1}},
         "ActivationInput": {"request": ""},
-        "ActivationInput": {"request": ""},
     }
     rights = {f"may_{it}": [product["product_group_id"]] for it in ("create", "cancel", "revoke")}
     own = {"customer_id": api.customer()["id"]}
