@@ -322,7 +322,7 @@ def test_a_station_serves_without_a_cluster_and_survives_a_kill(cluster):
 
 def test_only_a_server_with_a_station_works_through_an_outage(cluster):
     cluster.run("device", "station", "draw", "gateway", "--count", 1, "--station", "reserve")
-    alone = Server(cluster, "gateway", *OPEN, "--timeout", "1s")
+    alone = Server(cluster, "gateway", *OPEN)
     backed = Server(cluster, "gateway", *OPEN, "--station", "reserve")
     with cluster.frozen("node-1", "node-2"):
         alone.license("61", status=503)
