@@ -1,7 +1,7 @@
 """Compares lists and activation at 1,000 and 100,000 tickets, on both databases.
 
 cargo build --release -p trine -p trine-portal
-TRINE_BIN=target/release/trine pytest -qs -o pythonpath='. portal/tests/e2e' portal/benches/scale.py
+TRINE_BIN=target/release/trine pytest -qs portal/benches/scale.py
 """
 
 import base64
