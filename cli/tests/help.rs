@@ -106,6 +106,8 @@ fn typed_in_tests() -> Vec<String> {
                 }
                 text.retain(|character| !character.is_whitespace());
                 if path.extension().is_some_and(|ending| ending == "py") {
+                    // This fixture passes its arguments to `trine vendor issue`.
+                    text = text.replace("cluster.license(", "[\"vendor\",\"issue\",");
                     // Python tests pass the words as arguments, not as an array.
                     text = text.replace("(\"", "[\"").replace("[\"--json\",", "[");
                     // There, `demo` is the product.

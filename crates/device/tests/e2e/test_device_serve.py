@@ -252,6 +252,11 @@ def test_an_empty_quota_serves_only_known_devices(server):
     assert server.license("1", "scarce") == last
 
 
+def test_a_development_server_leaves_the_invoiced_quota_alone(cluster, costs_nothing):
+    cluster.license("gateway", "--devices", 3, "--development")
+    assert Server(cluster, "gateway", "--development", *OPEN).license("de7")["left"] == 2
+
+
 class Upstream(BaseHTTPRequestHandler):
     def do_PUT(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
