@@ -235,8 +235,8 @@ trine_status trine_acquire(const char *product, trine_seat **seat);
 // Creates options that take everything from the environment. Never returns NULL.
 trine_options *trine_options_new(void);
 
-// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user" or "machine", in place of the
-// variable TRINE_HOST, TRINE_CA and so on.
+// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user" or "machine",
+// in place of the variable TRINE_HOST, TRINE_CA and so on.
 trine_status trine_options_set(trine_options *options, const char *name, const char *value);
 
 // Sets how long calls retry without a definite answer: up to 24 h, 10 s by default.
