@@ -253,7 +253,7 @@ def test_an_empty_quota_serves_only_known_devices(server):
 
 
 def test_a_development_server_leaves_the_invoiced_quota_alone(cluster, costs_nothing):
-    cluster.license("gateway", "--devices", 3, "--development")
+    cluster.license("gateway", "--devices", 3, "--development", "--tmr-id", 2)
     assert Server(cluster, "gateway", "--development", *OPEN).license("de7")["left"] == 2
 
 
