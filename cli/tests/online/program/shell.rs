@@ -88,8 +88,9 @@ fn a_foreground_program_reads_the_terminal_and_gets_each_signal_once() {
     let (_supervisor, wrapper) = program.ancestors();
     terminal.types("\x03");
     terminal.until("1:INT");
-    let signals = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP, Signal::SIGALRM];
-    for (signal, line) in signals.into_iter().zip(["2:INT", "3:QUIT", "4:HUP", "5:ALRM"]) {
+    // The wrapper may not have read the terminal's SIGINT yet, and a second would merge with it.
+    let signals = [Signal::SIGQUIT, Signal::SIGINT, Signal::SIGHUP, Signal::SIGALRM];
+    for (signal, line) in signals.into_iter().zip(["2:QUIT", "3:INT", "4:HUP", "5:ALRM"]) {
         wrapper.signal(signal);
         terminal.until(line);
     }
