@@ -23,6 +23,7 @@ pub(crate) struct Board {
     /// Whether keepalived is configured.
     paired: bool,
     standing: watch::Sender<Standing>,
+    leader_is_suspect: watch::Sender<bool>,
 }
 
 struct State {
@@ -82,6 +83,7 @@ impl Board {
             nodes: addresses.collect(),
             paired,
             standing: watch::Sender::new(Standing::Unknown),
+            leader_is_suspect: watch::Sender::new(false),
         }
     }
 
@@ -107,7 +109,9 @@ impl Board {
                 }
                 Change::LeaderMoved(None) => warn!("no leader known"),
                 Change::WentDown(node) => {
-                    let error = failure.as_deref().unwrap_or_default();
+                    // The probe of its successor may be what marks a leader as down.
+                    let error =
+                        failure.as_ref().or(state.errors.get(node)).map_or("", String::as_str);
                     warn!(%node, error, "node is down: closing its connections");
                     if let Some(cut) = state.cuts.insert(*node, CancellationToken::new()) {
                         cut.cancel();
@@ -128,11 +132,18 @@ impl Board {
                 self.telemetry.probe_answered(node, latency);
             }
         }
+        self.leader_is_suspect.send_replace(state.topology.leader_is_suspect());
         let leader = state.topology.leader().map(|leadership| leadership.node);
         for view in state.topology.views() {
             let up = matches!(view.health, Health::Up | Health::Suspect);
             self.telemetry.node_is(view.node, up, leader == Some(view.node));
         }
+    }
+
+    /// Resolves while an election is likely.
+    pub(crate) async fn until_leader_is_suspect(&self) {
+        // The sender lives as long as this board.
+        drop(self.leader_is_suspect.subscribe().wait_for(|is_suspect| *is_suspect).await);
     }
 
     /// The nodes to try for a new connection, best first.

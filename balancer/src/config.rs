@@ -221,7 +221,7 @@ impl Config {
                 connections: count(
                     "limits.connections",
                     limits.connections,
-                    10_000,
+                    20_000,
                     1..=1_000_000,
                 )?,
                 connect: millis("limits.connect_ms", limits.connect_ms, 1_000, 10..=60_000)?,

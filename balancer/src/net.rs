@@ -80,7 +80,7 @@ impl Connector for TcpConnector {
 
     async fn connect(&self, address: &HostPort) -> io::Result<TcpStream> {
         let addresses = self.resolver.addresses(address.host(), address.port()).await?;
-        dial::first(addresses, |node| self.dial(node)).await
+        dial::first(addresses, |node| dial::connect_from(self.source, node)).await
     }
 }
 
@@ -88,18 +88,5 @@ impl TcpConnector {
     /// Connections come from `source`, the system's choice if `None`.
     pub fn new(source: Option<IpAddr>) -> Self {
         Self { source, resolver: dial::Resolver::default() }
-    }
-
-    async fn dial(&self, node: SocketAddr) -> io::Result<TcpStream> {
-        let socket = if node.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        if let Some(source) = self.source {
-            socket.bind(SocketAddr::new(source, 0)).map_err(|error| {
-                let why = format!("connections to {node} cannot come from {source}: {error}");
-                io::Error::new(error.kind(), why)
-            })?;
-        }
-        let stream = socket.connect(node).await?;
-        dial::tune(&stream)?;
-        Ok(stream)
     }
 }

@@ -17,6 +17,9 @@ use crate::topology::Report;
 /// Longest answer read; a report is some hundred bytes.
 const ANSWER_LENGTH_MAX: usize = 16 * 1024;
 
+/// Healthy nodes are probed this many times as often while the leader misses probes.
+const ELECTION_SPEEDUP: u32 = 8;
+
 /// Why a probe failed, in words for the log and `/status`.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ProbeError {
@@ -49,8 +52,17 @@ pub(crate) async fn watch<C: Connector>(board: &Board, connector: &C, node: &Nod
             Ok(found) => found,
             Err(_) => Err(ProbeError::TimedOut(probe.timeout)),
         };
+        let answered = found.is_ok();
         board.probed(node.id, found, started.elapsed());
-        tokio::time::sleep(probe.interval).await;
+        let election_is_likely = async {
+            tokio::time::sleep(probe.interval / ELECTION_SPEEDUP).await;
+            board.until_leader_is_suspect().await;
+        };
+        tokio::select! {
+            biased;
+            () = tokio::time::sleep(probe.interval) => {}
+            () = election_is_likely, if answered => {}
+        }
     }
 }
 

@@ -19,8 +19,8 @@ use crate::config::Limits;
 use crate::net::{Accepted, Connector};
 use crate::telemetry::{End, RefusalReason};
 
-/// Per direction and connection; a TLS record is at most this long.
-const BUFFER_LENGTH: usize = 16 * 1024;
+/// Per direction and connection. Most connections carry only short messages.
+const BUFFER_LENGTH: usize = 4 * 1024;
 
 /// How long a client may take to end a connection that its node has ended.
 ///

@@ -150,11 +150,36 @@ impl Topology {
             (_, Health::Down) => changes.push(Change::WentDown(node)),
             _ => {}
         }
+        changes.extend(self.drop_replaced_leaders());
         let leads = self.leader();
         if leads != led {
             changes.push(Change::LeaderMoved(leads));
         }
         changes
+    }
+
+    /// Marks as down a leader that missed a probe and has a successor. The election confirms
+    /// the failure, so its clients need not wait for more probes.
+    fn drop_replaced_leaders(&mut self) -> Vec<Change> {
+        let Some(current) = self.leader() else { return Vec::new() };
+        let failures = self.failures_max;
+        let is_replaced = |view: &&mut View| {
+            let led = view.report.as_ref().filter(|report| report.role == Role::Leader);
+            view.health == Health::Suspect
+                && view.node != current.node
+                && led.is_some_and(|report| report.term < current.term)
+        };
+        let replaced = self.views.iter_mut().filter(is_replaced).map(|view| {
+            *view = View { node: view.node, health: Health::Down, failures, report: None };
+            Change::WentDown(view.node)
+        });
+        replaced.collect()
+    }
+
+    /// Whether the leader missed its last probe and is not down yet.
+    pub(crate) fn leader_is_suspect(&self) -> bool {
+        let leader = self.leader().and_then(|leadership| self.view(leadership.node));
+        leader.is_some_and(|view| view.health == Health::Suspect)
     }
 
     /// Who leads: the claim with the highest term among nodes not known to be

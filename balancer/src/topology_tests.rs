@@ -50,6 +50,27 @@ fn a_stale_leader_with_a_lower_term_is_not_believed() {
 }
 
 #[test]
+fn a_replaced_leader_is_down_after_one_missed_probe() {
+    let elected = || says(3, 8, Some(3), true);
+    let down = Change::WentDown(NodeId(2));
+
+    let mut missed_first = led_by_two();
+    assert_eq!(hear(&mut missed_first, 2, Observation::Failed), []);
+    assert!(missed_first.leader_is_suspect());
+    assert_eq!(hear(&mut missed_first, 3, elected())[0], down);
+    assert!(!missed_first.leader_is_suspect());
+    for _ in 0..3 {
+        assert_eq!(hear(&mut missed_first, 2, Observation::Failed), [], "reported once");
+        assert!(!missed_first.route().contains(&NodeId(2)));
+    }
+
+    let mut elected_first = led_by_two();
+    assert!(!hear(&mut elected_first, 3, elected()).contains(&down), "as in a planned move");
+    assert_eq!(hear(&mut elected_first, 1, Observation::Failed), [], "a follower");
+    assert_eq!(hear(&mut elected_first, 2, Observation::Failed), [down]);
+}
+
+#[test]
 fn a_follower_may_be_first_to_name_the_new_leader() {
     let mut topology = led_by_two();
     let moved = Some(Leadership { node: NodeId(3), term: 8 });

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::etcd::Etcd;
 use crate::redis::Redis;
 use crate::semaphore::Form;
-use crate::{Failure, Load, Turn, keepalive, semaphore, trine};
+use crate::{Failure, Load, Turn, failover, keepalive, semaphore, trine};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Contender {
@@ -55,6 +55,7 @@ impl Contender {
             ],
             // Without seats etcd's two forms are the same.
             Load::Renew { .. } => &[Self::Trine, Self::TrineAlone, Self::Etcd(Form::Cheapest)],
+            Load::Failover { .. } => &[Self::Trine, Self::Etcd(Form::Cheapest)],
             // Measured beside a quiet moment of its own.
             Load::Expire { .. } => &[Self::Trine],
         }
@@ -86,6 +87,12 @@ impl Contender {
         secs: Duration,
     ) -> Result<Turn, Failure> {
         match (self, load) {
+            (Self::Trine, Load::Failover { leader }) => {
+                failover::trine(programs.trine, leader).await
+            }
+            (Self::Etcd(_), Load::Failover { leader }) => {
+                failover::etcd(&Etcd::start(programs.etcd).await?, leader).await
+            }
             (Self::Trine | Self::TrineAlone, _) => {
                 trine::work(programs.trine, load, self == Self::TrineAlone, clients, secs).await
             }

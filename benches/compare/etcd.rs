@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -36,7 +38,8 @@ const START_MAX: Duration = Duration::from_secs(30);
 pub(crate) struct Etcd {
     tls: TlsConnector,
     leader: u16,
-    _servers: Vec<Child>,
+    /// With their client ports.
+    servers: Vec<(u16, Child)>,
     _dir: TempDir,
 }
 
@@ -78,12 +81,23 @@ impl Etcd {
         }
         let leader = tokio::time::timeout(START_MAX, leader(clients, &tls)).await;
         let leader = leader.map_err(|_| "etcd has elected no leader")?;
-        Ok(Self { tls, leader, _servers: servers, _dir: dir })
+        Ok(Self { tls, leader, servers: clients.iter().copied().zip(servers).collect(), _dir: dir })
     }
 
     /// A connection of its own to the leader: nobody forwards for it.
     pub(crate) fn connect(&self) -> Channel {
         connect(self.leader, &self.tls)
+    }
+
+    pub(crate) fn connect_to_follower(&self) -> Result<Channel, Failure> {
+        let follower = self.servers.iter().find(|(port, _)| *port != self.leader);
+        Ok(connect(follower.ok_or("etcd has no follower")?.0, &self.tls))
+    }
+
+    pub(crate) fn signal_leader(&self, signal: Signal) -> Result<(), Failure> {
+        let leader = self.servers.iter().find(|(port, _)| *port == self.leader);
+        let pid = leader.and_then(|(_, server)| server.id()).ok_or("etcd's leader has ended")?;
+        Ok(kill(Pid::from_raw(pid.cast_signed()), signal)?)
     }
 }
 

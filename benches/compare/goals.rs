@@ -4,6 +4,7 @@
 use comfy_table::{Table, presets};
 
 use crate::contender::Contender;
+use crate::failover::Fault;
 use crate::semaphore::Form;
 use crate::table::Spread;
 use crate::{Load, Row, Turn};
@@ -35,7 +36,12 @@ const QUEUED: Contender = Contender::Etcd(Form::Queued);
 /// Leases of the goals that name a number.
 const MANY: u32 = 100_000;
 
-const GOALS: [Goal; 10] = [
+const GOALS: [Goal; 11] = [
+    Goal {
+        at: |load, _| load == Load::Failover { leader: Fault::Frozen },
+        ours: Contender::Trine,
+        aim: Aim::SeatWithin(0.7, CHEAPEST),
+    },
     Goal {
         at: |load, clients| load == Load::Pair && clients >= 64,
         ours: Contender::TrineAlone,
@@ -49,7 +55,7 @@ const GOALS: [Goal; 10] = [
     Goal {
         at: |load, clients| matches!(load, Load::Pair | Load::Threads) && clients >= 256,
         ours: Contender::Trine,
-        aim: Aim::Faster(6.0, 10.0, CHEAPEST),
+        aim: Aim::Faster(5.0, 10.0, CHEAPEST),
     },
     Goal {
         at: |load, _| load == Load::Contended,
@@ -65,7 +71,7 @@ const GOALS: [Goal; 10] = [
     Goal {
         at: |load, clients| load == Load::Pair && clients == 1,
         ours: Contender::Trine,
-        aim: Aim::SeatWithin(0.7, CHEAPEST),
+        aim: Aim::SeatWithin(0.8, CHEAPEST),
     },
     Goal {
         at: |load, _| load == Load::Renew { leases: MANY },

@@ -9,6 +9,7 @@
 mod contender;
 mod crowd;
 mod etcd;
+mod failover;
 mod goals;
 mod keepalive;
 mod redis;
@@ -27,6 +28,7 @@ use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::contender::{Contender, Programs};
+use crate::failover::Fault;
 
 /// As `trine bench` has it: whose clients spend less leave more to their servers.
 #[global_allocator]
@@ -97,6 +99,9 @@ impl Args {
             Kind::Expire if self.leases > 0 => {
                 vec![(Load::Expire { leases: self.leases }, RENEWING)]
             }
+            Kind::Failover => {
+                [Fault::Killed, Fault::Frozen].map(|leader| (Load::Failover { leader }, 1)).into()
+            }
             Kind::Threads | Kind::Renew | Kind::Expire => Vec::new(),
         };
         Kind::value_variants().iter().flat_map(|kind| of(*kind)).collect()
@@ -116,6 +121,8 @@ enum Kind {
     Renew,
     /// Leases are renewed while others end at once
     Expire,
+    /// The time from killing or freezing the leader to the next grant
+    Failover,
 }
 
 /// What all contenders are asked to do.
@@ -138,12 +145,14 @@ pub(crate) enum Load {
         /// How many of these, at once.
         leases: u32,
     },
+    /// One client asks for a seat just after the leader has failed.
+    Failover { leader: Fault },
 }
 
 impl Load {
     pub(crate) fn seats(self, clients: u32) -> u32 {
         match self {
-            Self::Pair | Self::Threads => clients,
+            Self::Pair | Self::Threads | Self::Failover { .. } => clients,
             Self::Contended => clients.div_ceil(2),
             Self::Renew { leases } => leases,
             Self::Expire { leases } => clients + leases,
@@ -157,6 +166,7 @@ impl Load {
             Self::Contended => "contended".to_owned(),
             Self::Renew { leases } => format!("renew {leases} leases"),
             Self::Expire { leases } => format!("renew while {leases} leases end"),
+            Self::Failover { leader } => format!("leader {}", leader.name()),
         }
     }
 }

@@ -19,9 +19,7 @@ pub(crate) async fn work(
     secs: Duration,
 ) -> Result<Turn, Failure> {
     let (clients, secs) = (clients.to_string(), secs.as_secs().to_string());
-    let dir = tempfile::Builder::new().prefix("compare-trine-").tempdir()?;
     let mut bench = Command::new(program);
-    bench.env("TMPDIR", dir.path());
     bench.args(["--json", "bench", "--spawn", "--clients", &clients, "--secs", &secs]);
     if !matches!(load, Load::Expire { .. }) {
         // As the others are asked. Nobody else lets seats end: how long a renewal takes
@@ -34,21 +32,12 @@ pub(crate) async fn work(
         Load::Contended => bench.arg("contended"),
         Load::Renew { leases } => bench.args(["renew", "--leases", &leases.to_string()]),
         Load::Expire { leases } => bench.args(["expire", "--leases", &leases.to_string()]),
+        Load::Failover { .. } => return Err("failover has its own benchmark".into()),
     };
     if alone {
         bench.arg("--alone");
     }
-    let ended = bench.stderr(Stdio::inherit()).kill_on_drop(true).output().await;
-    let ended = ended.map_err(|error| format!("{}: {error}", program.display()))?;
-    if !ended.status.success() {
-        // It has said why on stderr; its report says which operations failed.
-        eprint!("{}", String::from_utf8_lossy(&ended.stdout));
-        return Err(format!("`trine bench` ended with {}", ended.status).into());
-    }
-    let report: Value = serde_json::from_slice(&ended.stdout)?;
-    if report["data_in_memory"] == true {
-        return Err("Trine's data would be in memory: set TMPDIR to a folder on a disk".into());
-    }
+    let report = report(bench).await?;
     let runs = report["runs"].as_array().ok_or(NOTHING)?;
     let run = runs.last().ok_or(NOTHING)?;
     Ok(Turn {
@@ -69,9 +58,28 @@ pub(crate) async fn work(
     })
 }
 
+/// Runs `trine --json bench` in a temporary directory of its own.
+pub(crate) async fn report(mut bench: Command) -> Result<Value, Failure> {
+    let dir = tempfile::Builder::new().prefix("compare-trine-").tempdir()?;
+    bench.env("TMPDIR", dir.path());
+    let ended = bench.stderr(Stdio::inherit()).kill_on_drop(true).output().await;
+    let ended =
+        ended.map_err(|error| format!("{}: {error}", bench.as_std().get_program().display()))?;
+    if !ended.status.success() {
+        // It has said why on stderr; its report says which operations failed.
+        eprint!("{}", String::from_utf8_lossy(&ended.stdout));
+        return Err(format!("`trine bench` ended with {}", ended.status).into());
+    }
+    let report: Value = serde_json::from_slice(&ended.stdout)?;
+    if report["data_in_memory"] == true || report["runs"][0]["data_in_memory"] == true {
+        return Err("Trine's data would be in memory: set TMPDIR to a folder on a disk".into());
+    }
+    Ok(report)
+}
+
 const NOTHING: &str = "`trine bench` measured nothing";
 
-fn number(value: &Value) -> Result<u64, &'static str> {
+pub(crate) fn number(value: &Value) -> Result<u64, &'static str> {
     value.as_u64().ok_or(NOTHING)
 }
 

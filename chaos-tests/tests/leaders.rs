@@ -229,6 +229,60 @@ fn a_leader_that_falls_silent_has_its_time() {
     });
 }
 
+/// Whichever way a client is connected, it is served before Raft's election timeout.
+#[test]
+fn a_silent_leader_is_replaced_when_its_lease_has_expired() {
+    play(70, async |world| {
+        world.serve_license(2).await;
+        world.open_doors().await;
+        for way in ["follower", "leader", "balancer"].repeat(3) {
+            // The balancers find the node that was restarted.
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            let leader = world.leader().await;
+            let [one, other] = others(leader);
+            let at = |nodes: &[u64]| {
+                world.client_at(Role::Application, "line-1", nodes, Duration::from_secs(10))
+            };
+            let app = match way {
+                "follower" => at(&[one, other]),
+                "leader" => at(&[leader, one, other]),
+                _ => world.application_at_the_door("line-1"),
+            };
+            app.acquire(PRODUCT).send().await?.release().await?;
+            // A client waits longer on a new connection.
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            let failed = world.now();
+            world.crash(leader, Survives::Nothing).await;
+            let seat = app.acquire(PRODUCT).send().await?;
+            let took = world.now() - failed;
+            assert!(took < SILENCE_MIN, "through a {way}: {took:?}");
+            seat.release().await?;
+            world.restart(leader).await;
+            world.until_same().await;
+        }
+        Ok(())
+    });
+}
+
+/// Each sync takes longer than a silent leader is waited for.
+#[test]
+fn a_leader_with_a_slow_disk_is_not_replaced() {
+    play(71, async |world| {
+        world.serve_license(2).await;
+        let leader = world.leader().await;
+        let operator = world.operator().operator();
+        let term = operator.status().await?.term;
+        let app = world.application("line-1");
+        world.set_sync_time(leader, SILENCE_MIN - Duration::from_millis(100));
+        for _ in 0..10 {
+            app.acquire(PRODUCT).send().await?.release().await?;
+        }
+        world.set_sync_time(leader, Duration::ZERO);
+        assert_eq!(operator.status().await?.term, term);
+        Ok(())
+    });
+}
+
 /// A leader that starts again within its own term has applied less than it had
 /// answered for. It found no seat where there was one (S24), as long as openraft let it
 /// lead on without an election.

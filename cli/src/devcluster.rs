@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use admin::context::{self, ContextFile, Credential, Pair, Purpose, Target};
 pub use admin::health;
+use balancer::topology::{Report, Role};
 pub use bootstrap::Installed;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
@@ -225,6 +226,24 @@ impl DevCluster {
             }
         }
         Ok(())
+    }
+
+    /// Waits for a ready leader, and returns it with its term.
+    pub(crate) async fn leader(&self, patience: Duration) -> Result<(Server, u64), Failure> {
+        let find = async {
+            loop {
+                for node in Server::NODES {
+                    let answer = health::get(self.ports().health(node), "/leader").await;
+                    let report = answer.and_then(|it| serde_json::from_str(&it.body).ok());
+                    if let Some(Report { role: Role::Leader, ready: true, term, .. }) = report {
+                        return (node, term);
+                    }
+                }
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let found = tokio::time::timeout(patience, find).await;
+        found.map_err(|_| Failure::failed("no node became leader"))
     }
 
     /// How clients reach it: through both balancers.

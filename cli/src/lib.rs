@@ -9,6 +9,7 @@
 pub mod args;
 pub mod commands;
 pub mod devcluster;
+mod open_files;
 pub mod sealed;
 pub mod server;
 pub mod version;

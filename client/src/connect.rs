@@ -3,8 +3,10 @@
 
 use std::future::Future;
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use pki::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -37,6 +39,11 @@ pub trait Connector: Send + Sync + 'static {
     fn carries_credentials(&self) -> bool {
         true
     }
+
+    /// Whether the latest connection was accepted and has not completed its handshake.
+    fn is_in_handshake(&self) -> bool {
+        false
+    }
 }
 
 /// TLS over TCP. The server must show the cluster's name, whatever address was dialed.
@@ -46,13 +53,27 @@ pub struct Tls {
     /// What the configuration shows and believes, where that is in files.
     files: Option<Files>,
     resolver: dial::Resolver,
+    source: Option<IpAddr>,
+    is_in_handshake: AtomicBool,
 }
 
 impl Tls {
     /// Dials with this configuration, which says whom to trust and who we are.
     pub fn new(config: Arc<rustls::ClientConfig>) -> Self {
-        let (files, resolver) = Default::default();
-        Self { config: config.into(), name: pki::server_name(), files, resolver }
+        let (files, resolver, source, is_in_handshake) = Default::default();
+        Self {
+            config: config.into(),
+            name: pki::server_name(),
+            files,
+            resolver,
+            source,
+            is_in_handshake,
+        }
+    }
+
+    /// Connects from this local address instead of the system's choice.
+    pub fn source(self, source: IpAddr) -> Self {
+        Self { source: Some(source), ..self }
     }
 
     /// Dials with what these files hold at that moment.
@@ -62,9 +83,13 @@ impl Tls {
     }
 
     async fn open(&self, endpoint: &Endpoint, node: Option<u64>) -> io::Result<Box<dyn Stream>> {
+        self.is_in_handshake.store(false, Ordering::Relaxed);
         self.files.iter().for_each(Files::refresh);
-        let tcp = self.resolver.connect(endpoint.host(), endpoint.port()).await?;
+        let addresses = self.resolver.addresses(endpoint.host(), endpoint.port()).await?;
+        let tcp = dial::first(addresses, |to| dial::connect_from(self.source, to)).await?;
+        self.is_in_handshake.store(true, Ordering::Relaxed);
         let tls = self.config.connect(self.name.clone(), tcp).await?;
+        self.is_in_handshake.store(false, Ordering::Relaxed);
         let chain = tls.get_ref().1.peer_certificates();
         let is_foreign = |files: &Files| !files.is_under_cluster_ca(chain.unwrap_or_default());
         if let Some(node) = node
@@ -86,6 +111,10 @@ impl Connector for Tls {
 
     fn connect_to_node<'a>(&'a self, endpoint: &'a Endpoint, node: u64) -> Connecting<'a> {
         Box::pin(self.open(endpoint, Some(node)))
+    }
+
+    fn is_in_handshake(&self) -> bool {
+        self.is_in_handshake.load(Ordering::Relaxed)
     }
 }
 

@@ -4,11 +4,12 @@
 //! difference between *not done* and *unknown*. It never reconnects: the pool
 //! dials a new one, and behind a balancer that may reach another node.
 
-use std::collections::BTreeMap;
+mod pool;
+
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -20,21 +21,15 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::AlertDescription;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 use tonic::body::Body;
 
+pub(crate) use self::pool::Connections;
 use crate::admission::{AtTheDoor, TurnedAway, is_about_identity};
 use crate::connect::Connector;
 use crate::connect::local::NeedsTls;
 use crate::endpoints::Endpoint;
 use crate::error::{Failure, Outcome, Reason, describe, find};
-use crate::identity::Bearer;
 use crate::session::Session;
-
-/// How often an open connection is asked whether it still lives.
-const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
-/// How long it may take to say so.
-const KEEP_ALIVE_WITHIN: Duration = Duration::from_secs(2);
 
 /// Which of the (at most two) connections to one endpoint a call takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +39,17 @@ pub(crate) enum Lane {
     /// Acquires that are held open: they must not use up the streams that
     /// renewals need.
     Waiting,
+}
+
+impl Lane {
+    /// The interval and the timeout of HTTP/2 pings.
+    fn keep_alive(self) -> (Duration, Duration) {
+        match self {
+            // Its calls send their own probes, and a large site has thousands of idle ones.
+            Self::Short => (Duration::from_secs(10), Duration::from_secs(5)),
+            Self::Waiting => (Duration::from_secs(2), Duration::from_secs(2)),
+        }
+    }
 }
 
 /// Why a connection did not carry a call.
@@ -109,9 +115,10 @@ pub(crate) struct Connection {
     answers: Arc<AtomicU64>,
     turned_away: TurnedAway,
     session: Arc<Session>,
-    /// Whose turn it is to speak when it is silent.
-    nudging: Arc<tokio::sync::Mutex<()>>,
+    /// Whose turn it is to speak when it is silent, and its count of answers when a probe failed.
+    nudging: Arc<tokio::sync::Mutex<Option<u64>>>,
     generation: u64,
+    opened: Instant,
     /// The runtime that it lives in.
     home: Handle,
 }
@@ -120,6 +127,10 @@ impl Connection {
     /// How many answers it has brought so far.
     pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn age(&self) -> Duration {
+        self.opened.elapsed()
     }
 
     /// One more answer came, over its session.
@@ -154,7 +165,7 @@ impl Connection {
     }
 
     /// Resolves for one call at a time, until it lets go.
-    pub(crate) async fn turn_to_nudge(&self) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(crate) async fn turn_to_nudge(&self) -> tokio::sync::MutexGuard<'_, Option<u64>> {
         self.nudging.lock().await
     }
 }
@@ -199,133 +210,11 @@ fn not_sent(turned_away: &TurnedAway) -> ConnectionError {
     turned_away.why().map_or(ConnectionError::NotSent, ConnectionError::TurnedAway)
 }
 
-/// All connections of one client.
-pub(crate) struct Connections {
-    connector: Arc<dyn Connector>,
-    bearer: Arc<Bearer>,
-    connect_within: Duration,
-    slots: Mutex<BTreeMap<(Endpoint, Lane), Slot>>,
-    generations: AtomicU64,
-}
-
-/// One dials, the others wait for it and have what came of it.
-type Slot = Arc<tokio::sync::Mutex<Dialed>>;
-
-/// What came of the last dialing.
-#[derive(Default)]
-enum Dialed {
-    #[default]
-    Nothing,
-    Open(Connection),
-    Failed(Failure, Instant),
-}
-
-/// How long a failure to dial is told to whoever asks next, so that a thousand seats do not
-/// dial a thousand times. Less than the shortest pause after such a failure, so a retry
-/// dials anew.
-const FAILURE_LASTS: Duration = Duration::from_millis(10);
-
-/// Slots of endpoints no longer in use are dropped beyond this many: leader
-/// hints may name any number of addresses over time.
-const SLOTS_MAX: usize = 64;
-
-impl Connections {
-    pub(crate) fn new(
-        connector: Arc<dyn Connector>,
-        bearer: Arc<Bearer>,
-        connect_within: Duration,
-    ) -> Self {
-        Self {
-            connector,
-            bearer,
-            connect_within,
-            slots: Mutex::default(),
-            generations: AtomicU64::new(0),
-        }
-    }
-
-    /// An open connection to `endpoint`, dialed if need be. A failure means that
-    /// nothing was sent.
-    ///
-    /// It lives in the runtime that `home` names, whoever dials it: callers in other
-    /// runtimes share it, and theirs may end.
-    pub(crate) async fn open(
-        &self,
-        endpoint: &Endpoint,
-        lane: Lane,
-        within: Duration,
-        home: impl FnOnce() -> Handle,
-    ) -> Result<Connection, Failure> {
-        let slot = self.slot(endpoint, lane);
-        let dialing = async {
-            let mut current = slot.lock().await;
-            match &*current {
-                Dialed::Open(open) if self.is_usable(open) => return Ok(open.clone()),
-                Dialed::Failed(why, at) if at.elapsed() < FAILURE_LASTS => return Err(why.clone()),
-                _ => {}
-            }
-            let dialed = self.dial(endpoint, home()).await;
-            *current = match &dialed {
-                Ok(connection) => Dialed::Open(connection.clone()),
-                Err(why) => Dialed::Failed(why.clone(), Instant::now()),
-            };
-            dialed
-        };
-        match tokio::time::timeout(self.connect_within.min(within), dialing).await {
-            Ok(connection) => connection,
-            Err(_) => Err(unreachable(endpoint, "no answer in time")),
-        }
-    }
-
-    fn is_usable(&self, open: &Connection) -> bool {
-        !open.sender.is_closed() && !self.bearer.has_replaced(open.authorization.as_ref())
-    }
-
-    /// Lets go of a connection that let a call down, unless somebody dialed anew
-    /// already. Calls still on it may finish.
-    pub(crate) fn discard(&self, endpoint: &Endpoint, lane: Lane, let_down: &Connection) {
-        let slot = self.slot(endpoint, lane);
-        // Locked means that somebody is dialing: then it is gone already.
-        if let Ok(mut current) = slot.try_lock()
-            && matches!(&*current, Dialed::Open(one) if one.generation == let_down.generation)
-        {
-            *current = Dialed::Nothing;
-            // If the token was rotated, the retry must not use another connection with the old one.
-            self.bearer.refreshed();
-        }
-    }
-
-    fn slot(&self, endpoint: &Endpoint, lane: Lane) -> Slot {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
-        if slots.len() >= SLOTS_MAX {
-            slots.retain(|_, slot| Arc::strong_count(slot) > 1);
-        }
-        Arc::clone(slots.entry((endpoint.clone(), lane)).or_default())
-    }
-
-    async fn dial(&self, endpoint: &Endpoint, home: Handle) -> Result<Connection, Failure> {
-        let (connector, to) = (Arc::clone(&self.connector), endpoint.clone());
-        let dialing = AbortOnDropHandle::new(home.spawn(dial(connector, to)));
-        let ended = |_| unreachable(endpoint, "the client's runtime has shut down");
-        let (sender, turned_away) = dialing.await.map_err(ended)??;
-        Ok(Connection {
-            sender,
-            authorization: self.bearer.refreshed().filter(|_| self.connector.carries_credentials()),
-            person: None,
-            answers: Arc::default(),
-            turned_away,
-            session: Arc::default(),
-            nudging: Arc::default(),
-            generation: self.generations.fetch_add(1, Ordering::Relaxed),
-            home,
-        })
-    }
-}
-
 /// Connects, and sees to the connection until it ends.
 async fn dial(
     connector: Arc<dyn Connector>,
     endpoint: Endpoint,
+    lane: Lane,
 ) -> Result<(http2::SendRequest<Body>, TurnedAway), Failure> {
     let stream = connector.connect(&endpoint).await.map_err(|error| {
         match find::<rustls::Error>(&error) {
@@ -342,10 +231,11 @@ async fn dial(
     })?;
     let stream = AtTheDoor::new(stream);
     let turned_away = stream.turned_away();
+    let (ping_interval, ping_timeout) = lane.keep_alive();
     let (sender, driver) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .keep_alive_interval(KEEP_ALIVE_EVERY)
-        .keep_alive_timeout(KEEP_ALIVE_WITHIN)
+        .keep_alive_interval(ping_interval)
+        .keep_alive_timeout(ping_timeout)
         // It would remember the calls it gave up by the system's clock, not
         // by ours. A late answer to one is answered with a reset instead.
         .max_concurrent_reset_streams(0)

@@ -46,6 +46,8 @@ pub(crate) struct Core {
     pub(crate) waits: Semaphore,
     pub(crate) proofs: Option<Proofs>,
     pub(crate) borrowed: Option<crate::borrow::Store>,
+    /// How long a seat call waits for the reply to a liveness probe.
+    probe_limit: Option<Duration>,
     sessions: bool,
     random: Arc<dyn Random>,
     observer: Option<Arc<dyn Observer>>,
@@ -77,7 +79,10 @@ impl Core {
         let secret = options.release_secret.or_else(|| {
             (!options.vendor_roots.is_empty()).then(|| ReleaseSecret(wide_bits(&*random)))
         });
+        // A local agent relays the probe, so its silence would be the cluster's.
+        let is_cluster = options.connector.carries_credentials();
         Ok(Self {
+            probe_limit: is_cluster.then(|| (options.answer_within / 4).max(nudge::PROBE_MIN)),
             proofs: secret.map(|secret| Proofs::new(options.vendor_roots, secret)),
             borrowed: options.borrowed,
             clock: options.clock,
@@ -221,6 +226,10 @@ impl Core {
         let begun = self.now();
         let opened = self.connections.open(endpoint, lane, within, || self.lively_runtime()).await;
         let sent = self.now();
+        // After a slow handshake, a slow reply is no reason to probe the server.
+        if opened.is_ok() && sent.since(begun) > nudge::SILENCE_MIN {
+            self.pace.learn(sent.since(begun));
+        }
         // The machine slept: what was true when the call was made may not be now.
         if within.is_zero() || sent.since(begun) > within {
             let message = format!("there was no time left to ask {endpoint}");
@@ -241,7 +250,10 @@ impl Core {
         let exchange = &proofs.map(|proofs| Exchange { proofs, call, nonce: self.nonce() });
         let answer = match opened {
             Ok(connection) => {
-                self.on_connection(connection, endpoint, lane, within, |connection| async move {
+                // A new connection may be one of thousands; replacing it would add to the load.
+                let is_established = connection.age() >= self.answer_within;
+                let limits = (within, self.probe_limit.filter(|_| is_established));
+                self.on_connection(connection, endpoint, lane, limits, |connection| async move {
                     let session = connection.session();
                     // The rarer paths are boxed, so that the usual one does not carry their state.
                     let answer = async {
@@ -297,7 +309,8 @@ impl Core {
         let connection =
             self.connections.open(endpoint, Lane::Short, within, || self.lively_runtime()).await?;
         let call = |connection| self.learn(call(connection));
-        self.on_connection(connection, endpoint, Lane::Short, within, call).await
+        // Not every such call may be repeated, so it is not given up early.
+        self.on_connection(connection, endpoint, Lane::Short, (within, None), call).await
     }
 
     /// Learns how soon answers come.
@@ -313,7 +326,7 @@ impl Core {
         connection: Connection,
         endpoint: &Endpoint,
         lane: Lane,
-        within: Duration,
+        (within, probe_limit): (Duration, Option<Duration>),
         call: impl FnOnce(Connection) -> F,
     ) -> Result<T, Failure>
     where
@@ -324,20 +337,29 @@ impl Core {
             let call = call(connection.clone());
             // What lies on this lane is silent by its nature.
             if lane == Lane::Waiting {
-                return call.await;
+                return Some(call.await);
             }
             tokio::select! {
                 biased;
-                answer = call => answer,
-                never = nudge::while_silent(&connection, &self.pace) => match never {},
+                answer = call => Some(answer),
+                () = nudge::while_silent(&connection, &self.pace, probe_limit) => None,
             }
         };
         let failure = match tokio::time::timeout(within, answer).await {
-            Ok(Ok(reply)) => return Ok(reply),
-            Ok(Err(status)) => Failure::from_status(&status),
+            Ok(Some(Ok(reply))) => return Ok(reply),
+            Ok(Some(Err(status))) => Failure::from_status(&status),
+            Ok(None) => {
+                self.connections.went_silent(endpoint);
+                Failure::new(
+                    Outcome::Unknown,
+                    Reason::NoAnswer,
+                    format!("{endpoint} stopped answering"),
+                )
+            }
             Err(_) => {
                 // A connection that answered others meanwhile is slow, not dead.
                 if connection.answers() == answers {
+                    self.connections.went_silent(endpoint);
                     self.connections.discard(endpoint, lane, &connection);
                 }
                 let message = format!("{endpoint} did not answer within {} ms", within.as_millis());

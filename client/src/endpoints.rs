@@ -212,7 +212,8 @@ impl Endpoints {
             .min_by_key(|(index, one)| {
                 // When all rest they take turns, so that the first to come back is found.
                 let last_tried = one.failed.filter(|_| one.rests(now));
-                (Some(&one.endpoint) == avoid, last_tried, turn(*index))
+                // One that has rested may still be silent, and dialing it takes long.
+                (Some(&one.endpoint) == avoid, last_tried, one.failed.is_some(), turn(*index))
             })
             .map(|(_, one)| one.endpoint.clone())
     }

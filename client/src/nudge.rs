@@ -4,8 +4,10 @@
 //! while the old one has it in its hands. Whose address it is now knows nothing of
 //! the connection and refuses it, but only what is sent on it. So who waits for an
 //! answer longer than usual asks for the time, which costs a node next to nothing.
+//!
+//! A node tells the time from memory, even with a slow disk or no quorum. One that does
+//! not is frozen or gone, and a call that is safe to repeat need not wait for its deadline.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -17,11 +19,14 @@ use crate::connection::Connection;
 use crate::core::origin;
 
 /// No answer is missed sooner.
-const SILENCE_MIN: Duration = Duration::from_millis(100);
+pub(crate) const SILENCE_MIN: Duration = Duration::from_millis(100);
 
 /// An answer is missed when it takes so many times as long as others did: where
 /// nodes are far away or busy, this must not add to what they are asked.
 const UNUSUAL: u32 = 4;
+
+/// The least time a node gets to tell the time. An election takes about as long.
+pub(crate) const PROBE_MIN: Duration = Duration::from_millis(600);
 
 /// How long answers take of late, in microseconds: each counts for an eighth.
 #[derive(Debug, Default)]
@@ -43,17 +48,28 @@ impl Pace {
 
 /// Keeps `connection` from being silent for as long as this is polled, ever less
 /// often. Of all calls that wait on one connection, one does it at a time.
-pub(crate) async fn while_silent(connection: &Connection, pace: &Pace) -> Infallible {
-    let _turn = connection.turn_to_nudge().await;
+///
+/// Resolves only with a `limit`, when the server has left a probe unanswered for that long.
+pub(crate) async fn while_silent(connection: &Connection, pace: &Pace, limit: Option<Duration>) {
+    let mut failed_at = connection.turn_to_nudge().await;
     let mut pause = pace.silence();
     loop {
         let answers = connection.answers();
+        if limit.is_some() && *failed_at == Some(answers) {
+            return;
+        }
         sleep(pause).await;
         pause *= 2;
         if connection.answers() == answers {
             let mut licensing = LicensingClient::with_origin(connection.aside(), origin());
             // If the connection is gone, the calls on it end too, and this with them.
-            drop(timeout(pause, licensing.clock(ClockRequest {})).await);
+            let limit = limit.map(|limit| limit.max(pace.silence()));
+            // Under a long limit, shorter probes come first: only a new one finds a moved address.
+            let within = limit.map_or(pause, |limit| limit.min(pause.max(2 * PROBE_MIN)));
+            let probed = timeout(within, licensing.clock(ClockRequest {})).await;
+            if probed.is_err() && limit == Some(within) {
+                *failed_at = Some(answers);
+            }
         }
     }
 }

@@ -73,13 +73,14 @@ fn each_value_has_a_rule() {
     refused(every, "snapshot_every = 99", &["storage.snapshot_every", "100 to 1000000"]);
     refused("log_kept = 5000", "log_kept = 9", &["storage.log_kept", "10 to 1000000"]);
     refused(r#"["trust/vendor.root"]"#, "[]", &["trust.vendor_roots", "at least one vendor"]);
-    refused("connections = 4096", "connections = 0", &["limits.connections = 0", "1 to 1000000"]);
+    refused("connections = 20000", "connections = 0", &["limits.connections = 0", "1 to 1000000"]);
     refused("request_bytes = 262144", "request_bytes = 1", &["limits.request_bytes", "65536"]);
+    refused("per_second = 2000", "per_second = 0", &["limits.handshakes_per_second", "1 to"]);
     refused("handshake_ms = 5000", "handshake_ms = 1", &["limits.handshake_ms", "100 to 60000"]);
     refused(
         "connections_per_address = 1024",
-        "connections_per_address = 5000",
-        &["limits.connections_per_address", "limits.connections = 4096"],
+        "connections_per_address = 25000",
+        &["limits.connections_per_address", "limits.connections = 20000"],
     );
     refused(r#"tolerance = "medium""#, r#"tolerance = "some""#, &["container.tolerance", "loose"]);
     refused(r#"# key_file = "container.key""#, r#"key_file = """#, &["container.key_file", "path"]);

@@ -468,14 +468,14 @@ pub const MUTANTS: &[Mutant] = &[
         mistake: "a client never lets go of a connection that answers nothing",
         changes: &[
             (
-                "client/src/connection.rs",
+                "client/src/connection/pool.rs",
                 "            && matches!(&*current, Dialed::Open(one) if one.generation == let_down.generation)\n",
                 "            && matches!(&*current, Dialed::Open(one) if one.generation == let_down.generation)\n            && !MUTANT\n",
             ),
             (
                 "client/src/connection.rs",
-                ".keep_alive_interval(KEEP_ALIVE_EVERY)",
-                ".keep_alive_interval(if MUTANT { Duration::from_secs(3_600) } else { KEEP_ALIVE_EVERY })",
+                ".keep_alive_interval(ping_interval)",
+                ".keep_alive_interval(if MUTANT { Duration::from_secs(3_600) } else { ping_interval })",
             ),
         ],
     },

@@ -22,6 +22,7 @@ use tokio::net::TcpListener;
 use tokio::net::unix::pipe;
 
 use super::Call;
+use crate::open_files::Budget;
 use crate::server::{self, Checked, Ending, LogStyle, ServerArgs};
 
 /// Run one balancer in the foreground
@@ -72,13 +73,14 @@ impl Balancer {
 }
 
 fn serve(server: ServerArgs, call: &Call) -> Result<Exit, Failure> {
-    let config = read(&server.config)?;
+    let mut config = read(&server.config)?;
     if server.check {
         let checked = Checked::of(&server.config);
         call.console.result(&checked, |page| checked.show(page))?;
         return Ok(Exit::Done);
     }
     server::log_to_stderr(LogStyle { level: "info", json: call.console.json() })?;
+    config.limits.connections = Budget::BALANCER.fit(config.limits.connections as u64) as usize;
     let runtime = server::runtime()?;
     runtime.block_on(async {
         let ending = Ending::listen(server.while_stdin_open)?;

@@ -3,15 +3,18 @@
 mod cost;
 mod crowd;
 mod expiry;
+mod failover;
 mod pace;
 mod plan;
 mod policy;
 mod report;
 mod rest;
 mod shift;
+mod site;
 mod spawned;
 mod tally;
 mod worker;
+mod workstations;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -19,7 +22,7 @@ use std::time::{Duration, Instant};
 use admin::connection::interrupted;
 use admin::context::{Purpose, Target};
 use admin::report::seats;
-use clap::Args;
+use clap::{Args, Subcommand};
 use common::dates::show_date;
 use common::exit::Exit;
 use common::failure::Failure;
@@ -33,6 +36,7 @@ use self::report::{Report, Run};
 use self::shift::Shift;
 use self::spawned::Spawned;
 use self::tally::Tally;
+use self::workstations::Workstations;
 use super::Call;
 use super::up::PRODUCT;
 use crate::devcluster::Ports;
@@ -49,16 +53,20 @@ use crate::devcluster::Ports;
 /// operations have no latency. All three are also reported separately.
 ///
 /// The clients run in this process and use the client library. Up to 256 clients get a
-/// connection each; more share connections. Use --connections to model threads that
-/// share one. All seats are released afterwards.
+/// connection each; more share connections. Use --connections for more, or to model
+/// threads that share one. All seats are released afterwards.
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
 Examples:
   trine bench --spawn                             start a temporary local cluster
   trine bench --spawn pair renew --clients 64 --secs 10
   trine bench --spawn --alone pair rest           compare unary gRPC with REST
   trine bench --spawn expire --leases 20000 --clients 16
   trine bench --spawn --dir /var/lib              keep its data on this disk
+  trine bench site                                10,000 clients through two failures
+  trine bench failover                            the time to replace a leader
   trine bench --product cad-pro --clients 1,16    measure a running cluster
   trine bench --product cad-pro --rate 500        a fixed 500 operations per second
   trine bench --product cad-pro --server 10.0.0.1:22452,10.0.0.2:22452,10.0.0.3:22452
@@ -71,8 +79,11 @@ meaningful than the throughput.
 
 Exits with code 1 if an operation failed or its outcome is unknown; the result is still
 printed. Ctrl-C prints partial results and exits with code 130.
-For a comparison with semaphores on etcd and Redis, see docs/reference/performance.md.")]
+For a comparison with semaphores on etcd and Redis, see docs/reference/performance.md."
+)]
 pub struct Bench {
+    #[command(subcommand)]
+    scenario: Option<Scenario>,
     /// Workloads to measure, in order
     #[arg(value_name = "MODE", default_value = "pair")]
     modes: Vec<Mode>,
@@ -90,7 +101,7 @@ pub struct Bench {
     #[arg(long, value_name = "N", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: Vec<u32>,
     /// Connections shared by the clients [default: one each, 256 at most]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=256))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     connections: Option<u32>,
     /// Duration of each measurement, in seconds
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=3_600))]
@@ -130,8 +141,15 @@ pub struct Bench {
     engine: Option<String>,
 }
 
-/// A balancer needs two open files for each, and many systems give it 1,024.
-const CONNECTIONS_MAX: u32 = 256;
+/// Measurements that inject failures, each into a cluster of its own.
+#[derive(Debug, Subcommand)]
+enum Scenario {
+    Site(site::Site),
+    Failover(failover::Failover),
+}
+
+/// The most connections unless `--connections` is given.
+const CONNECTIONS_DEFAULT: u32 = 256;
 
 /// How often a person is told how long a stretch of work still takes.
 const TOLD_EVERY: Duration = Duration::from_secs(10);
@@ -143,6 +161,18 @@ const CLIENTS_SHARED: [u32; 2] = [1, 16];
 
 impl Bench {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        if self.scenario.is_some() && (call.global.host.is_some() || call.global.context.is_some())
+        {
+            return Err(Failure::usage(
+                "this benchmark kills servers, so it starts its own cluster",
+            )
+            .next("leave out --host and --context; to test your cluster, see `trine drill`"));
+        }
+        match self.scenario {
+            Some(Scenario::Site(site)) => return site.run(call),
+            Some(Scenario::Failover(failover)) => return failover.run(call),
+            None => {}
+        }
         if self.spawn && (call.global.host.is_some() || call.global.context.is_some()) {
             return Err(Failure::usage(
                 "--spawn starts its own cluster, but another cluster is specified",
@@ -294,9 +324,12 @@ impl Bench {
             call.console.progress(format_args!("{:>5.1} s  {what}", elapsed.as_secs_f32()));
         };
         let most = steps.iter().map(|step| step.clients).max().unwrap_or(1);
-        let connections = self.connections.unwrap_or(CONNECTIONS_MAX).min(most);
+        let connections = self.connections.unwrap_or(CONNECTIONS_DEFAULT).min(most);
+        workstations::require_open_files(connections)?;
         let root = ground.spawned.filter(|_| self.proofs).map(Spawned::vendor_root).transpose()?;
-        let crowd = Crowd::gather(&ground.application, connections, self.alone, root, stop).await?;
+        let hosts = ground.spawned.map(|_| Workstations::new(&ground.application)).transpose()?;
+        let crowd =
+            Crowd::gather(&ground.application, hosts, connections, self.alone, root, stop).await?;
         let crowd = crowd.with_users(self.users);
         let crowd = if self.modes.contains(&Mode::Rest) { crowd.with_rest()? } else { crowd };
         let mut report = Report {

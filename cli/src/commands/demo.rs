@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use admin::connection::{Connection, interrupted, until_interrupted};
-use admin::health;
 use admin::terminal::Console;
 use clap::Args;
 use common::exit::Exit;
@@ -344,22 +343,7 @@ impl Story<'_> {
 
     /// Who leads, as the nodes' health listeners say.
     async fn leader(&self) -> Result<Server, Failure> {
-        let deadline = now() + PATIENCE;
-        loop {
-            for node in Server::NODES {
-                let answer = health::get(self.cluster.ports().health(node), "/leader").await;
-                let says = answer.and_then(|answer| {
-                    serde_json::from_str::<serde_json::Value>(&answer.body).ok()
-                });
-                if says.is_some_and(|says| says["role"] == "leader" && says["ready"] == true) {
-                    return Ok(node);
-                }
-            }
-            if now() >= deadline {
-                return Err(Failure::failed("no node became leader"));
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        Ok(self.cluster.leader(PATIENCE).await?.0)
     }
 
     /// Waits for `reached` while the crowd works.

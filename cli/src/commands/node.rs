@@ -18,6 +18,7 @@ use node::node::NodeError;
 use rand::TryRng;
 
 use super::Call;
+use crate::open_files::Budget;
 use crate::server::{self, Checked, Ending, LogStyle, ServerArgs};
 
 /// Run one node of a cluster in the foreground
@@ -55,7 +56,8 @@ impl Node {
             (None, Some(server)) => server,
             (None, None) => return Err(Failure::usage("--config is missing")),
         };
-        let (config, extras) = Config::load_with_extras(&server.config).map_err(Failure::usage)?;
+        let (mut config, extras) =
+            Config::load_with_extras(&server.config).map_err(Failure::usage)?;
         if server.check {
             extras.load_service_accounts(&config).map_err(Failure::usage)?;
             let now = call.world.wall_time();
@@ -75,6 +77,7 @@ impl Node {
         }
         let json = config.log.format == Format::Json;
         server::log_to_stderr(LogStyle { level: config.log.level.name(), json })?;
+        config.limits.connections = Budget::NODE.fit(config.limits.connections.into()) as u32;
         let runtime = server::runtime()?;
         runtime.block_on(async {
             let ending = Ending::listen(server.while_stdin_open)?;

@@ -222,3 +222,49 @@ fn a_cluster_of_its_own_is_weighed_and_removed() {
     let left: Vec<_> = left.filter(|entry| entry.file_name() != ".config").collect();
     assert!(left.is_empty(), "{left:?}");
 }
+
+/// Starts commands, and the servers they start, under this limit on open files.
+fn with_open_files(dir: &tempfile::TempDir, limit: &str) -> Caller {
+    Caller::new(dir.path()).through(["prlimit".into(), format!("--nofile={limit}").into()])
+}
+
+/// The benchmark must raise a soft limit that is too low for its clients.
+#[test]
+fn a_site_keeps_its_seats_through_the_loss_of_the_leader_and_a_balancer() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let words = ["--json", "bench", "site", "--clients", "300", "--secs", "1"];
+    let cluster = ["--dir", ".", "--engine", "embedded"];
+    let output = with_open_files(&dir, "128:").run(&[&words[..], &cluster].concat());
+    let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
+    let phases = report["phases"].as_array().expect("phases").iter();
+    let phases: Vec<_> = phases.map(|phase| json!([phase["name"], phase["failed"]])).collect();
+    assert_eq!(
+        json!(phases),
+        json!([["arrival", 0], ["leader-killed", 0], ["balancer-killed", 0]])
+    );
+    assert_eq!((&report["seats_held"], &report["seats_lost"]), (&json!(300), &json!(0)));
+    // Other tests can starve these servers, so an election only has to be reported.
+    assert_eq!(output.status.success(), report["further_elections"] == 0, "{report}");
+}
+
+#[test]
+fn a_site_that_cannot_be_played_is_refused_with_the_remedy() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let caller = with_open_files(&dir, "4096");
+    caller.refused(2, &["bench", "site"]).says(&["11024 open files", "4096", "ulimit"]);
+    caller.refused(2, &["bench", "site", "--host", "localhost"]).says(&["its own cluster"]);
+}
+
+#[test]
+fn failover_is_measured_for_a_killed_and_a_frozen_leader() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let caller = Caller::new(dir.path());
+    let leaders = |words: &[&str]| {
+        let report = caller.json(&[&["bench", "failover"][..], words].concat());
+        let runs = report["runs"].as_array().expect("runs");
+        assert!(runs.iter().all(|run| run["next_grant_ms"].is_u64()), "{report}");
+        runs.iter().map(|run| run["leader"].clone()).collect::<Vec<_>>()
+    };
+    assert_eq!(leaders(&[]), ["killed", "frozen"]);
+    assert_eq!(leaders(&["--leader", "frozen", "--direct"]), ["frozen"]);
+}

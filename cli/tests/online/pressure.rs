@@ -52,3 +52,27 @@ fn a_server_without_descriptors_waits_until_some_are_free() {
     }
     assert!(cluster.servers().deaths().is_empty(), "somebody died of it");
 }
+
+/// Clients must not get the descriptors that a node needs for its storage.
+#[test]
+fn a_low_limit_on_open_files_is_reported_and_lowers_the_connection_limit() {
+    let cluster = Cluster::alone();
+    for (server, verb, fit) in
+        [(Server::Node(3), "node", 200), (Server::Balancer(1), "balancer", 136)]
+    {
+        cluster.stop(server);
+        let config = cluster.servers().layout().config(server);
+        let limited = cluster.caller().through(["prlimit".into(), "--nofile=64:400".into()]);
+        let mut running = limited.start(&[verb, "--config", config.to_str().expect("UTF-8")]);
+        running.until_said(&format!("400 open files allows {fit} of the 20000 connections"));
+        let ports = *cluster.servers().ports();
+        let metrics = || cluster.block_on(health::get(ports.health(server), "/metrics"));
+        eventually("it listens", metrics);
+        let call = |_| TcpStream::connect(("127.0.0.1", ports.client(server)));
+        let _callers: Vec<_> = (0..fit + 10).map(call).collect();
+        eventually("connections are refused", || {
+            let page = metrics()?.body;
+            page.lines().any(|it| it.contains("\"limit\"") && !it.ends_with(" 0")).then_some(())
+        });
+    }
+}

@@ -1,10 +1,11 @@
 //! Servers that are down, busy, leaving or without a quorum.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tonic::Code;
+use trine_client::connect::{Connecting, Connector};
 use trine_client::testing::{Fault, NO_QUORUM, Plaintext, TERM_UNSIGNED};
 use trine_client::{AcquireError, CallError, Endpoint, Options, Outcome, Reason};
 
@@ -28,6 +29,82 @@ async fn when_nobody_is_there_it_is_definitely_not_done() {
     let error = connect(options).await.acquire(PRODUCT).send().await.unwrap_err();
     assert!(matches!(error, AcquireError::NotDone(_)), "{error}");
     assert_eq!(error.reason(), Reason::Unreachable);
+}
+
+/// Takes this long for a handshake with the first server, and with any other.
+struct Stalling {
+    first: Endpoint,
+    handshakes: [Duration; 2],
+    dials: Counting,
+    pending: AtomicBool,
+}
+
+impl Connector for Stalling {
+    fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
+        let connecting = self.dials.connect(endpoint);
+        Box::pin(async move {
+            self.pending.store(true, Ordering::Relaxed);
+            tokio::time::sleep(self.handshakes[usize::from(*endpoint != self.first)]).await;
+            self.pending.store(false, Ordering::Relaxed);
+            connecting.await
+        })
+    }
+
+    fn is_in_handshake(&self) -> bool {
+        self.pending.load(Ordering::Relaxed)
+    }
+}
+
+/// The connect timeout is 1.25 s.
+#[tokio::test]
+async fn after_a_stalled_handshake_the_next_is_waited_for() {
+    let (busy, frozen) = (Duration::from_secs(3), Duration::from_secs(3_600));
+    for (servers, handshakes) in [(1, [busy; 2]), (2, [busy; 2]), (2, [frozen, Duration::ZERO])] {
+        let cluster = cluster(servers, 1).await;
+        let (first, dials) = (cluster.endpoints()[0].clone(), Counting::default());
+        let stalling = Stalling { first, handshakes, dials: dials.clone(), pending: false.into() };
+        let client = connect(Options::new(cluster.endpoints(), Arc::new(stalling))).await;
+        client.whoami().await.unwrap();
+        assert_eq!(dials.0.load(Ordering::Relaxed), 2, "{servers} servers, {handshakes:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_busy_server_is_waited_for_while_the_other_is_down() {
+    let cluster = cluster(1, 1).await;
+    let first = cluster.endpoints()[0].clone();
+    let endpoints = vec![first.clone(), closed_port().await];
+    let handshakes = [Duration::from_secs(3), Duration::ZERO];
+    let stalling =
+        Stalling { first, handshakes, dials: Counting::default(), pending: false.into() };
+    connect(Options::new(endpoints, Arc::new(stalling))).await.whoami().await.unwrap();
+}
+
+/// The client's patience is shorter than its wait for an answer, so only the probe saves it.
+#[tokio::test]
+async fn a_server_that_answers_nothing_is_left_before_the_call_times_out() {
+    let cluster = cluster(1, 2).await;
+    let server = cluster.endpoints()[0].clone();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let relayed = Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port());
+    let wait = Duration::from_secs(4);
+    let options = Options::new(vec![relayed, server.clone()], Arc::new(Plaintext));
+    let client = connect(options.answer_within(wait).patience(wait.mul_f64(0.95))).await;
+    let (accepted, dialed) = tokio::join!(
+        async {
+            let (mut near, _) = listener.accept().await.unwrap();
+            let mut far = Plaintext.connect(&server).await.unwrap();
+            let relay = tokio::io::copy_bidirectional(&mut near, &mut far);
+            tokio::time::timeout(wait, relay).await.expect_err("it stays open");
+            (near, far)
+        },
+        client.whoami()
+    );
+    dialed.unwrap();
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let (one, other) = tokio::join!(client.acquire(PRODUCT).send(), client.acquire(PRODUCT).send());
+    assert_ne!(one.unwrap().token(), other.unwrap().token());
+    drop(accepted);
 }
 
 async fn closed_port() -> Endpoint {

@@ -9,12 +9,12 @@ mod resolver;
 
 use std::future::Future;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 pub use resolver::Resolver;
@@ -45,6 +45,32 @@ pub fn tune(stream: &TcpStream) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     socket.set_tcp_user_timeout(Some(SILENCE_MAX))?;
     Ok(())
+}
+
+/// Opens a [tuned](tune) connection from `source`, or from an address of the system's choice.
+///
+/// # Errors
+/// `source` is not an address of this machine, or connecting failed.
+pub async fn connect_from(source: Option<IpAddr>, to: SocketAddr) -> io::Result<TcpStream> {
+    let socket = if to.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    if let Some(source) = source {
+        // A port chosen by `bind` is reserved for all destinations, also through TIME_WAIT.
+        // One chosen by `connect` is not, so a reconnect storm does not use them up.
+        // Connecting works without the option.
+        #[cfg(target_os = "linux")]
+        let _ = nix::sys::socket::setsockopt(
+            &socket,
+            nix::sys::socket::sockopt::IpBindAddressNoPort,
+            &true,
+        );
+        socket.bind(SocketAddr::new(source, 0)).map_err(|error| {
+            let why = format!("connections to {to} cannot come from {source}: {error}");
+            io::Error::new(error.kind(), why)
+        })?;
+    }
+    let stream = socket.connect(to).await?;
+    tune(&stream)?;
+    Ok(stream)
 }
 
 /// Dials these addresses in their order, each when the last has failed or has not answered

@@ -82,9 +82,7 @@ impl Resolver {
     /// The name was never known, or none of its addresses takes a connection.
     pub async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let addresses = self.addresses(host, port).await?;
-        let stream = crate::first(addresses, TcpStream::connect).await?;
-        crate::tune(&stream)?;
-        Ok(stream)
+        crate::first(addresses, |to| crate::connect_from(None, to)).await
     }
 
     /// The last addresses of `host`, and what is being found out.

@@ -1,6 +1,8 @@
 //! The protocol: the `.proto` files and the code generated from them, no logic.
 #![forbid(unsafe_code)]
 
+mod codec;
+
 /// What applications and operators speak: `trine.v1`.
 pub mod v1 {
     #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]

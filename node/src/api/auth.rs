@@ -57,6 +57,8 @@ pub struct Gate {
     tokens_sought: Semaphore,
     accounts: Option<Arc<Verifier>>,
     room: Room,
+    /// Counted apart, so that no amount of new work keeps out a renewal.
+    renewals: Room,
     calls_per_session: usize,
     request_bytes: u32,
     metrics: Arc<Metrics>,
@@ -83,6 +85,7 @@ impl Gate {
             tokens_sought: Semaphore::new(TOKENS_SOUGHT_MAX),
             accounts: None,
             room: Room::new(limits),
+            renewals: Room::new(limits),
             calls_per_session: usize::try_from(limits.streams_per_connection).unwrap_or(usize::MAX),
             request_bytes: limits.request_bytes,
             answers: Answers { metrics: metrics.clone() },
@@ -134,7 +137,7 @@ impl Gate {
         if !call.allows(caller.role) {
             return Err(error::wrong_role(caller.role, call.name));
         }
-        let place = self.place(&caller)?;
+        let place = self.place(&caller, call.name)?;
         if call.is_session() || call.waits() {
             let turnstile = Turnstile::new(self, call, &caller, request);
             request.extensions.insert(turnstile.map_err(|why| error::no_caller(&why))?);
@@ -156,10 +159,9 @@ impl Gate {
     }
 
     /// Room for one more call of `caller`, if there is any.
-    pub(super) fn place(&self, caller: &Caller) -> Result<Place, No> {
-        self.room
-            .enter(&caller.subject)
-            .ok_or_else(|| error::not_answered(&NotAnswered::Overloaded))
+    pub(super) fn place(&self, caller: &Caller, call: &str) -> Result<Place, No> {
+        let room = if call == "Renew" { &self.renewals } else { &self.room };
+        room.enter(&caller.subject).ok_or_else(|| error::not_answered(&NotAnswered::Overloaded))
     }
 
     /// Whether the certificate, if one was shown, still counts.

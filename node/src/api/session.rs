@@ -52,7 +52,9 @@ struct Session<P> {
 
 /// Where one answer goes: there is room for it before its call begins, so that no call
 /// waits for a caller that does not read.
-type Room<R> = mpsc::OwnedPermit<R>;
+///
+/// Answers are boxed because a channel allocates space for 32 items, even while it is empty.
+type Room<R> = mpsc::OwnedPermit<Box<R>>;
 
 /// Answers until the caller has said all or the connection is to go away; then all that
 /// was begun has its answer, and nothing else was done.
@@ -84,7 +86,7 @@ pub(super) fn open<P: Protocol>(
         let _stands = &standing;
         answered.poll_recv(cx)
     });
-    Ok(Box::pin(answers.map(Ok).chain(how)))
+    Ok(Box::pin(answers.map(|reply| Ok(*reply)).chain(how)))
 }
 
 impl<P: Protocol> Session<P> {
@@ -92,7 +94,7 @@ impl<P: Protocol> Session<P> {
         &self,
         mut requests: Streaming<P::Request>,
         leaving: impl Future<Output = ()>,
-        replies: mpsc::Sender<P::Reply>,
+        replies: mpsc::Sender<Box<P::Reply>>,
     ) -> Result<(), Status> {
         tokio::pin!(leaving);
         let mut is_leaving = false;
@@ -145,14 +147,14 @@ impl<P: Protocol> Session<P> {
 /// The next request and the room for its answer; `None` when the caller has said all.
 async fn next<P: Protocol>(
     requests: &mut Streaming<P::Request>,
-    replies: &mpsc::Sender<P::Reply>,
+    replies: &mpsc::Sender<Box<P::Reply>>,
 ) -> Result<Option<(P::Request, Room<P::Reply>)>, Status> {
     let Ok(room) = replies.clone().reserve_owned().await else { return Ok(None) };
     Ok(requests.message().await?.map(|request| (request, room)))
 }
 
 fn answered<P: Protocol>(room: Room<P::Reply>, number: u64, answer: Result<P::Answer, Status>) {
-    room.send(P::reply(number, answer.map_err(failure)));
+    room.send(Box::new(P::reply(number, answer.map_err(failure))));
 }
 
 /// What a call alone would end with.

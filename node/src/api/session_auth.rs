@@ -64,8 +64,8 @@ impl Turnstile {
     /// Lets one more call in, or says why not.
     pub(super) fn pass(&self, call: &'static str) -> Result<Passage, Status> {
         let mut counted = self.gate.count(call);
-        let caller = self.caller();
-        match caller.and_then(|caller| self.gate.place(&caller).map(|place| (caller, place))) {
+        let admit = |caller| self.gate.place(&caller, call).map(|place| (caller, place));
+        match self.caller().and_then(admit) {
             Ok((caller, place)) => Ok(Passage { caller, place, counted }),
             Err(no) => {
                 let status = self.gate.tell(no);

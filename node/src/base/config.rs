@@ -10,6 +10,7 @@ mod tables;
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -57,13 +58,22 @@ pub struct Config {
 }
 
 /// Settings added after release 0.1.0, which fixed the fields of [`Config`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Extras {
     /// Whether the client listener also accepts TLS 1.2.
     pub allow_tls12: bool,
     /// The file that admits Kubernetes service accounts.
     pub service_accounts: Option<PathBuf>,
+    /// TLS handshakes that the client listener starts in a second.
+    pub handshakes_per_second: NonZeroU32,
+}
+
+impl Default for Extras {
+    fn default() -> Self {
+        let handshakes_per_second = const { NonZeroU32::new(2_000).unwrap() };
+        Self { allow_tls12: false, service_accounts: None, handshakes_per_second }
+    }
 }
 
 impl Extras {

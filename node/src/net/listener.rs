@@ -5,6 +5,7 @@
 //! deadline. [`PlainIncoming`] is the health listener's. The simulator brings
 //! its own.
 
+mod handshakes;
 mod plain;
 mod slots;
 mod tcp;

@@ -200,12 +200,6 @@ impl Peers {
         dialed.unwrap_or_else(late).map(drop)
     }
 
-    /// Whether the peer's host is up and nobody listens there now.
-    pub(crate) async fn is_refused(&self, id: u64) -> bool {
-        let reached = self.reach(id).await;
-        reached.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
-    }
-
     /// Opens the connection for Raft's own messages. A follower has no use for it
     /// until it stands for election, and a handshake then would lengthen that.
     /// Once at a time, however often the peer says hello.

@@ -1,45 +1,83 @@
-//! A leader whose process has ended is not waited for.
+//! Replaces a failed leader before Raft's election timeout.
 //!
-//! When a process ends, its machine refuses connections to it at once. A follower
-//! that misses its leader's heartbeat looks at the leader's address, and if it is
-//! refused there it voids the leader lease, as it would if the leader handed over.
-//! It then asks whether it would be elected (pre-vote): that takes a second node
-//! which has found the same in this term, so nobody is unseated by what one node
-//! sees. A leader that is cut off, frozen or without power refuses nothing, and is
-//! missed as ever.
+//! A follower that misses a heartbeat dials the leader. The dial touches no disk.
+//!
+//! | The dial | Meaning | The follower |
+//! |---|---|---|
+//! | succeeds | The leader is alive, perhaps on a slow disk. | waits for the election timeout |
+//! | is refused | The process has ended. | voids the leader lease and stands |
+//! | gets no answer | The host is frozen, off or cut off. | stands when the lease has expired |
+//!
+//! Standing starts with a pre-vote, so one follower's view cannot depose a leader.
 
 use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use openraft::vote::RaftLeaderId as _;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::timing::{HEARTBEAT, MISSED, MOMENT, TURN};
+use super::service::Service;
+use super::timing::{HEARTBEAT, MISSED, MOMENT, PROBE_MAX, TURN};
 use super::{Raft, Vote};
 use crate::peer::fencing::Clearance;
 use crate::peer::pool::Peers;
 
 /// Watches the leaders that node `own` follows, once it is cleared. Never resolves.
-pub(crate) async fn run(own: u64, raft: &Raft, peers: &Peers, clearance: &Clearance) -> Infallible {
+pub(crate) async fn run(
+    own: u64,
+    raft: &Raft,
+    service: &Service,
+    peers: &Peers,
+    clearance: &Clearance,
+) -> Infallible {
     clearance.given().await;
-    // Each is given up once: if nobody replaces it then, an election is due anyway.
+    // One attempt for each silence: if it fails, a regular election is due anyway.
     let mut given_up = None;
     loop {
         let Some(sign) = Sign::last(raft).await else { return std::future::pending().await };
-        let leader = sign.leader().filter(|leader| *leader != own && given_up != Some(sign.vote));
-        match leader {
-            Some(_) if sign.age < MISSED => sleep(MISSED - sign.age).await,
-            // It may have been heard while it was dialed.
-            Some(leader) if peers.is_refused(leader).await && is_missed(sign.vote, raft).await => {
-                given_up = Some(sign.vote);
-                stand_in_turn(own, leader, sign.vote, raft).await;
+        let Some(leader) = sign.leader().filter(|leader| *leader != own) else {
+            sleep(HEARTBEAT).await;
+            continue;
+        };
+        if sign.age < MISSED {
+            given_up = None;
+            sleep(MISSED - sign.age).await;
+        } else if given_up != Some(sign.vote)
+            && let Some(failure) = probe(leader, sign.vote, raft, peers).await
+        {
+            given_up = Some(sign.vote);
+            match failure {
+                Failure::Ended => void_lease(leader, sign.vote, raft).await,
+                Failure::Silent => {
+                    tracing::info!(leader, "the leader is silent and does not accept connections");
+                    service.leader_is_silent(leader);
+                }
             }
-            _ => sleep(HEARTBEAT).await,
+            stand_in_turn(own, leader, sign.vote, raft).await;
+        } else {
+            sleep(HEARTBEAT).await;
         }
     }
+}
+
+enum Failure {
+    Ended,
+    Silent,
+}
+
+/// Dials the leader. `None` if it may be alive.
+async fn probe(leader: u64, vote: Vote, raft: &Raft, peers: &Peers) -> Option<Failure> {
+    let (failure, silence) = match timeout(PROBE_MAX, peers.reach(leader)).await {
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => (Failure::Ended, MISSED),
+        Ok(_) => return None,
+        Err(_) => (Failure::Silent, MISSED + PROBE_MAX),
+    };
+    // It may have been heard while it was dialed.
+    is_missed(vote, silence, raft).await.then_some(failure)
 }
 
 /// The last that this node heard of whom it voted for or follows.
@@ -62,26 +100,28 @@ impl Sign {
     }
 }
 
-/// Lets go of `leader`, whose vote this is, and stands for election in its turn.
-async fn stand_in_turn(own: u64, leader: u64, vote: Vote, raft: &Raft) {
+async fn void_lease(leader: u64, vote: Vote, raft: &Raft) {
     tracing::info!(leader, "the leader's process has ended: connections to it are refused");
     // A lease is voided by the word of the leader that hands over, and this one can
     // say no more. It names itself, so that nobody here stands without asking.
     let handed_over = TransferLeaderRequest::new(vote, leader, None);
-    if raft.handle_transfer_leader(handed_over).await.is_err() {
-        return;
-    }
+    // It fails only if Raft has stopped.
+    drop(raft.handle_transfer_leader(handed_over).await);
+}
+
+/// Stands for election against `leader`, whose vote this is, when it is this node's turn.
+async fn stand_in_turn(own: u64, leader: u64, vote: Vote, raft: &Raft) {
     let Some(turn) = turn(own, leader, raft) else { return };
     sleep(MOMENT + TURN * turn).await;
     // Unless another stands, or leads, by now, or this one was heard again.
-    if is_missed(vote, raft).await {
+    if is_missed(vote, MISSED, raft).await {
         drop(raft.trigger().elect(true).await);
     }
 }
 
-/// Whether this is still the last vote that this node knows, and its leader silent.
-async fn is_missed(vote: Vote, raft: &Raft) -> bool {
-    Sign::last(raft).await.is_some_and(|sign| sign.vote == vote && sign.age >= MISSED)
+/// Whether this is still the last vote that this node knows, and its leader silent so long.
+async fn is_missed(vote: Vote, silence: Duration, raft: &Raft) -> bool {
+    Sign::last(raft).await.is_some_and(|sign| sign.vote == vote && sign.age >= silence)
 }
 
 /// How many stand before this node: the voters with lower numbers.

@@ -3,9 +3,9 @@
 //! The only place where cluster time is made (docs/internals/time.md). When a
 //! batch leaves and the next may follow, [`in_flight`] says.
 
+mod backlog;
 mod in_flight;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use openraft::{Instant as _, ServerState};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use self::backlog::Backlog;
 use self::in_flight::{InFlight, Place};
 use crate::base::clock::Clock;
 use crate::base::outcome::NotAnswered;
@@ -66,9 +67,7 @@ pub(crate) struct Proposer {
     metrics: Arc<Metrics>,
     acquaintances: Acquaintances,
     queue: mpsc::Receiver<Submission>,
-    /// What every license needs to serve, which goes first whoever else waits.
-    vital: VecDeque<Submission>,
-    pending: VecDeque<Submission>,
+    backlog: Backlog,
     office: Option<Office>,
     /// The node whose ledger differs while no third one can decide (S18).
     differs_from: Option<NodeId>,
@@ -109,8 +108,7 @@ impl Proposer {
             metrics,
             acquaintances,
             queue,
-            vital: VecDeque::new(),
-            pending: VecDeque::new(),
+            backlog: Backlog::default(),
             office: None,
             differs_from: None,
             has_asked_around: false,
@@ -128,7 +126,7 @@ impl Proposer {
         let mut metrics = self.raft.metrics();
         loop {
             let ticked = tokio::select! {
-                submission = self.queue.recv(), if self.pending.len() < SUBMISSIONS_MAX => {
+                submission = self.queue.recv() => {
                     let Some(submission) = submission else { return };
                     self.gather(submission);
                     false
@@ -149,22 +147,15 @@ impl Proposer {
     }
 
     fn gather(&mut self, first: Submission) {
-        self.line_up(first);
-        while self.pending.len() < SUBMISSIONS_MAX
-            && let Ok(submission) = self.queue.try_recv()
-        {
-            self.line_up(submission);
+        let queued = std::iter::from_fn(|| self.queue.try_recv().ok()).take(SUBMISSIONS_MAX);
+        for submission in std::iter::once(first).chain(queued) {
+            self.backlog.push(submission);
         }
-    }
-
-    fn line_up(&mut self, submission: Submission) {
-        let queue = if is_vital(&submission.command) { &mut self.vital } else { &mut self.pending };
-        queue.push_back(submission);
     }
 
     /// How many wait.
     fn waiting(&self) -> usize {
-        self.vital.len() + self.pending.len()
+        self.backlog.len()
     }
 
     fn propose_what_is_due(&mut self, ticked: bool) {
@@ -224,8 +215,7 @@ impl Proposer {
     }
 
     fn has_work(&self, lazy_too: bool) -> bool {
-        let mut waiting = self.vital.iter().chain(&self.pending);
-        waiting.any(|submission| lazy_too || !submission.lazy)
+        self.backlog.iter().any(|submission| lazy_too || !submission.lazy)
     }
 
     /// Moves cluster time on by what has elapsed.
@@ -307,20 +297,12 @@ impl Proposer {
     }
 
     fn refuse_all(&mut self, reason: &NotAnswered) {
-        for submission in self.vital.drain(..).chain(self.pending.drain(..)) {
-            let _ = submission.answer.send(Err(reason.clone()));
-        }
+        self.backlog.refuse_older(Duration::ZERO, reason);
     }
 
     /// Refuses what could not be taken in within [`TAKE_IN_MAX`].
     fn refuse_those_who_waited(&mut self, reason: &NotAnswered) {
-        for queue in [&mut self.vital, &mut self.pending] {
-            while queue.front().is_some_and(|first| first.arrived.elapsed() >= TAKE_IN_MAX)
-                && let Some(submission) = queue.pop_front()
-            {
-                let _ = submission.answer.send(Err(reason.clone()));
-            }
-        }
+        self.backlog.refuse_older(TAKE_IN_MAX, reason);
     }
 
     /// Sends one batch on its way; it may be empty, and then only tells the time.
@@ -340,7 +322,7 @@ impl Proposer {
         let mut bytes = 0;
         while commands.len() < BATCH_COMMANDS_TARGET
             && bytes < BATCH_BYTES_TARGET
-            && let Some(submission) = self.vital.pop_front().or_else(|| self.pending.pop_front())
+            && let Some(submission) = self.backlog.pop()
         {
             // A caller that hung up before its command left wants nothing done.
             if submission.answer.is_closed() {
@@ -407,12 +389,6 @@ fn hand_out(outcome: Result<Replies, NotAnswered>, answers: Vec<Answer>) {
             }
         }
     }
-}
-
-/// Whether licenses stop serving when it is not taken in: however many ask for seats, they
-/// would be refused for shares that are there.
-fn is_vital(command: &Command) -> bool {
-    matches!(command, Command::Heartbeat(_) | Command::SignTerm(_) | Command::Attest(_))
 }
 
 /// Whether somebody is to get or keep a seat by it. Who has a place in a queue and

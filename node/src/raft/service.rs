@@ -15,7 +15,7 @@ use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::WatchReceiverOf;
 use openraft::{ReadPolicy, ServerState};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use wire::peer::{ForwardRequest, forward_reply};
 
@@ -71,6 +71,8 @@ struct Inner {
     draining: AtomicBool,
     catch_up: CatchUp,
     leader_heard: Mutex<Option<Instant>>,
+    /// The leader that stopped answering, until any leader is heard.
+    silent_leader: watch::Sender<Option<u64>>,
 }
 
 impl Service {
@@ -94,6 +96,7 @@ impl Service {
                 draining: AtomicBool::new(false),
                 catch_up: CatchUp::default(),
                 leader_heard: Mutex::default(),
+                silent_leader: watch::Sender::new(None),
             }),
         }
     }
@@ -207,11 +210,23 @@ impl Service {
         if needs > level {
             return Err(NotAnswered::LevelTooLow { needs, level });
         }
+        let mut silent = self.inner.silent_leader.subscribe();
+        if *silent.borrow() == Some(leader) {
+            let detail = format!("the leader, node-{leader}, is unreachable");
+            return Err(NotAnswered::NoQuorum { detail });
+        }
         let command = pack(command).expect("a command encodes: it is bounded and holds no maps");
         let within = deadline.saturating_duration_since(Instant::now()).saturating_sub(WAY_BACK);
         let within_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
         let request = ForwardRequest { command: Some(command), within_ms };
-        let answer = match tokio::time::timeout_at(deadline, client.forward(request)).await {
+        let answer = tokio::select! {
+            biased;
+            answer = tokio::time::timeout_at(deadline, client.forward(request)) => answer,
+            _ = silent.wait_for(|silent| *silent == Some(leader)) => {
+                return Err(unknown(format!("node-{leader} stopped answering")));
+            }
+        };
+        let answer = match answer {
             Ok(Ok(answer)) => answer.into_inner(),
             Ok(Err(status)) if never_sent(&status) => {
                 let detail = format!("the leader, node-{leader}, is unreachable");
@@ -334,7 +349,13 @@ impl Service {
     pub(crate) fn hear_leader(&self, vote: &Vote) {
         if *vote >= self.inner.raft.server_metrics().borrow_watched().vote {
             *self.leader_heard() = Some(Instant::now());
+            self.inner.silent_leader.send_if_modified(|silent| silent.take().is_some());
         }
+    }
+
+    /// Ends the calls forwarded to `leader`, and forwards no more until a leader is heard.
+    pub(crate) fn leader_is_silent(&self, leader: u64) {
+        self.inner.silent_leader.send_replace(Some(leader));
     }
 
     fn leader_heard(&self) -> MutexGuard<'_, Option<Instant>> {

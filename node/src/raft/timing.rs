@@ -3,8 +3,8 @@
 //! openraft counts from the last sign of a leader: first the leader lease, in
 //! which nobody votes for anybody else and which is as long as the longest
 //! election timeout; then the timeout, which each node draws anew. So a follower
-//! stands for election after [`SILENCE_MIN`] to [`SILENCE_MAX`], unless the leader's
-//! machine refuses connections (`vacancy.rs`).
+//! stands for election after [`SILENCE_MIN`] to [`SILENCE_MAX`], unless the leader
+//! cannot be dialed either (`fast_election.rs`).
 
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ pub(crate) const HEARTBEAT: Duration = Duration::from_millis(100);
 /// A leader that was silent for so long has missed a heartbeat. If its machine then
 /// refuses connections, nobody waits any longer.
 pub(crate) const MISSED: Duration = Duration::from_millis(150);
+
+/// How long a follower waits for its dial to a silent leader: the rest of the leader lease.
+pub(crate) const PROBE_MAX: Duration = LEADER_LEASE.saturating_sub(MISSED);
 
 /// The others miss the leader a moment sooner or later than this node, and grant
 /// nothing before.
@@ -39,7 +42,7 @@ pub(crate) const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(550);
 /// said longer that it leads would draw requests which it only turns away.
 pub(crate) const LEADER_LEASE: Duration = ELECTION_TIMEOUT_MAX;
 
-/// A leader that was heard within this is left alone, unless its process has ended; and
+/// A leader that was heard within this is left alone, unless it cannot be dialed; and
 /// a leader hands over only to a node that it heard within this.
 pub const SILENCE_MIN: Duration = LEADER_LEASE.saturating_add(ELECTION_TIMEOUT_MIN);
 

@@ -44,6 +44,10 @@ const FIRST_START_MAX: Duration = Duration::from_secs(10);
 /// How often it is looked whether it has.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Connections to the peer listener. With the storage engine's files, they fit into the
+/// descriptors that a node keeps from its clients. One address may use a quarter.
+const PEER_CONNECTIONS_MAX: u32 = 256;
+
 /// What only `main` may make.
 pub struct Machine {
     /// The process's one clock.
@@ -158,9 +162,8 @@ pub async fn run_with_extras(
     let metrics = Arc::new(Metrics::new(setup.engine));
 
     let limits = &config.limits;
-    let slots = |listener, connections| {
-        Slots::new(listener, connections, limits.connections_per_address, metrics.clone())
-    };
+    let slots =
+        |listener, total, per_address| Slots::new(listener, total, per_address, metrics.clone());
     let trust = Trust::new(&peers.cluster_cas())?;
     let client_shown = Shown::new(&clients)?;
     let peer_shown = Shown::new(&peers)?;
@@ -173,7 +176,7 @@ pub async fn run_with_extras(
         handshake: limits.handshake,
         trust: trust.clone(),
         nodes_only: false,
-        slots: slots(Listener::Client, limits.connections),
+        slots: slots(Listener::Client, limits.connections, limits.connections_per_address),
     };
     let peer_door = Door {
         tls: pki::server_config(&trust, &peer_shown, ClientAuth::Required)?,
@@ -182,7 +185,7 @@ pub async fn run_with_extras(
         handshake: limits.handshake,
         trust: trust.clone(),
         nodes_only: true,
-        slots: slots(Listener::Peer, limits.connections),
+        slots: slots(Listener::Peer, PEER_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX / 4),
     };
     let dial = TlsDial::new(pki::client_config(&trust, Some(&peer_shown))?, trust.clone());
     let certificates = Certificates {
@@ -214,7 +217,8 @@ pub async fn run_with_extras(
         container,
         enrolled: Arc::new(chain),
         dial: Arc::new(dial),
-        clients: TlsIncoming::new(bind("listen.client", listen.client)?, client_door),
+        clients: TlsIncoming::new(bind("listen.client", listen.client)?, client_door)
+            .handshakes_per_second(extras.handshakes_per_second),
         peers: TlsIncoming::new(bind("listen.peer", listen.peer)?, peer_door),
         health: PlainIncoming::new(bind("listen.health", listen.health)?, health_slots)
             .header_timeout(limits.header),

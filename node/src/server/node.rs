@@ -394,7 +394,7 @@ pub(super) async fn run_with_accounts(
         error = watchdog::contradicted(&view, setup.id) => Err(error),
         denial = clearance.denied() => Err(denial.into()),
         never = watchdog::stand_for_election(&raft, &clearance) => match never {},
-        never = fast_election::run(setup.id.0, &raft, &links, &clearance) => match never {},
+        never = fast_election::run(setup.id.0, &raft, &service, &links, &clearance) => match never {},
         error = watchdog::part_ended(&mut background) => Err(error),
         () = follow_own_lead(&raft, &service, &closer) => Ok(()),
         never = shed::run(&service, &closer) => match never {},

@@ -29,7 +29,9 @@ use super::thread::Engine;
 use super::{DiskError, Key, Limit, Operation, Pair, Write, Writes};
 
 /// Bytes of changes in memory before they go to a table file.
-const WRITE_BUFFER: usize = 32 << 20;
+const WRITE_BUFFER: usize = 8 << 20;
+/// Well within the descriptors that a node keeps from its clients.
+const OPEN_FILES_MAX: i32 = 512;
 /// Bytes of write-ahead log before tables are written so that it can go.
 const WAL_MAX: u64 = 128 << 20;
 /// RocksDB's own diagnostic files.
@@ -54,6 +56,7 @@ impl Rocks {
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_write_buffer_size(WRITE_BUFFER);
+        options.set_max_open_files(OPEN_FILES_MAX);
         options.set_max_total_wal_size(WAL_MAX);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_BYTES);

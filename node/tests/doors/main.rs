@@ -250,6 +250,24 @@ fn beyond_the_limit_a_connection_is_closed_and_room_comes_back() {
 }
 
 #[test]
+fn a_caller_that_hangs_up_in_the_handshake_queue_is_dropped() {
+    play(async {
+        let served = Served::start(limits(), &[]).await;
+        let mut callers = Vec::new();
+        for _ in 0..200 {
+            let mut caller = TcpStream::connect(served.address).await.expect("a connection");
+            // The first byte of a TLS handshake.
+            caller.write_all(&[0x16]).await.expect("sent");
+            callers.push(caller);
+        }
+        let own = served.application();
+        served.ask(&own, Vec::new()).await.expect("the newest caller goes first");
+        drop(callers);
+        served.refused("handshake_rate").await;
+    });
+}
+
+#[test]
 fn one_address_cannot_take_all_the_room() {
     play(async {
         let limits = Limits { connections_per_address: 1, ..limits() };

@@ -1,6 +1,7 @@
 //! A client listener that is served, a service that echoes, and its callers.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,9 @@ use wire::v1::licensing_server::{Licensing, LicensingServer};
 
 /// Long enough for anything here, so that a test that would hang fails instead.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+
+/// Low enough that a few hundred callers form a queue.
+const HANDSHAKES: NonZeroU32 = NonZeroU32::new(50).unwrap();
 
 /// The one bearer token there is.
 pub(crate) const SECRET: &str = "trine_0123456789abcdef";
@@ -169,7 +173,7 @@ impl Served {
         })
         .guard(routes);
         let (closer, closing) = closing();
-        let incoming = TlsIncoming::new(listener, door);
+        let incoming = TlsIncoming::new(listener, door).handshakes_per_second(HANDSHAKES);
         let serving = node::raft::spawn(serve(incoming, routes, bounds, closing));
         Self { address, authority, metrics, closer, serving }
     }

@@ -120,6 +120,11 @@ impl Reading {
         Self { servers: join_all(servers.iter().map(Teller::ask)).await, clients: Usage::now() }
     }
 
+    /// Each server's resident memory; `None` for one that did not answer.
+    pub(super) fn memory_bytes(&self) -> impl Iterator<Item = Option<u64>> {
+        self.servers.iter().map(|told| Some(told.as_ref()?.usage.memory_bytes))
+    }
+
     /// What was used up from this reading of `servers` to a later one; else the name of one
     /// that was silent or started again, so that what it used cannot be known.
     pub(super) fn until(self, later: Self, servers: &[Teller]) -> Result<Cost, String> {

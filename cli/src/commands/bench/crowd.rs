@@ -19,6 +19,7 @@ use trine_client::{AcquireError, CallError, Client, Options, Reason, Ticket};
 use super::plan::{Need, Step};
 use super::rest::RestClient;
 use super::worker::{Users, Worker};
+use super::workstations::Workstations;
 use crate::commands::up::PRODUCT;
 
 /// How long a seat lives that is not given back: longer than any lease of `renew`
@@ -54,16 +55,18 @@ pub(super) struct Crowd {
 impl Crowd {
     pub(super) async fn gather(
         target: &Target,
+        workstations: Option<Workstations>,
         count: u32,
         alone: bool,
         root: Option<VendorRoot>,
         stop: &CancellationToken,
     ) -> Result<Self, Failure> {
         let mut connections: Vec<Connection> = Vec::new();
-        for _ in 0..count {
+        for number in 0..count {
             // A seat may be released over another connection than it was acquired on.
             let secret = connections.first().and_then(|first| first.client.release_secret());
             let configure = |options: Options| {
+                let options = workstations.as_ref().map_or(options, |all| all.options(number));
                 let options = root.clone().into_iter().fold(options, Options::vendor_root);
                 let options = secret.into_iter().fold(options, Options::release_secret);
                 if alone { options.without_sessions() } else { options }

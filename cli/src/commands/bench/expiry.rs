@@ -42,7 +42,7 @@ impl Measuring<'_> {
             return Ok(vec![before]);
         }
         let strangers =
-            Crowd::gather(&operator, STRANGERS, self.bench.alone, None, self.stop).await?;
+            Crowd::gather(&operator, None, STRANGERS, self.bench.alone, None, self.stop).await?;
         let during = self.renew_while_seats_end(step, &strangers, operator, &before).await;
         strangers.settle(self.call.console).await;
         Ok([before].into_iter().chain(during?).collect())
@@ -125,7 +125,7 @@ impl Measuring<'_> {
     }
 }
 
-async fn seats_held(operator: &Connection, product: &str) -> Result<u64, Failure> {
+pub(super) async fn seats_held(operator: &Connection, product: &str) -> Result<u64, Failure> {
     let listed = operator.operator().list_licenses().await;
     let licenses = listed.map_err(|error| operator.unread(&error))?.licenses;
     let of_it = licenses.iter().filter(|license| license.product == product);

@@ -1,10 +1,12 @@
 //! The bench's own cluster: real processes, TLS, a real disk, removed at the end.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin::connection::interrupted;
 use admin::context::{Purpose, Target};
 use admin::terminal::Console;
+use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
@@ -14,14 +16,52 @@ use trine_client::Endpoint;
 use super::cost::Teller;
 use super::plan::Step;
 use crate::commands::Call;
+use crate::commands::up::PRODUCT;
 use crate::devcluster::{DevCluster, Plan, Ports, Server};
 
 /// How long the cluster may take to come up.
-const START_MAX: Duration = Duration::from_secs(60);
+pub(super) const START_MAX: Duration = Duration::from_secs(60);
+
+/// The flags of a scenario's cluster.
+#[derive(Debug, Args)]
+pub(super) struct ClusterArgs {
+    /// Parent directory for the cluster's data [default: the temporary directory]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// The storage engine: embedded, or rocksdb in builds that have it
+    #[arg(long, value_parser = crate::devcluster::engine)]
+    engine: Option<String>,
+}
+
+impl ClusterArgs {
+    /// Runs `measure` on a new cluster with so many seats, and removes the cluster.
+    pub(super) async fn measure<T>(
+        &self,
+        call: &Call,
+        seats: u32,
+        measure: impl AsyncFnOnce(&mut Spawned) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let mut spawned =
+            Spawned::prepare(self.dir.as_deref(), Ports::free()?, self.engine.clone(), call)?;
+        let measuring = async {
+            spawned.cluster.bring_up(START_MAX).await?;
+            spawned.cluster.ensure_license(PRODUCT, Some(seats), seats).await?;
+            measure(&mut spawned).await
+        };
+        let measured = tokio::select! {
+            biased;
+            signal = interrupted() => {
+                return Err(Failure::signalled(signal?, "interrupted; the temporary cluster was removed"));
+            }
+            measured = measuring => measured,
+        };
+        spawned.end(measured, call.console).await
+    }
+}
 
 /// Five servers that run for the bench alone.
 pub(super) struct Spawned {
-    cluster: DevCluster,
+    pub(super) cluster: DevCluster,
     dir: TempDir,
     in_memory: bool,
 }

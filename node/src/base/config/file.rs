@@ -1,6 +1,7 @@
 //! The rule of every key of the configuration file.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -26,7 +27,11 @@ pub(super) fn parse(text: &str, file: &Path) -> Result<(Config, Extras), ConfigE
         problem: one_line(&error, text),
     })?;
     let accounts_path = |path| Reader { file }.path("trust.service_accounts", path);
+    let rate = read.limits.as_ref().and_then(|limits| limits.handshakes_per_second);
+    let default = Extras::default().handshakes_per_second.get();
+    let rate = Reader { file }.count("handshakes_per_second", rate, default, 1..=1_000_000)?;
     let extras = Extras {
+        handshakes_per_second: NonZeroU32::new(rate).expect("its range starts at 1"),
         allow_tls12: read.tls.allow_tls12.unwrap_or(false),
         service_accounts: read.trust.service_accounts.clone().map(accounts_path).transpose()?,
     };
@@ -255,7 +260,7 @@ impl Reader<'_> {
 
     fn limits(&self, table: LimitsTable) -> Result<Limits, ConfigError> {
         let limits = Limits {
-            connections: self.count("connections", table.connections, 4_096, 1..=1_000_000)?,
+            connections: self.count("connections", table.connections, 20_000, 1..=1_000_000)?,
             connections_per_address: self.count(
                 "connections_per_address",
                 table.connections_per_address,

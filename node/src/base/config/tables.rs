@@ -94,6 +94,7 @@ pub(super) struct LimitsTable {
     pub(super) in_flight: Option<u64>,
     pub(super) request_bytes: Option<u64>,
     pub(super) header_bytes: Option<u64>,
+    pub(super) handshakes_per_second: Option<u64>,
     pub(super) handshake_ms: Option<u64>,
     pub(super) header_ms: Option<u64>,
     pub(super) drain_ms: Option<u64>,

@@ -12,7 +12,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Connections that wait to be accepted; the kernel may allow fewer.
-const BACKLOG: i32 = 1_024;
+const BACKLOG: i32 = 4_096;
 
 /// Between two tries after an error of the machine.
 const PAUSE: Duration = Duration::from_millis(100);

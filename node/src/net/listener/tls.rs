@@ -1,20 +1,23 @@
 //! The client and peer listeners' door: count, PROXY header, TLS, identity.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use pki::{Fingerprint, IdentityError, Trust};
 use rustls::ServerConfig;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use super::handshakes::{Handshakes, Turn};
 use super::proxy::{self, Forwarded, ProxyError};
-use super::slots::Slot;
+use super::slots::{Slot, station};
 use super::{Connection, Incoming, Slots};
 use crate::base::config::Network;
 use crate::net::identity::Peer;
@@ -47,6 +50,7 @@ pub struct TlsIncoming {
     /// Those that knocked; each task ends by the handshake's deadline.
     knocking: JoinSet<Option<Connection<Guarded<TlsStream<TcpStream>>>>>,
     warnings: Arc<Throttle>,
+    handshakes: Option<Handshakes>,
 }
 
 /// Allows one warning a minute.
@@ -71,6 +75,8 @@ enum Refused {
     TooSlow(Duration),
     #[error(transparent)]
     Proxy(#[from] ProxyError),
+    #[error("it stopped waiting for its turn under limits.handshakes_per_second")]
+    HandshakeRate,
     #[error("its address has too many connections")]
     TooManyFromAddress,
     #[error(
@@ -93,6 +99,7 @@ impl Refused {
         match self {
             Self::TooSlow(_) => "timeout",
             Self::Proxy(_) => "proxy_header",
+            Self::HandshakeRate => "handshake_rate",
             Self::TooManyFromAddress => "address_limit",
             Self::TooManyAnonymous => "anonymous_limit",
             Self::TooManyOfGone => "gone_limit",
@@ -106,15 +113,23 @@ impl Refused {
 impl TlsIncoming {
     /// Lets in through `door` whoever connects to `listener`.
     pub fn new(listener: impl Into<LateListener>, door: Door) -> Self {
-        Self { listener: listener.into(), door, knocking: JoinSet::new(), warnings: Arc::default() }
+        let (knocking, warnings) = Default::default();
+        Self { listener: listener.into(), door, knocking, warnings, handshakes: None }
+    }
+
+    /// Starts at most `rate` TLS handshakes a second. Call it inside a runtime.
+    pub fn handshakes_per_second(self, rate: NonZeroU32) -> Self {
+        Self { handshakes: Some(Handshakes::per_second(rate)), ..self }
     }
 
     fn knock(&mut self, stream: TcpStream, from: SocketAddr) {
         // Beyond the limit the socket is closed unheard: a handshake costs more.
         let Some(slot) = self.door.slots.take() else { return };
         let (door, warnings) = (self.door.clone(), self.warnings.clone());
+        let handshakes = self.handshakes.clone();
         self.knocking.spawn(async move {
-            let entered = timeout(door.handshake, door.enter(stream, from, slot, &warnings)).await;
+            let entering = door.enter(stream, from, slot, &warnings, handshakes.as_ref());
+            let entered = timeout(door.handshake, entering).await;
             match entered.unwrap_or(Err(Refused::TooSlow(door.handshake))) {
                 Ok(connection) => Some(connection),
                 Err(refused) => {
@@ -149,6 +164,24 @@ impl Incoming for TlsIncoming {
     }
 }
 
+async fn wait_for_turn(
+    handshakes: Option<&Handshakes>,
+    stream: &TcpStream,
+    address: IpAddr,
+) -> Result<Option<Turn>, Refused> {
+    let Some(handshakes) = handshakes else { return Ok(None) };
+    // A caller that closed without a byte, such as a TCP health check, needs no turn.
+    if !matches!(stream.peek(&mut [0]).await, Ok(1)) {
+        return Ok(None);
+    }
+    tokio::select! {
+        biased;
+        turn = handshakes.turn(station(address)) => Ok(Some(turn)),
+        // This interest reports a hangup and ignores unread data.
+        _ = stream.ready(Interest::PRIORITY) => Err(Refused::HandshakeRate),
+    }
+}
+
 impl Door {
     async fn enter(
         &self,
@@ -156,6 +189,7 @@ impl Door {
         from: SocketAddr,
         mut slot: Slot,
         warnings: &Throttle,
+        handshakes: Option<&Handshakes>,
     ) -> Result<Connection<Guarded<TlsStream<TcpStream>>>, Refused> {
         let mut address = from.ip().to_canonical();
         let is_balancer = self.proxies.iter().any(|network| network.contains(address));
@@ -179,8 +213,14 @@ impl Door {
             };
             tracing::warn!(from = %from.ip().to_canonical(), "refused a PROXY header: {remedy}");
         }
-        let stream =
-            TlsAcceptor::from(self.tls.clone()).accept(stream).await.map_err(Refused::Handshake)?;
+        let turn = wait_for_turn(handshakes, &stream, address).await?;
+        // Boxed, so that a caller in the queue does not hold the memory of a handshake.
+        let handshake = Box::pin(TlsAcceptor::from(self.tls.clone()).accept(stream));
+        let stream = match turn {
+            Some(turn) => turn.run(handshake).await,
+            None => handshake.await,
+        };
+        let stream = stream.map_err(Refused::Handshake)?;
         let shown = stream.get_ref().1.peer_certificates();
         let identity = pki::caller_of(shown)?;
         let certificate = shown.and_then(<[_]>::first).map(Fingerprint::of);

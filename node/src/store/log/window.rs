@@ -7,10 +7,10 @@ use crate::base::raft_types::Entry;
 use crate::store::Limit;
 
 /// Entries kept once they are durable: what a follower may lag without a disk read,
-/// some two seconds under load. Decoded, each has some kilobytes.
+/// about half a second under load. Decoded, each has some kilobytes.
 const ENTRIES_MAX: usize = 1_024;
 /// Their encoded size; in memory they take several times as much.
-const BYTES_MAX: usize = 2 << 20;
+const BYTES_MAX: usize = 512 << 10;
 
 /// The end of the log: consecutive entries up to the last.
 ///

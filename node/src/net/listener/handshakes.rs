@@ -1,0 +1,180 @@
+//! Limits TLS handshakes, so that a reconnect storm leaves CPU for Raft and renewals.
+//!
+//! Both the rate and the number in progress are limited. The second limit lowers the rate on a
+//! busy machine, where handshakes take longer.
+//!
+//! The newest caller goes first. In a long FIFO queue, every handshake would start just
+//! as its client gives up, and none would finish.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// As many handshakes may be in progress as the rate allows in this time.
+const WINDOW: Duration = Duration::from_millis(25);
+/// A handshake counts as in progress for this long at most, so slow callers cannot lower the
+/// rate below a quarter.
+const COUNTED_MAX: Duration = WINDOW.saturating_mul(4);
+/// Further callers from one address share a quarter of the turns while others wait, so a
+/// flood from one address cannot keep the others out.
+const FEW_PER_SECOND: u32 = 8;
+
+type Waiter = oneshot::Sender<OwnedSemaphorePermit>;
+
+/// Cloning shares the limit. The handshake deadline bounds the queues.
+#[derive(Debug, Clone)]
+pub(super) struct Handshakes(mpsc::UnboundedSender<(Waiter, IpAddr)>);
+
+/// The permission to start one handshake.
+pub(super) struct Turn(Option<OwnedSemaphorePermit>);
+
+impl Handshakes {
+    pub(super) fn per_second(rate: NonZeroU32) -> Self {
+        let (sender, arrivals) = mpsc::unbounded_channel();
+        tokio::spawn(admit(arrivals, Duration::from_secs(1) / rate.get()));
+        Self(sender)
+    }
+
+    /// Waits for the turn of a caller. A wait that is dropped uses none of the rate.
+    pub(super) async fn turn(&self, address: IpAddr) -> Turn {
+        let (admit, admitted) = oneshot::channel();
+        // Both fail only while the runtime shuts down.
+        drop(self.0.send((admit, address)));
+        Turn(admitted.await.ok())
+    }
+}
+
+impl Turn {
+    pub(super) async fn run<F: Future + Unpin>(self, mut handshake: F) -> F::Output {
+        if let Ok(done) = timeout(COUNTED_MAX, &mut handshake).await {
+            return done;
+        }
+        drop(self.0);
+        handshake.await
+    }
+}
+
+async fn admit(mut arrivals: mpsc::UnboundedReceiver<(Waiter, IpAddr)>, period: Duration) {
+    let slots = Arc::new(Semaphore::new((WINDOW.div_duration_f64(period) as usize).max(1)));
+    let mut queues = Queues::default();
+    // When the rate used so far is paid off.
+    let mut due = Instant::now();
+    while let Ok(slot) = slots.clone().acquire_owned().await {
+        if due > Instant::now() + WINDOW {
+            sleep_until(due - WINDOW).await;
+        }
+        if queues.waiting.iter().all(VecDeque::is_empty) {
+            let Some(arrival) = arrivals.recv().await else { return };
+            queues.push(arrival);
+        }
+        while let Ok(arrival) = arrivals.try_recv() {
+            queues.push(arrival);
+        }
+        if queues.pop().is_some_and(|waiter| waiter.send(slot).is_ok()) {
+            due = due.max(Instant::now()) + period;
+        }
+    }
+}
+
+#[derive(Default)]
+struct Queues {
+    /// Callers from ordinary addresses, and from those that connect often.
+    waiting: [VecDeque<Waiter>; 2],
+    /// Arrivals by address in the current second.
+    recent: BTreeMap<IpAddr, u32>,
+    second_ends: Option<Instant>,
+    popped: u64,
+}
+
+impl Queues {
+    fn push(&mut self, (waiter, address): (Waiter, IpAddr)) {
+        let now = Instant::now();
+        if self.second_ends.is_none_or(|ends| now >= ends) {
+            (self.recent, self.second_ends) = (BTreeMap::new(), Some(now + Duration::from_secs(1)));
+        }
+        let arrivals = self.recent.entry(address).or_default();
+        *arrivals += 1;
+        self.waiting[usize::from(*arrivals > FEW_PER_SECOND)].push_back(waiter);
+    }
+
+    fn pop(&mut self) -> Option<Waiter> {
+        for queue in &mut self.waiting {
+            while queue.pop_front_if(|oldest| oldest.is_closed()).is_some() {}
+        }
+        self.popped += 1;
+        let first = usize::from(self.popped.is_multiple_of(4));
+        self.waiting[first].pop_back().or_else(|| self.waiting[1 - first].pop_back())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::poll;
+    use tokio::task::JoinSet;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+
+    fn limit(rate: u32) -> Handshakes {
+        Handshakes::per_second(NonZeroU32::new(rate).expect("a rate"))
+    }
+
+    /// Milliseconds until the last of 2,000 handshakes, which take `each`, has started.
+    async fn storm(each: Duration) -> u128 {
+        let (handshakes, began) = (limit(2_000), Instant::now());
+        let callers = (0..2_000).map(|_| handshakes.clone()).map(|handshakes| async move {
+            let turn = handshakes.turn(HOST).await;
+            let started = began.elapsed().as_millis();
+            turn.run(Box::pin(sleep(each))).await;
+            started
+        });
+        let starts = callers.collect::<JoinSet<_>>().join_all().await;
+        assert_eq!(starts.iter().min(), Some(&0), "the first caller does not wait");
+        starts.into_iter().max().expect("callers")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_handshakes_lower_the_rate_to_a_quarter_at_most() {
+        assert!((950..=1_000).contains(&storm(Duration::from_millis(1)).await));
+        assert!((1_900..=2_000).contains(&storm(2 * WINDOW).await));
+        assert!((3_800..=4_000).contains(&storm(Duration::from_secs(5)).await));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_newest_caller_that_still_waits_goes_first() {
+        let (handshakes, began) = (limit(1), Instant::now());
+        handshakes.turn(HOST).await;
+        let mut turns = [(); 3].map(|()| Box::pin(handshakes.turn(HOST)));
+        for turn in &mut turns {
+            assert!(poll!(turn).is_pending());
+        }
+        let [oldest, newer, left] = turns;
+        drop(left);
+        for (second, turn) in (1..).zip([newer, oldest]) {
+            turn.await;
+            assert_eq!(began.elapsed(), Duration::from_secs(second) - WINDOW);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_from_one_address_gets_a_quarter_of_the_turns() {
+        let mut queues = Queues::default();
+        let mut arrive = |address| {
+            let (waiter, admitted) = oneshot::channel();
+            queues.push((waiter, address));
+            admitted
+        };
+        let _early: Vec<_> = (0..FEW_PER_SECOND).map(|_| arrive(HOST)).collect();
+        let _others: Vec<_> = (0..100).map(|host| arrive([10, 0, 1, host].into())).collect();
+        let _flood: Vec<_> = (0..100).map(|_| arrive(HOST)).collect();
+        assert!((0..100).all(|_| queues.pop().is_some()));
+        assert_eq!(queues.waiting[1].len(), 75);
+    }
+}
