@@ -115,8 +115,9 @@ pub(crate) struct Connection {
     answers: Arc<AtomicU64>,
     turned_away: TurnedAway,
     session: Arc<Session>,
-    /// Whose turn it is to speak when it is silent, and its count of answers when a probe failed.
-    nudging: Arc<tokio::sync::Mutex<Option<u64>>>,
+    /// Whose turn it is to speak when it is silent, and when a probe last failed: after how many
+    /// answers, and at what time.
+    nudging: Arc<tokio::sync::Mutex<Option<(u64, Instant)>>>,
     generation: u64,
     opened: Instant,
     /// The runtime that it lives in.
@@ -165,7 +166,9 @@ impl Connection {
     }
 
     /// Resolves for one call at a time, until it lets go.
-    pub(crate) async fn turn_to_nudge(&self) -> tokio::sync::MutexGuard<'_, Option<u64>> {
+    pub(crate) async fn turn_to_nudge(
+        &self,
+    ) -> tokio::sync::MutexGuard<'_, Option<(u64, Instant)>> {
         self.nudging.lock().await
     }
 }

@@ -80,9 +80,9 @@ impl Core {
             (!options.vendor_roots.is_empty()).then(|| ReleaseSecret(wide_bits(&*random)))
         });
         // A local agent relays the probe, so its silence would be the cluster's.
-        let is_cluster = options.connector.carries_credentials();
+        let can_move = options.endpoints.len() > 1 && options.connector.carries_credentials();
         Ok(Self {
-            probe_limit: is_cluster.then(|| (options.answer_within / 4).max(nudge::PROBE_MIN)),
+            probe_limit: can_move.then(|| (options.answer_within / 4).max(nudge::PROBE_MIN)),
             proofs: secret.map(|secret| Proofs::new(options.vendor_roots, secret)),
             borrowed: options.borrowed,
             clock: options.clock,
@@ -348,13 +348,11 @@ impl Core {
         let failure = match tokio::time::timeout(within, answer).await {
             Ok(Some(Ok(reply))) => return Ok(reply),
             Ok(Some(Err(status))) => Failure::from_status(&status),
+            // The connection stays open: on an overloaded cluster, a new one is hard to get.
             Ok(None) => {
                 self.connections.went_silent(endpoint);
-                Failure::new(
-                    Outcome::Unknown,
-                    Reason::NoAnswer,
-                    format!("{endpoint} stopped answering"),
-                )
+                let message = format!("{endpoint} stopped answering");
+                return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
             }
             Err(_) => {
                 // A connection that answered others meanwhile is slow, not dead.

@@ -11,7 +11,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use wire::v1::ClockRequest;
 use wire::v1::licensing_client::LicensingClient;
 
@@ -51,11 +51,16 @@ impl Pace {
 ///
 /// Resolves only with a `limit`, when the server has left a probe unanswered for that long.
 pub(crate) async fn while_silent(connection: &Connection, pace: &Pace, limit: Option<Duration>) {
-    let mut failed_at = connection.turn_to_nudge().await;
+    let began = Instant::now();
+    let mut failed = connection.turn_to_nudge().await;
+    // A call that comes back to a silent connection has found no better one.
+    let is_known =
+        failed.is_some_and(|(answers, at)| answers == connection.answers() && at <= began);
+    let limit = limit.filter(|_| !is_known);
     let mut pause = pace.silence();
     loop {
         let answers = connection.answers();
-        if limit.is_some() && *failed_at == Some(answers) {
+        if limit.is_some() && failed.is_some_and(|(failed_at, _)| failed_at == answers) {
             return;
         }
         sleep(pause).await;
@@ -68,7 +73,7 @@ pub(crate) async fn while_silent(connection: &Connection, pace: &Pace, limit: Op
             let within = limit.map_or(pause, |limit| limit.min(pause.max(2 * PROBE_MIN)));
             let probed = timeout(within, licensing.clock(ClockRequest {})).await;
             if probed.is_err() && limit == Some(within) {
-                *failed_at = Some(answers);
+                *failed = Some((answers, Instant::now()));
             }
         }
     }

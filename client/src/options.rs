@@ -246,7 +246,7 @@ impl Options {
     /// How long one try may go unanswered before it is repeated elsewhere. 2.5 s
     /// unless set; a connection gets half of it. A node may take 1.9 s to say
     /// that it does not know: with less, that word is not waited for. A seat call
-    /// leaves a server that answers nothing at all after about a quarter of this.
+    /// tries another server after about a quarter of this if nothing at all is answered.
     pub fn answer_within(mut self, limit: Duration) -> Self {
         self.answer_within = limit;
         self.connect_within = limit / 2;

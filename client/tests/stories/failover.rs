@@ -107,6 +107,29 @@ async fn a_server_that_answers_nothing_is_left_before_the_call_times_out() {
     drop(accepted);
 }
 
+/// The first server stalls for a while, and the second is down.
+#[tokio::test]
+async fn a_connection_that_was_silent_for_a_while_is_used_again() {
+    let cluster = cluster(1, 1).await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let relayed = Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port());
+    let mut far = Plaintext.connect(&cluster.endpoints()[0]).await.unwrap();
+    let wait = Duration::from_secs(4);
+    tokio::spawn(async move {
+        let (mut near, _) = listener.accept().await.unwrap();
+        drop(listener);
+        let mut relay = std::pin::pin!(tokio::io::copy_bidirectional(&mut near, &mut far));
+        drop(tokio::time::timeout(wait, &mut relay).await);
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        relay.await
+    });
+    let options = Options::new(vec![relayed, closed_port().await], Arc::new(Plaintext));
+    let client = connect(options.answer_within(wait)).await;
+    client.whoami().await.unwrap();
+    tokio::time::sleep(wait + Duration::from_millis(500)).await;
+    client.acquire(PRODUCT).send().await.unwrap().release().await.unwrap();
+}
+
 async fn closed_port() -> Endpoint {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port())
