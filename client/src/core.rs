@@ -364,7 +364,9 @@ impl Core {
                 return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
             }
         };
-        if matches!(retry::after(&failure, 0, 0, 0), Next::Elsewhere(_)) {
+        if matches!(failure.reason, Reason::NoQuorum | Reason::OutcomeUnknown) {
+            self.connections.discard_with_backoff(endpoint, lane, &connection);
+        } else if matches!(retry::after(&failure, 0, 0, 0), Next::Elsewhere(_)) {
             self.connections.discard(endpoint, lane, &connection);
         }
         Err(failure)

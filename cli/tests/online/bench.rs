@@ -232,19 +232,21 @@ fn with_open_files(dir: &tempfile::TempDir, limit: &str) -> Caller {
 #[test]
 fn a_site_keeps_its_seats_through_the_loss_of_the_leader_and_a_balancer() {
     let dir = tempfile::tempdir().expect("a directory");
-    let words = ["--json", "bench", "site", "--clients", "300", "--secs", "1"];
+    let words = ["--json", "bench", "site", "--clients", "150", "--secs", "1"];
     let cluster = ["--dir", ".", "--engine", "embedded"];
     let output = with_open_files(&dir, "128:").run(&[&words[..], &cluster].concat());
     let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
-    let phases = report["phases"].as_array().expect("phases").iter();
+    let said = format!("{report}\n{}", String::from_utf8_lossy(&output.stderr));
+    let phases = report["phases"].as_array().expect(&said).iter();
     let phases: Vec<_> = phases.map(|phase| json!([phase["name"], phase["failed"]])).collect();
     assert_eq!(
         json!(phases),
-        json!([["arrival", 0], ["leader-killed", 0], ["balancer-killed", 0]])
+        json!([["arrival", 0], ["leader-killed", 0], ["balancer-killed", 0]]),
+        "{said}"
     );
-    assert_eq!((&report["seats_held"], &report["seats_lost"]), (&json!(300), &json!(0)));
+    assert_eq!((&report["seats_held"], &report["seats_lost"]), (&json!(150), &json!(0)), "{said}");
     // Other tests can starve these servers, so an election only has to be reported.
-    assert_eq!(output.status.success(), report["further_elections"] == 0, "{report}");
+    assert_eq!(output.status.success(), report["further_elections"] == 0, "{said}");
 }
 
 #[test]

@@ -30,6 +30,10 @@ const COLLECT_WITHIN: Duration = Duration::from_millis(600);
 /// dials anew.
 const FAILURE_LASTS: Duration = Duration::from_millis(10);
 
+/// Without a quorum, the time between two replaced connections doubles between these limits.
+const REDIAL_GAP_MIN: Duration = Duration::from_millis(250);
+const REDIAL_GAP_MAX: Duration = Duration::from_secs(4);
+
 /// Slots of endpoints no longer in use are dropped beyond this many: leader
 /// hints may name any number of addresses over time.
 const SLOTS_MAX: usize = 64;
@@ -42,6 +46,8 @@ pub(crate) struct Connections {
     slots: Mutex<BTreeMap<(Endpoint, Lane), Slot>>,
     generations: AtomicU64,
     stalls: Arc<Mutex<Stalls>>,
+    /// When a connection was last replaced for lack of a quorum, and the gap until the next.
+    redialed: Mutex<Option<(Instant, Duration)>>,
 }
 
 /// One dials, the others wait for it and have what came of it.
@@ -76,8 +82,8 @@ impl Connections {
         bearer: Arc<Bearer>,
         connect_within: Duration,
     ) -> Self {
-        let (slots, generations, stalls) = Default::default();
-        Self { connector, bearer, connect_within, slots, generations, stalls }
+        let (slots, generations, stalls, redialed) = Default::default();
+        Self { connector, bearer, connect_within, slots, generations, stalls, redialed }
     }
 
     /// An open connection to `endpoint`, dialed if need be. A failure means that
@@ -171,6 +177,22 @@ impl Connections {
             // If the token was rotated, the retry must not use another connection with the old one.
             self.bearer.refreshed();
         }
+    }
+
+    /// Discards a connection whose server has no quorum, less often as the outage goes on.
+    ///
+    /// Through a balancer, a new connection may reach a node that has one. But a handshake for
+    /// every retry can overload the nodes, and so keep the quorum from returning.
+    pub(crate) fn discard_with_backoff(&self, endpoint: &Endpoint, lane: Lane, old: &Connection) {
+        let mut redialed = lock(&self.redialed);
+        let gap = match *redialed {
+            Some((at, gap)) if at.elapsed() < gap => return,
+            Some((at, gap)) if at.elapsed() < 2 * REDIAL_GAP_MAX => REDIAL_GAP_MAX.min(2 * gap),
+            _ => REDIAL_GAP_MIN,
+        };
+        *redialed = Some((Instant::now(), gap));
+        drop(redialed);
+        self.discard(endpoint, lane, old);
     }
 
     fn slot(&self, endpoint: &Endpoint, lane: Lane) -> Slot {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tonic::Code;
 use trine_client::connect::{Connecting, Connector};
-use trine_client::testing::{Fault, NO_QUORUM, Plaintext, TERM_UNSIGNED};
+use trine_client::testing::{Fault, NO_QUORUM, OUTCOME_UNKNOWN, Plaintext, TERM_UNSIGNED};
 use trine_client::{AcquireError, CallError, Endpoint, Options, Outcome, Reason};
 
 use crate::support::{Counting, PRODUCT, client, cluster, comes_true, connect};
@@ -146,6 +146,21 @@ async fn a_lack_of_quorum_is_borne_with_until_it_returns() {
         healer.everywhere(None);
     });
     client.acquire(PRODUCT).send().await.unwrap().release().await.unwrap();
+}
+
+/// Connections are replaced after 0, 0.25, 0.75 and 1.75 s at the earliest.
+#[tokio::test]
+async fn without_a_quorum_connections_are_replaced_ever_less_often() {
+    for fault in [NO_QUORUM, OUTCOME_UNKNOWN] {
+        let (cluster, dials) = (cluster(1, 1).await, Counting::default());
+        let options = Options::new(cluster.endpoints(), Arc::new(dials.clone()));
+        let client = connect(options.patience(Duration::from_secs(3))).await;
+        let seat = client.acquire(PRODUCT).send().await.unwrap();
+        cluster.everywhere(Some(fault));
+        seat.release().await.unwrap_err();
+        let replaced = dials.0.load(Ordering::Relaxed) - 1;
+        assert!((2..=4).contains(&replaced), "{replaced} in {} calls", cluster.calls(0));
+    }
 }
 
 /// As with a lack of quorum: nobody gets a seat now, and in a moment everybody may.

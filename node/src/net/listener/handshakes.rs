@@ -1,7 +1,8 @@
 //! Limits TLS handshakes, so that a reconnect storm leaves CPU for Raft and renewals.
 //!
-//! Both the rate and the number in progress are limited. The second limit lowers the rate on a
-//! busy machine, where handshakes take longer.
+//! There are three limits. The rate is configured. The number in progress lowers the rate when
+//! callers are slow. The number that run at once is half of the runtime's threads: a runtime
+//! full of handshakes reads its sockets so rarely that the node misses heartbeats.
 //!
 //! The newest caller goes first. In a long FIFO queue, every handshake would start just
 //! as its client gives up, and none would finish.
@@ -9,9 +10,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::num::NonZeroU32;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::{pending, poll};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -24,14 +29,18 @@ const COUNTED_MAX: Duration = WINDOW.saturating_mul(4);
 /// flood from one address cannot keep the others out.
 const FEW_PER_SECOND: u32 = 8;
 
-type Waiter = oneshot::Sender<OwnedSemaphorePermit>;
+type Waiter = oneshot::Sender<Turn>;
 
 /// Cloning shares the limit. The handshake deadline bounds the queues.
 #[derive(Debug, Clone)]
 pub(super) struct Handshakes(mpsc::UnboundedSender<(Waiter, IpAddr)>);
 
 /// The permission to start one handshake.
-pub(super) struct Turn(Option<OwnedSemaphorePermit>);
+pub(super) struct Turn {
+    slot: OwnedSemaphorePermit,
+    /// For the first step. Taking it before a caller is chosen keeps the backlog in the queues.
+    thread: OwnedSemaphorePermit,
+}
 
 impl Handshakes {
     pub(super) fn per_second(rate: NonZeroU32) -> Self {
@@ -41,26 +50,43 @@ impl Handshakes {
     }
 
     /// Waits for the turn of a caller. A wait that is dropped uses none of the rate.
-    pub(super) async fn turn(&self, address: IpAddr) -> Turn {
+    /// `None` only while the runtime shuts down.
+    pub(super) async fn turn(&self, address: IpAddr) -> Option<Turn> {
         let (admit, admitted) = oneshot::channel();
-        // Both fail only while the runtime shuts down.
-        drop(self.0.send((admit, address)));
-        Turn(admitted.await.ok())
+        self.0.send((admit, address)).ok()?;
+        admitted.await.ok()
     }
 }
 
 impl Turn {
-    pub(super) async fn run<F: Future + Unpin>(self, mut handshake: F) -> F::Output {
+    pub(super) async fn run<F: Future + Unpin>(self, handshake: F) -> F::Output {
+        let mut handshake = pin!(in_steps(handshake, self.thread));
         if let Ok(done) = timeout(COUNTED_MAX, &mut handshake).await {
             return done;
         }
-        drop(self.0);
+        drop(self.slot);
         handshake.await
+    }
+}
+
+/// Holds a permit during each poll of `handshake`, and none while it waits for the caller.
+async fn in_steps<F: Future + Unpin>(mut handshake: F, first: OwnedSemaphorePermit) -> F::Output {
+    let threads = Arc::clone(first.semaphore());
+    let mut thread = Ok(first);
+    loop {
+        if let Poll::Ready(done) = poll!(&mut handshake) {
+            return done;
+        }
+        drop(thread);
+        // Until the handshake wakes this task.
+        pending!();
+        thread = Arc::clone(&threads).acquire_owned().await;
     }
 }
 
 async fn admit(mut arrivals: mpsc::UnboundedReceiver<(Waiter, IpAddr)>, period: Duration) {
     let slots = Arc::new(Semaphore::new((WINDOW.div_duration_f64(period) as usize).max(1)));
+    let threads = Arc::new(Semaphore::new((Handle::current().metrics().num_workers() / 2).max(1)));
     let mut queues = Queues::default();
     // When the rate used so far is paid off.
     let mut due = Instant::now();
@@ -72,10 +98,11 @@ async fn admit(mut arrivals: mpsc::UnboundedReceiver<(Waiter, IpAddr)>, period: 
             let Some(arrival) = arrivals.recv().await else { return };
             queues.push(arrival);
         }
+        let Ok(thread) = threads.clone().acquire_owned().await else { return };
         while let Ok(arrival) = arrivals.try_recv() {
             queues.push(arrival);
         }
-        if queues.pop().is_some_and(|waiter| waiter.send(slot).is_ok()) {
+        if queues.pop().is_some_and(|waiter| waiter.send(Turn { slot, thread }).is_ok()) {
             due = due.max(Instant::now()) + period;
         }
     }
@@ -114,7 +141,8 @@ impl Queues {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::poll;
+    use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
     use tokio::task::JoinSet;
     use tokio::time::sleep;
 
@@ -130,7 +158,7 @@ mod tests {
     async fn storm(each: Duration) -> u128 {
         let (handshakes, began) = (limit(2_000), Instant::now());
         let callers = (0..2_000).map(|_| handshakes.clone()).map(|handshakes| async move {
-            let turn = handshakes.turn(HOST).await;
+            let turn = handshakes.turn(HOST).await.expect("a turn");
             let started = began.elapsed().as_millis();
             turn.run(Box::pin(sleep(each))).await;
             started
@@ -145,6 +173,29 @@ mod tests {
         assert!((950..=1_000).contains(&storm(Duration::from_millis(1)).await));
         assert!((1_900..=2_000).contains(&storm(2 * WINDOW).await));
         assert!((3_800..=4_000).contains(&storm(Duration::from_secs(5)).await));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+    async fn handshakes_leave_half_of_the_threads_free() {
+        static RUNNING: AtomicUsize = AtomicUsize::new(0);
+        /// Returns how many steps ran at its start.
+        fn compute() -> usize {
+            let running = RUNNING.fetch_add(1, SeqCst) + 1;
+            std::thread::sleep(Duration::from_millis(2));
+            RUNNING.fetch_sub(1, SeqCst);
+            running
+        }
+        let handshakes = limit(2_000);
+        let callers = (0..100).map(|_| handshakes.clone()).map(|handshakes| async move {
+            let handshake = async {
+                let first = compute();
+                sleep(Duration::from_millis(1)).await;
+                first.max(compute())
+            };
+            handshakes.turn(HOST).await.expect("a turn").run(Box::pin(handshake)).await
+        });
+        let most = callers.collect::<JoinSet<_>>().join_all().await.into_iter().max();
+        assert!(matches!(most, Some(1 | 2)), "{most:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -176,7 +176,7 @@ async fn wait_for_turn(
     }
     tokio::select! {
         biased;
-        turn = handshakes.turn(station(address)) => Ok(Some(turn)),
+        turn = handshakes.turn(station(address)) => Ok(turn),
         // This interest reports a hangup and ignores unread data.
         _ = stream.ready(Interest::PRIORITY) => Err(Refused::HandshakeRate),
     }
