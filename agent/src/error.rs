@@ -6,12 +6,17 @@ pub(crate) fn failure(outcome: Outcome, reason: Reason, message: impl Into<Strin
     Failure { outcome, reason, message: message.into(), at: None, leader: None }
 }
 
-/// The last failure of a call to the cluster, with the outcome of all its attempts.
-pub(crate) fn upstream(error: CallError) -> Failure {
-    let mut failure = match error {
+/// The last failure of a call, with the outcome of all its attempts.
+pub(crate) fn overall(error: CallError) -> Failure {
+    match error {
         CallError::Refused(failure) | CallError::NotDone(failure) => failure,
         CallError::Unknown(failure) => Failure { outcome: Outcome::Unknown, ..failure },
-    };
+    }
+}
+
+/// The same for a call to the cluster, as the agent's caller should read it.
+pub(crate) fn upstream(error: CallError) -> Failure {
+    let mut failure = overall(error);
     if failure.reason.is_not_allowed() || failure.reason == Reason::Unreachable {
         failure.message.insert_str(0, "the agent cannot use the cluster: ");
     }
@@ -36,14 +41,4 @@ pub(crate) fn outcome_name(outcome: Outcome) -> &'static str {
         Outcome::NotDone => "not-done",
         Outcome::Unknown => "unknown",
     }
-}
-
-/// Whether a failed acquire has no lease and no queue position, and cannot get one later.
-pub(crate) fn took_nothing(failure: &Failure) -> bool {
-    failure.outcome == Outcome::Refused
-        && !failure.reason.is_outage()
-        && !matches!(
-            failure.reason,
-            Reason::ProofRefused | Reason::TooFarAhead | Reason::IdReused | Reason::LedgerFull
-        )
 }

@@ -119,14 +119,7 @@ impl Grpc {
             }
             None => Err(Status::unimplemented("the agent does not know this call")),
         };
-        let answer = answer.unwrap_or_else(|status| {
-            Answer::Failure(v1::SessionFailure {
-                code: status.code().into(),
-                message: status.message().to_owned(),
-                details: status.details().to_vec(),
-            })
-        });
-        Ok(v2::SessionReply { number, answer: Some(answer) })
+        Ok(v2::SessionReply { number, answer: Some(answer.unwrap_or_else(Answer::from)) })
     }
 }
 
@@ -139,13 +132,12 @@ impl v1::licensing_server::Licensing for Grpc {
     }
 
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Reply<v1::AcquireReply> {
-        let request =
-            request.map(|old| v2::AcquireRequest { request: Some(old), ..Default::default() });
+        let request = request.map(v2::AcquireRequest::from);
         Ok(unary!(self, request, Acquire => Acquire)?.map(|new| new.reply.unwrap_or_default()))
     }
 
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Reply<v1::RenewReply> {
-        let request = request.map(|old| v2::RenewRequest { request: Some(old), nonce: Vec::new() });
+        let request = request.map(v2::RenewRequest::from);
         Ok(unary!(self, request, Renew => Renew)?.map(|new| new.reply.unwrap_or_default()))
     }
 

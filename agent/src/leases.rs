@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rest::LeaseRef;
+use trine_client::retry::is_undecided;
 use trine_client::{Client, Failure, Outcome, Reason};
 
 use self::journal::Journal;
 use self::record::{End, Grant, Lease, Record};
 pub(crate) use self::record::{Lifetime, Request};
 use self::table::Table;
-pub(crate) use self::upstream::NOT_AFTER_AHEAD_MS;
 use crate::caller::Owner;
 use crate::error::no_such_lease;
 use crate::{Config, lock, millis, uptime_ms};
@@ -290,8 +290,8 @@ impl Leases {
     }
 
     fn log_availability(&self, failure: Option<&Failure>) {
-        let outage = failure
-            .filter(|failure| upstream::is_undecided(failure) || failure.reason.is_not_allowed());
+        let outage =
+            failure.filter(|failure| is_undecided(failure) || failure.reason.is_not_allowed());
         match (self.in_outage.swap(outage.is_some(), Ordering::Relaxed), outage) {
             (false, Some(failure)) => tracing::warn!(%failure, "the cluster is unavailable"),
             (true, None) => tracing::info!("the cluster is available again"),

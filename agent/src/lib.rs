@@ -26,6 +26,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
 use tokio::task::JoinSet;
 use trine_client::Client;
+use trine_client::clock::{BootClock, Clock as _, Moment};
 
 use crate::leases::Leases;
 use crate::listen::Server;
@@ -146,8 +147,11 @@ fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 /// Milliseconds since boot, including suspend. Comparable across restarts of the agent.
 fn uptime_ms() -> u64 {
-    use trine_client::clock::{BootClock, Clock as _};
-    millis(BootClock.now().0)
+    millis(now().0)
+}
+
+fn now() -> Moment {
+    BootClock.now()
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Extensions;
-use rest::{Acquire, Backend, Consume, Lease, LeaseRef, Problem, Release, Renew, Renewal};
+use rest::{Backend, Consume, Lease, LeaseRef, Problem, Release, Renew, Renewal, SeatOrder};
 use trine_client::{Failure, Reason};
+use wire::seats::NOT_AFTER_AHEAD_MS;
 use wire::v2::session_reply::Answer;
 use wire::v2::session_request::Call;
 use wire::{v1, v2};
 
 use crate::caller::Caller;
 use crate::error::{bad_answer, outcome_name, upstream};
-use crate::leases::{Held, Leases, Lifetime, NOT_AFTER_AHEAD_MS, Order, Request};
+use crate::leases::{Held, Leases, Lifetime, Order, Request};
 use crate::millis;
 use crate::process::ProcessId;
 
@@ -21,32 +22,25 @@ pub(crate) struct RestApi(pub(crate) Arc<Leases>);
 impl Backend for RestApi {
     const IS_AGENT: bool = true;
 
-    async fn acquire(&self, context: &Extensions, request: Acquire) -> Result<Vec<Lease>, Problem> {
-        let caller = Caller::of(context);
-        let lifetime = match (request.pid, request.borrow) {
-            (None, None) => Ok(Lifetime::IdleTimeout),
-            (None, Some(period)) => Ok(Lifetime::Borrow(millis(period))),
-            (Some(pid), None) => ProcessId::find(caller, pid).map(Lifetime::Process),
-            (Some(_), Some(_)) => Err("a borrowed seat cannot be tied to a process".to_owned()),
+    async fn acquire_seats(
+        &self,
+        context: &Extensions,
+        order: SeatOrder,
+    ) -> Result<Vec<Lease>, Problem> {
+        let (caller, mut request) = (Caller::of(context), order.request);
+        let lifetime = match (order.pid, request.borrow_ms) {
+            (None, 0) => Ok(Lifetime::IdleTimeout),
+            (None, period_ms) => Ok(Lifetime::Borrow(period_ms)),
+            (Some(pid), 0) => ProcessId::find(caller, pid).map(Lifetime::Process),
+            (Some(_), _) => Err("a borrowed seat cannot be tied to a process".to_owned()),
         };
         let lifetime = lifetime.map_err(|rule| Problem::invalid("pid", rule))?;
-        let requester = self.requester(caller, request.user, request.machine);
-        let requests = request.items.into_iter().map(|item| Request {
-            product: item.product,
-            count: item.count,
-            version: item.version.unwrap_or_default(),
-            holder: request.holder.clone(),
-            requester: requester.clone(),
-            ttl_ms: millis(request.ttl),
-            release_date_ms: request.release_date_ms,
-            release_lock: item.release_lock,
-            lifetime,
-        });
+        request.requester = caller.requester(request.requester, &self.0.machine);
         let order = Order {
-            requests: requests.collect(),
-            wait_ms: millis(request.wait),
-            nonce: request.nonce,
-            key: request.key.map(|key| key.request_id(&caller.scope(&self.0.machine))),
+            wait_ms: millis(order.wait),
+            nonce: request.nonce.as_slice().try_into().ok(),
+            key: order.key.map(|key| key.request_id(&caller.scope(&self.0.machine))),
+            requests: Request::split(request, lifetime),
         };
         let held = self.0.acquire(&caller.owner, &order).await.map_err(problem)?;
         Ok(held.into_iter().zip(order.requests).map(lease).collect())

@@ -9,18 +9,18 @@ mod store;
 
 use std::time::{Duration, SystemTime};
 
-use wire::{v1, v2};
+use wire::seats::NOT_AFTER_AHEAD_MS;
+use wire::v2;
 
 pub use self::error::BorrowError;
 pub(crate) use self::record::Checked;
 use self::record::Record;
 pub(crate) use self::store::Slot;
 pub use self::store::Store;
-use crate::acquire::NOT_AFTER_AHEAD_MS;
 use crate::client::Client;
-use crate::error::{CallError, Failure, Reason};
-use crate::protocol::{Answer, Call};
-use crate::time::millis;
+use crate::error::{CallError, Reason};
+use crate::lease::LeaseId;
+use crate::protocol::Call;
 
 /// A request to borrow seats.
 #[derive(Debug, Clone)]
@@ -149,31 +149,16 @@ impl Client {
         record: &Record,
         now_ms: u64,
     ) -> Result<Vec<u8>, CallError> {
-        let mut requester = self.core.requester.clone();
-        requester.user = borrow.user.clone().unwrap_or(requester.user);
-        let request = v1::AcquireRequest {
-            lease: record.lease.to_vec(),
-            product: borrow.product.clone(),
-            holder: self.core.holder.clone(),
-            version: borrow.version.clone(),
-            // Required, although the period sets the deadline.
-            ttl_ms: 1_000,
-            not_after_ms: now_ms.saturating_add(NOT_AFTER_AHEAD_MS),
-            ..Default::default()
-        };
-        let call = Call::Acquire(v2::AcquireRequest {
-            request: Some(request),
-            release_lock: record.lock().to_vec(),
-            nonce: self.core.nonce().to_vec(),
-            requester: Some(requester),
-            count: borrow.count,
-            borrow_ms: millis(borrow.period),
-            ..Default::default()
-        });
-        match self.relay(call).await? {
-            Answer::Acquire(reply) if !reply.proof.is_empty() => Ok(reply.proof),
-            _ => Err(Failure::bad_answer("the reply has no proof").into()),
+        let mut request = self
+            .acquire(&borrow.product)
+            .count(borrow.count)
+            .version(&borrow.version)
+            .id(LeaseId(u128::from_be_bytes(record.lease)))
+            .not_after_ms(now_ms.saturating_add(NOT_AFTER_AHEAD_MS));
+        if let Some(user) = &borrow.user {
+            request = request.user(user);
         }
+        request.borrow(borrow.period, record.lock()).await
     }
 
     /// Erases the proof before revealing the key, so that no seat is both free and usable.

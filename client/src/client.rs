@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use wire::{v1, v2};
 
-use crate::acquire::Acquire;
-use crate::acquire::checkout::Checkout;
+use crate::acquire::{Acquire, request};
 use crate::connection::Lane;
 use crate::consume::Consume;
 use crate::core::Core;
@@ -41,7 +40,7 @@ impl Client {
     /// A request for a seat of `product`; nothing is sent before
     /// [`send`](Acquire::send).
     pub fn acquire(&self, product: &str) -> Acquire {
-        Acquire::new(Arc::clone(&self.core), Checkout::new(&self.core, product))
+        Acquire::new(Arc::clone(&self.core), request::one_seat(&self.core, product))
     }
 
     /// A request to use up `units` of a pay-per-use product; nothing is sent before
@@ -75,7 +74,7 @@ impl Client {
             if turn.is_some() { (Lane::Waiting, hold_open) } else { (Lane::Short, Duration::ZERO) };
         let call = &call;
         let once = |endpoint, within| async move {
-            core.send_with(None, call, &endpoint, lane, within + extra).await
+            core.send(None, call, &endpoint, lane, within + extra).await
         };
         Ok(core.persist(core.patiently(), once).await?.reply)
     }

@@ -3,15 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
+use wire::seats::NOT_AFTER_AHEAD_MS;
 use wire::v2;
 
-use crate::acquire::NOT_AFTER_AHEAD_MS;
-use crate::acquire::checkout::validate_product;
+use crate::acquire::request::validate_product;
 use crate::core::Core;
-use crate::error::{CallError, Failure, Outcome, Reason};
+use crate::error::{CallError, Failure};
 use crate::lease::{LeaseId, LogPlace};
 use crate::protocol::{Answer, Call};
-use crate::requester;
+use crate::{requester, retry};
 
 /// A request to consume units, not sent yet. Made by [`Client::consume`](crate::Client::consume).
 #[must_use = "the request is not sent until `send` is called"]
@@ -71,13 +71,10 @@ impl Consume {
     pub async fn send(self) -> Result<Consumed, CallError> {
         validate_product(&self.product)
             .and_then(|()| requester::validate(&self.requester))
-            .map_err(|invalid| {
-                Failure::new(Outcome::NotDone, Reason::Invalid, invalid.to_string())
-            })?;
+            .map_err(Failure::invalid)?;
         let id = self.id.unwrap_or_else(|| self.core.mint());
         match self.send_as(id).await {
-            // The estimate of cluster time was wrong, as it is after an outage.
-            Err(error) if matches!(error.reason(), Reason::TooFarAhead | Reason::TooLate) => {
+            Err(error) if retry::is_wrong_time(error.reason()) => {
                 self.core.forget_time();
                 let in_doubt = matches!(error, CallError::Unknown(_));
                 self.send_as(id).await.map_err(|next| if in_doubt { error } else { next })

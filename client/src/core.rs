@@ -149,7 +149,7 @@ impl Core {
     /// Sends one call until its answer is definite or patience ends.
     pub(crate) async fn ask(&self, call: &Call, patience: Patience) -> Result<Answered, CallError> {
         self.persist(patience, |endpoint, within| async move {
-            self.send(call, &endpoint, Lane::Short, within).await
+            self.send(self.proofs.as_ref(), call, &endpoint, Lane::Short, within).await
         })
         .await
     }
@@ -203,19 +203,8 @@ impl Core {
         }
     }
 
-    /// Sends one call once.
-    pub(crate) fn send(
-        &self,
-        call: &Call,
-        endpoint: &Endpoint,
-        lane: Lane,
-        within: Duration,
-    ) -> impl Future<Output = Result<Answered, Failure>> {
-        self.send_with(self.proofs.as_ref(), call, endpoint, lane, within)
-    }
-
     /// Sends one call once; without `proofs`, it adds and verifies nothing.
-    pub(crate) async fn send_with(
+    pub(crate) async fn send(
         &self,
         proofs: Option<&Proofs>,
         call: &Call,

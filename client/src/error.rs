@@ -365,6 +365,10 @@ impl Failure {
         Self::new(outcome, reason, describe(status))
     }
 
+    pub(crate) fn invalid(request: InvalidRequest) -> Self {
+        Self::new(Outcome::NotDone, Reason::Invalid, request.to_string())
+    }
+
     pub(crate) fn bad_answer(what: &str) -> Self {
         let message = format!(
             "the server's answer is invalid: {what}; check that the client and server versions are compatible"

@@ -69,6 +69,7 @@ mod admission;
 pub mod borrow;
 mod client;
 pub mod clock;
+mod compat;
 pub mod connect;
 mod connection;
 mod consume;
@@ -98,7 +99,9 @@ pub mod testing;
 mod time;
 
 pub use acquire::Acquire;
-pub use acquire::checkout::{AcquireAll, Item};
+#[doc(hidden)]
+pub use acquire::attempt;
+pub use acquire::request::{AcquireAll, Item};
 pub use client::Client;
 pub use consume::{Consume, Consumed};
 pub use endpoints::Endpoint;

@@ -29,16 +29,6 @@ impl Patience {
         Self { repeat: false, ..self }
     }
 
-    /// The same until another end.
-    pub(crate) fn extended(self, until: Moment) -> Self {
-        Self { until, ..self }
-    }
-
-    /// When it ends.
-    pub(crate) fn end(self) -> Moment {
-        self.until
-    }
-
     /// What is left of it.
     pub(crate) fn left(self, now: Moment) -> Duration {
         self.until.since(now)

@@ -4,6 +4,7 @@
 //! See [`Options::vendor_root`](crate::Options::vendor_root) and
 //! [`Seat::proof`](crate::Seat::proof). [`Verifier`] checks a saved proof.
 
+pub(crate) mod covers;
 pub(crate) mod exchange;
 
 use std::fmt;

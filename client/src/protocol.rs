@@ -1,4 +1,4 @@
-//! Seat calls as `trine.v2` messages, and their `trine.v1` form for observers and old servers.
+//! Seat calls as `trine.v2` messages, and their `trine.v1` form for observers.
 
 use tonic::Status;
 pub(crate) use wire::v2::session_reply::Answer;
@@ -24,37 +24,6 @@ pub(crate) async fn unary(connection: &Connection, call: Call) -> Result<Answer,
     })
 }
 
-/// Makes one unary call that [`fits_v1`] to a server without `trine.v2`.
-pub(crate) async fn unary_v1(connection: &Connection, call: Call) -> Result<Answer, Status> {
-    use v1::session_reply::Answer as Old;
-    let mut old = v1::licensing_client::LicensingClient::with_origin(connection.clone(), origin());
-    Ok(from_v1(match call {
-        Call::Acquire(call) => {
-            Old::Acquire(old.acquire(call.request.unwrap_or_default()).await?.into_inner())
-        }
-        Call::Renew(call) => {
-            Old::Renew(old.renew(call.request.unwrap_or_default()).await?.into_inner())
-        }
-        call => return unary(connection, call).await,
-    }))
-}
-
-/// Whether `trine.v1` carries all that matters of a call. A cluster with such a server is
-/// at feature level 1, which has no use for the requester or the release date.
-pub(crate) fn fits_v1(call: &Call) -> bool {
-    !wants_proof(call)
-        && match call {
-            Call::Acquire(call) => {
-                call.count <= 1
-                    && call.more.is_empty()
-                    && call.borrow_ms == 0
-                    && call.release_lock.is_empty()
-            }
-            Call::Unlock(_) | Call::Consume(_) => false,
-            Call::Clock(_) | Call::Renew(_) | Call::Release(_) | Call::Cancel(_) => true,
-        }
-}
-
 pub(crate) fn wants_proof(call: &Call) -> bool {
     match call {
         Call::Acquire(v2::AcquireRequest { nonce, .. })
@@ -68,34 +37,6 @@ pub(crate) fn hold_open_ms(call: &Call) -> u32 {
     match call {
         Call::Acquire(v2::AcquireRequest { request: Some(request), .. }) => request.hold_open_ms,
         _ => 0,
-    }
-}
-
-pub(crate) fn to_v1(call: Call) -> Option<v1::session_request::Call> {
-    use v1::session_request::Call as Old;
-    Some(match call {
-        Call::Clock(call) => Old::Clock(call),
-        Call::Acquire(call) => Old::Acquire(call.request?),
-        Call::Renew(call) => Old::Renew(call.request?),
-        Call::Release(call) => Old::Release(call),
-        Call::Cancel(call) => Old::Cancel(call),
-        Call::Unlock(_) | Call::Consume(_) => return None,
-    })
-}
-
-pub(crate) fn from_v1(answer: v1::session_reply::Answer) -> Answer {
-    use v1::session_reply::Answer as Old;
-    match answer {
-        Old::Clock(reply) => Answer::Clock(reply),
-        Old::Acquire(reply) => {
-            Answer::Acquire(v2::AcquireReply { reply: Some(reply), ..Default::default() })
-        }
-        Old::Renew(reply) => {
-            Answer::Renew(v2::RenewReply { reply: Some(reply), ..Default::default() })
-        }
-        Old::Release(reply) => Answer::Release(reply),
-        Old::Cancel(reply) => Answer::Cancel(reply),
-        Old::Failure(failure) => Answer::Failure(failure),
     }
 }
 

@@ -117,6 +117,28 @@ pub(crate) fn leaves_id_open(reason: Reason) -> bool {
     )
 }
 
+/// Whether a failed acquire has no lease and no queue position, and cannot get one later.
+#[doc(hidden)]
+pub fn took_nothing(failure: &Failure) -> bool {
+    // Both say that a lease with this id may exist.
+    let has_lease = matches!(failure.reason, Reason::ProofRefused | Reason::IdReused);
+    failure.outcome == Outcome::Refused && !leaves_id_open(failure.reason) && !has_lease
+}
+
+/// Whether sending the same call again may succeed once an outage ends.
+#[doc(hidden)]
+pub fn is_undecided(failure: &Failure) -> bool {
+    match failure.outcome {
+        Outcome::Refused => matches!(failure.reason, Reason::TermUnsigned | Reason::LeaderChanged),
+        Outcome::NotDone | Outcome::Unknown => failure.reason.is_outage(),
+    }
+}
+
+/// Whether the estimate of cluster time was wrong, as it is after an outage.
+pub(crate) fn is_wrong_time(reason: Reason) -> bool {
+    matches!(reason, Reason::TooFarAhead | Reason::TooLate)
+}
+
 /// A pause after `failures` failures: between half and the whole of a span that
 /// doubles up to its limit.
 pub fn pause(failures: u32, jitter: u64) -> Duration {

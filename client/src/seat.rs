@@ -26,7 +26,6 @@ use crate::hold::Hold;
 use crate::lease::{Grant, LeaseId};
 use crate::patience::Patience;
 use crate::proof::Verified;
-use crate::proof::exchange::SeatProof;
 use crate::protocol::Call;
 
 /// The longest sleep of a keeper, and of who waits for news of a seat. A sleep stands still
@@ -131,7 +130,7 @@ impl Seat {
         grant: Grant,
         hold: Hold,
         details: Option<v2::Details>,
-        proof: Option<SeatProof>,
+        proof: Option<Arc<Verified>>,
     ) -> Self {
         let (tell, standing) = watch::channel(Standing::Held { until: hold.until() });
         let (publish, state) = watch::channel(State::new(&source, &grant, hold, details, proof));
@@ -199,7 +198,7 @@ impl Seat {
     /// The proof of the latest grant or renewal, with the terms that the vendor signed.
     /// `None` unless a [vendor root](crate::Options::vendor_root) is pinned.
     pub fn proof(&self) -> Option<Arc<Verified>> {
-        self.state.borrow().proof.as_ref().map(|proof| Arc::clone(&proof.latest))
+        self.state.borrow().proof.clone()
     }
 
     /// Fetches the key of the product's [protected files](crate::content) from two nodes.

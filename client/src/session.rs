@@ -11,9 +11,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
-use wire::v2::{SessionReply, SessionRequest};
-use wire::{v1, v2};
+use wire::v2::{self, SessionReply, SessionRequest};
 
+use crate::compat;
 use crate::connection::{Connection, ConnectionError};
 use crate::core::origin;
 use crate::protocol::{self, Answer, Call};
@@ -80,7 +80,7 @@ impl Session {
         connection: &Connection,
         call: &Call,
     ) -> Result<Answer, Status> {
-        let fits_v1 = protocol::fits_v1(call);
+        let fits_v1 = wire::seats::fits_v1(call);
         if !fits_v1 || self.state().version == Version::V2 {
             match protocol::unary(connection, call.clone()).await {
                 Err(status) if fits_v1 && status.code() == Code::Unimplemented => {
@@ -89,7 +89,7 @@ impl Session {
                 answer => return answer,
             }
         }
-        protocol::unary_v1(connection, call.clone()).await
+        compat::unary(connection, call.clone()).await
     }
 
     /// Hands a request to the session, where its answer will come. `None` if the call
@@ -102,7 +102,7 @@ impl Session {
         let mut state = self.state();
         let version = state.version;
         let fits = match version {
-            Version::V1 => protocol::fits_v1(call),
+            Version::V1 => wire::seats::fits_v1(call),
             Version::V2 => !protocol::wants_proof(call),
         };
         if !fits || state.unsupported == Some(version) {
@@ -226,15 +226,7 @@ async fn open(
         let mut server = v2::licensing_client::LicensingClient::with_origin(connection, origin());
         return Ok(Box::new(server.session(requests).await?.into_inner()));
     }
-    let mut server = v1::licensing_client::LicensingClient::with_origin(connection, origin());
-    let requests = requests.map(|SessionRequest { number, call }| v1::SessionRequest {
-        number,
-        call: call.and_then(protocol::to_v1),
-    });
-    Ok(Box::new(server.session(requests).await?.into_inner().map(|reply| {
-        let v1::SessionReply { number, answer } = reply?;
-        Ok(SessionReply { number, answer: answer.map(protocol::from_v1) })
-    })))
+    Ok(Box::new(compat::session(connection, requests).await?))
 }
 
 fn not_sent() -> Status {

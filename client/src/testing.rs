@@ -16,18 +16,18 @@ use hyper_util::service::TowerToHyperService;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio_rustls::TlsAcceptor;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::metadata::MetadataMap;
+use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 use wire::v1;
-use wire::v1::licensing_server::{Licensing, LicensingServer};
 
 use crate::connect::{Connecting, Connector, Stream};
 use crate::endpoints::Endpoint;
 use crate::error::Outcome;
 use crate::options::Options;
 
+mod grpc;
 mod ledger;
-mod session;
 
 use ledger::{Answer, FakeLedger};
 
@@ -88,6 +88,8 @@ struct Shared {
     holds_open: AtomicBool,
     /// Whether its doors are of a build that knows sessions.
     knows_sessions: AtomicBool,
+    /// Whether it serves `trine.v2`, which release 0.1.0 does not.
+    knows_v2: AtomicBool,
     /// Where each door is, for leader hints.
     addresses: Mutex<Vec<Endpoint>>,
 }
@@ -136,6 +138,7 @@ impl FakeCluster {
             changed: Notify::new(),
             holds_open: AtomicBool::new(true),
             knows_sessions: AtomicBool::new(true),
+            knows_v2: AtomicBool::new(true),
             addresses: Mutex::default(),
         });
         let mut cluster = Self { shared, doors: Vec::new(), accepting: Vec::new() };
@@ -202,6 +205,12 @@ impl FakeCluster {
     /// Whether calls may come in sessions, as they may unless told otherwise.
     pub fn know_sessions(&self, known: bool) {
         self.shared.knows_sessions.store(known, Ordering::Relaxed);
+    }
+
+    /// Whether new connections are served `trine.v2`, as they are unless told otherwise.
+    #[doc(hidden)]
+    pub fn know_v2(&self, known: bool) {
+        self.shared.knows_v2.store(known, Ordering::Relaxed);
     }
 
     /// How many calls this door has met, well or badly, but for questions of the time.
@@ -280,7 +289,7 @@ async fn accept(listener: TcpListener, door: Arc<Door>, tls: Option<TlsAcceptor>
 
 async fn serve(stream: impl Stream, door: Arc<Door>) {
     let (mut goaway, mut broken) = (door.goaway.subscribe(), door.broken.subscribe());
-    let service = TowerToHyperService::new(LicensingServer::from_arc(door));
+    let service = TowerToHyperService::new(grpc::routes(door));
     let connection = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
         .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(connection);
@@ -345,27 +354,19 @@ impl Door {
     }
 }
 
-#[tonic::async_trait]
-impl Licensing for Door {
-    async fn clock(
-        &self,
-        request: Request<v1::ClockRequest>,
-    ) -> Result<Response<v1::ClockReply>, Status> {
+impl Door {
+    async fn tell_time(&self, metadata: &MetadataMap) -> Answer<v1::ClockReply> {
         if self.has_moved.swap(false, Ordering::Relaxed) {
             self.broken.send_modify(|count| *count += 1);
             std::future::pending::<()>().await;
         }
         // Whom the caller is taken for: the bearer of its token.
-        let bearer = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
+        let bearer = metadata.get("authorization").and_then(|value| value.to_str().ok());
         let subject = bearer.unwrap_or("tester").to_owned();
-        self.apply(|ledger| Ok(ledger.clock(subject))).map(Response::new)
+        self.apply(|ledger| Ok(ledger.clock(subject)))
     }
 
-    async fn acquire(
-        &self,
-        request: Request<v1::AcquireRequest>,
-    ) -> Result<Response<v1::AcquireReply>, Status> {
-        let request = request.into_inner();
+    async fn acquire_or_wait(&self, request: v1::AcquireRequest) -> Answer<v1::AcquireReply> {
         let hold = Duration::from_millis(request.hold_open_ms.into());
         let open = tokio::time::sleep(hold);
         tokio::pin!(open);
@@ -377,50 +378,14 @@ impl Licensing for Door {
         while self.shared.holds_open.load(Ordering::Relaxed) && is_queued(&reply) {
             tokio::select! {
                 // With the stamp of when it was queued, as a node does.
-                () = &mut open => return Ok(Response::new(first)),
+                () = &mut open => return Ok(first),
                 () = self.shared.changed.notified() => {}
                 // Time alone may free a seat.
                 () = tokio::time::sleep(Duration::from_millis(20)) => {}
             }
             reply = lock(&self.shared.ledger).acquire(&request)?;
         }
-        Ok(Response::new(reply))
-    }
-
-    async fn renew(
-        &self,
-        request: Request<v1::RenewRequest>,
-    ) -> Result<Response<v1::RenewReply>, Status> {
-        let request = request.into_inner();
-        self.meet(|ledger| ledger.renew(&request)).await.map(Response::new)
-    }
-
-    async fn release(
-        &self,
-        request: Request<v1::ReleaseRequest>,
-    ) -> Result<Response<v1::ReleaseReply>, Status> {
-        let request = request.into_inner();
-        self.meet(|ledger| ledger.release(&request)).await.map(Response::new)
-    }
-
-    async fn cancel(
-        &self,
-        request: Request<v1::CancelRequest>,
-    ) -> Result<Response<v1::CancelReply>, Status> {
-        let request = request.into_inner();
-        self.meet(|ledger| ledger.cancel(&request)).await.map(Response::new)
-    }
-
-    type SessionStream = session::Replies;
-
-    async fn session(
-        &self,
-        request: Request<Streaming<v1::SessionRequest>>,
-    ) -> Result<Response<session::Replies>, Status> {
-        let door =
-            self.this.upgrade().filter(|_| self.shared.knows_sessions.load(Ordering::Relaxed));
-        let door = door.ok_or_else(|| Status::unimplemented("no such call"))?;
-        Ok(Response::new(session::open(door, request)))
+        Ok(reply)
     }
 }
 

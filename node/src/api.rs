@@ -13,7 +13,6 @@ pub(crate) mod shed;
 
 mod catalog;
 mod changes;
-mod checkout;
 mod cluster;
 mod convert;
 mod discovery;
@@ -110,7 +109,12 @@ pub(crate) fn routes(
     let bytes_max = usize::try_from(limits.request_bytes).unwrap_or(usize::MAX);
     let answers = Answers { metrics: metrics.clone() };
     let catalog = catalog::Catalog { service: service.clone(), answers: answers.clone() };
-    let seats = Seats { service: service.clone(), answers: answers.clone() };
+    let seats = Seats {
+        service: service.clone(),
+        answers: answers.clone(),
+        prover: prover.clone(),
+        with_details: true,
+    };
     let cluster = Arc::new(cluster::Cluster {
         service: service.clone(),
         formation,
@@ -126,13 +130,13 @@ pub(crate) fn routes(
     });
     // There may be thousands of these at once, each with as much of its message as has come.
     let seat_bytes_max = bytes_max.min(SEAT_REQUEST_BYTES as usize);
-    let devices = cluster::devices::Devices { cluster: cluster.clone(), prover: prover.clone() };
-    let checkout = checkout::Checkout { seats: seats.clone(), prover };
-    let licensing_v2 = wire::v2::licensing_server::LicensingServer::new(checkout.clone());
+    let devices = cluster::devices::Devices { cluster: cluster.clone(), prover };
+    let licensing_v2 = wire::v2::licensing_server::LicensingServer::new(seats.clone());
     let routes = discovery::routes(service.clone(), seat_bytes_max)
         .add_service(CatalogServer::new(catalog.clone()).max_decoding_message_size(seat_bytes_max))
         .add_service(
-            LicensingServer::new(grpc::Licensing(seats)).max_decoding_message_size(seat_bytes_max),
+            LicensingServer::new(grpc::v1::Licensing::new(seats.clone()))
+                .max_decoding_message_size(seat_bytes_max),
         )
         .add_service(cluster::enroll::service(cluster.clone()))
         .add_service(licensing_v2.max_decoding_message_size(seat_bytes_max))
@@ -156,7 +160,7 @@ pub(crate) fn routes(
             changes::pass,
         ))
         .merge(reporting::routes(service.clone(), reporter))
-        .merge(rest::routes(checkout, catalog, entropy));
+        .merge(rest::routes(seats, catalog, entropy));
     let calls = Calls::new(limits.request_bytes)
         .expect("the stubs were generated from the same descriptors");
     let calls = Arc::new(calls);

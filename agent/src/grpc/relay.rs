@@ -4,13 +4,15 @@
 use ring::digest::{SHA256, digest};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, ErrorInfo, StatusExt as _};
+use trine_client::retry::took_nothing;
 use trine_client::{Failure, Outcome, Reason};
+use wire::seats::SeatRequest;
 use wire::v2::session_reply::Answer;
 use wire::v2::session_request::Call;
 use wire::{v1, v2};
 
 use crate::caller::Caller;
-use crate::error::{failure, outcome_name, took_nothing};
+use crate::error::{failure, outcome_name};
 use crate::leases::Leases;
 
 const TTL_MS_MAX: u64 = 86_400_000;
@@ -25,7 +27,9 @@ pub(super) async fn relay(
     let mut released = None;
     match &mut call {
         Call::Clock(_) => {}
-        Call::Acquire(request) => return acquire(leases, caller, std::mem::take(request)).await,
+        Call::Acquire(request) => {
+            return acquire(leases, caller, std::mem::take(request).into()).await;
+        }
         Call::Renew(request) => check_renewal(leases, caller, request.request.as_ref())?,
         Call::Release(v1::ReleaseRequest { lease, .. })
         | Call::Cancel(v1::CancelRequest { lease })
@@ -59,14 +63,12 @@ pub(super) fn check_renewal(
 async fn acquire(
     leases: &Leases,
     caller: &Caller,
-    mut request: v2::AcquireRequest,
+    mut request: SeatRequest,
 ) -> Result<Answer, Failure> {
-    request.requester =
-        Some(caller.requester(request.requester.take().unwrap_or_default(), &leases.machine));
-    let first = request.request.get_or_insert_default();
-    let retention_ms = first.ttl_ms.max(request.borrow_ms).min(TTL_MS_MAX) + RETENTION_MARGIN_MS;
-    let mut ids = vec![id(&first.lease)?];
-    for (position, item) in request.more.iter_mut().enumerate() {
+    request.requester = caller.requester(request.requester, &leases.machine);
+    let retention_ms = request.ttl_ms.max(request.borrow_ms).min(TTL_MS_MAX) + RETENTION_MARGIN_MS;
+    let mut ids = vec![id(&request.items[0].lease)?];
+    for (position, item) in request.items[1..].iter_mut().enumerate() {
         // The node would derive the id, and the agent would learn it too late.
         if item.lease.is_empty() {
             item.lease = digest(&SHA256, format!("{}/{position}", ids[0]).as_bytes()).as_ref()
@@ -81,7 +83,7 @@ async fn acquire(
             new.push(id);
         }
     }
-    let answer = leases.relay(Call::Acquire(request)).await;
+    let answer = leases.relay(Call::Acquire(request.into())).await;
     if answer.as_ref().is_err_and(|failure| {
         took_nothing(failure) || matches!(failure.reason, Reason::Invalid | Reason::IdReused)
     }) {

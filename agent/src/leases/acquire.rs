@@ -2,21 +2,23 @@
 //! even if the agent dies before the answer.
 
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use rest::DEFAULT_RELEASE_KEY;
 use tokio::sync::OwnedMutexGuard;
-use trine_client::{Failure, Reason};
+use trine_client::attempt::Attempts;
+use trine_client::retry::took_nothing;
+use trine_client::{Failure, Outcome, Reason};
 use wire::v2::session_request::Call;
 
 use super::record::{Attempt, End, Grant, Lease, Lifetime, Request};
 use super::{Held, Leases, Order};
 use crate::caller::Owner;
-use crate::error::{id_reused, took_nothing};
-use crate::{lock, uptime_ms};
+use crate::error::id_reused;
+use crate::{lock, now, uptime_ms};
 
 /// How long past its wait an acquire is retried: longer than a failover.
-const PATIENCE_MS: u64 = 6_000;
-const ATTEMPTS_MAX: u32 = 3;
+const PATIENCE: Duration = Duration::from_secs(6);
 
 impl Leases {
     /// Takes one lease for each request, or none. Dropping the future withdraws them.
@@ -26,6 +28,7 @@ impl Leases {
         order: &Order,
     ) -> Result<Vec<Held>, Failure> {
         let wait_end = uptime_ms() + order.wait_ms;
+        let mut attempts = order.requests[0].attempts(PATIENCE, order.wait_ms);
         let _only_request_with_key;
         if let Some(key) = order.key {
             _only_request_with_key = self.lock_key(key).await;
@@ -36,26 +39,21 @@ impl Leases {
                 return Ok(held);
             }
         }
-        let mut attempts = 0;
         loop {
-            attempts += 1;
             let attempt = self
                 .new_attempt(order.requests.len(), wait_end.saturating_sub(uptime_ms()))
                 .await?;
-            match self.try_acquire(owner, order, &attempt, wait_end).await {
-                // An outage made the estimate of cluster time wrong, or cost the queue position.
-                Err(Failure {
-                    reason: Reason::TooLate | Reason::TooFarAhead | Reason::Withdrawn,
-                    ..
-                }) if attempts < ATTEMPTS_MAX => {
-                    attempt
-                        .ids
-                        .iter()
-                        .for_each(|id| self.table().update(*id, |lease| lease.retry = None));
-                    self.relay(Call::Clock(wire::v1::ClockRequest {})).await?;
-                }
-                decided => return decided,
-            }
+            let failure = match self.try_acquire(owner, order, &attempt, &mut attempts).await {
+                Ok(held) => return Ok(held),
+                Err(failure) => failure,
+            };
+            // The old id's keepers withdraw it.
+            let in_doubt = failure.outcome == Outcome::Unknown;
+            let pause = attempts.new_id(failure.reason, in_doubt, now(), || self.jitter());
+            tokio::time::sleep(pause.ok_or(failure)?).await;
+            attempt.ids.iter().for_each(|id| self.table().update(*id, |lease| lease.retry = None));
+            // An outage may have made the estimate of cluster time wrong.
+            self.relay(Call::Clock(wire::v1::ClockRequest {})).await?;
         }
     }
 
@@ -64,7 +62,7 @@ impl Leases {
         owner: &Owner,
         order: &Order,
         attempt: &Attempt,
-        wait_end: u64,
+        attempts: &mut Attempts,
     ) -> Result<Vec<Held>, Failure> {
         self.table().check_room(owner, attempt.ids.len())?;
         for (request, id) in order.requests.iter().zip(&attempt.ids) {
@@ -76,7 +74,7 @@ impl Leases {
         let lifetime = order.requests[0].lifetime;
         let answer = tokio::select! {
             biased;
-            answer = self.send_acquire(order, attempt, wait_end + PATIENCE_MS) => answer,
+            answer = self.send_acquire(order, attempt, attempts) => answer,
             () = lifetime.process_exited(), if order.wait_ms > 0 => return Err(End::ProcessExited.failure()),
         };
         let mut table = self.table();
@@ -127,7 +125,8 @@ impl Leases {
             {
                 // It was granted, and only the caller can release it.
                 Err(failure) if failure.reason == Reason::ReleaseLocked => {
-                    return self.try_acquire(owner, order, earlier, uptime_ms()).await.map(Some);
+                    let attempts = &mut request.attempts(PATIENCE, 0);
+                    return self.try_acquire(owner, order, earlier, attempts).await.map(Some);
                 }
                 withdrawn => withdrawn?,
             }

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use rest::DEFAULT_RELEASE_KEY;
 use tokio::time::sleep;
+use trine_client::retry::{is_undecided, took_nothing};
 use trine_client::{Failure, Reason};
 
 use super::record::{End, Lease, Lifetime};
-use super::upstream::is_undecided;
 use super::{Leases, Order, has_expired};
-use crate::error::took_nothing;
 use crate::uptime_ms;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -73,6 +72,7 @@ impl Leases {
             if renewed.is_err_and(|failure| has_expired(&failure))
                 && let Err(failure) = Box::pin(self.replace(id)).await
                 && took_nothing(&failure)
+                && !failure.reason.is_outage()
             {
                 if lifetime == Lifetime::Reboot {
                     // A ctrlX application cannot be told to stop.
@@ -100,8 +100,9 @@ impl Leases {
         }
         let attempt = self.new_attempt(1, 0).await?;
         self.table().update(id, |lease| lease.unconfirmed = Some(attempt.ids[0]));
+        let attempts = &mut lease.request.attempts(Duration::ZERO, 0);
         let order = Order { requests: vec![lease.request], ..Order::default() };
-        let held = self.send_acquire(&order, &attempt, 0).await?.remove(0);
+        let held = self.send_acquire(&order, &attempt, attempts).await?.remove(0);
         tracing::info!(
             product = held.grant.display_name,
             seat = held.token,

@@ -2,15 +2,19 @@
 //!
 //! These types are the state file's format: add only optional fields.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
+use trine_client::attempt::Attempts;
 use trine_client::{Failure, Outcome, Reason};
+use wire::seats::{Item, SeatRequest};
 use wire::v2;
 
 use crate::caller::Owner;
 use crate::error::failure;
 use crate::process::ProcessId;
-use crate::uptime_ms;
+use crate::{now, uptime_ms};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -120,6 +124,51 @@ pub(super) enum End {
     Revoked,
 }
 
+impl Request {
+    /// One for each item, because each lease is stored and replaced on its own.
+    pub(crate) fn split(request: SeatRequest, lifetime: Lifetime) -> Vec<Self> {
+        let split = |item: Item| Self {
+            product: item.product,
+            count: item.count,
+            version: item.version,
+            holder: request.holder.clone(),
+            requester: request.requester.clone(),
+            ttl_ms: request.ttl_ms,
+            release_date_ms: request.release_date_ms,
+            release_lock: item.release_lock.try_into().ok(),
+            lifetime,
+        };
+        request.items.into_iter().map(split).collect()
+    }
+
+    /// The reverse of [`split`](Self::split), with an attempt's ids and times.
+    pub(super) fn join(parts: &[Self], attempt: &Attempt) -> SeatRequest {
+        let items = parts.iter().map(|part| Item {
+            product: part.product.clone(),
+            count: part.count,
+            version: part.version.clone(),
+            lease: Vec::new(),
+            release_lock: part.release_lock.map(Vec::from).unwrap_or_default(),
+        });
+        let (mut request, first) = (SeatRequest::new(items.collect()), &parts[0]);
+        request.set_leases(attempt.ids.iter().copied());
+        request.holder.clone_from(&first.holder);
+        request.requester.clone_from(&first.requester);
+        request.ttl_ms = first.ttl_ms;
+        request.release_date_ms = first.release_date_ms;
+        request.borrow_ms = if let Lifetime::Borrow(ms) = first.lifetime { ms } else { 0 };
+        (request.not_after_ms, request.wait_until_ms) =
+            (attempt.not_after_ms, attempt.wait_until_ms);
+        request
+    }
+
+    /// The retry policy for this request, starting now.
+    pub(super) fn attempts(&self, patience: Duration, wait_ms: u64) -> Attempts {
+        let [wait, ttl] = [wait_ms, self.ttl_ms].map(Duration::from_millis);
+        Attempts::new(now(), patience, wait, ttl).resending_in_outage()
+    }
+}
+
 impl Lease {
     pub(super) fn new(request: Request) -> Self {
         Self {
@@ -186,5 +235,32 @@ impl End {
         };
         let reason = if self == Self::Revoked { Reason::SeatRevoked } else { Reason::LeaseEnded };
         failure(Outcome::Refused, reason, format!("the lease has ended because {cause}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Otherwise a retry after a restart of the agent differs from the first attempt.
+    #[test]
+    fn a_stored_request_is_sent_whole() {
+        let item = |product: &str, count| Item {
+            product: product.into(),
+            count,
+            version: "1.2".into(),
+            lease: Vec::new(),
+            release_lock: vec![count as u8; 32],
+        };
+        let mut request = SeatRequest::new(vec![item("cad", 1), item("solver", 2)]);
+        (request.holder, request.requester.user) = ("job".into(), "ann".into());
+        (request.ttl_ms, request.borrow_ms, request.release_date_ms) = (3, 4, Some(5));
+        let stored = serde_json::to_string(&Request::split(request.clone(), Lifetime::Borrow(4)));
+        let parts: Vec<Request> = serde_json::from_str(&stored.unwrap()).unwrap();
+
+        let attempt = Attempt { ids: vec![6, 7], not_after_ms: 8, wait_until_ms: 9 };
+        request.set_leases([6, 7]);
+        (request.not_after_ms, request.wait_until_ms) = (8, 9);
+        assert_eq!(Request::join(&parts, &attempt), request);
     }
 }

@@ -1,8 +1,10 @@
 //! Withdrawing a request, so that no copy of it takes a seat for nobody.
 
+use std::time::Duration;
+
 use wire::v1;
 
-use super::Acquire;
+use super::{Acquire, request};
 use crate::error::CallError;
 use crate::lease::LeaseId;
 use crate::patience::Patience;
@@ -42,7 +44,7 @@ impl<'a> Withdrawal<'a> {
     }
 
     fn cancels(&self) -> Vec<Call> {
-        let leases = self.acquire.checkout.leases(self.lease);
+        let leases = request::leases(&self.acquire.request, self.lease);
         leases.map(|lease| Call::Cancel(v1::CancelRequest { lease: lease.to_wire() })).collect()
     }
 }
@@ -50,8 +52,9 @@ impl<'a> Withdrawal<'a> {
 impl Drop for Withdrawal<'_> {
     fn drop(&mut self) {
         if self.due {
-            let Acquire { core, checkout, .. } = self.acquire;
-            self.cancels().into_iter().for_each(|cancel| core.courtesy(cancel, checkout.ttl));
+            let (core, ttl) =
+                (&self.acquire.core, Duration::from_millis(self.acquire.request.ttl_ms));
+            self.cancels().into_iter().for_each(|cancel| core.courtesy(cancel, ttl));
         }
     }
 }

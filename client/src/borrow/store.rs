@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use super::record::{Checked, Record};
 use super::{BorrowError, Borrowed};
-use crate::acquire::checkout::validate_product;
+use crate::acquire::request::validate_product;
 use crate::proof::{VendorRoot, Verifier};
 
 const SUFFIX: &str = ".borrowed";

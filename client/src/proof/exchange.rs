@@ -3,11 +3,11 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tonic::Status;
-use wire::v1::acquire_reply;
+use wire::seats::{SeatGrant, SeatReply, SeatRequest};
 use wire::{v1, v2};
 
-use super::{ProofError, ReleaseSecret, VendorRoot, Verified, Verifier, Version};
-use crate::acquire::ending;
+use super::covers::{self, require};
+use super::{ProofError, ReleaseSecret, VendorRoot, Verified, Verifier};
 use crate::connection::Connection;
 use crate::error::{Failure, Outcome, Reason};
 use crate::protocol::{self, Answer, Call};
@@ -46,13 +46,13 @@ impl Exchange<'_> {
             })
         };
         let call = match self.call.clone() {
-            Call::Acquire(mut call) if is_pinned => {
-                let release_lock =
-                    secret.lock(&call.request.get_or_insert_default().lease).to_vec();
-                for item in &mut call.more {
+            Call::Acquire(call) if is_pinned => {
+                let mut request = SeatRequest::from(call);
+                for item in &mut request.items {
                     item.release_lock = secret.lock(&item.lease).to_vec();
                 }
-                Call::Acquire(v2::AcquireRequest { release_lock, nonce, ..call })
+                request.nonce = nonce;
+                Call::Acquire(request.into())
             }
             Call::Renew(call) => Call::Renew(v2::RenewRequest { nonce, ..call }),
             Call::Release(call) => unlock(call.lease, Some(call.token)),
@@ -72,7 +72,15 @@ impl Exchange<'_> {
     pub(crate) fn check(&self, answer: &mut Answer) -> Result<Vec<Arc<Verified>>, ProofError> {
         match (self.call, answer) {
             _ if self.proofs.verifier.is_none() => Ok(Vec::new()),
-            (Call::Acquire(call), Answer::Acquire(answer)) => self.check_grants(call, answer),
+            (Call::Acquire(call), Answer::Acquire(answer)) => {
+                // A malformed reply becomes an empty one, which grants nothing.
+                let Some(mut reply) = SeatReply::decode(std::mem::take(answer)) else {
+                    return Ok(Vec::new());
+                };
+                let proofs = self.check_grants(&call.clone().into(), &mut reply)?;
+                *answer = reply.into();
+                Ok(proofs)
+            }
             (Call::Renew(call), Answer::Renew(answer)) => {
                 let request = call.request.clone().unwrap_or_default();
                 let proof = self.verify(&answer.proof, &request.lease, request.token)?;
@@ -87,31 +95,25 @@ impl Exchange<'_> {
 
     fn check_grants(
         &self,
-        call: &v2::AcquireRequest,
-        answer: &mut v2::AcquireReply,
+        request: &SeatRequest,
+        reply: &mut SeatReply,
     ) -> Result<Vec<Arc<Verified>>, ProofError> {
-        let request = call.request.clone().unwrap_or_default();
-        let reply = answer.reply.get_or_insert_default();
-        let Some(acquire_reply::Outcome::Granted(first)) = &mut reply.outcome else {
+        if reply.queued.is_some() {
             return Ok(Vec::new());
-        };
-        require(answer.more.len() == call.more.len(), "set of products")?;
-        let mut grants = vec![(&request.lease, first, &answer.proof)];
-        for (item, grant) in call.more.iter().zip(&mut answer.more) {
-            grants.push((&item.lease, grant.granted.get_or_insert_default(), &grant.proof));
         }
+        require(reply.grants.len() == request.items.len(), "set of products")?;
         // The caller gets no seat of such a reply.
-        if grants.iter().any(|(_, granted, _)| ending(granted).is_some()) {
+        if reply.grants.iter().any(|grant| grant.ending().is_some()) {
             return Ok(Vec::new());
         }
         let mut proofs: Vec<Arc<Verified>> = Vec::new();
-        for ((lease, granted, proof), expected) in grants.into_iter().zip(Expected::of(call)) {
-            let proof = self.verify(proof, lease, granted.token)?;
-            expected.check(&proof)?;
+        for (position, SeatGrant { granted, proof, .. }) in reply.grants.iter_mut().enumerate() {
+            let proof = self.verify(proof, &request.items[position].lease, granted.token)?;
+            covers::grant(request, position, &proof)?;
             let (terms, claim) = (proof.terms(), proof.claim());
             // One stamp starts the holds of all of them.
             require(proofs.iter().all(|other| other.claim().stamp_ms == claim.stamp_ms), "time")?;
-            reply.envelope.get_or_insert_default().stamp_ms = claim.stamp_ms;
+            reply.envelope.stamp_ms = claim.stamp_ms;
             granted.standing.get_or_insert_default().deadline_ms = claim.deadline_ms;
             granted.product = terms.name.to_string();
             granted.license = terms.license.to_string();
@@ -120,7 +122,7 @@ impl Exchange<'_> {
             // The first deadline is not signed, but may promise no more than the TTL.
             let granted_ms = granted.granted.map_or(0, |at| at.stamp_ms);
             granted.deadline_ms =
-                granted.deadline_ms.min(granted_ms.saturating_add(expected.ttl_ms));
+                granted.deadline_ms.min(granted_ms.saturating_add(request.ttl_ms));
             proofs.push(proof);
         }
         Ok(proofs)
@@ -135,79 +137,6 @@ impl Exchange<'_> {
         require(claim.release_lock == self.proofs.secret.lock(lease), "release lock")?;
         Ok(Arc::new(proof))
     }
-}
-
-/// What every proof of one lease must cover.
-#[derive(Clone, Default)]
-struct Expected {
-    product: String,
-    version: Option<Version>,
-    count: u32,
-    release_date_ms: Option<i64>,
-    ttl_ms: u64,
-}
-
-impl Expected {
-    /// One for each product of the request, in order.
-    fn of(call: &v2::AcquireRequest) -> impl Iterator<Item = Self> {
-        let ttl_ms = call.request.as_ref().map_or(0, |request| request.ttl_ms);
-        let first = call.request.iter().map(|first| (&first.product, &first.version, call.count));
-        let more = call.more.iter().map(|item| (&item.product, &item.version, item.count));
-        first.chain(more).map(move |(product, version, count)| Self {
-            product: product.clone(),
-            version: Version::parse(version).ok(),
-            count,
-            release_date_ms: call.release_date_ms,
-            ttl_ms,
-        })
-    }
-
-    fn check(&self, proof: &Verified) -> Result<(), ProofError> {
-        let claim = proof.claim();
-        proof.covers(&self.product, self.version)?;
-        require(claim.checkout.count == self.count, "count")?;
-        let maintenance = self.release_date_ms.zip(proof.terms().model().maintenance_until);
-        require(maintenance.is_none_or(|(released, until)| released < until.0), "release date")?;
-        // The application chooses how long it runs on one proof, not a proxy.
-        require(claim.deadline_ms.saturating_sub(claim.stamp_ms) <= self.ttl_ms, "TTL")
-    }
-}
-
-/// The latest proof of one seat.
-#[derive(Clone)]
-pub(crate) struct SeatProof {
-    pub(crate) latest: Arc<Verified>,
-    expected: Expected,
-}
-
-impl SeatProof {
-    pub(crate) fn without_renewal(proof: Verified) -> Self {
-        Self { latest: Arc::new(proof), expected: Expected::default() }
-    }
-
-    pub(crate) fn each(
-        proofs: Vec<Arc<Verified>>,
-        call: &v2::AcquireRequest,
-    ) -> impl Iterator<Item = Self> {
-        proofs
-            .into_iter()
-            .zip(Expected::of(call))
-            .map(|(latest, expected)| Self { latest, expected })
-    }
-
-    /// Accepts the proof of a renewal. A lease may move to another license, but only
-    /// within its cluster, product and version.
-    pub(crate) fn renew(&mut self, proof: Option<Arc<Verified>>) -> Result<(), ProofError> {
-        let proof = proof.ok_or(ProofError::Malformed)?;
-        require(proof.terms().cluster == self.latest.terms().cluster, "cluster")?;
-        self.expected.check(&proof)?;
-        self.latest = proof;
-        Ok(())
-    }
-}
-
-fn require(matches: bool, what: &'static str) -> Result<(), ProofError> {
-    matches.then_some(()).ok_or(ProofError::OtherRequest(what))
 }
 
 pub(crate) fn refused(error: ProofError) -> Failure {

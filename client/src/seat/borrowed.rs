@@ -4,18 +4,17 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
+use wire::seats::SeatRequest;
 
 use super::state::{State, signed_details};
 use super::{Loss, NAP_MAX, Seat, Source, Standing};
-use crate::acquire::checkout::Checkout;
 use crate::borrow::{BorrowError, Checked, Slot};
 use crate::clock::Moment;
 use crate::core::Core;
 use crate::error::{Failure, Outcome, Reason};
 use crate::hold::Hold;
 use crate::lease::{Grant, LeaseId, LogPlace};
-use crate::proof::Version;
-use crate::proof::exchange::SeatProof;
+use crate::proof::covers;
 use crate::time::millis;
 
 /// How often a running program saves the clock's reading.
@@ -26,26 +25,21 @@ impl Seat {
     /// `Err` says why not, unless the first product is not borrowed at all.
     pub(crate) fn from_borrowed(
         core: &Arc<Core>,
-        checkout: &Arc<Checkout>,
+        request: &Arc<SeatRequest>,
     ) -> Result<Option<Vec<Self>>, BorrowError> {
         let Some(store) = &core.borrowed else { return Ok(None) };
         let mut seats = Vec::new();
-        for (position, item) in checkout.items.iter().enumerate() {
+        for (position, item) in request.items.iter().enumerate() {
             let slot = match store.shared(&item.product) {
                 Err(BorrowError::NotBorrowed { .. }) if position == 0 => return Ok(None),
                 slot => slot?,
             };
             let checked = slot.check(core.verifier())?;
-            let versions = Version::parse(&item.version).ok().zip(checked.terms.version_max);
-            let dates = checkout.release_date_ms.zip(checked.terms.model().maintenance_until);
-            if item.count > checked.borrowed.count
-                || versions.is_some_and(|(asked, highest)| asked > highest)
-                || dates.is_some_and(|(released, until)| released >= until.0)
-            {
+            if covers::item(request, position, &checked.terms, &checked.claim).is_err() {
                 let why = "it does not cover this count, version or release date".to_owned();
                 return Err(BorrowError::Invalid { product: item.product.clone(), why });
             }
-            let source = Source { checkout: Arc::clone(checkout), position };
+            let source = Source { request: Arc::clone(request), position };
             seats.push(Self::offline(Arc::clone(core), &source, slot, checked));
         }
         Ok(Some(seats))
@@ -66,7 +60,7 @@ impl Seat {
         // A hold is usable for nine tenths of its length, a borrowed seat to its end.
         let hold = Hold::counted(core.now(), 0, millis(borrowed.remaining / 9 * 10));
         let details = signed_details(&terms, &claim);
-        let proof = proof.map(SeatProof::without_renewal);
+        let proof = proof.map(Arc::new);
         let state = State::new(source, &grant, hold, Some(details), proof);
         let (tell, standing) = watch::channel(Standing::Held { until: hold.until() });
         let slot = Arc::new(slot);

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use wire::seats::SeatRequest;
 use wire::v2;
 
 use super::state::State;
 use super::{Loss, NAP_MAX, Standing};
 use crate::acquire::Acquire;
-use crate::acquire::checkout::Checkout;
 use crate::clock::Moment;
 use crate::core::Core;
 use crate::error::{Failure, Reason};
 use crate::hold::Hold;
 use crate::patience::Patience;
-use crate::proof::exchange;
+use crate::proof::{covers, exchange};
 use crate::protocol::Answer;
 use crate::retry;
 
@@ -25,7 +25,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// The request that a seat came from, and its position among that request's products.
 pub(crate) struct Source {
-    pub(crate) checkout: Arc<Checkout>,
+    pub(crate) request: Arc<SeatRequest>,
     pub(crate) position: usize,
 }
 
@@ -116,8 +116,9 @@ impl Keeper {
         if !(self.hold().until()..self.usable_until()).contains(&self.core.now()) {
             return Err(ended);
         }
-        let checkout = self.source.checkout.only(self.source.position);
-        match Box::pin(Acquire::new(Arc::clone(&self.core), checkout).ask_cluster()).await {
+        let mut request = SeatRequest::clone(&self.source.request);
+        request.items = vec![request.items.swap_remove(self.source.position)];
+        match Box::pin(Acquire::new(Arc::clone(&self.core), request).ask_cluster()).await {
             Ok(mut seats) => {
                 let seat = seats.swap_remove(0);
                 let state = seat.state.borrow().clone();
@@ -151,7 +152,9 @@ impl Keeper {
             return Err(Failure::bad_answer("the reply belongs to another call"));
         };
         if let Some(proof) = &mut state.proof {
-            proof.renew(answered.proofs.pop()).map_err(exchange::refused)?;
+            let Source { request, position } = &self.source;
+            *proof = covers::renewal(request, *position, proof, answered.proofs.pop())
+                .map_err(exchange::refused)?;
         }
         let stamp_ms = reply.envelope.map_or(reply.deadline_ms, |envelope| envelope.stamp_ms);
         state.renewed(Hold::counted(answered.sent, stamp_ms, reply.deadline_ms), details);

@@ -1,5 +1,6 @@
 //! What a seat knows of its lease, and how long that lets the application run.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use wire::v2;
@@ -9,8 +10,7 @@ use crate::clock::Moment;
 use crate::error::{Failure, Outcome, Reason};
 use crate::hold::Hold;
 use crate::lease::Grant;
-use crate::proof::exchange::SeatProof;
-use crate::proof::{Claim, Terms};
+use crate::proof::{Claim, Terms, Verified};
 
 /// A lease and its license. With a pinned vendor root, all of it comes from the proof.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,7 +39,7 @@ pub(super) struct State {
     pub(super) ticket: Ticket,
     pub(super) hold: Hold,
     pub(super) details: Details,
-    pub(super) proof: Option<SeatProof>,
+    pub(super) proof: Option<Arc<Verified>>,
     /// What the last renewal met, until one succeeds.
     why: Option<Failure>,
     /// Set until a renewal succeeds, so that going offline does not undo a refusal.
@@ -52,10 +52,10 @@ impl State {
         grant: &Grant,
         hold: Hold,
         told: Option<v2::Details>,
-        proof: Option<SeatProof>,
+        proof: Option<Arc<Verified>>,
     ) -> Self {
         let details = Details {
-            count: source.checkout.items[source.position].count,
+            count: source.request.items[source.position].count,
             display_name: if told.is_none() { grant.product.clone() } else { String::new() },
             ..Details::default()
         };
@@ -68,10 +68,7 @@ impl State {
     /// Call it after accepting the renewal's proof.
     pub(super) fn renewed(&mut self, hold: Hold, told: Option<v2::Details>) {
         (self.hold, self.why, self.refused) = (self.hold.or_later(hold), None, false);
-        let signed = self
-            .proof
-            .as_ref()
-            .map(|proof| signed_details(proof.latest.terms(), proof.latest.claim()));
+        let signed = self.proof.as_ref().map(|proof| signed_details(proof.terms(), proof.claim()));
         let Some(told) = signed.or(told) else { return };
         let date = |ms: i64| UNIX_EPOCH.checked_add(Duration::from_millis(ms.try_into().ok()?));
         self.details = Details {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use trine_client::{AcquireError, LeaseId, Reason};
 
-use crate::support::{PRODUCT, client, cluster};
+use super::support::{PRODUCT, client, cluster};
 
 #[tokio::test]
 async fn a_seat_is_taken_and_given_back() {
@@ -99,4 +99,14 @@ async fn fifty_seats_come_out_for_sixty_who_ask_at_once() {
         }
     }
     assert_eq!(seats.len(), 50);
+}
+
+/// Also shows that the two runs of these scenarios use different protocols.
+#[tokio::test]
+async fn a_request_for_several_seats_is_never_reduced_to_one() {
+    let cluster = cluster(1, 2).await;
+    let error = client(&cluster).await.acquire(PRODUCT).count(2).send().await.unwrap_err();
+    assert!(matches!(error, AcquireError::NotDone(_)), "{error}");
+    assert_eq!(error.to_string().contains("does not support"), super::KNOWS_V2, "{error}");
+    assert_eq!(cluster.grants(), 0);
 }

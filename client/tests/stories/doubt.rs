@@ -9,7 +9,7 @@ use trine_client::testing::{
 use trine_client::{Acquire, AcquireError, Client, LeaseId, Reason};
 use wire::v1::AcquireRequest;
 
-use crate::support::{PRODUCT, Recorder, client, cluster, comes_true, connect, one_door, quick};
+use super::support::{PRODUCT, Recorder, client, cluster, comes_true, connect, one_door, quick};
 
 #[tokio::test]
 async fn a_lost_reply_and_a_retry_take_one_seat() {

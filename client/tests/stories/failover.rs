@@ -9,7 +9,7 @@ use trine_client::connect::{Connecting, Connector};
 use trine_client::testing::{Fault, NO_QUORUM, OUTCOME_UNKNOWN, Plaintext, TERM_UNSIGNED};
 use trine_client::{AcquireError, CallError, Endpoint, Options, Outcome, Reason};
 
-use crate::support::{Counting, PRODUCT, client, cluster, comes_true, connect};
+use super::support::{Counting, PRODUCT, client, cluster, comes_true, connect};
 
 #[tokio::test]
 async fn a_node_that_is_down_costs_nothing_but_time() {

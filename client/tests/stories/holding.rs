@@ -9,7 +9,7 @@ use trine_client::connect::{Connecting, Connector};
 use trine_client::testing::{Fault, NO_QUORUM, Plaintext};
 use trine_client::{Client, Endpoint, Loss, Options, Outcome, Reason, Standing};
 
-use crate::support::{Counting, PRODUCT, Recorder, client, cluster, comes_true, connect, quick};
+use super::support::{Counting, PRODUCT, Recorder, client, cluster, comes_true, connect, quick};
 
 #[tokio::test]
 async fn a_seat_renews_itself() {

@@ -1,9 +1,22 @@
-//! Stories of an application and its seats, told against a cluster in memory.
+//! Scenario tests against an in-memory cluster. Each runs in both protocol versions.
+#![expect(clippy::duplicate_mod, reason = "each scenario is compiled once for each version")]
 
-mod acquire;
-mod doubt;
-mod failover;
-mod holding;
-mod support;
-mod trust;
-mod waiting;
+macro_rules! scenarios {
+    ($version:ident, $knows_v2:literal) => {
+        #[path = "."]
+        mod $version {
+            const KNOWS_V2: bool = $knows_v2;
+
+            mod acquire;
+            mod doubt;
+            mod failover;
+            mod holding;
+            mod support;
+            mod trust;
+            mod waiting;
+        }
+    };
+}
+
+scenarios!(v2, true);
+scenarios!(v1, false);

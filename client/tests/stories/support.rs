@@ -15,6 +15,7 @@ pub(crate) const PRODUCT: &str = "cad-pro";
 
 pub(crate) async fn cluster(doors: usize, seats: usize) -> FakeCluster {
     let cluster = FakeCluster::start(doors).await.expect("loopback has ports");
+    cluster.know_v2(super::KNOWS_V2);
     cluster.sell(PRODUCT, seats);
     cluster
 }

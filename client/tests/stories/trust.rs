@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use trine_client::testing::{FakeCluster, Fault};
 use trine_client::{AcquireError, Client, Endpoint, Options, Reason};
 
-use crate::support::comes_true;
+use super::support::comes_true;
 
 fn validity() -> Validity {
     Validity::starting(UnixTime::now(), Duration::from_secs(3_600))
@@ -33,6 +33,7 @@ async fn cluster(authority: &Authority, client_auth: ClientAuth) -> FakeCluster 
     let shown = Shown::new(&credentials).unwrap();
     let config = pki::server_config(&trust, &shown, client_auth).unwrap();
     let cluster = FakeCluster::start_tls(1, config).await.unwrap();
+    cluster.know_v2(super::KNOWS_V2);
     cluster.sell("cad-pro", 1);
     cluster
 }

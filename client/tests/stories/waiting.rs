@@ -8,7 +8,7 @@ use tonic::Code;
 use trine_client::testing::{FakeCluster, Fault, NOT_FORMED, OUTCOME_UNKNOWN, SHARES_MISSING};
 use trine_client::{AcquireError, Outcome, Place, Reason, Seat};
 
-use crate::support::{PRODUCT, Recorder, client, cluster, comes_true, connect, quick};
+use super::support::{PRODUCT, Recorder, client, cluster, comes_true, connect, quick};
 
 /// Of who waits in [`one_waits`], with a request that has no place yet.
 const PATIENCE: Duration = Duration::from_secs(1);

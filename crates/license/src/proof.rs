@@ -233,10 +233,18 @@ impl Verified {
     /// # Errors
     /// It is for another product, or for lower versions only.
     pub fn covers(&self, product: &str, version: Option<Version>) -> Result<(), ProofError> {
-        if !self.terms.name.as_str().eq_ignore_ascii_case(product) {
-            return Err(ProofError::OtherProduct(self.terms.name.clone()));
+        self.terms.covers(product, version)
+    }
+}
+
+impl Terms {
+    /// See [`Verified::covers`].
+    #[doc(hidden)]
+    pub fn covers(&self, product: &str, version: Option<Version>) -> Result<(), ProofError> {
+        if !self.name.as_str().eq_ignore_ascii_case(product) {
+            return Err(ProofError::OtherProduct(self.name.clone()));
         }
-        match version.zip(self.terms.version_max) {
+        match version.zip(self.version_max) {
             Some((asked, highest)) if asked > highest => {
                 Err(ProofError::VersionTooHigh { asked, highest })
             }

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use axum::http::Extensions;
+use wire::seats::SeatRequest;
 
-use crate::{IdempotencyKey, LeaseRef, Problem};
+use crate::{Acquire, IdempotencyKey, LeaseRef, Problem};
 
 /// The release key of a caller that needs a lock and brings none. It is not a secret.
 pub const DEFAULT_RELEASE_KEY: [u8; 32] = [0; 32];
@@ -17,11 +18,27 @@ pub trait Backend: Send + Sync + 'static {
     const IS_AGENT: bool = false;
 
     /// Grants one lease for each item, in order, or none.
-    fn acquire(
+    #[doc(hidden)]
+    fn acquire_seats(
         &self,
         context: &Extensions,
-        request: Acquire,
-    ) -> impl Future<Output = Result<Vec<Lease>, Problem>> + Send;
+        order: SeatOrder,
+    ) -> impl Future<Output = Result<Vec<Lease>, Problem>> + Send {
+        self.acquire(context, order.into())
+    }
+
+    /// The same with only the fields of release 0.1.1. Implement one of the two.
+    fn acquire(
+        &self,
+        _context: &Extensions,
+        _request: Acquire,
+    ) -> impl Future<Output = Result<Vec<Lease>, Problem>> + Send {
+        std::future::ready(Err(Problem::new(
+            "UNKNOWN_CALL",
+            "not-done",
+            "this server grants no seats",
+        )))
+    }
 
     /// Extends a lease by its TTL.
     fn renew(
@@ -52,45 +69,18 @@ pub trait Backend: Send + Sync + 'static {
 }
 
 /// A request for seats.
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Acquire {
+#[non_exhaustive]
+pub struct SeatOrder {
     /// Identifies retries of this request.
     pub key: Option<IdempotencyKey>,
-    /// One to eight different products.
-    pub items: Vec<Item>,
-    /// How long a lease lasts without renewal.
-    pub ttl: Duration,
+    /// Validated. The backend adds lease ids and cluster times.
+    pub request: SeatRequest,
     /// How long to wait in the queue; zero for not at all.
     pub wait: Duration,
-    /// A label for operators; may be empty.
-    pub holder: String,
-    /// The claimed user.
-    pub user: Option<String>,
-    /// The claimed machine.
-    pub machine: Option<String>,
-    /// When the program was released, in milliseconds since 1970.
-    pub release_date_ms: Option<i64>,
-    /// How long to borrow the seats.
-    pub borrow: Option<Duration>,
-    /// Asks for proofs. A retry may change it.
-    pub nonce: Option<[u8; 32]>,
-    /// The first item's lock. Present whenever `nonce` or `borrow` is.
-    pub release_lock: Option<[u8; 32]>,
     /// The process whose exit releases the seats; 0 for the caller. Agent only.
     pub pid: Option<u32>,
-}
-
-/// One product of a request.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Item {
-    /// In lower case.
-    pub product: String,
-    /// Seats, at least 1.
-    pub count: u32,
-    /// `MAJOR.MINOR`
-    pub version: Option<String>,
-    /// Present on all items of a request, or on none.
-    pub release_lock: Option<[u8; 32]>,
 }
 
 /// A request to renew a lease.

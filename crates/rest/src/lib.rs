@@ -6,6 +6,7 @@
 mod backend;
 mod extract;
 mod id;
+mod legacy;
 mod openapi;
 mod problem;
 mod reply;
@@ -14,10 +15,11 @@ mod request;
 mod routes;
 
 pub use backend::{
-    Acquire, Backend, Consume, DEFAULT_RELEASE_KEY, Item, Lease, Release, Renew, Renewal,
+    Backend, Consume, DEFAULT_RELEASE_KEY, Lease, Release, Renew, Renewal, SeatOrder,
 };
 pub use extract::{check_same_site, read_json};
 pub use id::{IdempotencyKey, LeaseRef};
+pub use legacy::{Acquire, Item};
 pub use problem::Problem;
 pub use reply::{Features, Product, Products, Seconds};
 pub use routes::{OPENAPI_PATH, router};

@@ -12,10 +12,9 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
+use wire::seats::{Item, SeatRequest};
 
-use crate::{
-    Acquire, Consume, DEFAULT_RELEASE_KEY, IdempotencyKey, Item, LeaseRef, Problem, Renew,
-};
+use crate::{Consume, DEFAULT_RELEASE_KEY, IdempotencyKey, LeaseRef, Problem, Renew, SeatOrder};
 
 const DAY: u64 = 86_400;
 const ALSO_MAX: usize = 7;
@@ -125,41 +124,41 @@ pub(crate) struct ConsumeRequest {
 }
 
 impl LeaseRequest {
-    pub(crate) fn validate(self, key: Option<IdempotencyKey>) -> Result<Acquire, Problem> {
+    pub(crate) fn validate(self, key: Option<IdempotencyKey>) -> Result<SeatOrder, Problem> {
         let Self { product, count, version, release_lock, .. } = self;
         let first = ItemRequest { product, count, version, release_lock };
         let mut items = items(first, self.also.unwrap_or_default())?;
         let nonce = bytes("nonce", self.nonce.as_deref())?;
-        let borrow = within("borrow", self.borrow, 1..=366 * DAY)?.map(Duration::from_secs);
+        let borrow = within("borrow", self.borrow, 1..=366 * DAY)?;
         if borrow.is_some() && key.is_none() {
             let rule =
                 "send this header with `borrow`, so that a retry can recover a lost response";
             let problem = Problem::invalid(IdempotencyKey::HEADER, rule);
             return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
         }
-        let has_lock = items.iter().any(|item| item.release_lock.is_some());
+        let has_lock = items.iter().any(|item| !item.release_lock.is_empty());
         if has_lock || nonce.is_some() || borrow.is_some() {
-            let lock = items[0].release_lock.unwrap_or(Sha256::digest(DEFAULT_RELEASE_KEY).into());
-            for item in &mut items {
-                item.release_lock.get_or_insert(lock);
+            let lock = match &items[0].release_lock[..] {
+                [] => Sha256::digest(DEFAULT_RELEASE_KEY).to_vec(),
+                lock => lock.to_vec(),
+            };
+            for item in items.iter_mut().filter(|item| item.release_lock.is_empty()) {
+                item.release_lock.clone_from(&lock);
             }
         }
         let release_date = self.release_date.as_deref().map(common::dates::parse_date).transpose();
         let release_date = release_date.map_err(|rule| Problem::invalid("release_date", rule))?;
-        Ok(Acquire {
-            key,
-            release_lock: items[0].release_lock,
-            items,
-            ttl: Duration::from_secs(within("ttl", self.ttl, 1..=DAY)?.unwrap_or(60)),
-            wait: Duration::from_secs(within("wait", self.wait, 0..=DAY)?.unwrap_or(0)),
-            holder: label("holder", self.holder)?.unwrap_or_default(),
-            user: label("user", self.user)?,
-            machine: label("machine", self.machine)?,
-            release_date_ms: release_date.map(|date| date.0),
-            borrow,
-            nonce,
-            pid: within("pid", self.pid, 0..=i32::MAX.unsigned_abs())?,
-        })
+        let mut request = SeatRequest::new(items);
+        request.ttl_ms = within("ttl", self.ttl, 1..=DAY)?.unwrap_or(60) * 1_000;
+        let wait = Duration::from_secs(within("wait", self.wait, 0..=DAY)?.unwrap_or(0));
+        request.holder = label("holder", self.holder)?.unwrap_or_default();
+        request.requester.user = label("user", self.user)?.unwrap_or_default();
+        request.requester.machine = label("machine", self.machine)?.unwrap_or_default();
+        request.release_date_ms = release_date.map(|date| date.0);
+        request.borrow_ms = borrow.unwrap_or(0) * 1_000;
+        request.nonce = nonce.map(Vec::from).unwrap_or_default();
+        let pid = within("pid", self.pid, 0..=i32::MAX.unsigned_abs())?;
+        Ok(SeatOrder { key, request, wait, pid })
     }
 }
 
@@ -187,8 +186,13 @@ impl ItemRequest {
         Ok(Item {
             product: product(&field("product"), &self.product)?,
             count: within(&field("count"), self.count, 1..=COUNT_MAX)?.unwrap_or(1),
-            version: named(&field("version"), version)?.map(|version| version.to_string()),
-            release_lock: bytes(&field("release_lock"), self.release_lock.as_deref())?,
+            version: named(&field("version"), version)?
+                .map(|version| version.to_string())
+                .unwrap_or_default(),
+            lease: Vec::new(),
+            release_lock: bytes(&field("release_lock"), self.release_lock.as_deref())?
+                .map(Vec::from)
+                .unwrap_or_default(),
         })
     }
 }

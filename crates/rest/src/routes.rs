@@ -63,7 +63,8 @@ async fn acquire<B: Backend>(
     if request.pid.is_some() && !B::IS_AGENT {
         return Err(Problem::invalid("pid", "only `trine agent` can tie a seat to a process"));
     }
-    let mut leases = backend.acquire(&head.extensions, request).await?.into_iter().map(Lease::from);
+    let mut leases =
+        backend.acquire_seats(&head.extensions, request).await?.into_iter().map(Lease::from);
     let first = leases.next().expect("a backend grants one lease for each item");
     let location = [(LOCATION, format!("/v1/leases/{}", first.id))];
     let grant = Grant { first, also: leases.collect() };

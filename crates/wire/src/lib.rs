@@ -1,7 +1,9 @@
-//! The protocol: the `.proto` files and the code generated from them, no logic.
+//! The protocol: the `.proto` files and the code generated from them, and the seat request.
 #![forbid(unsafe_code)]
 
 mod codec;
+#[doc(hidden)]
+pub mod seats;
 
 /// What applications and operators speak: `trine.v1`.
 pub mod v1 {
@@ -9,7 +11,8 @@ pub mod v1 {
     tonic::include_proto!("trine.v1");
 }
 
-/// Calls added after release 0.1.0: `trine.v2`.
+/// Calls added after release 0.1.0: `trine.v2`. These messages gain fields, so build them
+/// with `..Default::default()` and match them with `..`.
 pub mod v2 {
     #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
     tonic::include_proto!("trine.v2");

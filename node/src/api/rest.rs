@@ -1,5 +1,4 @@
-//! The REST API on a node. Each request becomes the equivalent gRPC calls, and no state
-//! outlives it.
+//! The REST API on a node. No state outlives a request.
 
 mod acquire;
 pub(super) mod gate;
@@ -10,46 +9,46 @@ use std::time::Duration;
 use http::Extensions;
 use ledger::Ledger;
 use ledger::level::Level;
-use rest::{Acquire, Backend, Consume, IdempotencyKey, Lease, Problem, Release, Renew, Renewal};
+use rest::{Backend, Consume, IdempotencyKey, Lease, Problem, Release, Renew, Renewal, SeatOrder};
 use tonic::Status;
 use tonic_types::StatusExt as _;
+use wire::seats::NOT_AFTER_AHEAD_MS;
 use wire::{v1, v2};
 
 use super::catalog::Catalog;
-use super::checkout::Checkout;
 use super::origin::Origin;
+use super::seats::Seats;
 use crate::base::entropy::Entropy;
 use crate::net::identity::Caller;
 use crate::raft::service::Service;
 
-/// From a request's first arrival to its `not_after`. Nodes of different releases must
-/// agree on it to recognize a retry.
-const VALID_MILLIS: u64 = 30_000;
-
-pub(super) fn routes(
-    checkout: Checkout,
-    catalog: Catalog,
-    entropy: Arc<dyn Entropy>,
-) -> axum::Router {
-    rest::router(Rest { checkout, catalog, entropy })
+pub(super) fn routes(seats: Seats, catalog: Catalog, entropy: Arc<dyn Entropy>) -> axum::Router {
+    rest::router(Rest { seats, catalog, entropy })
 }
 
 struct Rest {
-    checkout: Checkout,
+    seats: Seats,
     catalog: Catalog,
     entropy: Arc<dyn Entropy>,
 }
 
 impl Backend for Rest {
-    async fn acquire(&self, context: &Extensions, request: Acquire) -> Result<Vec<Lease>, Problem> {
-        acquire::acquire(self, context, &request).await
+    async fn acquire_seats(
+        &self,
+        context: &Extensions,
+        order: SeatOrder,
+    ) -> Result<Vec<Lease>, Problem> {
+        acquire::acquire(self, context, &order).await
     }
 
     async fn renew(&self, context: &Extensions, request: Renew) -> Result<Renewal, Problem> {
         let Renew { id, nonce, hold_ended } = request;
         let request = v1::RenewRequest { lease: id_bytes(id.lease), token: id.token, hold_ended };
-        let request = v2::RenewRequest { request: Some(request), nonce: or_empty(nonce) };
-        let reply = self.checkout.renew(self.origin(context)?.caller, request).await;
+        let request = v2::RenewRequest {
+            request: Some(request),
+            nonce: nonce.map(Vec::from).unwrap_or_default(),
+        };
+        let reply = self.seats.renew(self.origin(context)?.caller, request).await;
         let v2::RenewReply { reply, proof, details } = reply.map_err(problem)?;
         let (reply, details) = (reply.unwrap_or_default(), details.as_ref());
         Ok(Renewal {
@@ -65,7 +64,7 @@ impl Backend for Rest {
     async fn release(&self, context: &Extensions, request: Release) -> Result<(), Problem> {
         let caller = self.origin(context)?.caller;
         let released =
-            end(&self.checkout, caller, request.id.lease, Some(request.id.token), request.key);
+            end(&self.seats, caller, request.id.lease, Some(request.id.token), request.key);
         released.await.map_err(problem)
     }
 
@@ -76,9 +75,9 @@ impl Backend for Rest {
             requester: Some(requester(request.user.as_deref(), request.machine.as_deref())),
             product: request.product,
             units: request.units,
-            not_after_ms: self.service().cluster_time().0 + VALID_MILLIS,
+            not_after_ms: self.service().cluster_time().0 + NOT_AFTER_AHEAD_MS,
         };
-        Ok(self.checkout.consume(origin, request).await.map_err(problem)?.remaining)
+        Ok(self.seats.consume(origin, request).await.map_err(problem)?.remaining)
     }
 
     async fn products(&self, _: &Extensions) -> Result<Vec<v2::Product>, Problem> {
@@ -88,11 +87,11 @@ impl Backend for Rest {
 
 impl Rest {
     fn service(&self) -> &Service {
-        &self.checkout.seats.service
+        &self.seats.service
     }
 
     fn origin(&self, context: &Extensions) -> Result<Origin, Problem> {
-        self.checkout.seats.answers.origin(context).map_err(problem)
+        self.seats.answers.origin(context).map_err(problem)
     }
 
     fn request_id(&self, key: Option<&IdempotencyKey>, caller: &Caller) -> u128 {
@@ -107,16 +106,16 @@ impl Rest {
 
 /// Releases a lease or, without a token, cancels a request. Only a locked lease needs `key`.
 async fn end(
-    checkout: &Checkout,
+    seats: &Seats,
     caller: Caller,
     lease: u128,
     token: Option<u64>,
     key: [u8; 32],
 ) -> Result<(), Status> {
-    let (seats, lease) = (&checkout.seats, id_bytes(lease));
+    let lease = id_bytes(lease);
     if seats.service.peek(Ledger::level) >= Level::TWO {
         let request = v2::ReleaseRequest { lease, token, release_key: key.to_vec() };
-        return checkout.unlock(caller, request).await.map(drop);
+        return seats.unlock(caller, request).await.map(drop);
     }
     match token {
         Some(token) => seats.release(caller, &v1::ReleaseRequest { lease, token }).await.map(drop),
@@ -147,8 +146,4 @@ fn time_left(decided: Option<v1::Envelope>, deadline_ms: u64) -> Duration {
 
 fn id_bytes(id: u128) -> Vec<u8> {
     id.to_be_bytes().to_vec()
-}
-
-fn or_empty(bytes: Option<[u8; 32]>) -> Vec<u8> {
-    bytes.map(Vec::from).unwrap_or_default()
 }

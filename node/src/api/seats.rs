@@ -1,27 +1,32 @@
-//! The calls that an application makes: clock, acquire, renew, release, cancel.
+//! The calls of an application, whatever protocol they arrive in. `grpc`, `session` and
+//! `rest` decode a call, pass it to [`Seats`] and encode the answer.
 
-use std::time::Duration;
+mod acquire;
+mod request;
+
+use std::sync::Arc;
 
 use ledger::Ledger;
-use ledger::command::{Acquire, AcquireOption, AcquireWith, Command, Outcome, Reply};
-use ledger::level::Level;
-use tokio::time::Instant;
+use ledger::command::{Command, LeaseId, LogId, Outcome, Reply, Token, Unlock};
 use tonic::Status;
-use wire::v1;
+use wire::{v1, v2};
 
-use super::error::No;
+use self::request::{optional, required};
+use super::error::{self, No};
 use super::origin::Origin;
 use super::{Answers, convert};
-use crate::api::concurrency::Place;
-use crate::base::outcome::NotAnswered;
+use crate::licensing::prover::{Decided, Prover};
 use crate::net::identity::Caller;
 use crate::raft::service::Service;
 
-/// Answers them, over whatever they came.
 #[derive(Clone)]
 pub(super) struct Seats {
     pub(super) service: Service,
     pub(super) answers: Answers,
+    pub(super) prover: Arc<Prover>,
+    /// Whether replies describe the lease and its license. `trine.v1` has no such field,
+    /// so its callers need not wait for a follower to apply their grant.
+    pub(super) with_details: bool,
 }
 
 impl Seats {
@@ -32,63 +37,20 @@ impl Seats {
         }
     }
 
-    pub(super) async fn acquire(
-        &self,
-        origin: Origin,
-        request: v1::AcquireRequest,
-    ) -> Result<v1::AcquireReply, Status> {
-        let requester = origin.requester(None).map_err(|no| self.answers.tell(no))?;
-        let options = vec![AcquireOption::Requester(requester)];
-        let (acquire, hold_open) =
-            convert::acquire(request, origin.caller.subject).map_err(|no| self.answers.tell(no))?;
-        let reply = self.acquire_or_wait(acquire, options, hold_open, origin.place).await;
-        let reply = self.answers.granted(reply)?;
-        convert::acquired(reply).ok_or_else(|| self.answers.mismatched())
-    }
-
-    /// Asks for a seat. If the answer is a place in the queue, the call is held
-    /// open until `hold_open` from now, to answer the moment a seat comes free, if
-    /// there is room for one more call that is.
-    pub(super) async fn acquire_or_wait(
-        &self,
-        acquire: Acquire,
-        options: Vec<AcquireOption>,
-        hold_open: Duration,
-        place: Option<Place>,
-    ) -> Result<Reply, NotAnswered> {
-        let end = Instant::now() + hold_open;
-        let may_wait = acquire.wait_until.is_some() && !hold_open.is_zero();
-        let waiter = may_wait.then(|| self.service.wait_for(acquire.lease));
-        // Feature level 1 has no rule that depends on these options.
-        let is_plain = options.iter().all(|option| {
-            matches!(option, AcquireOption::Requester(_) | AcquireOption::ReleaseDate(_))
-        });
-        let command = if is_plain && self.service.peek(Ledger::level) < Level::TWO {
-            Command::Acquire(acquire)
-        } else {
-            Command::AcquireWith(AcquireWith { acquire, options })
-        };
-        let reply = self.service.submit(command).await?;
-        let (Outcome::Queued(_), Some(mut waiter)) = (&reply.outcome, waiter) else {
-            return Ok(reply);
-        };
-        let Some(_held) = place.and_then(|place| place.hold_open()) else { return Ok(reply) };
-        let left = end.saturating_duration_since(Instant::now());
-        Ok(waiter.settled(left).await.unwrap_or(reply))
-    }
-
     pub(super) async fn renew(
         &self,
         caller: Caller,
-        request: &v1::RenewRequest,
-    ) -> Result<v1::RenewReply, Status> {
-        let renew = convert::renew(request, caller.subject).map(Command::Renew);
-        let reply = self.decide(renew).await?;
-        let Outcome::Renewed { deadline } = reply.outcome else {
-            return Err(self.answers.mismatched());
-        };
-        let envelope = Some(convert::envelope(reply.log_id, reply.stamp));
-        Ok(v1::RenewReply { envelope, deadline_ms: deadline.0 })
+        request: v2::RenewRequest,
+    ) -> Result<v2::RenewReply, Status> {
+        let nonce = self.valid(optional("nonce", &request.nonce))?;
+        let (reply, decided) = self.renewed(caller, request.request.unwrap_or_default()).await?;
+        let proof = self.prove(decided, nonce).await?;
+        let look = || self.service.peek(|ledger| details(ledger, decided.lease));
+        Ok(v2::RenewReply {
+            reply: Some(reply),
+            proof,
+            details: self.with_details.then(look).flatten(),
+        })
     }
 
     pub(super) async fn release(
@@ -96,9 +58,8 @@ impl Seats {
         caller: Caller,
         request: &v1::ReleaseRequest,
     ) -> Result<v1::ReleaseReply, Status> {
-        let release = convert::release(request, caller.subject).map(Command::Release);
-        let reply = self.decide(release).await?;
-        Ok(v1::ReleaseReply { envelope: Some(convert::envelope(reply.log_id, reply.stamp)) })
+        let release = self.valid(convert::release(request, caller.subject))?;
+        Ok(v1::ReleaseReply { envelope: envelope(&self.decide(Command::Release(release)).await?) })
     }
 
     pub(super) async fn cancel(
@@ -106,14 +67,103 @@ impl Seats {
         caller: Caller,
         request: &v1::CancelRequest,
     ) -> Result<v1::CancelReply, Status> {
-        let cancel = convert::cancel(request, caller.subject).map(Command::Cancel);
-        let reply = self.decide(cancel).await?;
-        Ok(v1::CancelReply { envelope: Some(convert::envelope(reply.log_id, reply.stamp)) })
+        let cancel = self.valid(convert::cancel(request, caller.subject))?;
+        Ok(v1::CancelReply { envelope: envelope(&self.decide(Command::Cancel(cancel)).await?) })
     }
 
-    /// The ledger's reply to a command that could be read, unless it refuses.
-    pub(super) async fn decide(&self, command: Result<Command, No>) -> Result<Reply, Status> {
-        let command = command.map_err(|no| self.answers.tell(no))?;
+    pub(super) async fn unlock(
+        &self,
+        caller: Caller,
+        request: v2::ReleaseRequest,
+    ) -> Result<v1::ReleaseReply, Status> {
+        let unlock = Unlock {
+            key: self.valid(required("release_key", &request.release_key))?,
+            lease: self.valid(convert::lease(&request.lease))?,
+            subject: caller.subject,
+            token: request.token.map(Token),
+        };
+        Ok(v1::ReleaseReply { envelope: envelope(&self.decide(Command::Unlock(unlock)).await?) })
+    }
+
+    pub(super) async fn consume(
+        &self,
+        origin: Origin,
+        request: v2::ConsumeRequest,
+    ) -> Result<v2::ConsumeReply, Status> {
+        let consume = self.valid(request::consume(&origin, request))?;
+        let id = consume.id;
+        let reply = self.decide(Command::Consume(consume)).await?;
+        let remaining = self.read(reply.log_id, |ledger| ledger.consumed(id)).await?;
+        Ok(v2::ConsumeReply {
+            envelope: envelope(&reply),
+            remaining: remaining.ok_or_else(|| self.answers.mismatched())?,
+        })
+    }
+
+    pub(super) async fn content_key(
+        &self,
+        caller: Caller,
+        request: v2::ContentKeyRequest,
+    ) -> Result<v2::ContentKeyReply, Status> {
+        let recipient = self.valid(required("recipient", &request.recipient))?;
+        // The renewal authorizes the caller and rules out a stale ledger.
+        let (_, decided) = self.renewed(caller, request.request.unwrap_or_default()).await?;
+        let parts = self.prover.content_parts(decided, recipient).await;
+        let parts = parts.map_err(|why| self.answers.tell(error::not_proved(&why)))?;
+        Ok(v2::ContentKeyReply { parts })
+    }
+
+    async fn renewed(
+        &self,
+        caller: Caller,
+        request: v1::RenewRequest,
+    ) -> Result<(v1::RenewReply, Decided), Status> {
+        let renew = self.valid(convert::renew(&request, caller.subject))?;
+        let lease = renew.lease;
+        let reply = self.decide(Command::Renew(renew)).await?;
+        let Outcome::Renewed { deadline } = reply.outcome else {
+            return Err(self.answers.mismatched());
+        };
+        let (index, stamp_ms, deadline_ms) = (reply.log_id.index, reply.stamp.0, deadline.0);
+        let renewal = v1::RenewReply { envelope: envelope(&reply), deadline_ms };
+        Ok((renewal, Decided { lease, index, stamp_ms, deadline_ms }))
+    }
+
+    /// The ledger's reply, unless it is a refusal.
+    async fn decide(&self, command: Command) -> Result<Reply, Status> {
         self.answers.granted(self.service.submit(command).await)
     }
+
+    async fn prove(&self, decided: Decided, nonce: Option<[u8; 32]>) -> Result<Vec<u8>, Status> {
+        let Some(nonce) = nonce else { return Ok(Vec::new()) };
+        let proof = self.prover.prove(decided, nonce).await;
+        proof.map_err(|why| self.answers.tell(error::not_proved(&why)))
+    }
+
+    async fn read<T>(&self, after: LogId, look: impl FnOnce(&Ledger) -> T) -> Result<T, Status> {
+        let seen = self.service.peek_after(after, look).await;
+        seen.map_err(|why| self.answers.tell(error::not_answered(&why)))
+    }
+
+    fn valid<T>(&self, parsed: Result<T, No>) -> Result<T, Status> {
+        parsed.map_err(|no| self.answers.tell(no))
+    }
+}
+
+fn envelope(reply: &Reply) -> Option<v1::Envelope> {
+    Some(convert::envelope(reply.log_id, reply.stamp))
+}
+
+fn details(ledger: &Ledger, lease: LeaseId) -> Option<v2::Details> {
+    let details = ledger.lease_details(lease)?;
+    Some(v2::Details {
+        count: details.count,
+        display_name: details.display_name,
+        end_ms: details.end.map(|end| end.0),
+        trial: details.flags.trial,
+        overdraft: details.flags.overdraft,
+        emergency: details.flags.emergency,
+        outage_tolerance_ms: details.outage_tolerance_ms,
+        borrowed: details.flags.borrowed,
+    })
 }

@@ -8,10 +8,13 @@ use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Status, Streaming};
-use wire::v1::SessionFailure;
+use wire::v2::session_reply::Answer;
+use wire::v2::session_request::Call;
+use wire::v2::{self, SessionReply, SessionRequest};
 
+use super::error;
 use super::origin::Origin;
-use super::{Answers, error};
+use super::seats::Seats;
 use crate::api::session_auth::{Passage, Turnstile};
 use crate::base::outcome::NotAnswered;
 use crate::net::http::Lasting;
@@ -20,32 +23,9 @@ use crate::raft::spawn;
 /// The answers of one session.
 pub(super) type Replies<R> = Pin<Box<dyn Stream<Item = Result<R, Status>> + Send>>;
 
-/// One protocol version's session messages, and how its calls are answered.
-pub(super) trait Protocol: Send + Sync + 'static {
-    type Request: Send + 'static;
-    type Reply: Send + 'static;
-    type Call: Send;
-    type Answer: Send;
-
-    /// A request's number and call.
-    fn split(request: Self::Request) -> (u64, Option<Self::Call>);
-
-    /// The name under which a call is counted.
-    fn name(call: &Self::Call) -> &'static str;
-
-    fn answer(
-        &self,
-        origin: Origin,
-        call: Self::Call,
-    ) -> impl Future<Output = Result<Self::Answer, Status>> + Send;
-
-    fn reply(number: u64, answer: Result<Self::Answer, SessionFailure>) -> Self::Reply;
-}
-
 /// One caller's calls.
-struct Session<P> {
-    protocol: P,
-    answers: Answers,
+struct Session {
+    seats: Seats,
     address: Option<IpAddr>,
     turnstile: Turnstile,
 }
@@ -54,15 +34,16 @@ struct Session<P> {
 /// waits for a caller that does not read.
 ///
 /// Answers are boxed because a channel allocates space for 32 items, even while it is empty.
-type Room<R> = mpsc::OwnedPermit<Box<R>>;
+type Room = mpsc::OwnedPermit<Box<SessionReply>>;
 
 /// Answers until the caller has said all or the connection is to go away; then all that
 /// was begun has its answer, and nothing else was done.
-pub(super) fn open<P: Protocol>(
-    protocol: P,
-    answers: Answers,
-    request: Request<Streaming<P::Request>>,
-) -> Result<Replies<P::Reply>, Status> {
+pub(super) fn open<Q, R>(seats: Seats, request: Request<Streaming<Q>>) -> Result<Replies<R>, Status>
+where
+    Q: Into<SessionRequest> + Send + 'static,
+    R: From<SessionReply> + Send + 'static,
+{
+    let answers = &seats.answers;
     let extensions = request.extensions();
     let behind_a_gate = (extensions.get::<Turnstile>(), extensions.get::<Lasting>());
     let (Some(turnstile), Some(connection)) = behind_a_gate else {
@@ -73,7 +54,7 @@ pub(super) fn open<P: Protocol>(
     let leaving = connection.leaving();
     let (replies, mut answered) = mpsc::channel(turnstile.calls_at_once());
     let address = answers.origin(extensions)?.address;
-    let session = Session { protocol, answers, address, turnstile: turnstile.clone() };
+    let session = Session { seats, address, turnstile: turnstile.clone() };
     // Not within the stream of answers, which rests while its caller reads none.
     let served = spawn(async move { session.serve(request.into_inner(), leaving, replies).await });
     let how = stream::once(served).filter_map(async |served| match served {
@@ -86,15 +67,15 @@ pub(super) fn open<P: Protocol>(
         let _stands = &standing;
         answered.poll_recv(cx)
     });
-    Ok(Box::pin(answers.map(|reply| Ok(*reply)).chain(how)))
+    Ok(Box::pin(answers.map(|reply| Ok(R::from(*reply))).chain(how)))
 }
 
-impl<P: Protocol> Session<P> {
-    async fn serve(
+impl Session {
+    async fn serve<Q: Into<SessionRequest>>(
         &self,
-        mut requests: Streaming<P::Request>,
+        mut requests: Streaming<Q>,
         leaving: impl Future<Output = ()>,
-        replies: mpsc::Sender<Box<P::Reply>>,
+        replies: mpsc::Sender<Box<SessionReply>>,
     ) -> Result<(), Status> {
         tokio::pin!(leaving);
         let mut is_leaving = false;
@@ -108,16 +89,15 @@ impl<P: Protocol> Session<P> {
                 () = replies.closed() => return Ok(()),
                 () = &mut leaving, if !is_leaving => is_leaving = true,
                 Some(()) = calls.next() => {}
-                next = next::<P>(&mut requests, &replies), if !has_said_all => match next {
+                next = next(&mut requests, &replies), if !has_said_all => match next {
                     Ok(Some((request, room))) if is_leaving => {
                         let elsewhere = error::not_answered(&NotAnswered::Draining);
-                        answered::<P>(room, P::split(request).0, Err(self.answers.tell(elsewhere)));
+                        answered(room, request.number, Err(self.seats.answers.tell(elsewhere)));
                     }
                     // Boxed, or its four kilobytes are copied five times until it is done.
-                    Ok(Some((request, room))) => {
-                        let (number, call) = P::split(request);
+                    Ok(Some((SessionRequest { number, call }, room))) => {
                         calls.push(Box::pin(async move {
-                            answered::<P>(room, number, self.answer(call).await);
+                            answered(room, number, self.answer(call).await);
                         }));
                     }
                     Ok(None) => has_said_all = true,
@@ -132,36 +112,59 @@ impl<P: Protocol> Session<P> {
         end
     }
 
-    async fn answer(&self, call: Option<P::Call>) -> Result<P::Answer, Status> {
-        let Self { protocol, answers, address, turnstile } = self;
-        let no_call = || answers.tell(error::invalid("the request names no call"));
+    async fn answer(&self, call: Option<Call>) -> Result<Answer, Status> {
+        let Self { seats, address, turnstile } = self;
+        let no_call = || seats.answers.tell(error::invalid("the request names no call"));
         let call = call.ok_or_else(no_call)?;
-        let Passage { caller, place, mut counted } = turnstile.pass(P::name(&call))?;
+        let Passage { caller, place, mut counted } = turnstile.pass(name(&call))?;
         let origin = Origin { caller, address: *address, place: Some(place.clone()) };
-        let answer = protocol.answer(origin, call).await;
+        let answer = dispatch(seats, origin, call).await;
         counted.code = answer.as_ref().map_or_else(Status::code, |_| Code::Ok);
         answer
     }
 }
 
-/// The next request and the room for its answer; `None` when the caller has said all.
-async fn next<P: Protocol>(
-    requests: &mut Streaming<P::Request>,
-    replies: &mpsc::Sender<Box<P::Reply>>,
-) -> Result<Option<(P::Request, Room<P::Reply>)>, Status> {
-    let Ok(room) = replies.clone().reserve_owned().await else { return Ok(None) };
-    Ok(requests.message().await?.map(|request| (request, room)))
-}
-
-fn answered<P: Protocol>(room: Room<P::Reply>, number: u64, answer: Result<P::Answer, Status>) {
-    room.send(Box::new(P::reply(number, answer.map_err(failure))));
-}
-
-/// What a call alone would end with.
-fn failure(status: Status) -> SessionFailure {
-    SessionFailure {
-        code: status.code().into(),
-        message: status.message().to_owned(),
-        details: status.details().to_vec(),
+/// The name under which a call is counted.
+fn name(call: &Call) -> &'static str {
+    match call {
+        Call::Clock(_) => "Clock",
+        Call::Acquire(_) => "Acquire",
+        Call::Renew(_) => "Renew",
+        Call::Cancel(_) => "Cancel",
+        Call::Release(_) | Call::Unlock(_) => "Release",
+        Call::Consume(_) => "Consume",
     }
+}
+
+async fn dispatch(seats: &Seats, origin: Origin, call: Call) -> Result<Answer, Status> {
+    Ok(match call {
+        // Proofs are large, and a session buffers unread replies.
+        Call::Acquire(v2::AcquireRequest { nonce, .. })
+        | Call::Renew(v2::RenewRequest { nonce, .. })
+            if !nonce.is_empty() =>
+        {
+            let message = "a call with a nonce must be made outside a session";
+            return Err(seats.answers.tell(error::invalid(message)));
+        }
+        Call::Clock(_) => Answer::Clock(seats.clock(&origin.caller)),
+        Call::Acquire(call) => Answer::Acquire(seats.acquire(origin, call.into()).await?.into()),
+        Call::Renew(call) => Answer::Renew(seats.renew(origin.caller, call).await?),
+        Call::Release(call) => Answer::Release(seats.release(origin.caller, &call).await?),
+        Call::Cancel(call) => Answer::Cancel(seats.cancel(origin.caller, &call).await?),
+        Call::Unlock(call) => Answer::Release(seats.unlock(origin.caller, call).await?),
+        Call::Consume(call) => Answer::Consume(seats.consume(origin, call).await?),
+    })
+}
+
+/// The next request and the room for its answer; `None` when the caller has said all.
+async fn next<Q: Into<SessionRequest>>(
+    requests: &mut Streaming<Q>,
+    replies: &mpsc::Sender<Box<SessionReply>>,
+) -> Result<Option<(SessionRequest, Room)>, Status> {
+    let Ok(room) = replies.clone().reserve_owned().await else { return Ok(None) };
+    Ok(requests.message().await?.map(|request| (request.into(), room)))
+}
+
+fn answered(room: Room, number: u64, answer: Result<Answer, Status>) {
+    room.send(Box::new(SessionReply { number, answer: Some(answer.unwrap_or_else(Answer::from)) }));
 }

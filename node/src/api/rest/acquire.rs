@@ -12,19 +12,18 @@ use futures_util::future::OptionFuture;
 use http::Extensions;
 use ledger::command::{LeaseId, LogId};
 use ledger::limits::{SESSION_MILLIS, WAIT_AHEAD_MILLIS};
-use rest::{Acquire, DEFAULT_RELEASE_KEY, Lease, LeaseRef, Problem};
+use rest::{DEFAULT_RELEASE_KEY, Lease, LeaseRef, Problem, SeatOrder};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tonic_types::StatusExt as _;
-use wire::v1::acquire_reply::Outcome;
-use wire::v1::standing::State;
-use wire::{v1, v2};
+use wire::seats::{NOT_AFTER_AHEAD_MS, SeatGrant, SeatReply, SeatRequest};
+use wire::v1;
 
-use super::{Rest, VALID_MILLIS, end, id_bytes, or_empty, problem, requester, time_left};
-use crate::api::checkout::Checkout;
+use super::{Rest, end, problem, time_left};
 use crate::api::concurrency::Place;
 use crate::api::error::{self, No};
 use crate::api::origin::Origin;
+use crate::api::seats::Seats;
 use crate::api::session_auth::Turnstile;
 use crate::base::outcome::NotAnswered;
 use crate::net::http::Lasting;
@@ -42,15 +41,15 @@ const WITHDRAW_MAX: Duration = Duration::from_secs(5);
 pub(super) async fn acquire(
     node: &Rest,
     context: &Extensions,
-    request: &Acquire,
+    order: &SeatOrder,
 ) -> Result<Vec<Lease>, Problem> {
     let origin = node.origin(context)?;
-    let id = node.request_id(request.key.as_ref(), &origin.caller);
+    let id = node.request_id(order.key.as_ref(), &origin.caller);
     // With a key, the caller can come back for its seats or its queue position.
-    let withdraw_as = request.key.is_none().then_some(origin);
-    let mut attempt = Attempt { node, context, request, id, not_after_ms: 0, withdraw_as };
+    let withdraw_as = order.key.is_none().then_some(origin);
+    let mut attempt = Attempt { node, context, order, id, not_after_ms: 0, withdraw_as };
     let result = match attempt.begin().await {
-        Ok(reply) if is_queued(&reply) => attempt.wait().await,
+        Ok(reply) if reply.queued.is_some() => attempt.wait().await,
         decided => decided,
     };
     let result = result.and_then(|reply| attempt.leases(reply));
@@ -63,7 +62,7 @@ pub(super) async fn acquire(
 struct Attempt<'a> {
     node: &'a Rest,
     context: &'a Extensions,
-    request: &'a Acquire,
+    order: &'a SeatOrder,
     /// The first item's lease id.
     id: u128,
     not_after_ms: u64,
@@ -72,7 +71,7 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    async fn begin(&mut self) -> Result<v2::AcquireReply, Problem> {
+    async fn begin(&mut self) -> Result<SeatReply, Problem> {
         self.not_after_ms = self.first_not_after();
         let status = match self.send().await {
             Ok(reply) => return Ok(reply),
@@ -93,12 +92,14 @@ impl Attempt<'_> {
     /// The first attempt's `not_after`, or a new one if this node knows of no attempt.
     fn first_not_after(&self) -> u64 {
         self.node.service().peek(|ledger| {
-            ledger.not_after(LeaseId(self.id)).map_or(ledger.clock().0 + VALID_MILLIS, |at| at.0)
+            ledger
+                .not_after(LeaseId(self.id))
+                .map_or(ledger.clock().0 + NOT_AFTER_AHEAD_MS, |at| at.0)
         })
     }
 
     /// Polls for the caller until the ledger grants or refuses, across leader changes.
-    async fn wait(&self) -> Result<v2::AcquireReply, Problem> {
+    async fn wait(&self) -> Result<SeatReply, Problem> {
         let Some(_held) = self.context.get::<Place>().and_then(Place::hold_open) else {
             return Err(self.unsettled(error::not_answered(&NotAnswered::Overloaded)));
         };
@@ -115,7 +116,7 @@ impl Attempt<'_> {
             }
             let mut waiter = service.wait_for(LeaseId(self.id));
             let pause = match self.send().await.map_err(problem) {
-                Ok(reply) if is_queued(&reply) => {
+                Ok(reply) if reply.queued.is_some() => {
                     confirmed = Instant::now();
                     POLL_INTERVAL
                 }
@@ -137,72 +138,43 @@ impl Attempt<'_> {
 
     /// An error for a request that the ledger may still grant.
     fn unsettled(&self, no: No) -> Problem {
-        problem(self.node.checkout.seats.answers.tell(no)).with_unknown_outcome()
+        problem(self.node.seats.answers.tell(no)).with_unknown_outcome()
     }
 
-    async fn send(&self) -> Result<v2::AcquireReply, Status> {
-        let checkout = &self.node.checkout;
-        checkout.acquire(checkout.seats.answers.origin(self.context)?, self.message()).await
+    async fn send(&self) -> Result<SeatReply, Status> {
+        let seats = &self.node.seats;
+        seats.acquire(seats.answers.origin(self.context)?, self.request()).await
     }
 
     fn lease_ids(&self) -> impl Iterator<Item = u128> {
-        (0..self.request.items.len() as u128).map(|at| self.id.wrapping_add(at))
+        (0..self.order.request.items.len() as u128).map(|at| self.id.wrapping_add(at))
     }
 
-    fn message(&self) -> v2::AcquireRequest {
-        let request = self.request;
-        let millis = |duration: Duration| duration.as_millis() as u64;
-        let mut items = request.items.iter().zip(self.lease_ids()).map(|(item, id)| v2::Item {
-            product: item.product.clone(),
-            count: item.count,
-            version: item.version.clone().unwrap_or_default(),
-            lease: id_bytes(id),
-            release_lock: or_empty(item.release_lock),
-        });
-        let first = items.next().unwrap_or_default();
-        let arrived = self.not_after_ms.saturating_sub(VALID_MILLIS);
-        let wait_until_ms = match millis(request.wait) {
+    fn request(&self) -> SeatRequest {
+        let mut request = self.order.request.clone();
+        request.set_leases(self.lease_ids());
+        request.not_after_ms = self.not_after_ms;
+        let arrived = self.not_after_ms.saturating_sub(NOT_AFTER_AHEAD_MS);
+        request.wait_until_ms = match self.order.wait.as_millis() as u64 {
             0 => 0,
             wait => arrived + WAIT_AHEAD_MILLIS.min(wait + CLOCK_LAG_MILLIS),
         };
-        v2::AcquireRequest {
-            request: Some(v1::AcquireRequest {
-                lease: first.lease,
-                product: first.product,
-                holder: request.holder.clone(),
-                version: first.version,
-                ttl_ms: millis(request.ttl),
-                not_after_ms: self.not_after_ms,
-                wait_until_ms,
-                hold_open_ms: 0,
-            }),
-            release_lock: first.release_lock,
-            nonce: or_empty(request.nonce),
-            requester: Some(requester(request.user.as_deref(), request.machine.as_deref())),
-            count: first.count,
-            more: items.collect(),
-            release_date_ms: request.release_date_ms,
-            borrow_ms: request.borrow.map_or(0, millis),
-        }
+        request
     }
 
-    fn leases(&self, reply: v2::AcquireReply) -> Result<Vec<Lease>, Problem> {
-        let v2::AcquireReply { reply, proof, details, more } = reply;
-        let Some(v1::AcquireReply { envelope, outcome: Some(Outcome::Granted(granted)) }) = reply
-        else {
-            return Err(problem(self.node.checkout.seats.answers.mismatched()));
-        };
-        let first = v2::ItemGrant { lease: Vec::new(), granted: Some(granted), proof, details };
-        let grants = std::iter::once(first).chain(more).zip(self.lease_ids());
-        grants.map(|(grant, id)| live_lease(id, grant, envelope)).collect()
+    fn leases(&self, reply: SeatReply) -> Result<Vec<Lease>, Problem> {
+        if reply.grants.is_empty() {
+            return Err(problem(self.node.seats.answers.mismatched()));
+        }
+        let grants = reply.grants.into_iter().zip(self.lease_ids());
+        grants.map(|(grant, id)| live_lease(id, grant, reply.envelope)).collect()
     }
 }
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         if let Some(origin) = self.withdraw_as.take() {
-            let withdrawn =
-                withdraw(self.node.checkout.clone(), origin, self.lease_ids().collect());
+            let withdrawn = withdraw(self.node.seats.clone(), origin, self.lease_ids().collect());
             // A drop can happen outside the task that has Raft's random seed.
             tokio::spawn(seeded(self.id as u64, async { timeout(WITHDRAW_MAX, withdrawn).await }));
         }
@@ -210,27 +182,27 @@ impl Drop for Attempt<'_> {
 }
 
 /// `origin` keeps the request's place among the calls in flight, which bounds these tasks.
-async fn withdraw(checkout: Checkout, origin: Origin, ids: Vec<u128>) {
+async fn withdraw(seats: Seats, origin: Origin, ids: Vec<u128>) {
     for id in ids {
-        let cancel = || end(&checkout, origin.caller.clone(), id, None, DEFAULT_RELEASE_KEY);
+        let cancel = || end(&seats, origin.caller.clone(), id, None, DEFAULT_RELEASE_KEY);
         while cancel().await.is_err_and(|status| problem(status).is_transient()) {
             sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
-fn live_lease(id: u128, grant: v2::ItemGrant, at: Option<v1::Envelope>) -> Result<Lease, Problem> {
-    let (granted, details) = (grant.granted.unwrap_or_default(), grant.details.unwrap_or_default());
-    let Some(standing) = granted.standing.filter(|standing| standing.state() == State::Live) else {
+fn live_lease(id: u128, grant: SeatGrant, at: v1::Envelope) -> Result<Lease, Problem> {
+    let Some(deadline_ms) = grant.live_until_ms() else {
         let detail = "this request was granted, and its lease has ended; \
                       use a new Idempotency-Key to take another seat";
         return Err(Problem::new("LEASE_ENDED", "refused", detail));
     };
+    let (granted, details) = (grant.granted, grant.details.unwrap_or_default());
     Ok(Lease {
         id: LeaseRef { lease: id, token: granted.token },
         product: granted.product,
         count: details.count.max(1),
-        expires_in: time_left(at, standing.deadline_ms),
+        expires_in: time_left(Some(at), deadline_ms),
         feature_map: granted.feature_map,
         feature_text: granted.feature_text,
         ends_ms: details.end_ms,
@@ -240,10 +212,6 @@ fn live_lease(id: u128, grant: v2::ItemGrant, at: Option<v1::Envelope>) -> Resul
         outage_tolerance: Duration::from_millis(details.outage_tolerance_ms),
         proof: grant.proof,
     })
-}
-
-fn is_queued(reply: &v2::AcquireReply) -> bool {
-    matches!(reply.reply, Some(v1::AcquireReply { outcome: Some(Outcome::Queued(_)), .. }))
 }
 
 /// The log entry of an `ID_REUSED` refusal.

@@ -1,0 +1,178 @@
+//! What a request asks for: products and counts, and for whom.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use wire::seats::{self, SeatRequest, item_lease};
+
+use super::Acquire;
+use crate::core::Core;
+use crate::error::AcquireError;
+use crate::lease::{InvalidRequest, LeaseId};
+use crate::proof::Version;
+use crate::requester;
+use crate::seat::Seat;
+use crate::time::millis;
+
+/// The TTL limits, in milliseconds: 1 s to 24 h.
+const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
+/// Longer than any version: a request that is too long would end the session of others.
+const VERSION_BYTES_MAX: usize = 32;
+const PRODUCTS_MAX: usize = 8;
+
+impl Acquire {
+    /// Takes this many seats under one lease, all or none. One unless set.
+    pub fn count(mut self, count: u32) -> Self {
+        self.edit().items[0].count = count;
+        self
+    }
+
+    /// Names this user instead of the [client's](crate::Options::user).
+    pub fn user(mut self, user: impl Into<String>) -> Self {
+        let requester = &mut self.edit().requester;
+        (requester.user, requester.user_verified) = (user.into(), false);
+        self
+    }
+
+    /// Names a user whom the operating system identified to this process. The cluster
+    /// treats the user as authenticated only if the client has an agent credential.
+    pub fn verified_user(mut self, user: impl Into<String>) -> Self {
+        let requester = &mut self.edit().requester;
+        (requester.user, requester.user_verified) = (user.into(), true);
+        self
+    }
+
+    /// Names this machine instead of the [client's](crate::Options::machine).
+    pub fn machine(mut self, machine: impl Into<String>) -> Self {
+        self.edit().requester.machine = machine.into();
+        self
+    }
+
+    /// When this program was released. A license with a maintenance period covers only
+    /// programs released before that ends.
+    pub fn release_date(mut self, date: SystemTime) -> Self {
+        let since_epoch = millis(date.duration_since(UNIX_EPOCH).unwrap_or_default());
+        self.edit().release_date_ms = Some(i64::try_from(since_epoch).unwrap_or(i64::MAX));
+        self
+    }
+
+    /// Adds another product to the request. Set all other options first.
+    pub fn and(self, item: Item) -> AcquireAll {
+        self.and_all([item])
+    }
+
+    /// Adds zero or more products, up to eight in all.
+    pub fn and_all(mut self, items: impl IntoIterator<Item = Item>) -> AcquireAll {
+        self.edit().items.extend(items.into_iter().map(Into::into));
+        AcquireAll(self)
+    }
+
+    pub(super) fn edit(&mut self) -> &mut SeatRequest {
+        Arc::make_mut(&mut self.request)
+    }
+}
+
+/// A request for several products, granted or queued all or none.
+#[derive(Debug)]
+#[must_use = "the request is not sent until `send` is called"]
+pub struct AcquireAll(Acquire);
+
+impl AcquireAll {
+    /// Adds another product.
+    pub fn and(self, item: Item) -> Self {
+        self.0.and(item)
+    }
+
+    /// Like [`Acquire::send`], with one independent [`Seat`] for each product, in order.
+    ///
+    /// # Errors
+    /// No seat is held, except possibly in [`AcquireError::Unknown`].
+    pub async fn send(self) -> Result<Vec<Seat>, AcquireError> {
+        self.0.send_all().await
+    }
+}
+
+/// One product of a request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[must_use]
+pub struct Item {
+    product: String,
+    count: u32,
+    version: String,
+}
+
+impl Item {
+    /// One seat of `product`.
+    pub fn new(product: &str) -> Self {
+        Self { product: product.to_ascii_lowercase(), count: 1, version: String::new() }
+    }
+
+    /// This many seats.
+    pub fn count(self, count: u32) -> Self {
+        Self { count, ..self }
+    }
+
+    /// The version that will run: `MAJOR` or `MAJOR.MINOR`.
+    pub fn version(self, version: impl Into<String>) -> Self {
+        Self { version: version.into(), ..self }
+    }
+}
+
+impl From<Item> for seats::Item {
+    fn from(Item { product, count, version }: Item) -> Self {
+        Self { product, count, version, ..Self::default() }
+    }
+}
+
+/// One seat of `product` with the client's defaults, as yet without ids or times.
+pub(crate) fn one_seat(core: &Core, product: &str) -> SeatRequest {
+    let mut request = SeatRequest::new(vec![Item::new(product).into()]);
+    request.holder.clone_from(&core.holder);
+    request.requester.clone_from(&core.requester);
+    request.ttl_ms = 30_000;
+    request
+}
+
+pub(super) fn validate(request: &SeatRequest, with_proofs: bool) -> Result<(), InvalidRequest> {
+    for (position, seats::Item { product, count, version, .. }) in request.items.iter().enumerate()
+    {
+        validate_product(product)?;
+        if position == PRODUCTS_MAX
+            || request.items[..position].iter().any(|it| it.product == *product)
+        {
+            let rule = "name at most 8 products, each once; use a count for more seats";
+            return Err(InvalidRequest::new("product", product, rule));
+        }
+        if *count == 0 {
+            return Err(InvalidRequest::new("count", "0", "ask for at least one seat"));
+        }
+        // With proofs, the version is compared here, so it must parse here.
+        let is_unreadable = with_proofs && !version.is_empty() && Version::parse(version).is_err();
+        if version.len() > VERSION_BYTES_MAX || is_unreadable {
+            let rule = "write it as MAJOR or MAJOR.MINOR, such as 3.1";
+            return Err(InvalidRequest::new("version", version, rule));
+        }
+    }
+    if !TTL_MS.contains(&request.ttl_ms) {
+        let ttl = format!("{:?}", Duration::from_millis(request.ttl_ms));
+        return Err(InvalidRequest::new("TTL", &ttl, "from 1 s to 24 h"));
+    }
+    requester::validate_name("holder name", &request.holder)?;
+    requester::validate(&request.requester)
+}
+
+/// The lease of each product. They follow from the first, so that a retry repeats them.
+pub(super) fn leases(request: &SeatRequest, first: LeaseId) -> impl Iterator<Item = LeaseId> {
+    let more = request.items[1..].iter().map(move |item| item_lease(first.0, &item.product));
+    std::iter::once(first).chain(more.map(LeaseId))
+}
+
+pub(crate) fn validate_product(product: &str) -> Result<(), InvalidRequest> {
+    let plain =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"._-".contains(&byte);
+    if product.is_empty() || product.len() > 64 || !product.bytes().all(plain) {
+        let rule = "use 1 to 64 of a-z, 0-9, '.', '_' and '-'";
+        return Err(InvalidRequest::new("product name", product, rule));
+    }
+    Ok(())
+}

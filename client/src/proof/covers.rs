@@ -1,0 +1,52 @@
+//! Whether a signed lease covers what the application asked for, online or borrowed.
+
+use std::sync::Arc;
+
+use wire::seats::SeatRequest;
+
+use super::{Claim, ProofError, Terms, Verified, Version};
+
+/// Checks one item of a request against a lease, which may hold more seats than it asks for.
+pub(crate) fn item(
+    request: &SeatRequest,
+    position: usize,
+    terms: &Terms,
+    claim: &Claim,
+) -> Result<(), ProofError> {
+    let item = &request.items[position];
+    terms.covers(&item.product, Version::parse(&item.version).ok())?;
+    require(claim.checkout.count >= item.count, "count")?;
+    let maintenance = request.release_date_ms.zip(terms.model().maintenance_until);
+    require(maintenance.is_none_or(|(released, until)| released < until.0), "release date")
+}
+
+/// The same for a lease that this request made, which must match it exactly.
+pub(crate) fn grant(
+    request: &SeatRequest,
+    position: usize,
+    proof: &Verified,
+) -> Result<(), ProofError> {
+    let claim = proof.claim();
+    item(request, position, proof.terms(), claim)?;
+    require(claim.checkout.count == request.items[position].count, "count")?;
+    // The application chooses how long it runs on one proof, not a proxy.
+    require(claim.deadline_ms.saturating_sub(claim.stamp_ms) <= request.ttl_ms, "TTL")
+}
+
+/// Accepts the proof of a renewal. A lease may move to another license, but only within
+/// its cluster, product and version.
+pub(crate) fn renewal(
+    request: &SeatRequest,
+    position: usize,
+    latest: &Verified,
+    proof: Option<Arc<Verified>>,
+) -> Result<Arc<Verified>, ProofError> {
+    let proof = proof.ok_or(ProofError::Malformed)?;
+    require(proof.terms().cluster == latest.terms().cluster, "cluster")?;
+    grant(request, position, &proof)?;
+    Ok(proof)
+}
+
+pub(super) fn require(matches: bool, what: &'static str) -> Result<(), ProofError> {
+    matches.then_some(()).ok_or(ProofError::OtherRequest(what))
+}

@@ -1,0 +1,191 @@
+//! A request for seats, and its encoding.
+
+use sha2::{Digest, Sha256};
+
+use super::Item;
+use crate::{v1, v2};
+
+/// A request for one or more products, granted or queued together. The `.proto` files state
+/// each field's rules. Nothing is validated here.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SeatRequest {
+    /// Never empty. The first item's lease id also identifies the request.
+    pub items: Vec<Item>,
+    /// A label for operators.
+    pub holder: String,
+    /// Who will use the seats.
+    pub requester: v2::Requester,
+    /// How long each lease lasts without renewal.
+    pub ttl_ms: u64,
+    /// The period of a borrow; 0 for ordinary leases.
+    pub borrow_ms: u64,
+    /// When the program was released, since 1970.
+    pub release_date_ms: Option<i64>,
+    /// The cluster time after which the request has no effect.
+    pub not_after_ms: u64,
+    /// The cluster time until which to wait in the queue; 0 for no wait.
+    pub wait_until_ms: u64,
+    /// How long the node may delay its reply while the request is queued. A retry may change it.
+    pub hold_open_ms: u32,
+    /// Asks for proofs, unless empty. A retry may change it.
+    pub nonce: Vec<u8>,
+}
+
+impl SeatRequest {
+    /// A request for these items, with every other field empty.
+    pub fn new(items: Vec<Item>) -> Self {
+        Self { items, ..Self::default() }
+    }
+
+    /// Sets the items' lease ids, in order.
+    pub fn set_leases(&mut self, ids: impl IntoIterator<Item = u128>) {
+        for (item, id) in self.items.iter_mut().zip(ids) {
+            item.lease = id.to_be_bytes().to_vec();
+        }
+    }
+}
+
+/// The default lease id of a product after the first. A retry must repeat it, so the
+/// derivation cannot change.
+pub fn item_lease(first: u128, product: &str) -> u128 {
+    let digest = Sha256::new_with_prefix(first.to_be_bytes()).chain_update(product).finalize();
+    u128::from_be_bytes(std::array::from_fn(|at| digest[at]))
+}
+
+// Both conversions name every field, so that a new one cannot be forgotten.
+impl From<SeatRequest> for v2::AcquireRequest {
+    fn from(request: SeatRequest) -> Self {
+        let SeatRequest {
+            items,
+            holder,
+            requester,
+            ttl_ms,
+            borrow_ms,
+            release_date_ms,
+            not_after_ms,
+            wait_until_ms,
+            hold_open_ms,
+            nonce,
+        } = request;
+        let mut items = items.into_iter();
+        let Item { product, count, version, lease, release_lock } =
+            items.next().unwrap_or_default();
+        Self {
+            request: Some(v1::AcquireRequest {
+                lease,
+                product,
+                holder,
+                version,
+                ttl_ms,
+                not_after_ms,
+                wait_until_ms,
+                hold_open_ms,
+            }),
+            release_lock,
+            nonce,
+            requester: Some(requester),
+            count,
+            more: items.collect(),
+            release_date_ms,
+            borrow_ms,
+        }
+    }
+}
+
+impl From<v2::AcquireRequest> for SeatRequest {
+    fn from(message: v2::AcquireRequest) -> Self {
+        let v2::AcquireRequest {
+            request,
+            release_lock,
+            nonce,
+            requester,
+            count,
+            more,
+            release_date_ms,
+            borrow_ms,
+        } = message;
+        let v1::AcquireRequest {
+            lease,
+            product,
+            holder,
+            version,
+            ttl_ms,
+            not_after_ms,
+            wait_until_ms,
+            hold_open_ms,
+        } = request.unwrap_or_default();
+        let first = Item { product, count, version, lease, release_lock };
+        Self {
+            items: std::iter::once(first).chain(more).collect(),
+            holder,
+            requester: requester.unwrap_or_default(),
+            ttl_ms,
+            borrow_ms,
+            release_date_ms,
+            not_after_ms,
+            wait_until_ms,
+            hold_open_ms,
+            nonce,
+        }
+    }
+}
+
+/// Whether a node at feature level 1 can grant the request. That level has no rule that
+/// depends on the requester or the release date.
+pub(super) fn fits_v1(message: &v2::AcquireRequest) -> bool {
+    let v2::AcquireRequest {
+        request: _,
+        requester: _,
+        release_date_ms: _,
+        release_lock,
+        nonce,
+        count,
+        more,
+        borrow_ms,
+    } = message;
+    release_lock.is_empty() && nonce.is_empty() && *count <= 1 && more.is_empty() && *borrow_ms == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn every_field_has_its_released_place_on_the_wire() {
+        let item = |product: &str, number: u8| Item {
+            product: product.into(),
+            count: number.into(),
+            version: number.to_string(),
+            lease: vec![0xa0 + number],
+            release_lock: vec![0xb0 + number],
+        };
+        let request = SeatRequest {
+            items: vec![item("a", 1), item("b", 2)],
+            holder: "h".into(),
+            requester: v2::Requester { user: "u".into(), machine: "m".into(), user_verified: true },
+            ttl_ms: 3,
+            borrow_ms: 4,
+            release_date_ms: Some(5),
+            not_after_ms: 6,
+            wait_until_ms: 7,
+            hold_open_ms: 8,
+            nonce: vec![9],
+        };
+        let bytes = [
+            &b"\x0a\x14\x0a\x01\xa1\x12\x01a\x1a\x01h\x22\x011\x28\x03\x30\x06\x38\x07\x40\x08"[..],
+            b"\x12\x01\xb1\x1a\x01\x09\x22\x08\x0a\x01u\x12\x01m\x18\x01\x28\x01",
+            b"\x32\x0e\x0a\x01b\x10\x02\x1a\x012\x22\x01\xa2\x2a\x01\xb2\x38\x05\x40\x04",
+        ]
+        .concat();
+        assert_eq!(v2::AcquireRequest::from(request.clone()).encode_to_vec(), bytes);
+        assert_eq!(SeatRequest::from(v2::AcquireRequest::decode(&bytes[..]).unwrap()), request);
+    }
+
+    #[test]
+    fn derived_lease_ids_are_those_of_release_0_1_1() {
+        assert_eq!(item_lease(1, "solver"), 0xe6f216a2_3ae52275_866af91a_673cf74f);
+    }
+}

@@ -1,0 +1,147 @@
+//! Submits a request for seats, and completes the ledger's reply with details and proofs.
+
+use std::time::Duration;
+
+use futures_util::future::{try_join, try_join_all};
+use ledger::Ledger;
+use ledger::command::{
+    Acquire, AcquireOption, AcquireWith, Command, Grant, LeaseId, LogId, Outcome, Refusal, Reply,
+    Standing,
+};
+use ledger::level::Level;
+use ledger::time::ClusterTime;
+use license::model::Model;
+use tokio::time::Instant;
+use tonic::Status;
+use wire::seats::{SeatGrant, SeatReply, SeatRequest};
+use wire::v2;
+
+use super::request::{self, Parsed};
+use super::{Seats, details};
+use crate::api::concurrency::Place;
+use crate::api::origin::Origin;
+use crate::api::{convert, error};
+use crate::base::outcome::NotAnswered;
+use crate::licensing::prover::Decided;
+
+impl Seats {
+    pub(in crate::api) async fn acquire(
+        &self,
+        origin: Origin,
+        request: SeatRequest,
+    ) -> Result<SeatReply, Status> {
+        let Parsed { acquire, options, hold_open, nonce, count, more } =
+            self.valid(request::acquire(&origin, request))?;
+        let reply = self.acquire_or_wait(acquire, options, hold_open, origin.place).await;
+        let Reply { log_id, stamp, outcome } = self.answers.granted(reply)?;
+        let envelope = convert::envelope(log_id, stamp);
+        let (grant, standing) = match outcome {
+            Outcome::Granted(grant, standing) => (*grant, standing),
+            Outcome::Queued(place) => {
+                return Ok(SeatReply::queued(envelope, convert::queued(place)));
+            }
+            _ => return Err(self.answers.mismatched()),
+        };
+        let details = match standing {
+            Standing::Live { .. } if self.with_details => {
+                self.grant_details(&grant, count, log_id).await?
+            }
+            _ => None,
+        };
+        let (at, lease) = ((log_id, stamp), grant.lease);
+        let mut grants = vec![SeatGrant::new(lease.0, convert::granted(grant, standing))];
+        grants[0].details = details;
+        if nonce.is_some() || !more.is_empty() {
+            let first = self.prove_grant(at, lease, standing, nonce);
+            let more = try_join_all(more.into_iter().map(|id| self.item(at, id, nonce)));
+            // Boxed, so that ordinary acquires do not carry its state.
+            let (proof, more) = Box::pin(try_join(first, more)).await?;
+            grants[0].proof = proof;
+            grants.extend(more);
+        }
+        Ok(SeatReply::granted(envelope, grants))
+    }
+
+    /// If the request is queued and the node has capacity, holds the call open for up to
+    /// `hold_open`, to answer as soon as a seat is free.
+    async fn acquire_or_wait(
+        &self,
+        acquire: Acquire,
+        options: Vec<AcquireOption>,
+        hold_open: Duration,
+        place: Option<Place>,
+    ) -> Result<Reply, NotAnswered> {
+        let end = Instant::now() + hold_open;
+        let may_wait = acquire.wait_until.is_some() && !hold_open.is_zero();
+        let waiter = may_wait.then(|| self.service.wait_for(acquire.lease));
+        let is_plain = options.iter().all(request::is_ignored_at_level_one);
+        let command = if is_plain && self.service.peek(Ledger::level) < Level::TWO {
+            Command::Acquire(acquire)
+        } else {
+            Command::AcquireWith(AcquireWith { acquire, options })
+        };
+        let reply = self.service.submit(command).await?;
+        let (Outcome::Queued(_), Some(mut waiter)) = (&reply.outcome, waiter) else {
+            return Ok(reply);
+        };
+        let Some(_held) = place.and_then(|place| place.hold_open()) else { return Ok(reply) };
+        let left = end.saturating_duration_since(Instant::now());
+        Ok(waiter.settled(left).await.unwrap_or(reply))
+    }
+
+    /// A follower gets the leader's reply before it applies the grant. It waits for that
+    /// only if the license has terms that a grant depends on or starts.
+    async fn grant_details(
+        &self,
+        grant: &Grant,
+        count: u32,
+        at: LogId,
+    ) -> Result<Option<v2::Details>, Status> {
+        let of_license = |ledger: &Ledger| {
+            let license = ledger.entitlement(grant.license)?;
+            (license.model == Model::default()).then(|| v2::Details {
+                count,
+                display_name: license.terms.display_name(),
+                end_ms: license.end.map(|end| end.0),
+                ..Default::default()
+            })
+        };
+        match self
+            .service
+            .peek(|ledger| details(ledger, grant.lease).or_else(|| of_license(ledger)))
+        {
+            None => self.read(at, |ledger| details(ledger, grant.lease)).await,
+            known => Ok(known),
+        }
+    }
+
+    /// The grant of a further product, which the ledger's reply does not contain.
+    async fn item(
+        &self,
+        (log_id, stamp): (LogId, ClusterTime),
+        lease: LeaseId,
+        nonce: Option<[u8; 32]>,
+    ) -> Result<SeatGrant, Status> {
+        let (grant, details) =
+            self.read(log_id, |ledger| (ledger.grant(lease), details(ledger, lease))).await?;
+        // On a late retry, this lease may have ended and been forgotten.
+        let forgotten = || error::refused(&Refusal::NoSuchLease, log_id, stamp);
+        let (grant, standing) = self.valid(grant.ok_or_else(forgotten))?;
+        let proof = self.prove_grant((log_id, stamp), lease, standing, nonce).await?;
+        let mut item = SeatGrant::new(lease.0, convert::granted(*grant, standing));
+        (item.proof, item.details) = (proof, details);
+        Ok(item)
+    }
+
+    async fn prove_grant(
+        &self,
+        (log_id, stamp): (LogId, ClusterTime),
+        lease: LeaseId,
+        standing: Standing,
+        nonce: Option<[u8; 32]>,
+    ) -> Result<Vec<u8>, Status> {
+        let Standing::Live { deadline } = standing else { return Ok(Vec::new()) };
+        let (index, stamp_ms) = (log_id.index, stamp.0);
+        self.prove(Decided { lease, index, stamp_ms, deadline_ms: deadline.0 }, nonce).await
+    }
+}

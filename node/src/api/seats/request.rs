@@ -1,0 +1,248 @@
+//! Parses seat requests into ledger commands.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ledger::command::{Acquire, AcquireOption, Consume, Item, LeaseId};
+use ledger::limits::{COUNT_MAX, PRODUCTS_MAX};
+use ledger::name::HolderName;
+use ledger::time::{ClusterTime, Ttl};
+use license::product::WallTime;
+use wire::seats::{HOLD_OPEN_MS_MAX, SeatRequest, item_lease};
+use wire::v2;
+
+use crate::api::convert;
+use crate::api::error::{No, invalid};
+use crate::api::origin::Origin;
+
+pub(super) struct Parsed {
+    pub(super) acquire: Acquire,
+    pub(super) options: Vec<AcquireOption>,
+    pub(super) hold_open: Duration,
+    pub(super) nonce: Option<[u8; 32]>,
+    pub(super) count: u32,
+    /// The leases of the further products.
+    pub(super) more: Vec<LeaseId>,
+}
+
+pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, No> {
+    let (first, more) = request.items.split_first().ok_or_else(|| invalid("name a product"))?;
+    let nonce = optional("nonce", &request.nonce)?;
+    let lock = lock(&first.release_lock, nonce.is_some() || request.borrow_ms > 0)?;
+    if request.hold_open_ms > HOLD_OPEN_MS_MAX {
+        return Err(invalid(format!(
+            "hold_open_ms {} is too long: a call is held open for at most {HOLD_OPEN_MS_MAX} \
+             ms; ask again with the same lease to keep the queue position",
+            request.hold_open_ms
+        )));
+    }
+    let acquire = Acquire {
+        lease: convert::lease(&first.lease)?,
+        subject: origin.caller.subject.clone(),
+        product: convert::product(&first.product)?,
+        holder: HolderName::parse(&request.holder).map_err(convert::name)?,
+        version: convert::version(&first.version)?,
+        ttl: Ttl::from_millis(request.ttl_ms).map_err(convert::name)?,
+        not_after: ClusterTime(request.not_after_ms),
+        wait_until: (request.wait_until_ms != 0).then_some(ClusterTime(request.wait_until_ms)),
+    };
+    let count = count(first.count)?;
+    let items = items(&acquire, more, lock.is_some())?;
+    let more = items.iter().map(|item| item.lease).collect();
+    if (1..1_000).contains(&request.borrow_ms) {
+        return Err(invalid("borrow_ms is too short: borrow for at least a second"));
+    }
+    // The ledger recognizes a retry by a digest of these. Append new options; never reorder.
+    let options = [
+        lock.map(AcquireOption::ReleaseLock),
+        Some(AcquireOption::Requester(origin.requester(Some(request.requester))?)),
+        (count > 1).then_some(AcquireOption::Count(count)),
+        (!items.is_empty()).then_some(AcquireOption::More(items)),
+        request.release_date_ms.map(WallTime).map(AcquireOption::ReleaseDate),
+        (request.borrow_ms > 0).then_some(AcquireOption::Borrow(request.borrow_ms)),
+    ];
+    let options = options.into_iter().flatten().collect();
+    let hold_open = Duration::from_millis(request.hold_open_ms.into());
+    Ok(Parsed { acquire, options, hold_open, nonce, count, more })
+}
+
+/// Feature level 1 has no rule that depends on these options.
+pub(super) fn is_ignored_at_level_one(option: &AcquireOption) -> bool {
+    matches!(option, AcquireOption::Requester(_) | AcquireOption::ReleaseDate(_))
+}
+
+fn items(first: &Acquire, more: &[v2::Item], is_locked: bool) -> Result<Vec<Item>, No> {
+    if more.len() >= PRODUCTS_MAX {
+        return Err(invalid(format!("more: a request may name at most {PRODUCTS_MAX} products")));
+    }
+    let (mut products, mut leases) = (BTreeSet::new(), BTreeSet::new());
+    let parse = |item: &v2::Item| {
+        let product = convert::product(&item.product)?;
+        if product == first.product || !products.insert(product.clone()) {
+            return Err(invalid(format!("product {product} is named twice; use a count instead")));
+        }
+        let lease = if item.lease.is_empty() {
+            LeaseId(item_lease(first.lease.0, product.as_str()))
+        } else {
+            convert::lease(&item.lease)?
+        };
+        if lease == first.lease || !leases.insert(lease) {
+            return Err(invalid(format!("lease: product {product} needs a lease id of its own")));
+        }
+        Ok(Item {
+            lease,
+            product,
+            count: count(item.count)?,
+            version: convert::version(&item.version)?,
+            release_lock: lock(&item.release_lock, is_locked)?,
+        })
+    };
+    more.iter().map(parse).collect()
+}
+
+pub(super) fn consume(origin: &Origin, request: v2::ConsumeRequest) -> Result<Consume, No> {
+    if request.units == 0 {
+        return Err(invalid("units must be at least 1"));
+    }
+    Ok(Consume {
+        id: LeaseId(u128::from_be_bytes(required("id", &request.id)?)),
+        subject: origin.caller.subject.clone(),
+        requester: origin.requester(request.requester)?,
+        product: convert::product(&request.product)?,
+        units: request.units,
+        not_after: ClusterTime(request.not_after_ms),
+    })
+}
+
+fn count(count: u32) -> Result<u32, No> {
+    if count > COUNT_MAX {
+        return Err(invalid(format!("count {count} is above the limit of {COUNT_MAX}")));
+    }
+    Ok(count.max(1))
+}
+
+fn lock(bytes: &[u8], is_required: bool) -> Result<Option<[u8; 32]>, No> {
+    (is_required || !bytes.is_empty()).then(|| required("release_lock", bytes)).transpose()
+}
+
+pub(super) fn required<const N: usize>(field: &str, bytes: &[u8]) -> Result<[u8; N], No> {
+    bytes
+        .try_into()
+        .map_err(|_| invalid(format!("{field} has {} bytes and must have {N}", bytes.len())))
+}
+
+pub(super) fn optional(field: &str, bytes: &[u8]) -> Result<Option<[u8; 32]>, No> {
+    (!bytes.is_empty()).then(|| required(field, bytes)).transpose()
+}
+
+#[cfg(test)]
+mod tests {
+    use ledger::command::Requester;
+    use ledger::name::Subject;
+    use license::product::{ProductName, Version};
+    use wire::v1;
+
+    use super::*;
+    use crate::net::identity::{Caller, Role};
+
+    fn origin() -> Origin {
+        let subject = Subject::parse("app:line-7").expect("a subject");
+        Origin { caller: Caller { subject, role: Role::Application }, address: None, place: None }
+    }
+
+    fn request() -> v1::AcquireRequest {
+        v1::AcquireRequest {
+            lease: vec![7; 16],
+            product: "cad-pro".into(),
+            holder: "line 7".into(),
+            version: "3.1".into(),
+            ttl_ms: 10_000,
+            not_after_ms: 90_000,
+            wait_until_ms: 0,
+            hold_open_ms: 0,
+        }
+    }
+
+    fn parsed(change: impl FnOnce(&mut v1::AcquireRequest)) -> Result<Acquire, String> {
+        let mut request = request();
+        change(&mut request);
+        acquire(&origin(), v2::AcquireRequest::from(request).into())
+            .map(|parsed| parsed.acquire)
+            .map_err(|no| no.status.message().to_owned())
+    }
+
+    #[test]
+    fn a_request_within_its_limits_is_parsed() {
+        let acquire = parsed(|_| {}).expect("it holds");
+        assert_eq!(acquire.lease, LeaseId(u128::from_be_bytes([7; 16])));
+        assert_eq!(acquire.version, Some(Version { major: 3, minor: 1 }));
+        assert_eq!(acquire.wait_until, None);
+        let waiting = parsed(|request| request.wait_until_ms = 95_000).expect("it holds");
+        assert_eq!(waiting.wait_until, Some(ClusterTime(95_000)));
+        assert_eq!(parsed(|request| request.version.clear()).expect("it holds").version, None);
+    }
+
+    /// The limits that licensing.proto states, each at its edge and one beyond.
+    #[test]
+    fn every_stated_limit_is_kept() {
+        type Change = fn(&mut v1::AcquireRequest);
+        let within: [Change; 8] = [
+            |r| r.ttl_ms = 1_000,
+            |r| r.ttl_ms = 86_400_000,
+            |r| r.product = "p".repeat(64),
+            |r| r.product = "Signal_Blocks".into(),
+            |r| r.holder = "h".repeat(128),
+            |r| r.holder.clear(),
+            |r| r.hold_open_ms = 5_000,
+            |r| r.version = "4294967295.4294967295".into(),
+        ];
+        for (at, change) in within.into_iter().enumerate() {
+            parsed(change).unwrap_or_else(|error| panic!("change {at} is refused: {error}"));
+        }
+        let beyond: [(Change, &str); 13] = [
+            (|r| r.ttl_ms = 999, "from 1 s to 24 h"),
+            (|r| r.ttl_ms = 86_400_001, "from 1 s to 24 h"),
+            (|r| r.product = "p".repeat(65), "1 to 64"),
+            (|r| r.product.clear(), "1 to 64"),
+            (|r| r.product = "cad pro".into(), "a-z"),
+            (|r| r.holder = "h".repeat(129), "128 bytes"),
+            (|r| r.holder = "a\nb".into(), "control characters"),
+            (|r| r.version = "three".into(), "MAJOR"),
+            (|r| r.version = "1.2.3".into(), "MAJOR"),
+            (|r| r.lease = vec![7; 15], "16 random bytes"),
+            (|r| r.lease = vec![7; 17], "16 random bytes"),
+            (|r| r.lease.clear(), "16 random bytes"),
+            (|r| r.hold_open_ms = 5_001, "at most 5000 ms"),
+        ];
+        for (at, (change, rule)) in beyond.into_iter().enumerate() {
+            let error = parsed(change).expect_err("it breaks a rule");
+            assert!(error.contains(rule), "change {at}: {error:?} does not say {rule:?}");
+        }
+    }
+
+    /// Otherwise a retry across an upgrade is refused, or takes a second seat.
+    #[test]
+    fn options_keep_their_released_order_and_lease_ids() {
+        let mut request = SeatRequest::from(v2::AcquireRequest::from(request()));
+        request.items.push(v2::Item { product: "Solver".into(), ..Default::default() });
+        request.items.iter_mut().for_each(|item| item.release_lock = vec![9; 32]);
+        request.set_leases([1]);
+        (request.items[0].count, request.release_date_ms, request.borrow_ms) = (2, Some(3), 4_000);
+        let solver = Item {
+            lease: LeaseId(item_lease(1, "solver")),
+            product: ProductName::parse("solver").unwrap(),
+            count: 1,
+            version: None,
+            release_lock: Some([9; 32]),
+        };
+        let expected = [
+            AcquireOption::ReleaseLock([9; 32]),
+            AcquireOption::Requester(Requester::default()),
+            AcquireOption::Count(2),
+            AcquireOption::More(vec![solver]),
+            AcquireOption::ReleaseDate(WallTime(3)),
+            AcquireOption::Borrow(4_000),
+        ];
+        assert_eq!(acquire(&origin(), request).ok().unwrap().options, expected);
+    }
+}
