@@ -191,7 +191,7 @@ fn a_cluster_comes_back_from_its_backup() {
 
 #[test]
 fn a_backup_may_be_sealed_with_a_passphrase() {
-    let cluster = super::cluster::shared();
+    let cluster = super::shared::shared();
     let dir = tempfile::tempdir().expect("a directory");
     let backup = dir.path().join("a.backup");
     let user = cluster.caller();

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use trine_cli::devcluster::Server;
 
 use super::caller::Caller;
-use super::cluster::shared;
+use super::shared::shared;
 use super::terminal::Terminal;
 
 /// What was measured; each run must have done something, and nothing wrong.

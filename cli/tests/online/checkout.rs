@@ -5,14 +5,12 @@ mod models;
 mod requests;
 mod tolerance;
 
-use std::fs::File;
-use std::sync::LazyLock;
-
 use serde_json::Value;
 use trine_cli::devcluster::Server;
 
 use super::caller::Caller;
-use super::cluster::{Cluster, start_shared, word};
+use super::cluster::{Cluster, word};
+use super::shared::Shared;
 
 /// A cluster whose vendor has its license request.
 struct Site {
@@ -22,13 +20,18 @@ struct Site {
 
 /// The site that these tests share. Its third node is down.
 fn degraded() -> &'static Site {
-    static SHARED: LazyLock<(Site, File)> = LazyLock::new(|| {
-        let (cluster, turn) = start_shared("checkout");
+    static SHARED: Shared<Site> = Shared::new("checkout", |cluster| {
         let site = Site::new(cluster);
         site.cluster.stop(Server::NODES[2]);
-        (site, turn)
+        site
     });
-    &SHARED.0
+    SHARED.get()
+}
+
+impl AsRef<Cluster> for Site {
+    fn as_ref(&self) -> &Cluster {
+        &self.cluster
+    }
 }
 
 fn words(line: &str) -> Vec<&str> {

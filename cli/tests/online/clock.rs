@@ -142,7 +142,7 @@ fn a_date_that_is_ahead_is_turned_back_by_the_vendor_once() {
 
 #[test]
 fn a_strangers_reset_is_refused_and_a_vendor_cannot_turn_time_forward() {
-    let cluster = super::cluster::shared();
+    let cluster = super::shared::shared();
     let files = tempfile::tempdir().expect("a directory");
     let stranger = Caller::new(files.path()).with("TRINE_VENDOR_PASSPHRASE", "a stranger");
     stranger.json(&["vendor", "init", "--name", "Stranger", "--firm", "6000010"]);

@@ -1,8 +1,7 @@
 //! Clusters for the stories: three nodes and two balancers as processes.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -23,27 +22,6 @@ pub(crate) struct Cluster {
     cluster: Mutex<DevCluster>,
     caller: Caller,
     _dir: Option<TempDir>,
-}
-
-/// The cluster of all stories that leave it as they found it.
-///
-/// Nobody drops it: its servers drain when this process ends, as their stdin
-/// closes then. Its directory is cleared by the next run.
-pub(crate) fn shared() -> &'static Cluster {
-    static SHARED: LazyLock<(Cluster, File)> = LazyLock::new(|| start_shared("online"));
-    &SHARED.0
-}
-
-/// A cluster has at most 64 licenses, so a large group of tests shares one of its own.
-pub(crate) fn start_shared(name: &str) -> (Cluster, File) {
-    let home = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    // Held for the process's life: two runs at once take turns.
-    let turn = File::create(home.join(format!("{name}.lock"))).expect("a lock file");
-    turn.lock().expect("the turn");
-    let dir = home.join(name);
-    // What an earlier run left, if anything.
-    let _ = std::fs::remove_dir_all(&dir);
-    (Cluster::start(prepared(&dir), None), turn)
 }
 
 /// A development cluster that has been made, with nothing running.

@@ -6,10 +6,11 @@ use trine_cli::devcluster::Server;
 
 use super::amnesia::wipe;
 use super::caller::{Caller, PATIENCE, eventually};
-use super::cluster::{Cluster, prepared, prepared_on, shared};
+use super::cluster::{Cluster, prepared, prepared_on};
 use super::disk::SmallDisk;
 use super::findings::{examined, until_found};
 use super::newcomer::free_port;
+use super::shared::shared;
 
 #[test]
 fn a_healthy_cluster_is_healthy() {

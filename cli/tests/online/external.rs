@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 use trine_cli::devcluster::Server;
 
 use super::caller::{eventually, eventually_or, text};
-use super::cluster::{Cluster, shared};
+use super::cluster::Cluster;
 use super::lifecycle::install;
+use super::shared::shared;
 use super::wrong_clock::WrongClock;
 
 #[test]

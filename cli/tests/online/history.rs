@@ -16,7 +16,8 @@ use trine_cli::online::Connection;
 use trine_cli::usage::file::Reader;
 
 use super::caller::{Caller, eventually};
-use super::cluster::{Cluster, shared, trine, word};
+use super::cluster::{Cluster, trine, word};
+use super::shared::shared;
 
 /// The first record of this kind, once there is one.
 #[track_caller]

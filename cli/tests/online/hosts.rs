@@ -5,7 +5,8 @@ use std::net::TcpListener;
 
 use trine_cli::devcluster::Server;
 
-use super::cluster::{Cluster, shared};
+use super::cluster::Cluster;
+use super::shared::shared;
 
 fn address(cluster: &Cluster, server: Server) -> String {
     format!("127.0.0.1:{}", cluster.servers().ports().client(server))

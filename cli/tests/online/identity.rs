@@ -4,8 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::caller::Caller;
-use super::cluster::{Cluster, shared, word};
+use super::cluster::{Cluster, word};
 use super::findings::examined;
+use super::shared::shared;
 
 fn pki(cluster: &Cluster, file: &str) -> PathBuf {
     cluster.servers().layout().pki().join(file)

@@ -9,7 +9,8 @@ use trine_cli::devcluster::Server;
 use trine_cli::online::Connection;
 
 use super::caller::{Caller, eventually};
-use super::cluster::{Cluster, prepared, shared, word};
+use super::cluster::{Cluster, prepared, word};
+use super::shared::shared;
 
 /// A way of saving text.
 type Save = fn(&str) -> Vec<u8>;

@@ -6,9 +6,10 @@ use serde_json::Value;
 use trine_cli::devcluster::Server;
 
 use super::caller::{Caller, eventually};
-use super::cluster::{Cluster, shared};
+use super::cluster::Cluster;
 use super::findings::until_found;
 use super::load::Load;
+use super::shared::shared;
 
 /// Asks until somebody took over: on a busy machine a follower may be late, and
 /// then the answer is that nobody did.

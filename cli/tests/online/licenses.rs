@@ -5,7 +5,8 @@ use std::fs;
 use serde_json::Value;
 
 use super::caller::{Caller, eventually, text};
-use super::cluster::{Cluster, shared, word};
+use super::cluster::{Cluster, word};
+use super::shared::shared;
 
 /// The development vendor, offline: it has a directory and a passphrase.
 fn vendor(cluster: &Cluster) -> Caller {

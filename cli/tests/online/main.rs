@@ -2,7 +2,7 @@
 //! that same binary.
 //!
 //! Friendly stories share one cluster, each with a product of its own
-//! ([`cluster::shared`]); those that stop servers have their own.
+//! ([`shared::shared`]); those that stop servers have their own.
 
 mod amnesia;
 mod backup;
@@ -45,6 +45,7 @@ mod restore;
 mod rogue;
 mod seats;
 mod servers;
+mod shared;
 mod startup;
 mod terminal;
 mod trust;

@@ -24,7 +24,8 @@ use wire::v1::licensing_client::LicensingClient;
 use wire::v1::{AcquireRequest, ClockRequest, ReleaseRequest};
 
 use super::caller::eventually;
-use super::cluster::{Cluster, shared};
+use super::cluster::Cluster;
+use super::shared::shared;
 
 /// Between two seats.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -8,12 +8,12 @@ mod support;
 use nix::sys::signal::Signal;
 
 use super::caller::{Running, eventually};
-use crate::cluster::{Cluster, start_shared, word};
+use crate::cluster::{Cluster, word};
+use crate::shared::Shared;
 
 fn shared() -> &'static Cluster {
-    static SHARED: std::sync::LazyLock<(Cluster, std::fs::File)> =
-        std::sync::LazyLock::new(|| start_shared("program"));
-    &SHARED.0
+    static SHARED: Shared<Cluster> = Shared::new("program", |cluster| cluster);
+    SHARED.get()
 }
 
 /// The seat is free at once, not when its time to live is over.

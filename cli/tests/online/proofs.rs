@@ -19,7 +19,8 @@ use trine_cli::devcluster::Server;
 use trine_client::{Client, Seat};
 
 use super::caller::{Caller, PATIENCE, eventually, text};
-use super::cluster::{Cluster, shared, word};
+use super::cluster::{Cluster, word};
+use super::shared::shared;
 
 /// The development vendor's root, from the caller's directory.
 const ROOT: &str = "vendor/vendor.root";

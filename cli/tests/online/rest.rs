@@ -2,23 +2,22 @@
 
 mod https;
 
-use std::fs::File;
-use std::sync::LazyLock;
-
 use serde_json::{Value, json};
 use trine_cli::devcluster::Server;
 
 use self::https::{Https, Reply};
 use super::caller::{Caller, eventually};
-use super::cluster::{Cluster, start_shared, word};
+use super::cluster::{Cluster, word};
+use super::shared::Shared;
 
 const KEY: &str = "idempotency-key";
 
 /// This module's cluster with a new product, and an application of the same name.
 fn licensed(product: &str, seats: u32) -> (&'static Cluster, Https<'static>) {
-    static SHARED: LazyLock<(Cluster, File)> = LazyLock::new(|| start_shared("rest"));
-    SHARED.0.license(product, seats);
-    (&SHARED.0, Https::new(&SHARED.0, product))
+    static SHARED: Shared<Cluster> = Shared::new("rest", |cluster| cluster);
+    let cluster = SHARED.get();
+    cluster.license(product, seats);
+    (cluster, Https::new(cluster, product))
 }
 
 #[track_caller]

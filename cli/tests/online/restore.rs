@@ -13,8 +13,9 @@ use wire::v1::BeginRestoreRequest;
 
 use super::backup::{enroll, enroll_nodes, hosts, lose_everything};
 use super::caller::{Caller, PATIENCE, eventually, text};
-use super::cluster::{Cluster, issued_anew, prepared, shared, word};
+use super::cluster::{Cluster, issued_anew, prepared, word};
 use super::replace::until_live;
+use super::shared::shared;
 
 const PASSPHRASE: &str = "correct horse";
 

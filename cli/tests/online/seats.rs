@@ -4,7 +4,8 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::caller::eventually;
-use super::cluster::{Cluster, shared, word};
+use super::cluster::{Cluster, word};
+use super::shared::shared;
 
 #[test]
 fn a_seat_is_taken_renewed_and_given_back_by_hand() {

@@ -7,8 +7,9 @@ use nix::sys::signal::Signal;
 use trine_cli::devcluster::{Server, health};
 
 use super::caller::{Caller, eventually};
-use super::cluster::{Cluster, prepared, shared, word};
+use super::cluster::{Cluster, prepared, word};
 use super::findings::until_found;
+use super::shared::shared;
 
 /// What a server has logged so far.
 fn log(cluster: &Cluster, server: Server) -> String {

@@ -5,8 +5,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::caller::eventually;
-use super::cluster::{Cluster, shared, word};
+use super::cluster::{Cluster, word};
 use super::history::until_all_have_it;
+use super::shared::shared;
 
 fn whats(records: &[Value]) -> Vec<String> {
     records.iter().map(|record| word(record, "what")).collect()

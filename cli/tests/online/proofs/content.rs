@@ -8,7 +8,8 @@ use trine_client::content::Protected;
 
 use super::{ROOT, pinned, vendor};
 use crate::caller::text;
-use crate::cluster::{shared, word};
+use crate::cluster::word;
+use crate::shared::shared;
 
 #[test]
 fn a_protected_program_runs_from_memory_and_only_with_a_seat() {

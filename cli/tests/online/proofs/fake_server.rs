@@ -19,7 +19,8 @@ use wire::{v1, v2};
 
 use super::{channel, identity, pinned, vendor};
 use crate::caller::eventually;
-use crate::cluster::{shared, word};
+use crate::cluster::word;
+use crate::shared::shared;
 
 const TTL: Duration = Duration::from_secs(6);
 

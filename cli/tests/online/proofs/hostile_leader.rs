@@ -12,7 +12,7 @@ use wire::peer_v2::{CommitRequest, ContentPartRequest, Scope, SignRequest};
 
 use super::{channel, pinned};
 use crate::caller::eventually;
-use crate::cluster::shared;
+use crate::shared::shared;
 
 #[test]
 fn a_node_signs_only_what_its_own_ledger_confirms() {
