@@ -79,7 +79,9 @@ pub fn plant(workspace: &Path, folder: &Path, built_as: &Path) -> anyhow::Result
             files.insert(file.to_owned(), changed(&text, mutant.name, change).into_bytes());
         }
     }
-    for name in ["ledger", "node", "client"] {
+    let changes = MUTANTS.iter().flat_map(|mutant| mutant.changes);
+    let crates = changes.filter_map(|(file, ..)| Some(file.split_once("/src/")?.0));
+    for name in crates.collect::<BTreeSet<_>>() {
         let library = files.get_mut(&format!("{name}/src/lib.rs")).context("it is a crate")?;
         library.extend_from_slice(b"\nmod mutant;\n");
         files.insert(format!("{name}/src/mutant.rs"), MODULE.as_bytes().to_vec());
@@ -115,9 +117,10 @@ pub fn plant(workspace: &Path, folder: &Path, built_as: &Path) -> anyhow::Result
 /// A manifest or lock file in which the version of our own crates is another.
 fn of_another_version(text: &str) -> String {
     const OURS: &str = concat!("version = \"", env!("CARGO_PKG_VERSION"), "\"");
+    const REQUIRED: &str = concat!("\"=", env!("CARGO_PKG_VERSION"), "\"");
     let parts = text.split_inclusive("\n\n").map(|part| match part.contains("source = ") {
         true => part.to_owned(),
-        false => part.replacen(OURS, "version = \"0.0.1\"", 1),
+        false => part.replacen(OURS, "version = \"0.0.1\"", 1).replace(REQUIRED, "\"=0.0.1\""),
     });
     parts.collect()
 }
