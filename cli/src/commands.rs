@@ -31,24 +31,15 @@ pub mod up;
 pub mod usage;
 pub mod vendor;
 
-use admin::global::Global;
+#[doc(hidden)]
+pub use admin::call::Call;
 use admin::terminal::Console;
+use admin::world::World;
 use common::exit::Exit;
 use common::failure::Failure;
+use common::text::product_name;
 
 use crate::args::{Cli, Verb};
-use crate::world::World;
-
-/// What every verb is given.
-#[derive(Debug, Clone)]
-pub struct Call {
-    /// The flags that every verb takes.
-    pub global: Global,
-    /// Where to print.
-    pub console: Console,
-    /// The clocks.
-    pub world: World,
-}
 
 /// Does what the command line asks.
 pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
@@ -85,9 +76,4 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Proof(proof) => proof.run(&call),
         Verb::Completions(completions) => completions.run(&call),
     }
-}
-
-/// A product argument, spelled as the cluster lists it.
-fn product_name(text: &str) -> Result<String, ::license::product::InvalidName> {
-    common::text::parse_product(text).map(|name| name.to_string())
 }

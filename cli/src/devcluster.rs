@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use admin::context::{self, ContextFile, Credential, Pair, Purpose, Target};
 pub use admin::health;
+use admin::world::World;
 use balancer::topology::{Report, Role};
 pub use bootstrap::Installed;
 use common::failure::Failure;
@@ -27,7 +28,6 @@ pub use process::Process;
 use vendor::directory::VendorDir;
 
 use crate::commands::pki::{self, Certificate};
-use crate::world::World;
 
 /// The development vendor's name.
 const VENDOR: &str = "Development Vendor";

@@ -13,23 +13,22 @@ mod open_files;
 pub mod sealed;
 pub mod server;
 pub mod version;
-pub mod world;
 
 use std::process::ExitCode;
 
 use admin::terminal::Console;
+use admin::world::World;
 use clap::Parser;
 use clap::error::ErrorKind;
 use common::failure::Failure;
 
 use crate::args::Cli;
-use crate::world::World;
 
 // Paths of release 0.1.0.
 #[doc(hidden)]
 pub use {
     self::commands as verb,
-    admin::{connection as online, context, report, terminal as console, usage},
+    admin::{connection as online, context, report, terminal as console, usage, world},
     common::{dates, exit, failure, files},
     vendor::{directory as vendor_dir, passphrase},
 };

@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
+use admin::world::World;
 use mimalloc::MiMalloc;
-use trine_cli::world::World;
 
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;

@@ -5,8 +5,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use admin::connection::{self, Connection};
 use admin::terminal::{Console, Page, Tone};
+use admin::terms::license_end;
 use clap::Args;
-use common::dates::{parse_date, parse_short_duration, show_date, show_millis};
+use common::dates::{parse_date, parse_short_duration, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
@@ -235,12 +236,6 @@ impl Acquired {
             other.show(page);
         }
     }
-}
-
-/// RFC 3339.
-pub(super) fn license_end(details: &Details) -> Option<String> {
-    let millis = details.end?.duration_since(UNIX_EPOCH).ok()?.as_millis();
-    Some(show_date(WallTime(millis.try_into().ok()?)))
 }
 
 /// What a user should know about an unusual grant.

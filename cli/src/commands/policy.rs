@@ -7,10 +7,10 @@ mod show;
 mod sync;
 
 use std::path::Path;
-use std::time::Duration;
 
 use admin::connection::{Connection, runtime};
-use admin::context::{Purpose, Target};
+use admin::context::Purpose;
+use admin::policy::uploader;
 use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
@@ -72,12 +72,6 @@ impl Policy {
 
 async fn connect(call: &Call) -> Result<Connection, Failure> {
     Connection::find(&call.global, Purpose::Operator).await
-}
-
-/// A connection that allows time to upload a policy of several megabytes.
-pub(super) async fn uploader(target: Target) -> Result<Connection, Failure> {
-    let (attempt, total) = (Duration::from_secs(20), Duration::from_secs(60));
-    Connection::configured(target, |options| options.answer_within(attempt).patience(total)).await
 }
 
 fn read(path: &Path) -> Result<policy::Policy, Failure> {

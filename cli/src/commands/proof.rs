@@ -1,9 +1,10 @@
 //! `trine proof`: checks a saved grant proof. Also the `--vendor-root` flag of other commands.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use admin::connection::Connection;
 use admin::context::{Purpose, Target};
+use admin::roots::read_roots;
 use admin::terminal::Tone;
 use clap::{Args, Subcommand};
 use common::dates::{show_date, show_millis};
@@ -199,14 +200,4 @@ impl Pinned {
         })
         .await
     }
-}
-
-pub(super) fn read_root(path: &Path) -> Result<VendorRoot, Failure> {
-    let bytes = files::read("vendor root", path, license::codec::LENGTH_MAX as u64)?;
-    let root = trine_client::proof::vendor_root(&bytes);
-    root.map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
-}
-
-pub(super) fn read_roots(paths: &[PathBuf]) -> Result<Vec<VendorRoot>, Failure> {
-    paths.iter().map(|path| read_root(path)).collect()
 }

@@ -16,3 +16,13 @@ pub mod terminal;
 pub mod terms;
 pub mod usage;
 pub mod validity;
+
+// Shared by the crates that make up the `trine` binary. Not a public API.
+#[doc(hidden)]
+pub mod authority;
+#[doc(hidden)]
+pub mod call;
+#[doc(hidden)]
+pub mod roots;
+#[doc(hidden)]
+pub mod world;

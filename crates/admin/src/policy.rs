@@ -1,12 +1,14 @@
 //! The site policy in force, and checks of a new one against the cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::failure::Failure;
 use policy::{Capacities, Compiled, Policy, Problem};
 use trine_client::{CallError, Operator, Reason};
 
-use crate::connection::translate;
+use crate::connection::{Connection, translate};
+use crate::context::Target;
 
 /// The policy in force. It is empty, at revision 0, if none was ever applied.
 #[derive(Debug, Clone, Default)]
@@ -63,4 +65,11 @@ pub async fn warnings(operator: &Operator, policy: &Policy) -> Result<Vec<Proble
 pub(crate) fn unread(error: CallError) -> Failure {
     let failure = error.failure();
     translate(failure.outcome, failure.reason, &failure.message)
+}
+
+/// A connection that allows time to upload a policy of several megabytes.
+#[doc(hidden)]
+pub async fn uploader(target: Target) -> Result<Connection, Failure> {
+    let (attempt, total) = (Duration::from_secs(20), Duration::from_secs(60));
+    Connection::configured(target, |options| options.answer_within(attempt).patience(total)).await
 }

@@ -1,9 +1,11 @@
 //! A license's vendor terms and their use, as operator tools report them.
 
+use std::time::UNIX_EPOCH;
+
 use common::dates::{show_date, show_millis};
 use license::product::WallTime;
 use serde_json::{Value, json};
-use trine_client::{CallError, Operator, Reason};
+use trine_client::{CallError, Details, Operator, Reason};
 use wire::v2::LicenseTerms;
 
 /// The terms of each license. Empty if the leader runs release 0.1.0, which has none.
@@ -68,4 +70,11 @@ pub fn to_json(terms: &LicenseTerms) -> Value {
 
 fn date(millis: i64) -> String {
     show_date(WallTime(millis))
+}
+
+/// RFC 3339.
+#[doc(hidden)]
+pub fn license_end(details: &Details) -> Option<String> {
+    let millis = details.end?.duration_since(UNIX_EPOCH).ok()?.as_millis();
+    Some(show_date(WallTime(millis.try_into().ok()?)))
 }

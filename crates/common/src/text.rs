@@ -8,6 +8,12 @@ pub fn parse_product(text: &str) -> Result<ProductName, InvalidName> {
         .map_err(|error| InvalidName::new(error.kind, text, error.rule))
 }
 
+/// A product argument, spelled as the cluster lists it.
+#[doc(hidden)]
+pub fn product_name(text: &str) -> Result<String, InvalidName> {
+    parse_product(text).map(|name| name.to_string())
+}
+
 /// Escapes invisible characters that reorder or break a line, as in `\u{202e}`.
 /// Joiners stay: Persian, Indic scripts and emoji need them.
 pub fn visible(text: &str) -> String {

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use admin::context::Target;
+use admin::policy::uploader;
 use common::failure::Failure;
 
 use super::plan::Step;
-use crate::commands::policy::uploader;
 
 /// Named as `--users` names them.
 const USERS: u32 = 50_000;

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
+use admin::world::World;
 use common::failure::Failure;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -11,7 +12,6 @@ use trine_client::Ticket;
 use super::pace::Pace;
 use super::tally::Tally;
 use super::worker::Worker;
-use crate::world::World;
 
 /// Clients at work. Dropping it stops them where they are.
 pub(super) struct Shift {

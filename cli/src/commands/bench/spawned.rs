@@ -115,7 +115,7 @@ impl Spawned {
     }
 
     pub(super) fn vendor_root(&self) -> Result<license::trust::VendorRoot, Failure> {
-        crate::commands::proof::read_root(&self.cluster.layout().vendor_root())
+        admin::roots::read_root(&self.cluster.layout().vendor_root())
     }
 
     pub(super) fn engine(&self) -> &str {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::context::Purpose;
+use admin::roots::read_root;
 use common::failure::Failure;
 use tokio::task::JoinSet;
 use trine_client::clock::{BootClock, Clock as _, Moment};
 use trine_client::{AcquireError, CallError, Client, LeaseId, Options, Reason, Seat, Ticket};
 
 use super::record::{Granted, Record};
-use crate::commands::proof::read_root;
 use crate::commands::up::PRODUCT;
 use crate::devcluster::DevCluster;
 

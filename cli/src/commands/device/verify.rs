@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use admin::roots::read_roots;
 use admin::terminal::Tone;
 use clap::Args;
 use common::failure::Failure;
@@ -10,7 +11,6 @@ use license::device::{self, DeviceId, DeviceLicense};
 use serde_json::json;
 use trine_device::{ids, image};
 
-use crate::commands::proof::read_roots;
 use crate::commands::{Call, product_name};
 
 /// Check a device's license offline

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use admin::authority::container_file;
 use admin::enroll::{self, DAYS, open_enroller};
 use admin::terminal::Tone;
 use clap::Args;
@@ -9,12 +10,10 @@ use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::enrollment::EnrollmentRequest;
-use pki::{Authority, ContainerSubject};
 use serde::Serialize;
 use vendor::directory::FILE_BYTES_MAX;
 
-use super::{Call, validity};
-use crate::world::World;
+use super::Call;
 
 /// Sign nodes' enrollment requests
 ///
@@ -68,11 +67,11 @@ impl Enroll {
         let existing = Existing::forced(self.force);
         // None is written unless all can be.
         for request in &requests {
-            files::must_be_new("certificate", &file(&self.dir, request), existing)?;
+            files::must_be_new("certificate", &container_file(&self.dir, request), existing)?;
         }
         let certify = |request: &EnrollmentRequest| {
             let chain = enroll::certify(request, self.days, now, &enroller)?;
-            let path = file(&self.dir, request);
+            let path = container_file(&self.dir, request);
             files::write("certificate", &path, chain.as_bytes(), Access::Shared, existing)?;
             Ok(Certified {
                 node: request.node().0,
@@ -107,27 +106,4 @@ fn read(path: &Path) -> Result<EnrollmentRequest, Failure> {
     let bytes = files::read("enrollment request", path, FILE_BYTES_MAX)?;
     EnrollmentRequest::decode(&bytes)
         .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
-}
-
-fn file(dir: &Path, request: &EnrollmentRequest) -> PathBuf {
-    dir.join(format!("node-{}.container.pem", request.node().0))
-}
-
-/// Certifies one container into `dir`; gives the file.
-pub fn certify(
-    authority: &Authority,
-    dir: &Path,
-    request: &EnrollmentRequest,
-    days: u32,
-    existing: Existing,
-    world: &World,
-) -> Result<PathBuf, Failure> {
-    let container = request.container();
-    let (serial, key) = (container.serial().to_string(), container.key().to_spki_der());
-    let subject = ContainerSubject { node: request.node().0, serial: &serial, key: &key };
-    let chain =
-        authority.certify_container(&subject, validity(days, world)).map_err(Failure::usage)?;
-    let path = file(dir, request);
-    files::write("certificate", &path, chain.as_bytes(), Access::Shared, existing)?;
-    Ok(path)
 }

@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::process::Child;
 use std::time::Duration;
 
+use admin::terms::license_end;
 use common::failure::Failure;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
@@ -17,7 +18,7 @@ use trine_client::clock::{BootClock, Clock, Moment};
 
 use super::protocol::{self, Order, Receiver, Report, SUPERVISE, Setup};
 use super::signals::Signals;
-use super::{acquire, tree};
+use super::tree;
 
 /// What to execute. It inherits every descriptor that is not close-on-exec.
 pub(super) struct Program<'a> {
@@ -112,7 +113,7 @@ fn variables(number: u32, seat: &Seat) -> impl Iterator<Item = (String, String)>
         ("TRINE_FEATURE_MAP", grant.feature_map.to_string()),
         ("TRINE_FEATURE_TEXT", grant.feature_text.clone()),
         ("TRINE_COUNT", details.count.to_string()),
-        ("TRINE_LICENSE_END", acquire::license_end(&details).unwrap_or_default()),
+        ("TRINE_LICENSE_END", license_end(&details).unwrap_or_default()),
         ("TRINE_TRIAL", flag(details.trial)),
         ("TRINE_OVERDRAFT", flag(details.overdraft)),
         ("TRINE_EMERGENCY", flag(details.emergency)),

@@ -1,0 +1,155 @@
+//! The cluster CA in a directory: creating it, opening it and issuing certificates.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use common::failure::Failure;
+use common::files::{self, Access, Existing};
+use license::enrollment::EnrollmentRequest;
+use pki::{Authority, ContainerSubject, Issued, UnixTime, Validity};
+
+use crate::certificates::PemFile;
+use crate::world::World;
+
+/// What a certificate is for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Certificate {
+    /// A server of the cluster, and the hosts it is reached by.
+    Node {
+        /// Its id.
+        id: u64,
+        /// DNS names and IP addresses.
+        hosts: Vec<String>,
+    },
+    /// A program that takes seats.
+    Application(String),
+    /// Someone who runs the cluster.
+    Operator(String),
+}
+
+impl Certificate {
+    #[doc(hidden)]
+    pub fn identity(&self) -> Result<String, Failure> {
+        let identity = match self {
+            Self::Node { id, .. } => pki::Identity::node(*id),
+            Self::Application(name) => pki::Identity::new(pki::Role::Application, name),
+            Self::Operator(name) => pki::Identity::new(pki::Role::Operator, name),
+        };
+        identity.map(|identity| identity.to_string()).map_err(Failure::usage)
+    }
+
+    /// What its files are called, without the ending.
+    pub fn file_stem(&self) -> String {
+        match self {
+            Self::Node { id, .. } => format!("node-{id}"),
+            Self::Application(name) => format!("application-{name}"),
+            Self::Operator(name) => format!("operator-{name}"),
+        }
+    }
+}
+
+/// Makes a CA in `dir`: `ca.pem` and `ca.key`.
+pub fn create_authority(
+    dir: &Path,
+    name: &str,
+    days: u32,
+    existing: Existing,
+    world: &World,
+) -> Result<Authority, Failure> {
+    let authority = Authority::create(name, validity(days, world)).map_err(Failure::usage)?;
+    files::private_dir("CA directory", dir)?;
+    files::ignore_keys_in_git(dir)?;
+    write_pair(dir, "ca", authority.pem(), existing)?;
+    Ok(authority)
+}
+
+/// Reads the CA in `dir`.
+pub fn open_authority(dir: &Path) -> Result<Authority, Failure> {
+    let hint = "make a CA with `trine pki init`, or name its directory with --dir; with your \
+                company's CA, use `trine pki request`";
+    let read = |what: &str, name: &str| {
+        PemFile::read(what, &dir.join(name)).map_err(|failure| failure.next(hint))
+    };
+    let (certificate, key) = (read("CA certificate", "ca.pem")?, read("CA key", "ca.key")?);
+    Authority::from_pem(certificate.pem(), key.pem()).map_err(Failure::usage)
+}
+
+/// Issues a certificate into `dir`; gives the stem of the two files.
+pub fn issue(
+    authority: &Authority,
+    dir: &Path,
+    certificate: &Certificate,
+    days: u32,
+    existing: Existing,
+    world: &World,
+) -> Result<String, Failure> {
+    let validity = validity(days, world);
+    let issued = match certificate {
+        Certificate::Node { id, hosts } => {
+            let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+            authority.issue_node(*id, &hosts, validity)
+        }
+        Certificate::Application(name) => authority.issue_application(name, validity),
+        Certificate::Operator(name) => authority.issue_operator(name, validity),
+    }
+    .map_err(Failure::usage)?;
+    let stem = certificate.file_stem();
+    write_pair(dir, &stem, &issued, existing)?;
+    Ok(stem)
+}
+
+/// A validity period of `days` that starts now.
+pub fn validity(days: u32, world: &World) -> Validity {
+    Validity::starting(unix_time(world), Duration::from_secs(u64::from(days) * 24 * 60 * 60))
+}
+
+/// The current time, as certificates count it.
+pub fn unix_time(world: &World) -> UnixTime {
+    let millis = u64::try_from(world.wall_time().0).unwrap_or(0);
+    UnixTime::since_unix_epoch(Duration::from_millis(millis))
+}
+
+/// Writes `STEM.pem` and `STEM.key` into `dir`.
+pub fn write_pair(
+    dir: &Path,
+    stem: &str,
+    issued: &Issued,
+    existing: Existing,
+) -> Result<(), Failure> {
+    let certificate = dir.join(format!("{stem}.pem"));
+    // Neither is written unless both can be: half a pair would be in the way.
+    files::must_be_new("certificate", &certificate, existing)?;
+    let key = dir.join(format!("{stem}.key"));
+    files::write("key", &key, issued.key_pem.as_bytes(), Access::Secret, existing)?;
+    files::write(
+        "certificate",
+        &certificate,
+        issued.certificate_pem.as_bytes(),
+        Access::Shared,
+        existing,
+    )
+}
+
+/// The path of the certificate that answers `request`.
+pub fn container_file(dir: &Path, request: &EnrollmentRequest) -> PathBuf {
+    dir.join(format!("node-{}.container.pem", request.node().0))
+}
+
+/// Certifies one container into `dir`; gives the file.
+pub fn certify(
+    authority: &Authority,
+    dir: &Path,
+    request: &EnrollmentRequest,
+    days: u32,
+    existing: Existing,
+    world: &World,
+) -> Result<PathBuf, Failure> {
+    let container = request.container();
+    let (serial, key) = (container.serial().to_string(), container.key().to_spki_der());
+    let subject = ContainerSubject { node: request.node().0, serial: &serial, key: &key };
+    let chain =
+        authority.certify_container(&subject, validity(days, world)).map_err(Failure::usage)?;
+    let path = container_file(dir, request);
+    files::write("certificate", &path, chain.as_bytes(), Access::Shared, existing)?;
+    Ok(path)
+}
