@@ -3,8 +3,9 @@
 pub use admin::global::Global;
 use clap::{Parser, Subcommand};
 use common::exit;
+use server::version;
 
-use crate::{commands, version};
+use crate::commands;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -48,8 +49,8 @@ pub enum Verb {
     Drill(commands::drill::Drill),
     Bench(commands::bench::Bench),
     Up(commands::up::Up),
-    Node(commands::node::Node),
-    Balancer(commands::balancer::Balancer),
+    Node(server::node::Node),
+    Balancer(server::balancer::Balancer),
     Pki(commands::pki::Pki),
     Cluster(commands::cluster::Cluster),
     License(commands::license::License),

@@ -2,7 +2,6 @@
 
 pub mod acquire;
 pub(crate) mod agent;
-pub mod balancer;
 pub mod bench;
 pub mod borrow;
 mod checkout;
@@ -15,7 +14,6 @@ pub mod drill;
 pub mod license;
 pub mod lmstat;
 pub(crate) mod man;
-pub mod node;
 pub mod pki;
 pub mod policy;
 pub(crate) mod products;
@@ -31,8 +29,6 @@ pub mod up;
 pub mod usage;
 pub mod vendor;
 
-#[doc(hidden)]
-pub use admin::call::Call;
 use admin::terminal::Console;
 use admin::world::World;
 use common::exit::Exit;
@@ -40,6 +36,13 @@ use common::failure::Failure;
 use common::text::product_name;
 
 use crate::args::{Cli, Verb};
+
+// Paths of releases 0.1.0 and 0.1.1.
+#[doc(hidden)]
+pub use {
+    admin::call::Call,
+    server::{balancer, node},
+};
 
 /// Does what the command line asks.
 pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {

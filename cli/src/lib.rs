@@ -9,10 +9,7 @@
 pub mod args;
 pub mod commands;
 pub mod devcluster;
-mod open_files;
 pub mod sealed;
-pub mod server;
-pub mod version;
 
 use std::process::ExitCode;
 
@@ -24,10 +21,11 @@ use common::failure::Failure;
 
 use crate::args::Cli;
 
-// Paths of release 0.1.0.
+// Paths of releases 0.1.0 and 0.1.1.
 #[doc(hidden)]
 pub use {
     self::commands as verb,
+    ::server::{process as server, version},
     admin::{connection as online, context, report, terminal as console, usage, world},
     common::{dates, exit, failure, files},
     vendor::{directory as vendor_dir, passphrase},

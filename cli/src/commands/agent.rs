@@ -9,10 +9,10 @@ use clap::Args;
 use common::dates::parse_short_duration;
 use common::exit::Exit;
 use common::failure::Failure;
+use server::process::{self, Ending, LogStyle};
 use trine_client::Endpoint;
 
 use super::Call;
-use crate::server::{self, Ending, LogStyle};
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -63,12 +63,12 @@ impl Agent {
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let config = self.config()?;
         let cluster = Target::resolve(&call.global, Purpose::Application)?;
-        server::log_to_stderr(LogStyle { level: "info", json: call.global.json })?;
+        process::log_to_stderr(LogStyle { level: "info", json: call.global.json })?;
         // One thread, because handing a call between threads costs more than relaying it.
         admin::connection::runtime()?.block_on(async {
             let ending = Ending::listen(false)?;
             // SIGHUP must not end the agent.
-            server::reload_wishes()?;
+            process::reload_wishes()?;
             let agent = agent::Agent::start(config, cluster, call.world.wall).await?;
             let ready = &agent.ready;
             call.console.result(ready, |page| {

@@ -193,7 +193,7 @@ impl Bench {
         }
         // Asked before signals are caught, so that Ctrl-C ends the question.
         let running = (!self.spawn).then(|| self.running(call)).transpose()?;
-        crate::server::runtime()?.block_on(async {
+        server::process::runtime()?.block_on(async {
             let stop = CancellationToken::new();
             tokio::select! {
                 // Signals are caught before anything is made that would have to be removed.

@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
+use server::process::{self, LogStyle};
 use tokio::net::TcpListener;
 use trine_client::Endpoint;
 use trine_console::Config;
@@ -20,7 +21,6 @@ use web::{Address, Tls};
 
 use super::Call;
 use crate::devcluster::{DevCluster, Server};
-use crate::server::{self, LogStyle};
 
 /// The console's usual port is this far above the cluster's client port.
 const PORT_OFFSET: u16 = 4;
@@ -93,7 +93,7 @@ impl Console {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         match self.action {
             Some(Action::Link) => print_links(call)?,
-            None => server::runtime()?.block_on(self.serve(call))?,
+            None => process::runtime()?.block_on(self.serve(call))?,
         }
         Ok(Exit::Done)
     }
@@ -118,8 +118,8 @@ impl Console {
         let mut config = Config::new(target, self.address(local)?);
         config.oidc = self.oidc.provider(&config.address)?;
         (config.balancers, config.pki) = (self.balancer, self.pki);
-        server::log_to_stderr(LogStyle { level: "info", json: call.console.json() })?;
-        let ending = server::Ending::listen(false)?;
+        process::log_to_stderr(LogStyle { level: "info", json: call.console.json() })?;
+        let ending = process::Ending::listen(false)?;
         let (started, serving) = start(call, config, listener, tls).await?;
         call.console.result(&started, |page| {
             page.line(format_args!(

@@ -26,6 +26,7 @@ use common::files::{self, Access, Existing};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use server::version;
 use trine_client::clock::Moment;
 
 use self::lab::{Lab, Script};
@@ -37,7 +38,6 @@ use self::record::{Kind, Mark, Marks, Span, millis};
 use self::report::{Repeat, Report, Seats};
 use self::scenario::Scenario;
 use super::Call;
-use crate::version;
 
 /// Inject failures under load and measure the effect on applications
 ///

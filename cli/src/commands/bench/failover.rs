@@ -66,7 +66,7 @@ struct Run {
 
 impl Failover {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        let runtime = crate::server::runtime()?;
+        let runtime = server::process::runtime()?;
         let runs = self.leader.iter().map(|fault| {
             let measure = async |spawned: &mut Spawned| self.measure(spawned, *fault).await;
             runtime.block_on(self.cluster.measure(call, 2, measure))

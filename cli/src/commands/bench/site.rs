@@ -61,7 +61,7 @@ impl Site {
         require_open_files(self.clients)?;
         let measure = async |spawned: &mut Spawned| self.measure(call, spawned).await;
         let measuring = self.cluster.measure(call, self.clients, measure);
-        let report = crate::server::runtime()?.block_on(measuring)?;
+        let report = server::process::runtime()?.block_on(measuring)?;
         call.console.result(&report, |page| report.show(page))?;
         report.verdict()
     }

@@ -7,10 +7,9 @@ use admin::context::{Credential, Target};
 use common::failure::Failure;
 use common::files;
 use pki::{Credentials, Pem, Shown, Trust};
+use server::open_files::{self, Budget};
 use trine_client::connect::Tls;
 use trine_client::{Endpoint, Options};
-
-use crate::open_files::{self, Budget};
 
 /// The balancers use addresses below this one.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 1, 0, 1);

@@ -8,13 +8,13 @@ use clap::Args;
 use common::failure::Failure;
 use license::product::ProductName;
 use serde::Serialize;
+use server::process::{self, LogStyle};
 use trine_device::serve::{Access, Authority, Registration, Server, Servers, Upstream};
 use web::Tls;
 
 use super::source::Source;
 use crate::commands::Call;
 use crate::commands::console::{bind, read_pem};
-use crate::server::{self, LogStyle};
 
 /// License devices over HTTP, for lmp-device-register and mos license
 ///
@@ -96,8 +96,8 @@ impl Serve {
         let registration = certs.map(|dir| self.sign.registration(call, dir)).transpose()?;
         let issuer = self.source.issuer(call).await?;
         let (listener, local) = bind(self.listen).await?;
-        server::log_to_stderr(LogStyle { level: "info", json: call.console.json() })?;
-        let ending = server::Ending::listen(false)?;
+        process::log_to_stderr(LogStyle { level: "info", json: call.console.json() })?;
+        let ending = process::Ending::listen(false)?;
 
         let url = format!("{}://{local}", if tls.is_some() { "https" } else { "http" });
         let started = Started { sign_url: certs.map(|_| format!("{url}/sign")), url };

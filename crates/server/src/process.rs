@@ -99,7 +99,7 @@ pub fn log_to_stderr(style: LogStyle<'_>) -> Result<(), Failure> {
     let directives = match style.level {
         "trace" => "trace".to_owned(),
         level => format!(
-            "warn,agent={level},balancer={level},node={level},trine_cli={level},trine_device={level},web={level}"
+            "warn,agent={level},balancer={level},node={level},server={level},trine_cli={level},trine_device={level},web={level}"
         ),
     };
     let filter = EnvFilter::try_new(&directives)

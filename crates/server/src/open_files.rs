@@ -3,29 +3,29 @@
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Raises the soft limit to the hard limit. Returns the limit in force.
-pub(crate) fn raise_limit() -> u64 {
+pub fn raise_limit() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return u64::MAX };
     setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard)
 }
 
 /// How a server uses file descriptors.
 #[derive(Clone, Copy)]
-pub(crate) struct Budget {
+pub struct Budget {
     per_connection: u64,
     /// For storage, peers and health checks. A node that cannot open a file stops.
     reserved: u64,
 }
 
 impl Budget {
-    pub(crate) const NODE: Self = Self { per_connection: 1, reserved: 1_024 };
-    pub(crate) const BALANCER: Self = Self { per_connection: 2, reserved: 128 };
+    pub const NODE: Self = Self { per_connection: 1, reserved: 1_024 };
+    pub const BALANCER: Self = Self { per_connection: 2, reserved: 128 };
 
-    pub(crate) fn files_for(self, connections: u64) -> u64 {
+    pub fn files_for(self, connections: u64) -> u64 {
         connections * self.per_connection + self.reserved
     }
 
     /// Raises the limit. Returns `connections`, or fewer with a warning if they do not fit.
-    pub(crate) fn fit(self, connections: u64) -> u64 {
+    pub fn fit(self, connections: u64) -> u64 {
         let limit = raise_limit();
         let fit = self.connections_under(limit);
         if fit < connections {
@@ -40,7 +40,7 @@ impl Budget {
     }
 
     /// Under a very low limit, clients still get half of the descriptors.
-    pub(crate) fn connections_under(self, limit: u64) -> u64 {
+    pub fn connections_under(self, limit: u64) -> u64 {
         ((limit - self.reserved.min(limit / 2)) / self.per_connection).max(1)
     }
 }

@@ -5,6 +5,7 @@ mod traits;
 
 use std::sync::Arc;
 
+use admin::call::Call;
 use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
@@ -17,9 +18,8 @@ use node::host::{HostError, Machine};
 use node::node::NodeError;
 use rand::TryRng;
 
-use super::Call;
 use crate::open_files::Budget;
-use crate::server::{self, Checked, Ending, LogStyle, ServerArgs};
+use crate::process::{self, Checked, Ending, LogStyle, ServerArgs};
 
 /// Run one node of a cluster in the foreground
 ///
@@ -49,7 +49,8 @@ enum Action {
 }
 
 impl Node {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+    #[doc(hidden)]
+    pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let server = match (self.action, self.server) {
             (Some(Action::Enroll(enroll)), _) => return enroll.run(call),
             (Some(Action::Traits(traits)), _) => return traits.run(call),
@@ -76,15 +77,15 @@ impl Node {
             return Ok(Exit::Done);
         }
         let json = config.log.format == Format::Json;
-        server::log_to_stderr(LogStyle { level: config.log.level.name(), json })?;
+        process::log_to_stderr(LogStyle { level: config.log.level.name(), json })?;
         config.limits.connections = Budget::NODE.fit(config.limits.connections.into()) as u32;
-        let runtime = server::runtime()?;
+        let runtime = process::runtime()?;
         runtime.block_on(async {
             let ending = Ending::listen(server.while_stdin_open)?;
             let machine = Machine {
                 clock: Arc::new(SystemClock),
                 entropy: Arc::new(SystemEntropy),
-                reload: server::reload_wishes()?,
+                reload: process::reload_wishes()?,
             };
             let running = node::host::run_with_extras(config, extras, machine, ending.wanted());
             running.await.map_err(|error| match error {

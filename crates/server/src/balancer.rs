@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::{fs, io};
 
+use admin::call::Call;
 use balancer::Parts;
 use balancer::config::Config;
 use balancer::keepalived::Keepalived;
@@ -21,9 +22,8 @@ use nix::sys::stat::Mode;
 use tokio::net::TcpListener;
 use tokio::net::unix::pipe;
 
-use super::Call;
 use crate::open_files::Budget;
-use crate::server::{self, Checked, Ending, LogStyle, ServerArgs};
+use crate::process::{self, Checked, Ending, LogStyle, ServerArgs};
 
 /// Run one balancer in the foreground
 ///
@@ -61,7 +61,8 @@ enum Verb {
 }
 
 impl Balancer {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+    #[doc(hidden)]
+    pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         match (self.verb, self.server) {
             (Some(Verb::KeepalivedConfig(verb)), _) => verb.run(call),
             (Some(Verb::Check(verb)), _) => verb.run(call),
@@ -79,12 +80,12 @@ fn serve(server: ServerArgs, call: &Call) -> Result<Exit, Failure> {
         call.console.result(&checked, |page| checked.show(page))?;
         return Ok(Exit::Done);
     }
-    server::log_to_stderr(LogStyle { level: "info", json: call.console.json() })?;
+    process::log_to_stderr(LogStyle { level: "info", json: call.console.json() })?;
     config.limits.connections = Budget::BALANCER.fit(config.limits.connections as u64) as usize;
-    let runtime = server::runtime()?;
+    let runtime = process::runtime()?;
     runtime.block_on(async {
         let ending = Ending::listen(server.while_stdin_open)?;
-        let wishes = server::reload_wishes()?;
+        let wishes = process::reload_wishes()?;
         tokio::spawn(async move {
             loop {
                 wishes.notified().await;

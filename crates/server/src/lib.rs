@@ -1,0 +1,12 @@
+//! `trine node` and `trine balancer`, and the process setup that all servers share.
+//!
+//! This crate is internal to Trine. Its API may change in any release.
+
+#![forbid(unsafe_code)]
+#![expect(missing_docs, reason = "an internal crate")]
+
+pub mod balancer;
+pub mod node;
+pub mod open_files;
+pub mod process;
+pub mod version;
