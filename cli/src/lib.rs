@@ -8,7 +8,6 @@
 
 pub mod args;
 pub mod commands;
-pub mod devcluster;
 pub mod sealed;
 
 use std::process::ExitCode;
@@ -25,6 +24,7 @@ use crate::args::Cli;
 #[doc(hidden)]
 pub use {
     self::commands as verb,
+    ::devcluster,
     ::server::{process as server, version},
     admin::{connection as online, context, report, terminal as console, usage, world},
     common::{dates, exit, failure, files},

@@ -26,6 +26,8 @@ use clap::{Args, Subcommand};
 use common::dates::show_date;
 use common::exit::Exit;
 use common::failure::Failure;
+use devcluster::PRODUCT;
+use devcluster::Ports;
 use tokio_util::sync::CancellationToken;
 use trine_client::{Endpoint, Ticket};
 
@@ -38,8 +40,6 @@ use self::spawned::Spawned;
 use self::tally::Tally;
 use self::workstations::Workstations;
 use super::Call;
-use super::up::PRODUCT;
-use crate::devcluster::Ports;
 
 /// Measure a cluster's throughput and latency
 ///
@@ -137,7 +137,7 @@ pub struct Bench {
     #[arg(long, value_name = "DIR", requires = "spawn")]
     dir: Option<PathBuf>,
     /// With --spawn: the storage engine, embedded, or rocksdb in builds that have it
-    #[arg(long, requires = "spawn", value_parser = crate::devcluster::engine)]
+    #[arg(long, requires = "spawn", value_parser = devcluster::engine)]
     engine: Option<String>,
 }
 

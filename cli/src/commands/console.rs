@@ -11,6 +11,7 @@ use admin::context::{Purpose, Target};
 use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
+use devcluster::{DevCluster, Server};
 use serde::Serialize;
 use server::process::{self, LogStyle};
 use tokio::net::TcpListener;
@@ -20,7 +21,6 @@ use trine_console::links::{self, KeyFile};
 use web::{Address, Tls};
 
 use super::Call;
-use crate::devcluster::{DevCluster, Server};
 
 /// The console's usual port is this far above the cluster's client port.
 const PORT_OFFSET: u16 = 4;

@@ -12,6 +12,8 @@ use admin::terminal::Console;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
+use devcluster::PRODUCT;
+use devcluster::{DevCluster, Plan, Ports, Server};
 use trine_client::clock::Moment;
 use trine_client::{AcquireError, Seat};
 use wire::v1;
@@ -20,8 +22,6 @@ use self::crowd::{Crowd, now};
 use self::record::Heard;
 use self::verdict::{Failover, Fill, Outage, Proofs, Report, Shares};
 use super::Call;
-use super::up::PRODUCT;
-use crate::devcluster::{DevCluster, Plan, Ports, Server};
 
 /// Demonstrate failover, quorum loss and share loss on a local cluster
 ///

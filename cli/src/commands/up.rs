@@ -10,12 +10,12 @@ use admin::terminal::{Console, Page, Tone};
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
+use devcluster::{Death, DevCluster, Plan, Ports, Server, process};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 use super::Call;
-use crate::devcluster::{Death, DevCluster, Plan, Ports, Server, process};
 
 /// Start a development cluster, until Ctrl-C
 ///
@@ -46,12 +46,14 @@ pub struct Up {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     seats: Option<u32>,
     /// Storage engine: embedded, or rocksdb in builds that have it
-    #[arg(long, value_parser = crate::devcluster::engine)]
+    #[arg(long, value_parser = devcluster::engine)]
     engine: Option<String>,
 }
 
-/// The product that every development cluster has a license for.
-pub const PRODUCT: &str = "demo";
+// The path of releases 0.1.0 and 0.1.1.
+#[doc(hidden)]
+pub use devcluster::PRODUCT;
+
 /// Its seats, unless told otherwise.
 const SEATS_DEFAULT: u32 = 50;
 /// How long a cluster may take to come up.

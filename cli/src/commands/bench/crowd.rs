@@ -9,6 +9,7 @@ use admin::connection::Connection;
 use admin::context::Target;
 use admin::terminal::Console;
 use common::failure::Failure;
+use devcluster::PRODUCT;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt as _};
 use ledger::limits::SUBJECT_SEATS_MAX;
@@ -20,7 +21,6 @@ use super::plan::{Need, Step};
 use super::rest::RestClient;
 use super::worker::{Users, Worker};
 use super::workstations::Workstations;
-use crate::commands::up::PRODUCT;
 
 /// How long a seat lives that is not given back: longer than any lease of `renew`
 /// waits for its turn.

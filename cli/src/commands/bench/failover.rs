@@ -7,13 +7,13 @@ use admin::context::Purpose;
 use clap::{Args, ValueEnum};
 use common::exit::Exit;
 use common::failure::Failure;
+use devcluster::PRODUCT;
 use nix::sys::signal::Signal;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::spawned::{ClusterArgs, START_MAX, Spawned};
 use crate::commands::Call;
-use crate::commands::up::PRODUCT;
 
 /// Lets the balancers find the leader before the client connects.
 const SETTLE: Duration = Duration::from_secs(1);

@@ -10,6 +10,8 @@ use admin::context::Purpose;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
+use devcluster::PRODUCT;
+use devcluster::Server;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use trine_client::clock::{BootClock, Clock};
@@ -20,8 +22,6 @@ use super::cost::Reading;
 use super::spawned::{ClusterArgs, START_MAX, Spawned};
 use super::workstations::{Workstations, require_open_files};
 use crate::commands::Call;
-use crate::commands::up::PRODUCT;
-use crate::devcluster::Server;
 
 /// The longest phase. All other client settings are the library's defaults.
 const PATIENCE: Duration = Duration::from_secs(50);

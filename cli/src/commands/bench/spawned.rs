@@ -9,6 +9,8 @@ use admin::terminal::Console;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
+use devcluster::PRODUCT;
+use devcluster::{DevCluster, Plan, Ports, Server};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use tempfile::TempDir;
 use trine_client::Endpoint;
@@ -16,8 +18,6 @@ use trine_client::Endpoint;
 use super::cost::Teller;
 use super::plan::Step;
 use crate::commands::Call;
-use crate::commands::up::PRODUCT;
-use crate::devcluster::{DevCluster, Plan, Ports, Server};
 
 /// How long the cluster may take to come up.
 pub(super) const START_MAX: Duration = Duration::from_secs(60);
@@ -29,7 +29,7 @@ pub(super) struct ClusterArgs {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// The storage engine: embedded, or rocksdb in builds that have it
-    #[arg(long, value_parser = crate::devcluster::engine)]
+    #[arg(long, value_parser = devcluster::engine)]
     engine: Option<String>,
 }
 

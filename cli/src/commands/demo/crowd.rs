@@ -8,13 +8,13 @@ use admin::connection::Connection;
 use admin::context::Purpose;
 use admin::roots::read_root;
 use common::failure::Failure;
+use devcluster::DevCluster;
+use devcluster::PRODUCT;
 use tokio::task::JoinSet;
 use trine_client::clock::{BootClock, Clock as _, Moment};
 use trine_client::{AcquireError, CallError, Client, LeaseId, Options, Reason, Seat, Ticket};
 
 use super::record::{Granted, Record};
-use crate::commands::up::PRODUCT;
-use crate::devcluster::DevCluster;
 
 /// How long a seat of the demo outlives its holder.
 const TTL: Duration = Duration::from_secs(60);

@@ -3,6 +3,11 @@
 //!
 //! `trine up`, `trine demo` and the crash tests stand on it. Not for
 //! production: one machine, one user, and a vendor whose keys lie beside it.
+//!
+//! This crate is internal to Trine. Its API may change in any release.
+
+#![forbid(unsafe_code)]
+#![expect(missing_docs, reason = "an internal crate")]
 
 mod bootstrap;
 pub mod layout;
@@ -15,6 +20,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use admin::authority::{self, Certificate};
 use admin::context::{self, ContextFile, Credential, Pair, Purpose, Target};
 pub use admin::health;
 use admin::world::World;
@@ -27,8 +33,8 @@ use license::product::FirmCode;
 pub use process::Process;
 use vendor::directory::VendorDir;
 
-use crate::commands::pki::{self, Certificate};
-
+/// The product that every development cluster has a license for.
+pub const PRODUCT: &str = "demo";
 /// The development vendor's name.
 const VENDOR: &str = "Development Vendor";
 /// Its firm code, from the range that CodeMeter sets aside for evaluation.
@@ -229,7 +235,8 @@ impl DevCluster {
     }
 
     /// Waits for a ready leader, and returns it with its term.
-    pub(crate) async fn leader(&self, patience: Duration) -> Result<(Server, u64), Failure> {
+    #[doc(hidden)]
+    pub async fn leader(&self, patience: Duration) -> Result<(Server, u64), Failure> {
         let find = async {
             loop {
                 for node in Server::NODES {
@@ -424,9 +431,9 @@ fn make_certificates(layout: &Layout, world: &World) -> Result<(), Failure> {
     // What exists without its certificate is the rest of an interrupted start.
     let anew = Existing::Replace;
     let authority = if dir.join("ca.pem").exists() {
-        pki::open_authority(&dir)?
+        authority::open_authority(&dir)?
     } else {
-        pki::create_authority(&dir, "Trine development CA", CERTIFICATE_DAYS, anew, world)?
+        authority::create_authority(&dir, "Trine development CA", CERTIFICATE_DAYS, anew, world)?
     };
     let nodes = (1..=3).map(|id| Certificate::Node { id, hosts: Vec::new() });
     let clients = [
@@ -435,7 +442,7 @@ fn make_certificates(layout: &Layout, world: &World) -> Result<(), Failure> {
     ];
     for certificate in nodes.chain(clients) {
         if !with_ending(&dir.join(certificate.file_stem()), "pem").exists() {
-            pki::issue(&authority, &dir, &certificate, CERTIFICATE_DAYS, anew, world)?;
+            authority::issue(&authority, &dir, &certificate, CERTIFICATE_DAYS, anew, world)?;
         }
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin::authority;
 use admin::connection::{Connection, SERVING_MAX};
 use admin::context::Purpose;
 use common::failure::Failure;
@@ -16,7 +17,6 @@ use vendor::directory::{self, VendorDir};
 use wire::v1;
 
 use super::{CERTIFICATE_DAYS, DevCluster, FIRM, PASSPHRASE, Server};
-use crate::commands;
 
 /// How long one answer may take while a cluster forms and elects.
 const FORMING_MAX: Duration = Duration::from_secs(15);
@@ -73,13 +73,13 @@ impl DevCluster {
     /// Has the CA certify the nodes' containers, which they made when they started.
     async fn ensure_enrolled(&self) -> Result<(), Failure> {
         let pki = self.layout().pki();
-        let authority = commands::pki::open_authority(&pki)?;
+        let authority = authority::open_authority(&pki)?;
         for server in Server::NODES {
             let config = Config::load(&self.layout().config(server)).map_err(Failure::usage)?;
             if !config.tls.container.exists() {
-                let request = commands::node::ask(&config).await?;
+                let request = server::node::ask(&config).await?;
                 let (days, anew) = (CERTIFICATE_DAYS, Existing::Replace);
-                commands::pki::certify(&authority, &pki, &request, days, anew, &self.world)?;
+                authority::certify(&authority, &pki, &request, days, anew, &self.world)?;
             }
         }
         Ok(())
