@@ -45,9 +45,9 @@ pub struct Cli {
 /// What can be asked of `trine`.
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    Demo(commands::demo::Demo),
-    Drill(commands::drill::Drill),
-    Bench(commands::bench::Bench),
+    Demo(tools::demo::Demo),
+    Drill(tools::drill::Drill),
+    Bench(tools::bench::Bench),
     Up(commands::up::Up),
     Node(server::node::Node),
     Balancer(server::balancer::Balancer),

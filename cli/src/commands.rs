@@ -2,15 +2,12 @@
 
 pub mod acquire;
 pub(crate) mod agent;
-pub mod bench;
 pub mod borrow;
 mod checkout;
 pub mod cluster;
 pub mod completions;
 pub(crate) mod console;
-pub mod demo;
 pub(crate) mod device;
-pub mod drill;
 pub mod license;
 pub mod lmstat;
 pub(crate) mod man;
@@ -42,6 +39,7 @@ use crate::args::{Cli, Verb};
 pub use {
     admin::call::Call,
     server::{balancer, node},
+    tools::{bench, demo, drill},
 };
 
 /// Does what the command line asks.

@@ -16,6 +16,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin::call::Call;
 use admin::connection::{Connection, interrupted, until_interrupted};
 use admin::context::{Purpose, Target};
 use admin::report::seats;
@@ -37,7 +38,6 @@ use self::played::Played;
 use self::record::{Kind, Mark, Marks, Span, millis};
 use self::report::{Repeat, Report, Seats};
 use self::scenario::Scenario;
-use super::Call;
 
 /// Inject failures under load and measure the effect on applications
 ///
@@ -84,7 +84,7 @@ pub struct Drill {
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// With --cluster: the product to use; the drill takes 12 of its seats
-    #[arg(long, required_unless_present = "lab", conflicts_with = "lab", value_parser = super::product_name)]
+    #[arg(long, required_unless_present = "lab", conflicts_with = "lab", value_parser = common::text::product_name)]
     product: Option<String>,
     /// With --cluster: the command that restarts one node; {host} and {node} are filled in. If
     /// omitted, you are asked to restart each node
@@ -112,7 +112,8 @@ const BARS_MAX: u64 = 400;
 const STEP_MIN: u64 = 20;
 
 impl Drill {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+    #[doc(hidden)]
+    pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let limits = Limits::read(self.limits.as_deref())?;
         let runtime = admin::connection::runtime()?;
         runtime.block_on(self.drill(call, &limits))

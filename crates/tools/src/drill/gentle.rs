@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use admin::call::Call;
 use admin::connection::{Connection, until_interrupted};
 use admin::context::{Purpose, Target};
 use common::exit::Exit;
@@ -16,7 +17,6 @@ use super::record::{Marks, Span};
 use super::report::{Repeat, Seats};
 use super::scenario::Scenario;
 use super::{Drill, Drilled, GENTLE_CROWD, Limits, hand_over, progress, repeat};
-use crate::commands::Call;
 
 /// How long it is watched after each step.
 const WATCHED: Duration = Duration::from_secs(3);

@@ -3,21 +3,20 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin::call::Call;
 use admin::connection::interrupted;
 use admin::context::{Purpose, Target};
 use admin::terminal::Console;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use devcluster::PRODUCT;
-use devcluster::{DevCluster, Plan, Ports, Server};
+use devcluster::{DevCluster, PRODUCT, Plan, Ports, Server};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use tempfile::TempDir;
 use trine_client::Endpoint;
 
 use super::cost::Teller;
 use super::plan::Step;
-use crate::commands::Call;
 
 /// How long the cluster may take to come up.
 pub(super) const START_MAX: Duration = Duration::from_secs(60);

@@ -7,13 +7,13 @@ mod verdict;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use admin::call::Call;
 use admin::connection::{Connection, interrupted, until_interrupted};
 use admin::terminal::Console;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use devcluster::PRODUCT;
-use devcluster::{DevCluster, Plan, Ports, Server};
+use devcluster::{DevCluster, PRODUCT, Plan, Ports, Server};
 use trine_client::clock::Moment;
 use trine_client::{AcquireError, Seat};
 use wire::v1;
@@ -21,7 +21,6 @@ use wire::v1;
 use self::crowd::{Crowd, now};
 use self::record::Heard;
 use self::verdict::{Failover, Fill, Outage, Proofs, Report, Shares};
-use super::Call;
 
 /// Demonstrate failover, quorum loss and share loss on a local cluster
 ///
@@ -61,7 +60,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const UNKNOWN_WITHIN: Duration = Duration::from_secs(2);
 
 impl Demo {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+    #[doc(hidden)]
+    pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()

@@ -14,8 +14,8 @@ use super::played::NotPlayed;
 use super::scenario::Scenario;
 
 /// The lab's files, so that an installed `trine` has them too.
-const SCRIPT: &str = include_str!("../../../lab/lab");
-const WRONG_CLOCK: &str = include_str!("../../../lab/wrongclock.c");
+const SCRIPT: &str = include_str!("../../lab/lab");
+const WRONG_CLOCK: &str = include_str!("../../lab/wrongclock.c");
 
 /// The product its license is for, and the seats of it.
 pub(super) const PRODUCT: &str = "lab";

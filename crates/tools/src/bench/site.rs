@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use admin::call::Call;
 use admin::context::Purpose;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use devcluster::PRODUCT;
-use devcluster::Server;
+use devcluster::{PRODUCT, Server};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use trine_client::clock::{BootClock, Clock};
@@ -21,7 +21,6 @@ use self::report::{Phase, Report, Usage};
 use super::cost::Reading;
 use super::spawned::{ClusterArgs, START_MAX, Spawned};
 use super::workstations::{Workstations, require_open_files};
-use crate::commands::Call;
 
 /// The longest phase. All other client settings are the library's defaults.
 const PATIENCE: Duration = Duration::from_secs(50);

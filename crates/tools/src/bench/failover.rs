@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin::call::Call;
 use admin::connection::Connection;
 use admin::context::Purpose;
 use clap::{Args, ValueEnum};
@@ -13,7 +14,6 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::spawned::{ClusterArgs, START_MAX, Spawned};
-use crate::commands::Call;
 
 /// Lets the balancers find the leader before the client connects.
 const SETTLE: Duration = Duration::from_secs(1);

@@ -19,6 +19,7 @@ mod workstations;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use admin::call::Call;
 use admin::connection::interrupted;
 use admin::context::{Purpose, Target};
 use admin::report::seats;
@@ -26,8 +27,7 @@ use clap::{Args, Subcommand};
 use common::dates::show_date;
 use common::exit::Exit;
 use common::failure::Failure;
-use devcluster::PRODUCT;
-use devcluster::Ports;
+use devcluster::{PRODUCT, Ports};
 use tokio_util::sync::CancellationToken;
 use trine_client::{Endpoint, Ticket};
 
@@ -39,7 +39,6 @@ use self::shift::Shift;
 use self::spawned::Spawned;
 use self::tally::Tally;
 use self::workstations::Workstations;
-use super::Call;
 
 /// Measure a cluster's throughput and latency
 ///
@@ -91,7 +90,7 @@ pub struct Bench {
     #[arg(long)]
     spawn: bool,
     /// The product whose seats are taken [default: demo]
-    #[arg(long, conflicts_with = "spawn", value_parser = super::product_name)]
+    #[arg(long, conflicts_with = "spawn", value_parser = common::text::product_name)]
     product: Option<String>,
     /// Health listeners of the nodes and balancers, used to measure the cost per operation
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', conflicts_with = "spawn")]
@@ -160,7 +159,8 @@ const CLIENTS_SPAWNED: [u32; 5] = [1, 16, 64, 256, 1_024];
 const CLIENTS_SHARED: [u32; 2] = [1, 16];
 
 impl Bench {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+    #[doc(hidden)]
+    pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         if self.scenario.is_some() && (call.global.host.is_some() || call.global.context.is_some())
         {
             return Err(Failure::usage(

@@ -7,7 +7,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
 
-use crate::commands::bench::cost::{Cost, Reading};
+use crate::bench::cost::{Cost, Reading};
 
 #[derive(Serialize)]
 pub(super) struct Report {

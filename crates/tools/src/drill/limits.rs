@@ -12,7 +12,7 @@ use super::report::Judged;
 use super::scenario::Scenario;
 
 /// The limits of the lab.
-const LAB: &str = include_str!("../../../lab/limits.toml");
+const LAB: &str = include_str!("../../lab/limits.toml");
 
 /// A file of limits is small.
 const BYTES_MAX: u64 = 64 * 1024;

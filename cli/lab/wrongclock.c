@@ -1,1 +1,0 @@
-../../deploy/lab/wrongclock.c

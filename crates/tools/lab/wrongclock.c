@@ -1,0 +1,1 @@
+../../../deploy/lab/wrongclock.c
