@@ -33,7 +33,7 @@ pub use {
 
 /// Parses the command line, does what it asks, says how it went.
 pub fn main(world: World) -> ExitCode {
-    if let Some(exit) = commands::run::internal_main() {
+    if let Some(exit) = supervisor::internal_main() {
         return exit;
     }
     let cli = match Cli::try_parse() {

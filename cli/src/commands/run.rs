@@ -4,13 +4,8 @@
 //! and receives signals. Its child, the supervisor, starts the program and tracks the
 //! job: the program and all its descendants. Each kills the job if the other dies.
 
-mod job;
 mod lease;
 mod protected;
-mod protocol;
-mod signals;
-mod supervisor;
-mod tree;
 
 use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
@@ -25,15 +20,14 @@ use common::dates::parse_short_duration;
 use common::exit::Exit;
 use common::failure::Failure;
 use nix::sys::signal::Signal;
+use supervisor::Report;
+use supervisor::job::{self, Control, Job, Program};
+use supervisor::signals::{self, Signals};
 use trine_client::clock::{BootClock, Clock};
 use trine_client::{Reason, Seat};
 
-use self::job::{Control, Job, Program};
 use self::lease::Lease;
 use self::protected::{Decrypted, Encrypted};
-use self::protocol::Report;
-use self::signals::Signals;
-pub(crate) use self::supervisor::internal_main;
 use super::Call;
 use super::acquire::{self, Name, Wish};
 
@@ -210,7 +204,7 @@ impl Run {
                     let signal = received.signal;
                     let terminates = signals.terminates(signal);
                     if signal == Signal::SIGCHLD {
-                        tree::reap();
+                        supervisor::reap();
                     } else if terminates && control.is_suspended() {
                         // Without a seat the job may not run its signal handlers.
                         cancelled_by = Some(signal);

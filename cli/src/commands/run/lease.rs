@@ -9,13 +9,13 @@ use common::exit::Exit;
 use common::failure::Failure;
 use futures_util::future::{join_all, select_all};
 use humantime::format_duration;
+use supervisor::job::Control;
 use tokio::time::{sleep, timeout};
 use trine_client::clock::{BootClock, Clock, Moment};
 use trine_client::hold::Hold;
 use trine_client::{Loss, Reason, Seat, Standing};
 
 use super::acquire::{self, Name, SETTLE_MAX};
-use super::job::Control;
 use super::{OnLoss, Run};
 
 /// The grace period is at most this fraction of a lease. Renewal starts at a third, and

@@ -29,7 +29,7 @@ pub(super) const TERMINATING: [Signal; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 const NOTIFYING: [Signal; 7] = [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGPWR, SIGURG, SIGWINCH];
 
 /// The forwarded signals and SIGCHLD.
-pub(super) struct Signals {
+pub struct Signals {
     fd: AsyncFd<SignalFd>,
     /// Bit N - 1 is set if signal N was ignored at start.
     ignored: u64,
@@ -37,10 +37,10 @@ pub(super) struct Signals {
     pub(super) newly_blocked: Vec<i32>,
 }
 
-pub(super) struct Received {
-    pub(super) signal: Signal,
+pub struct Received {
+    pub signal: Signal,
     /// Whether the terminal sent it to the whole process group.
-    pub(super) from_terminal: bool,
+    pub from_terminal: bool,
 }
 
 impl Signals {
@@ -49,7 +49,7 @@ impl Signals {
         deprecated,
         reason = "the replacement for `with_interest` is unsafe; SignalFd owns its descriptor"
     )]
-    pub(super) fn block() -> Result<Self, Failure> {
+    pub fn block() -> Result<Self, Failure> {
         let status = Process::myself().and_then(|process| process.status()).map_err(|error| {
             Failure::failed(format!("cannot read /proc/self/status: {error}"))
                 .next("mount /proc; `trine run` needs it to track the job")
@@ -67,17 +67,17 @@ impl Signals {
         })
     }
 
-    pub(super) async fn next(&self) -> Result<Received, Failure> {
+    pub async fn next(&self) -> Result<Received, Failure> {
         self.fd.async_io(Interest::READABLE, read).await.map_err(failed)
     }
 
     /// Whether `signal` asks the job to end and was not ignored at start.
-    pub(super) fn terminates(&self, signal: Signal) -> bool {
+    pub fn terminates(&self, signal: Signal) -> bool {
         TERMINATING.contains(&signal) && self.ignored & (1 << (signal as i32 - 1)) == 0
     }
 
     /// Waits for a terminating signal and discards all others.
-    pub(super) async fn termination(&self) -> Result<i32, Failure> {
+    pub async fn termination(&self) -> Result<i32, Failure> {
         loop {
             let signal = self.next().await?.signal;
             tree::reap();
@@ -88,7 +88,7 @@ impl Signals {
     }
 
     /// Discards the signals received so far. Fails if one of them is terminating.
-    pub(super) fn discard_pending(&self) -> Result<(), Failure> {
+    pub fn discard_pending(&self) -> Result<(), Failure> {
         while let Ok(Received { signal, .. }) = read(self.fd.get_ref()) {
             tree::reap();
             if self.terminates(signal) {
@@ -101,12 +101,12 @@ impl Signals {
 }
 
 /// Lets SIGINT end this process again, including one that arrived during the release.
-pub(super) fn unblock_interrupt() {
+pub fn unblock_interrupt() {
     let _ = SigSet::from(SIGINT).thread_unblock();
 }
 
 /// Ends this process by SIGINT. Returns if SIGINT is blocked or ignored, or this is PID 1.
-pub(super) fn raise_interrupt() {
+pub fn raise_interrupt() {
     let _ = raise(SIGINT);
 }
 

@@ -21,14 +21,14 @@ use super::signals::Signals;
 use super::tree;
 
 /// What to execute. It inherits every descriptor that is not close-on-exec.
-pub(super) struct Program<'a> {
+pub struct Program<'a> {
     /// Looked up in `PATH` unless it contains a slash.
-    pub(super) executable: &'a OsStr,
+    pub executable: &'a OsStr,
     /// The arguments, starting with `argv[0]`.
-    pub(super) argv: &'a [OsString],
+    pub argv: &'a [OsString],
 }
 
-pub(super) struct Job {
+pub struct Job {
     supervisor: Child,
     reports: Receiver,
     /// Processes inherited from a shell that executed the wrapper. They are not part of the job.
@@ -37,13 +37,13 @@ pub(super) struct Job {
 }
 
 /// Sends orders to the supervisor. Dropping it kills the job.
-pub(super) struct Control {
+pub struct Control {
     orders: PipeWriter,
     run_until: Cell<Moment>,
 }
 
 impl Job {
-    pub(super) fn start(
+    pub fn start(
         program: &Program,
         seats: &[Seat],
         signals: &Signals,
@@ -79,14 +79,14 @@ impl Job {
     }
 
     /// The supervisor's next report. Cancel safe.
-    pub(super) async fn report(&mut self) -> Result<Report, Failure> {
+    pub async fn report(&mut self) -> Result<Report, Failure> {
         let report = self.reports.next().await;
         self.done |= matches!(report, Some(Report::Done));
         report.ok_or_else(|| Failure::failed("the job's supervisor died, so the job was killed"))
     }
 
     /// Kills what is left of the job, unless it was detached, and waits until it is gone.
-    pub(super) async fn finish(mut self, control: Control) {
+    pub async fn finish(mut self, control: Control) {
         drop(control);
         while !self.done && self.report().await.is_ok() {}
         // It may have been reaped already.
@@ -124,34 +124,34 @@ fn variables(number: u32, seat: &Seat) -> impl Iterator<Item = (String, String)>
 
 impl Control {
     /// Lets the job run until `until`, and keeps it stopped afterwards.
-    pub(super) fn run_until(&self, until: Moment) {
+    pub fn run_until(&self, until: Moment) {
         if self.run_until.replace(until) != until {
             protocol::send(&self.orders, &Order::RunUntil(until.0));
         }
     }
 
-    pub(super) fn suspend(&self) {
+    pub fn suspend(&self) {
         self.run_until(Moment(Duration::ZERO));
     }
 
-    pub(super) fn is_suspended(&self) -> bool {
+    pub fn is_suspended(&self) -> bool {
         BootClock.now() >= self.run_until.get()
     }
 
-    pub(super) fn forward(&self, signal: Signal, from_terminal: bool) {
+    pub fn forward(&self, signal: Signal, from_terminal: bool) {
         protocol::send(&self.orders, &Order::Forward { signal: signal as i32, from_terminal });
     }
 
-    pub(super) fn terminate(&self, kill_at: Moment) {
+    pub fn terminate(&self, kill_at: Moment) {
         protocol::send(&self.orders, &Order::Terminate { kill_at: kill_at.0 });
     }
 
-    pub(super) fn detach(&self) {
+    pub fn detach(&self) {
         protocol::send(&self.orders, &Order::Detach);
     }
 }
 
-pub(super) fn cannot_start(program: &OsStr, errno: i32) -> Failure {
+pub fn cannot_start(program: &OsStr, errno: i32) -> Failure {
     let error = io::Error::from_raw_os_error(errno);
     let failure = Failure::usage(format!("cannot start {}: {error}", program.display()));
     match error.kind() {

@@ -30,7 +30,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const KILL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the internal role that the first argument names. `None` for any other command line.
-pub(crate) fn internal_main() -> Option<ExitCode> {
+pub fn internal_main() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     let role = match arguments.next()?.to_str()? {
         SUPERVISE => supervise,

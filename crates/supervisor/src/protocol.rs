@@ -55,7 +55,7 @@ pub(super) enum Order {
 
 /// To the wrapper.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Report {
+pub enum Report {
     /// The program's process exists and receives the terminal's signals.
     Starting,
     /// The program could not be executed.

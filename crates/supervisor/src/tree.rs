@@ -72,7 +72,7 @@ pub(super) fn continue_all() {
 }
 
 /// Reaps all children that have ended. Returns whether any child is left.
-pub(super) fn reap() -> bool {
+pub fn reap() -> bool {
     loop {
         match waitpid(None, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::StillAlive) => return true,
