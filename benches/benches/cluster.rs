@@ -9,19 +9,19 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use admin::authority::{self, Certificate};
+use admin::connection::Connection;
+use admin::context::{Credential, Pair, Purpose, Target};
+use admin::world::World;
 use clap::Parser;
+use common::failure::Failure;
+use common::files::Existing;
+use devcluster::{DevCluster, Plan, Ports, Server, health};
 use futures_util::{StreamExt as _, stream};
 use hdrhistogram::Histogram;
 use ledger::limits::SUBJECT_SEATS_MAX;
 use license::terms::Terms;
 use tokio::time::Instant;
-use trine_cli::context::{Credential, Pair, Purpose, Target};
-use trine_cli::devcluster::{DevCluster, Plan, Ports, Server, health};
-use trine_cli::failure::Failure;
-use trine_cli::files::Existing;
-use trine_cli::online::Connection;
-use trine_cli::verb::pki::{self, Certificate};
-use trine_cli::world::World;
 
 /// As many as one license can have.
 const SEATS: u32 = Terms::SEATS_MAX;
@@ -49,7 +49,7 @@ struct Args {
     #[arg(long)]
     trine: Option<PathBuf>,
     /// Storage engine: embedded, or rocksdb where this bench and the program are built with it
-    #[arg(long, default_value = "embedded", value_parser = trine_cli::devcluster::engine)]
+    #[arg(long, default_value = "embedded", value_parser = devcluster::engine)]
     engine: String,
     /// Given by Cargo
     #[arg(long, hide = true)]
@@ -137,10 +137,10 @@ fn beside_this() -> PathBuf {
 /// Takes the seats, as so many identities.
 async fn fill(cluster: &DevCluster) -> Result<(), Failure> {
     let dir = cluster.layout().pki();
-    let authority = pki::open_authority(&dir)?;
+    let authority = authority::open_authority(&dir)?;
     for holder in 1..=HOLDERS {
         let certificate = Certificate::Application(format!("holder-{holder}"));
-        pki::issue(&authority, &dir, &certificate, 1, Existing::Keep, &WORLD)?;
+        authority::issue(&authority, &dir, &certificate, 1, Existing::Keep, &WORLD)?;
         let stem = dir.join(certificate.file_stem());
         let pair = Pair { cert: stem.with_extension("pem"), key: stem.with_extension("key") };
         let target = Target {

@@ -9,13 +9,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::context::Purpose;
+use admin::world::World;
+use devcluster::Server;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::Serialize;
 use tokio::time::Instant;
-use trine_cli::context::Purpose;
-use trine_cli::devcluster::Server;
-use trine_cli::world::World;
 use trine_client::clock::{BootClock, Clock as _};
 use trine_client::observe::Unobserved;
 use trine_client::random::Seeded;

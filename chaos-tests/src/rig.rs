@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin::context::{Credential, Purpose};
+use admin::world::World;
 use anyhow::Context as _;
+use devcluster::{Death, DevCluster, Plan, Ports, Process, Server, health};
 use nix::sys::signal::Signal;
 use node::config::Snapshots;
 use node::store::mem::Platter;
 use node::store::{Limit, Writes};
 use rand::rngs::StdRng;
-use trine_cli::context::{Credential, Purpose};
-use trine_cli::devcluster::{Death, DevCluster, Plan, Ports, Process, Server, health};
-use trine_cli::world::World;
 use trine_client::observe::Observer;
 use trine_client::{Client, Options};
 

@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 
+use common::failure::Failure;
 use ledger::command::{Ending, Token};
 use ledger::name::{HolderName, Name, Subject};
 use ledger::reason::Reason;
@@ -16,7 +17,6 @@ use ledger::view::Service;
 use license::product::{ClusterId, LicenseId, LicenseSerial, ProductName, WallTime};
 use license::terms::Counting;
 use reports::{Extent, History, Period};
-use trine_cli::failure::Failure;
 
 pub(crate) const DAYS: u64 = 100;
 const DAY_MS: u64 = 86_400_000;

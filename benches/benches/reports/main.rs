@@ -5,19 +5,19 @@ mod archive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin::connection::Connection;
+use admin::context::{Credential, Purpose};
+use admin::world::World;
 use archive::{Archive, DAYS, date};
 use clap::Parser;
+use common::failure::Failure;
+use devcluster::{DevCluster, Plan, Ports};
 use futures_util::future::try_join_all;
 use ledger::command::Requester;
 use ledger::name::Subject;
 use reports::Query;
 use tokio::process::Command;
 use tokio::time::Instant;
-use trine_cli::context::{Credential, Purpose};
-use trine_cli::devcluster::{DevCluster, Plan, Ports};
-use trine_cli::failure::Failure;
-use trine_cli::online::Connection;
-use trine_cli::world::World;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -6,11 +6,14 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use admin::call::Call;
+use admin::global::Global;
+use admin::terminal::Console;
+use admin::world::World;
 use chaos_tests::crash::{self, Plan, Report};
 use chaos_tests::disk::Unavailable;
 use chaos_tests::history;
-use clap::Parser;
-use trine_cli::world::World;
+use clap::{Parser, Subcommand};
 
 /// Break servers of a real cluster and their disks under load, check that nothing is lost
 ///
@@ -42,6 +45,21 @@ struct Arguments {
     judge: Option<PathBuf>,
 }
 
+/// The command line of this binary when it runs as a server.
+#[derive(Debug, Parser)]
+struct ServerArguments {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    server: Server,
+}
+
+#[derive(Debug, Subcommand)]
+enum Server {
+    Node(server::node::Node),
+    Balancer(server::balancer::Balancer),
+}
+
 const BROKEN_LAW: u8 = 1;
 const NOT_POSSIBLE: u8 = 3;
 const TEST_FAILED: u8 = 4;
@@ -53,7 +71,7 @@ const TEST_FAILED: u8 = 4;
 fn main() -> ExitCode {
     let world = World { wall: std::time::SystemTime::now, monotonic: std::time::Instant::now };
     if matches!(std::env::args().nth(1).as_deref(), Some("node" | "balancer")) {
-        return trine_cli::main(world);
+        return serve(world);
     }
     let arguments = Arguments::parse();
     let ended = match &arguments.judge {
@@ -73,6 +91,21 @@ fn main() -> ExitCode {
             TEST_FAILED.into()
         }
     }
+}
+
+/// Runs `trine node` or `trine balancer`, with the same errors and exit codes.
+fn serve(world: World) -> ExitCode {
+    let ServerArguments { global, server } = ServerArguments::parse();
+    let call = Call { console: Console::of_process(global.json), global, world };
+    let ended = match server {
+        Server::Node(node) => node.run(&call),
+        Server::Balancer(balancer) => balancer.run(&call),
+    };
+    let exit = ended.unwrap_or_else(|failure| {
+        call.console.failure(&failure);
+        failure.exit()
+    });
+    exit.into()
 }
 
 async fn test(arguments: &Arguments, world: World) -> anyhow::Result<ExitCode> {

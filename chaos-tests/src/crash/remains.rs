@@ -9,6 +9,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
+use admin::report::hex;
 use futures_util::stream;
 use node::raft::Entry;
 use node::store::machine::Machine;
@@ -17,7 +18,6 @@ use node::store::{entry, keys};
 use node::window::Standing;
 use openraft::EntryPayload;
 use openraft::storage::RaftStateMachine as _;
-use trine_cli::report::hex;
 
 use crate::history::{Event, What};
 use crate::laws::{Broken, End, Laws, NodeSight, Recovery, Sight};

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
+use common::exit::Exit;
+use devcluster::{Death, Server};
 use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use tokio::time::{Instant, sleep};
-use trine_cli::devcluster::{Death, Server};
-use trine_cli::exit::Exit;
 
 use super::{DEAD, HEALED_WITHIN, Stop, Test};
 use crate::disk::{Health, Loss};
