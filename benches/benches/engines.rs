@@ -1,7 +1,7 @@
-//! The two candidates for the embedded engine, doing what a Raft log does.
+//! The embedded engine, doing what a Raft log does.
 //!
-//! Each is used as the node would use it: one ordered map, one writer, a sync
-//! before an answer. Figures and the choice are in docs/reference/performance.md.
+//! It is used as the node would use it: one ordered map, one writer, a sync
+//! before an answer. Figures are in docs/reference/performance.md.
 
 use std::ops::Range;
 use std::path::Path;
@@ -37,44 +37,6 @@ fn entry(index: u64) -> Vec<u8> {
             (state >> 24) as u8
         })
         .collect()
-}
-
-struct Fjall {
-    database: fjall::Database,
-    log: fjall::Keyspace,
-}
-
-impl Engine for Fjall {
-    const NAME: &'static str = "fjall";
-
-    fn open(dir: &Path) -> Self {
-        let database = fjall::Database::builder(dir).open().expect("open");
-        let log = database.keyspace("log", Default::default).expect("keyspace");
-        Self { database, log }
-    }
-
-    fn append(&mut self, entries: Range<u64>) {
-        let mut batch = self.database.batch();
-        for index in entries {
-            batch.insert(&self.log, index.to_be_bytes(), entry(index));
-        }
-        batch.durability(Some(fjall::PersistMode::SyncData)).commit().expect("commit");
-    }
-
-    fn purge(&mut self, entries: Range<u64>) {
-        let mut batch = self.database.batch();
-        for index in entries {
-            batch.remove(&self.log, index.to_be_bytes());
-        }
-        batch.durability(Some(fjall::PersistMode::SyncData)).commit().expect("commit");
-    }
-
-    fn scan(&self, entries: Range<u64>) -> usize {
-        self.log
-            .range(entries.start.to_be_bytes()..entries.end.to_be_bytes())
-            .map(|pair| pair.value().expect("value").len())
-            .sum()
-    }
 }
 
 const TABLE: redb::TableDefinition<'_, &[u8], &[u8]> = redb::TableDefinition::new("log");
@@ -218,5 +180,5 @@ fn bench<E: Engine>(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(engines, bench::<Fjall>, bench::<Redb>);
+criterion_group!(engines, bench::<Redb>);
 criterion_main!(engines);
