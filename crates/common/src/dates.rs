@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use jiff::civil::{Date, DateTime};
 use jiff::{SignedDuration, Timestamp};
-use ledger::time::Span;
 use license::product::WallTime;
+use license::span::Span;
 
 /// Dates are computed from here in civil time, because [`Timestamp`] ends before 9999-12-31.
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);

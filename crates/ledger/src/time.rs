@@ -9,6 +9,8 @@ pub(crate) mod wall;
 use std::fmt;
 
 use license::product::InvalidName;
+#[doc(inline)]
+pub use license::span::Span;
 use serde::{Deserialize, Serialize};
 
 /// Milliseconds the cluster has had a leader. Never decreases (S14).
@@ -32,32 +34,6 @@ impl ClusterTime {
 impl fmt::Display for ClusterTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{:03}s", self.0 / 1000, self.0 % 1000)
-    }
-}
-
-/// A number of milliseconds, as people read it: `400d 2h`, `1h 30m`, `2s 500ms`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Span(pub u64);
-
-impl fmt::Display for Span {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const UNITS: [(&str, u64); 5] =
-            [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-        // Below the unit that matters is noise: no milliseconds beside minutes.
-        let mut left = match self.0 {
-            0 => return f.write_str("0s"),
-            1..60_000 => self.0,
-            _ => self.0 / 1_000 * 1_000,
-        };
-        let mut gap = "";
-        for (unit, length) in UNITS {
-            if left >= length {
-                write!(f, "{gap}{}{unit}", left / length)?;
-                left %= length;
-                gap = " ";
-            }
-        }
-        Ok(())
     }
 }
 

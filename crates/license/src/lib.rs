@@ -29,6 +29,8 @@ pub mod reset;
 pub mod revocation;
 mod seal;
 pub mod share;
+#[doc(hidden)]
+pub mod span;
 pub mod terms;
 #[cfg(feature = "testing")]
 pub mod testing;
