@@ -19,6 +19,7 @@ mod enroll;
 mod external;
 mod findings;
 mod firms;
+mod flows;
 mod history;
 mod hosts;
 mod identity;

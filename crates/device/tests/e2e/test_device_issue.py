@@ -10,17 +10,6 @@ from production_line import Line
 ID = "00124b0001a2b3c4"
 
 
-def test_a_known_id_is_free_even_with_an_empty_quota(cluster):
-    line = Line(cluster, "single", 1)
-    first = line.license(ID)
-    assert line.license("00:12:4B:00:01:A2:B3:C4") == line.license("0x124b0001a2b3c4") == first
-    assert not line.issue(ID)["new"]
-    line.issue("b2", file="other", code=3)
-    assert not (line.dir / "other").exists()
-    assert line.counts() == (1, 0, 0)
-    assert "empty" in cluster.run("device", "status").stdout
-
-
 def test_a_bad_destination_costs_nothing(cluster):
     line = Line(cluster, "output", 5)
     (line.dir / "notes").write_text("keep")

@@ -1,4 +1,8 @@
-//! The command line. This test also makes `cargo test` build the binary that `tests/e2e` runs.
+//! The command line.
+//!
+//! Cargo builds a package's binary only along with one of its integration tests. This test has
+//! the same name as `cli/tests/online`, which runs `trine-portal`, so that
+//! `cargo test --workspace --test online` builds it. The pytest suites run that binary too.
 
 use std::process::Command;
 
