@@ -1,5 +1,5 @@
 //! The embedded engine: redb, chosen over fjall because, at equal speed under
-//! a sync (docs/reference/performance.md), it undoes by one commit or refuses what it finds
+//! a sync (docs/internals/decisions/raft.md), it undoes by one commit or refuses what it finds
 //! damaged after a crash, where fjall cuts its journal at the first odd byte and
 //! silently drops every synced batch behind it.
 //!
