@@ -1,7 +1,7 @@
 //! The embedded engine, doing what a Raft log does.
 //!
 //! It is used as the node would use it: one ordered map, one writer, a sync
-//! before an answer. Figures are in docs/reference/performance.md.
+//! before an answer.
 
 use std::ops::Range;
 use std::path::Path;

@@ -154,7 +154,7 @@ impl Hunt {
     }
 }
 
-/// A row of the table in `docs/internals/simulator.md`.
+/// A row of a Markdown table.
 impl fmt::Display for Hunt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let tries = self.needed.len() as u64;
