@@ -1,6 +1,8 @@
-//! Files that release 0.1.0 wrote still open. `fixtures/record` made them.
+//! Files that each release wrote still open. `fixtures/record` made them.
 //!
 //! Nothing here checks a recorded certificate against today's date.
+
+mod level_2;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,7 +16,7 @@ use ledger::time::Stamp;
 use license::request::ClusterRequest;
 use node::raft::EntryPayload;
 use node::store::state_machine::Machine;
-use node::store::{self, EngineKind, Limit, keys};
+use node::store::{self, Disk, EngineKind, Limit, keys};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use trine_cli::context::Purpose;
@@ -28,15 +30,19 @@ use super::backup::{hosts, lose_everything};
 use super::caller::{Caller, PATIENCE, eventually};
 use super::cluster::{Cluster, word};
 
-/// A private copy of the recorded files.
+/// Each release's version and feature level.
+const RELEASES: [(&str, u16); 2] = [("0.1.0", 1), ("0.1.1", 2)];
+
+/// A private, unpacked copy of one release's files.
 struct Fixtures(TempDir);
 
 impl Fixtures {
-    fn copy() -> Self {
+    fn copy(release: &str) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
-        let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/0.1.0/.");
+        let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(release);
         // git does not keep the permissions of keys.
-        let script = r#"umask 077 && cp -r "$0" "$1""#;
+        let script =
+            r#"umask 077 && cp -r "$0/." "$1" && find "$1" -name "*.gz" -exec gzip -d {} +"#;
         let copied = Process::new("sh").args(["-c", script]).arg(recorded).arg(dir.path()).status();
         assert!(copied.expect("sh runs").success());
         Self(dir)
@@ -46,6 +52,15 @@ impl Fixtures {
         self.0.path().join(name)
     }
 
+    fn read(&self, name: &str) -> Vec<u8> {
+        fs::read(self.path(name)).expect("a fixture")
+    }
+
+    /// A user in the directory of the files.
+    fn user(&self) -> Caller {
+        Caller::new(self.0.path())
+    }
+
     fn backup(&self) -> Backup {
         let opened =
             Key::Identity(self.path("backup.key")).open(&self.path("cluster.backup"), 1 << 20);
@@ -53,46 +68,66 @@ impl Fixtures {
     }
 }
 
-#[tokio::test]
-async fn its_log_replays_to_the_bytes_of_its_backup() {
-    let files = Fixtures::copy();
-    let backup = files.backup();
-    let disk = store::open(&files.path("node"), EngineKind::Embedded).expect("a data directory");
-    store::log::Log::open(disk.clone(), |_| {}).await.expect("its log opens");
-    Machine::open(disk.clone()).await.expect("its state opens");
+/// The ledger after the log's entries up to `last`.
+async fn replay(disk: &dyn Disk, last: u64) -> Ledger {
     let mut ledger = Ledger::new();
-    let log = disk.scan(keys::entries(..=backup.header.index), Limit::NONE).await.expect("a log");
-    for (key, bytes) in log {
+    for (key, bytes) in disk.scan(keys::entries(..=last), Limit::NONE).await.expect("a log") {
         let index = keys::entry_index(&key).expect("an index");
         let entry = store::entry::decode(index, &bytes).expect("an entry");
         if let EntryPayload::Normal(proposal) = &entry.payload {
             ledger.apply(index, entry.log_id.leader_id.term, proposal.batch());
         }
     }
-    assert_eq!(ledger.hash(), backup.header.state_hash);
-    assert_eq!(ledger.snapshot(), backup.snapshot);
+    ledger
+}
+
+#[tokio::test]
+async fn its_log_replays_to_the_bytes_of_its_backup_and_snapshot() {
+    for (release, level) in RELEASES {
+        let files = Fixtures::copy(release);
+        let backup = files.backup();
+        assert_eq!(backup.header.version, release);
+        let disk =
+            store::open(&files.path("node"), EngineKind::Embedded).expect("a data directory");
+        store::log::Log::open(disk.clone(), |_| {}).await.expect("its log opens");
+        let stored = Machine::open(disk.clone()).await.expect("its state opens").view();
+
+        let ledger = replay(&*disk, backup.header.index).await;
+        assert_eq!(ledger.level().number(), level);
+        assert_eq!(ledger.hash(), backup.header.state_hash, "{release}");
+        assert_eq!(ledger.snapshot(), backup.snapshot, "{release}");
+
+        // The data directory of 0.1.0 has no snapshot.
+        if level >= 2 {
+            let ledger = replay(&*disk, stored.applied().expect("a snapshot").index).await;
+            assert_eq!(ledger.snapshot(), stored.look(Ledger::snapshot), "{release}");
+        }
+    }
 }
 
 #[test]
 fn its_request_license_and_history_open() {
-    let files = Fixtures::copy();
-    let read = |name: &str| fs::read(files.path(name)).expect("a fixture");
-    let request = ClusterRequest::decode(&read("cluster.request")).expect("a request");
-    assert_eq!(request.encode(), read("cluster.request"));
+    for (release, _) in RELEASES {
+        let files = Fixtures::copy(release);
+        let request = ClusterRequest::decode(&files.read("cluster.request")).expect("a request");
+        assert_eq!(request.encode(), files.read("cluster.request"), "{release}");
 
-    let mut ledger = files.backup().ledger;
-    let by = Subject::parse("op:ana").expect("a subject");
-    let commands = vec![Command::Install(Install { package: read("update.license"), by })];
-    let stamp = Stamp { time: ledger.clock(), term: ledger.term(), withheld: false };
-    let applied = ledger.apply(ledger.applied() + 1, stamp.term, &Batch { stamp, commands });
-    assert_eq!(applied.replies[0].outcome, Outcome::Done);
-    assert_eq!(ledger.licenses()[0].update.map(|serial| serial.0), Some(2));
+        let mut ledger = files.backup().ledger;
+        let by = Subject::parse("op:ana").expect("a subject");
+        let package = files.read("update.license");
+        let commands = vec![Command::Install(Install { package, by })];
+        let stamp = Stamp { time: ledger.clock(), term: ledger.term(), withheld: false };
+        let applied = ledger.apply(ledger.applied() + 1, stamp.term, &Batch { stamp, commands });
+        assert_eq!(applied.replies[0].outcome, Outcome::Done, "{release}");
+        assert_eq!(ledger.licenses()[0].update.map(|serial| serial.0), Some(2), "{release}");
 
-    let user = Caller::new(files.0.path());
-    user.json(&["usage", "verify", "--file", "history.usage"]);
-    let records = user.told(&["--file", "history.usage"]);
-    for holder in ["kept", "ended", "denied"] {
-        assert!(records.iter().any(|record| record["holder"] == holder), "{holder}: {records:?}");
+        let user = files.user();
+        user.json(&["usage", "verify", "--file", "history.usage"]);
+        let records = user.told(&["--file", "history.usage", "--last", "1000"]);
+        for holder in ["kept", "ended", "denied"] {
+            let found = records.iter().any(|record| record["holder"] == holder);
+            assert!(found, "{release}, {holder}: {records:?}");
+        }
     }
 }
 
@@ -123,8 +158,9 @@ fn assert_edit_is_refused(cluster: &Cluster, backup: Backup) {
 
 #[test]
 fn its_backup_is_restored_unless_edited_and_its_vendor_directory_issues_again() {
-    let (files, cluster) = (Fixtures::copy(), Cluster::alone());
-    let user = Caller::new(files.0.path())
+    let (files, cluster) = (Fixtures::copy("0.1.0"), Cluster::alone());
+    let user = files
+        .user()
         .with("TRINE_CONTEXT", cluster.servers().layout().context())
         .with("TRINE_VENDOR_PASSPHRASE", "development");
     let nodes = hosts(&cluster);

@@ -1,0 +1,101 @@
+//! A database that release 0.1.1 wrote still opens. `cli/tests/fixtures/record` made it.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value, json};
+
+fn fixture(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../cli/tests/fixtures/0.1.1").join(name)
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(fixture(name)).expect("a fixture")
+}
+
+/// A portal that serves a copy of the recorded database.
+struct Portal {
+    process: Child,
+    dir: PathBuf,
+    address: String,
+}
+
+impl Portal {
+    fn start() -> Self {
+        let name = format!("released-portal-{}", std::process::id());
+        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+        fs::create_dir_all(&dir).expect("a directory");
+        let unpacked = Command::new("gzip")
+            .arg("-dc")
+            .arg(fixture("portal/portal.sqlite.gz"))
+            .stdout(File::create(dir.join("portal.sqlite")).expect("a file"))
+            .status();
+        assert!(unpacked.expect("gzip runs").success());
+
+        // It starts only if the passphrase opens the stored firm key.
+        let process = Command::new(env!("CARGO_BIN_EXE_trine-portal"))
+            .env_clear()
+            .env("TRINE_VENDOR_PASSPHRASE", "development")
+            .args(["--json", "serve", "--listen", "127.0.0.1:0", "--dir"])
+            .arg(&dir)
+            .stdout(Stdio::piped())
+            .spawn();
+        let mut portal = Self { process: process.expect("it runs"), dir, address: String::new() };
+        let stdout = BufReader::new(portal.process.stdout.take().expect("stdout is piped"));
+        let ready = stdout.lines().next().expect("the portal starts").expect("a line");
+        let ready: Value = serde_json::from_str(&ready).expect("JSON");
+        portal.address = ready["url"].as_str().expect("a URL").replace("http://", "");
+        portal
+    }
+
+    /// Sends a request without a body, such as `GET /v1/tickets`, with the recorded API key.
+    fn call(&self, request: &str) -> Value {
+        let (address, key) = (&self.address, read("portal.key"));
+        let headers = format!("Host: {address}\r\nAuthorization: Bearer {}\r\n", key.trim());
+        let mut stream = TcpStream::connect(address).expect("a connection");
+        write!(stream, "{request} HTTP/1.0\r\n{headers}\r\n").expect("it is sent");
+        let reply = io::read_to_string(stream).expect("a reply");
+        assert_eq!(reply.split(' ').nth(1), Some("200"), "{request}: {reply}");
+        serde_json::from_str(reply.split_once("\r\n\r\n").expect("a body").1).expect("JSON")
+    }
+
+    /// The oldest item of a list. Later ones can depend on today's date.
+    fn oldest(&self, path: &str) -> Value {
+        let list = self.call(&format!("GET /v1/{path}"));
+        list["items"].as_array().and_then(|items| items.last()).expect("an item").clone()
+    }
+}
+
+impl Drop for Portal {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+        let _ = fs::remove_dir_all(&self.dir);
+    }
+}
+
+#[test]
+fn a_released_database_serves_its_catalog_tickets_and_licenses() {
+    let portal = Portal::start();
+    let product = portal.oldest("products?q=VIEW-1");
+    assert_eq!(product["name"], "viewer");
+    assert_eq!(product["allowed"], json!({"seats": "1..100"}));
+
+    let ticket = portal.oldest("tickets?reference=activated");
+    assert_eq!([&ticket["customer"], &ticket["delivery"]], ["Example Ltd", "confirmed"]);
+    assert_eq!(ticket["terms"]["seats"], 20);
+    let fetched = portal.call(&format!("POST /v1/tickets/{}/license", ticket["id"]));
+    assert_eq!(fetched["license"], read("portal.license"));
+
+    let subscription = portal.oldest("tickets?reference=yearly");
+    assert_eq!(subscription["terms"]["subscription"], "anniversary");
+    let period = portal.oldest(&format!("tickets/{}/periods", subscription["id"]));
+    assert_eq!(period["starts_on"], subscription["starts_on"]);
+
+    let solver = portal.oldest("products?q=solver");
+    let imported = portal.oldest(&format!("tickets?product_id={}", solver["id"]));
+    assert_eq!([&imported["terms"]["seats"], &imported["terms"]["units"]], [20, 100]);
+}
