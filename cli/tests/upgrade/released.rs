@@ -2,21 +2,45 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
+use std::sync::LazyLock;
 
+use ledger::level::HIGHEST;
 use trine_cli::devcluster::Server;
 
 use crate::caller::{Caller, eventually};
 use crate::cluster::{Cluster, prepared_on};
 
-pub(crate) const VERSION: &str = "0.1.0";
+/// Each release's version and highest feature level.
+const RELEASES: [(&str, u16); 2] = [("0.1.0", 1), ("0.1.1", 2)];
 
-/// The highest feature level that it supports.
-pub(crate) const LEVEL: u64 = 1;
+static RELEASE: LazyLock<(&str, u16)> = LazyLock::new(|| {
+    let output = Command::new(program()).arg("--version").output().expect("the release runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let version = text.split_whitespace().nth(1);
+    let release = RELEASES.into_iter().find(|(known, _)| Some(*known) == version);
+    release.unwrap_or_else(|| panic!("TRINE_RELEASED is not a known release: {text}"))
+});
 
 const ENGINE: &str = if cfg!(feature = "rocksdb") { "rocksdb" } else { "embedded" };
 
+pub(crate) fn version() -> &'static str {
+    RELEASE.0
+}
+
+/// The highest feature level that the release supports. Its clusters start at this level.
+pub(crate) fn level() -> u16 {
+    RELEASE.1
+}
+
+/// Whether this build supports a higher level than the release.
+pub(crate) fn level_can_rise() -> bool {
+    level() < HIGHEST.number()
+}
+
 pub(crate) fn program() -> PathBuf {
-    let named = std::env::var_os("TRINE_RELEASED").expect("set TRINE_RELEASED=$(.ci/released)");
+    let named = std::env::var_os("TRINE_RELEASED");
+    let named = named.expect("set TRINE_RELEASED=$(.ci/released VERSION)");
     fs::canonicalize(named).expect("TRINE_RELEASED is the absolute path of a binary")
 }
 
@@ -43,7 +67,7 @@ pub(crate) fn cluster() -> Cluster {
 }
 
 /// Waits until every node has reported a build that supports `level`.
-pub(crate) fn until_ready_for(user: &Caller, level: u64) {
+pub(crate) fn until_ready_for(user: &Caller, level: u16) {
     let check = ["cluster", "upgrade", "--check", "--to", &level.to_string()];
     eventually("every node runs this build", || user.run(&check).status.success().then_some(()));
 }

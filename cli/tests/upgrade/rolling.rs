@@ -1,9 +1,9 @@
-//! A rolling upgrade, the level raised, and the way back that is closed.
+//! A rolling upgrade under load, a rollback, and raising the feature level.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use ledger::level::HIGHEST;
+use ledger::level::{CHANGES, HIGHEST};
 use trine_cli::devcluster::Server;
 use trine_client::Endpoint;
 
@@ -74,122 +74,156 @@ fn version_of(cluster: &Cluster, node: u8) -> String {
     word(of.expect("the node"), "version")
 }
 
-/// Node after node, then balancer after balancer, gets this build while
-/// applications work; then the level is raised and what the build brings works; then
-/// nobody can go back.
-#[test]
-fn a_rolling_upgrade_is_noticed_by_nobody_and_only_then_can_the_level_rise() {
-    let (old, new) = (released::program(), trine());
-    let cluster = released::cluster();
-    cluster.license("work", Load::SEATS + 1);
-    let spare = cluster.license("spare", 1).license;
-    let remove = ["license", "remove", &spare, "--yes"];
+/// Checks that the doctor reports nothing but `code`, and that only if it `applies`.
+fn until_warned_if(cluster: &Cluster, applies: bool, code: &str) {
+    if applies {
+        until_found(cluster.caller(), &[], 7, &[(code, "cluster")]);
+    } else {
+        until_found(cluster.caller(), &[], 0, &[]);
+    }
+}
+
+/// Both command lines take seats with the features of the release's level, and all nodes
+/// reach the same state.
+fn assert_both_builds_are_served(cluster: &Cluster) {
+    for user in [&released::caller(cluster.caller()), cluster.caller()] {
+        user.page(&["run", "work", "--", "true"]);
+        if released::level() >= 2 {
+            let run = "run work:2 extra --user ana --vendor-root vendor/vendor.root -- true";
+            user.page(&run.split(' ').collect::<Vec<_>>());
+        }
+    }
+    same_hashes(cluster);
+}
+
+/// The level cannot rise while a node runs the release, and the refusal names that node.
+fn assert_release_blocks_the_level(cluster: &Cluster) {
     let caller = cluster.caller();
-    let old_caller = released::caller(caller);
-    let level = u64::from(HIGHEST.number());
+    let (code, plan) = eventually("the newer build is reported", || {
+        let output = caller.run(&["--json", "cluster", "upgrade", "--check"]);
+        let plan: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
+        (plan["to"] == HIGHEST.number()).then_some((output.status.code(), plan))
+    });
+    assert_eq!(code, Some(3), "{plan}");
+    let refusal = caller.refused(3, &["cluster", "upgrade"]);
+    assert_eq!(refusal.reason, "BUILD_TOO_OLD", "{refusal:?}");
+    refusal.says(&["node-", released::version(), "upgrade it first"]);
+}
+
+/// `trine cluster upgrade` finds the cluster at `level` and has nothing to raise.
+fn assert_level_stays(cluster: &Cluster, level: u16) {
+    let plan = cluster.caller().json(&["cluster", "upgrade"]);
+    assert_eq!((&plan["level"], &plan["raised"]), (&level.into(), &false.into()), "{plan}");
+    let status = cluster.caller().json(&["cluster", "status"]);
+    assert_eq!(status["cluster"]["level"], level, "{status}");
+}
+
+fn raise_level(cluster: &Cluster) {
+    let level = HIGHEST.number();
+    released::until_ready_for(cluster.caller(), level);
+    let raised = cluster.caller().json(&["cluster", "upgrade", "--to", &level.to_string()]);
+    assert_eq!((&raised["level"], &raised["raised"]), (&level.into(), &true.into()), "{raised}");
+    let (_, changes) = CHANGES.last().expect("a level");
+    assert!(raised["changes"].to_string().contains(changes), "{raised}");
+}
+
+/// Above its level the release stops with exit code 6, and the node works again with this build.
+fn assert_rollback_is_refused(cluster: &Cluster, load: &Load) {
+    let number = rolling_order(cluster)[0];
+    let node = Server::Node(number);
+    let start = |program| {
+        let mut servers = cluster.servers();
+        servers.use_program(program);
+        cluster.block_on(async { servers.start(node) }).expect("the node starts");
+    };
+    cluster.stop(node);
+    start(released::program());
+    let death = eventually("the older build stops", || {
+        let mut servers = cluster.servers();
+        cluster.block_on(async { servers.deaths().pop() })
+    });
+    assert_eq!(death.status.code(), Some(6), "{}", death.last_words);
+    for words in [&format!("feature level {}", HIGHEST.number()), "start the newer build"] {
+        assert!(death.last_words.contains(words), "{words:?}: {}", death.last_words);
+    }
+    until_found(cluster.caller(), &[], 8, &[("NODE_DOWN", &format!("node-{number}"))]);
+    load.go_on("work while one node is down");
+
+    start(trine());
+    let ready = cluster.block_on(cluster.servers().until_healthy(&[node], "/readyz", PATIENCE));
+    ready.expect("it is ready");
+    load.go_on("work with all three again");
+    same_hashes(cluster);
+}
+
+/// The nodes and then the balancers get this build while applications work. A node can be
+/// rolled back until the level rises.
+#[test]
+fn a_rolling_upgrade_interrupts_no_application() {
+    let cluster = released::cluster();
+    let caller = cluster.caller();
+    cluster.license("work", Load::SEATS + 2);
+    cluster.license("extra", 1);
+    let spare = cluster.license("spare", 1).license;
+    // A command of level 2.
+    let remove = ["license", "remove", &spare, "--yes"];
     let load = Load::start(&cluster, "work");
     load.go_on("work on the released build");
     assert!(caller.page(&["license", "list"]).contains(&spare));
-    let plan = caller.json(&["cluster", "upgrade"]);
-    assert_eq!(
-        (&plan["level"], &plan["raised"]),
-        (&released::LEVEL.into(), &false.into()),
-        "{plan}"
-    );
+    assert_level_stays(&cluster, released::level());
+    assert_both_builds_are_served(&cluster);
 
-    for (upgraded, node) in rolling_order(&cluster).into_iter().enumerate() {
-        replace_build(&cluster, Server::Node(node), new.clone());
+    let version = env!("CARGO_PKG_VERSION");
+    for (upgraded, node) in (1..).zip(rolling_order(&cluster)) {
+        replace_build(&cluster, Server::Node(node), trine());
         load.go_on("work on mixed builds");
-        assert_eq!(version_of(&cluster, node), env!("CARGO_PKG_VERSION"));
-        old_caller.page(&["run", "work", "--", "true"]);
-        same_hashes(&cluster);
-        if upgraded == 2 {
-            until_found(caller, &[], 7, &[("LEVEL_CAN_RISE", "cluster")]);
-            break;
+        assert_eq!(version_of(&cluster, node), version);
+        assert_both_builds_are_served(&cluster);
+        if upgraded < 3 {
+            until_warned_if(&cluster, version != released::version(), "VERSIONS_DIFFER");
+            if released::level_can_rise() {
+                assert_release_blocks_the_level(&cluster);
+            }
         }
-        until_found(caller, &[], 7, &[("VERSIONS_DIFFER", "cluster")]);
-        // Somebody still runs the released build, and is named.
-        let blocked = eventually("the newer build is heard", || {
-            let output = caller.run(&["--json", "cluster", "upgrade", "--check"]);
-            let plan: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
-            (plan["to"] == level).then_some((output.status.code(), plan))
-        });
-        assert_eq!(blocked.0, Some(3), "{}", blocked.1);
-        let refusal = caller.refused(3, &["cluster", "upgrade"]);
-        assert_eq!(refusal.reason, "BUILD_TOO_OLD", "{refusal:?}");
-        refusal.says(&["node-", released::VERSION, "upgrade it first"]);
     }
+    until_warned_if(&cluster, released::level_can_rise(), "LEVEL_CAN_RISE");
 
-    // Then the balancers, the standby first: applications name `balancer-1` first.
+    // The standby first: applications name `balancer-1` first.
     for balancer in [2, 1] {
-        replace_build(&cluster, Server::Balancer(balancer), new.clone());
+        replace_build(&cluster, Server::Balancer(balancer), trine());
         load.go_on("work behind mixed balancers");
     }
 
-    // Going back is still open.
-    let first = rolling_order(&cluster)[0];
-    replace_build(&cluster, Server::Node(first), old.clone());
-    load.go_on("work with a node gone back");
-    // A command of the new level must not reach that node's log.
-    let early = caller.run(&remove);
-    assert!(!early.status.success(), "{early:?}");
+    let follower = Server::Node(rolling_order(&cluster)[0]);
+    replace_build(&cluster, follower, released::program());
+    load.go_on("work with a node rolled back");
+    // A command must reach that node's log only if the release supports it.
+    let removal = caller.run(&remove);
+    assert_eq!(removal.status.success(), released::level() >= 2, "{removal:?}");
     same_hashes(&cluster);
-    replace_build(&cluster, Server::Node(first), new.clone());
-    // A machine that compiles something else may answer nobody for a client's patience.
-    assert!(load.doubts() <= 1, "a planned upgrade leaves nobody in doubt");
+    replace_build(&cluster, follower, trine());
+    // On a busy machine, one call may time out.
+    assert!(load.doubts() <= 1, "a planned upgrade leaves no outcome unknown");
 
-    // The builds know the new rule and may not write it yet.
-    let refusal = caller.refused(3, &remove);
-    assert_eq!(refusal.reason, "LEVEL_TOO_LOW", "{refusal:?}");
-    refusal.says(&[&format!("level {level}"), "trine cluster upgrade"]);
-
-    released::until_ready_for(caller, level);
-    let raised = caller.json(&["cluster", "upgrade", "--to", &level.to_string()]);
-    assert_eq!((&raised["level"], &raised["raised"]), (&level.into(), &true.into()), "{raised}");
-    assert!(raised["changes"].to_string().contains("license removal"), "{raised}");
-    load.go_on("work on the new level");
+    if released::level() < 2 {
+        let refusal = caller.refused(3, &remove);
+        assert_eq!(refusal.reason, "LEVEL_TOO_LOW", "{refusal:?}");
+        refusal.says(&["level 2", "trine cluster upgrade"]);
+    }
+    if released::level_can_rise() {
+        raise_level(&cluster);
+    }
+    load.go_on("work at the highest level");
     until_found(caller, &[], 0, &[]);
-    let again = caller.json(&["cluster", "upgrade"]);
-    assert_eq!((&again["level"], &again["raised"]), (&level.into(), &false.into()), "{again}");
-    let status = caller.json(&["cluster", "status"]);
-    assert_eq!(status["cluster"]["level"], level, "{status}");
-    caller.json(&remove);
-    old_caller.page(&["run", "work", "--", "true"]);
-    same_hashes(&cluster);
+    assert_level_stays(&cluster, HIGHEST.number());
+    if released::level() < 2 {
+        caller.json(&remove);
+    }
+    assert_both_builds_are_served(&cluster);
+    if released::level_can_rise() {
+        assert_rollback_is_refused(&cluster, &load);
+    }
 
-    // The way back is closed, and who takes it harms nobody.
-    let back = rolling_order(&cluster)[0];
-    let death = {
-        let mut servers = cluster.servers();
-        let node = Server::Node(back);
-        cluster.block_on(async {
-            servers.stop(node).await.expect("the node drains");
-            servers.use_program(old);
-            servers.start(node).expect("the node starts");
-        });
-        drop(servers);
-        eventually("the older build stops", || {
-            let mut servers = cluster.servers();
-            cluster.block_on(async { servers.deaths().pop() })
-        })
-    };
-    assert_eq!(death.status.code(), Some(6), "{}", death.last_words);
-    for words in [&format!("feature level {level}"), "start the newer build"] {
-        assert!(death.last_words.contains(words), "{words:?}: {}", death.last_words);
-    }
-    until_found(caller, &[], 8, &[("NODE_DOWN", &format!("node-{back}"))]);
-    load.go_on("work while one node is away");
-    {
-        let mut servers = cluster.servers();
-        let node = Server::Node(back);
-        servers.use_program(new);
-        cluster.block_on(async {
-            servers.start(node).expect("the node starts");
-            servers.until_healthy(&[node], "/readyz", PATIENCE).await.expect("it is ready");
-        });
-    }
-    load.go_on("work with all three again");
-    same_hashes(&cluster);
     load.finish(&cluster);
     for node in [1, 2, 3] {
         let log = cluster.servers().layout().log(Server::Node(node));

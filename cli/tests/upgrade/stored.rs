@@ -72,9 +72,10 @@ impl Site {
         eventually("the seat is renewed", || self.old.run(&renew).status.success().then_some(()));
     }
 
+    /// Raises the level to this build's highest, unless the cluster is there already.
     fn raise_level(&self) {
-        assert_eq!(run(&self.new, "cluster status")["cluster"]["level"], released::LEVEL);
-        released::until_ready_for(&self.new, HIGHEST.number().into());
+        assert_eq!(run(&self.new, "cluster status")["cluster"]["level"], released::level());
+        released::until_ready_for(&self.new, HIGHEST.number());
         assert_eq!(run(&self.new, "cluster upgrade")["level"], HIGHEST.number());
     }
 }
@@ -102,13 +103,20 @@ fn data_directories_licenses_and_vendor_directories_carry_over() {
         }
     }
     let proved = ["run", "cad", "--vendor-root", "acme/vendor.root", "--", "true"];
-    assert_eq!(new.refused(3, &proved).reason, "LEVEL_TOO_LOW");
+    if released::level() < 2 {
+        assert_eq!(new.refused(3, &proved).reason, "LEVEL_TOO_LOW");
+    }
     run(old, "usage verify");
     site.raise_level();
     new.page(&proved);
     run(new, "vendor protect /bin/sh --dir acme --product cad -o program");
     let protected = ["run", "cad", "--protected", "--", "program", "-c", "true"];
-    assert_eq!(new.refused(3, &protected).reason, "NO_CONTENT_KEY");
+    if released::level() < 2 {
+        assert_eq!(new.refused(3, &protected).reason, "NO_CONTENT_KEY");
+    } else {
+        new.page(&protected);
+        old.page(&protected);
+    }
     assert_eq!(new.refused(3, &["license", "install", "own.license"]).reason, "FIRM_BOUND");
     old.refused(3, &["license", "install", "own.license"]).says(&["trine trust rotate"]);
     assert_eq!(run(new, "license install 2.license")["serving"], true);
@@ -125,8 +133,12 @@ fn data_directories_licenses_and_vendor_directories_carry_over() {
     old.give_back(&site.held);
     run(new, &format!("license remove {} --yes", word(&installed, "license")));
     run(old, "license install 3.license");
-    // Level-2 history has users and counts, which only the new build can read.
-    old.refused(9, &["usage", "verify"]).says(&["feature level 2"]);
+    if released::level_can_rise() {
+        // The history now has details that the release cannot read.
+        old.refused(9, &["usage", "verify"]).says(&["feature level"]);
+    } else {
+        run(old, "usage verify");
+    }
     run(new, "usage verify");
     let key = word(&run(old, "cluster backup-key -o key"), "recipient");
     run(old, &format!("cluster backup new.backup --recipient {key}"));
@@ -138,6 +150,13 @@ fn a_backup_of_the_released_build_is_restored() {
     let site = Site::start();
     let Site { cluster, old, new, .. } = &site;
     let key = word(&run(old, "cluster backup-key -o key"), "recipient");
+    let borrows = released::level() >= 2;
+    if borrows {
+        site.issue(old, "--dir acme --borrow 1d -o 2.license");
+        run(old, "license install 2.license");
+        // The other commands must not find the borrowed seats.
+        run(&old.with("TRINE_BORROW_DIR", "laptop"), "borrow cad --for 1d --count 2");
+    }
     run(old, &format!("cluster backup old.backup --recipient {key}"));
 
     site.restart(|data| {
@@ -150,6 +169,12 @@ fn a_backup_of_the_released_build_is_restored() {
     let nodes = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
     run(new, &format!("--host {nodes} cluster restore old.backup --identity key --quiet 1s --yes"));
     site.until_renewed();
+    if borrows {
+        let laptop = new.with("TRINE_BORROW_DIR", "laptop");
+        assert_eq!(run(&laptop, "borrow")["borrowed"][0]["count"], 2);
+        run(&laptop, "return cad");
+        assert_eq!(cluster.held("cad").len(), 1);
+    }
 
     // Until the level rises, the released build reads this build's backups too.
     run(new, &format!("cluster backup new.backup --recipient {key}"));
