@@ -120,8 +120,9 @@ pub(crate) fn leaves_id_open(reason: Reason) -> bool {
 /// Whether a failed acquire has no lease and no queue position, and cannot get one later.
 #[doc(hidden)]
 pub fn took_nothing(failure: &Failure) -> bool {
-    // Both say that a lease with this id may exist.
-    let has_lease = matches!(failure.reason, Reason::ProofRefused | Reason::IdReused);
+    // After a restore, even the retry of a live lease is refused as an outage.
+    let has_lease = failure.reason.is_outage()
+        || matches!(failure.reason, Reason::ProofRefused | Reason::IdReused);
     failure.outcome == Outcome::Refused && !leaves_id_open(failure.reason) && !has_lease
 }
 
@@ -244,6 +245,16 @@ mod tests {
         }
         let not_done = said(Outcome::NotDone, Reason::NoQuorum, true);
         assert!(matches!(not_done, CallError::Unknown(_)));
+    }
+
+    #[test]
+    fn only_a_remembered_refusal_proves_that_nothing_was_taken() {
+        let refused = |reason| took_nothing(&Failure::new(Outcome::Refused, reason, ""));
+        assert!(refused(Reason::NoSeatFree) && refused(Reason::TooLate));
+        for open in [Reason::Restored, Reason::LedgerFull, Reason::ProofRefused, Reason::IdReused] {
+            assert!(!refused(open), "{open}");
+        }
+        assert!(!took_nothing(&Failure::new(Outcome::NotDone, Reason::WrongRole, "")));
     }
 
     proptest! {

@@ -72,7 +72,6 @@ impl Leases {
             if renewed.is_err_and(|failure| has_expired(&failure))
                 && let Err(failure) = Box::pin(self.replace(id)).await
                 && took_nothing(&failure)
-                && !failure.reason.is_outage()
             {
                 if lifetime == Lifetime::Reboot {
                     // A ctrlX application cannot be told to stop.

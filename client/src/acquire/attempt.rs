@@ -20,6 +20,8 @@ use crate::time::millis;
 pub(super) const WAIT_MS_MAX: u64 = 86_400_000 - NOT_AFTER_AHEAD_MS;
 /// The interval between sends that are not held open.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Keeps a server's reply from turning polls into a busy loop.
+const HOLD_OPEN_MIN: Duration = Duration::from_millis(100);
 /// How often the estimate of cluster time may prove wrong.
 const WRONG_TIMES_MAX: u32 = 3;
 /// The first pause while a cluster is being restored. It doubles up to the maximum, because
@@ -46,6 +48,7 @@ pub struct Attempts {
     has_chosen_time: bool,
     resends_in_outage: bool,
     wrong_times: u32,
+    was_withdrawn: bool,
     restore_pauses: u32,
     current: Current,
 }
@@ -83,6 +86,7 @@ impl Attempts {
             has_chosen_time: false,
             resends_in_outage: false,
             wrong_times: 0,
+            was_withdrawn: false,
             restore_pauses: 0,
             current: Current::new(now, ttl),
         }
@@ -145,7 +149,7 @@ impl Attempts {
         current.place = Some(Place { position: queued.position, length: queued.length });
         // Poll well before the position is lost.
         let kept = Duration::from_millis(queued.ask_before_ms.saturating_sub(stamp_ms));
-        current.hold_open_max = current.hold_open_max.min(kept / 3);
+        current.hold_open_max = current.hold_open_max.min(HOLD_OPEN_MIN.max(kept / 3));
         if now >= self.end {
             let message = "no seat came free in time, by this machine's clock";
             return Err(Failure::new(Outcome::Unknown, Reason::WaitedInVain, message).into());
@@ -195,7 +199,7 @@ impl Attempts {
         now: Moment,
         jitter: impl FnOnce() -> u64,
     ) -> Option<Duration> {
-        if self.has_chosen_time || (self.has_chosen_id && in_doubt) || now >= self.deadline {
+        if self.has_chosen_time || (self.has_chosen_id && in_doubt) {
             return None;
         }
         let pause = match reason {
@@ -203,9 +207,12 @@ impl Attempts {
                 self.wrong_times += 1;
                 (self.wrong_times < WRONG_TIMES_MAX).then_some(Duration::ZERO)?
             }
-            _ if self.has_chosen_id => return None,
+            _ if self.has_chosen_id || now >= self.deadline => return None,
             // The request lost its queue position in an outage.
-            Reason::Withdrawn => Duration::ZERO,
+            Reason::Withdrawn if !std::mem::replace(&mut self.was_withdrawn, true) => {
+                Duration::ZERO
+            }
+            Reason::Withdrawn => POLL_INTERVAL.min(self.end.since(now)),
             // The request was queued, and the restored cluster has yet to prove its shares.
             Reason::SharesMissing if self.deadline > self.first_deadline => {
                 self.restore_pauses += 1;
@@ -321,7 +328,11 @@ mod tests {
         let wrong =
             [(); 3].map(|()| attempts.new_id(Reason::TooLate, false, at(1), || 0).is_some());
         assert_eq!(wrong, [true, true, false]);
-        assert_eq!(client().new_id(Reason::Withdrawn, false, at(10), || 0), None);
+        let mut withdrawn = |now| attempts.new_id(Reason::Withdrawn, false, now, || 0);
+        assert_eq!(
+            [at(1), at(2), at(10)].map(&mut withdrawn),
+            [Some(Duration::ZERO), Some(SECOND), None]
+        );
 
         let mut attempts = client();
         enqueue(&mut attempts, at(1)).unwrap();
