@@ -21,7 +21,7 @@ use crate::ledger::Ledger;
 use crate::usage::Fact;
 
 /// The highest level this build knows.
-pub const HIGHEST: Level = Level::TWO;
+pub const HIGHEST: Level = Level::THREE;
 
 /// What each level brings, in the words an operator reads before raising it.
 pub const CHANGES: &[(Level, &str)] = &[
@@ -29,6 +29,10 @@ pub const CHANGES: &[(Level, &str)] = &[
     (
         Level::TWO,
         "grant proofs, protected content, firms bound to their vendor root, license removal, seat counts, license models, device quotas, and site policy",
+    ),
+    (
+        Level::THREE,
+        "one user under all of a site's spellings, reservations that add up, and corrected queue and linger rules",
     ),
 ];
 

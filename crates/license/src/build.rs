@@ -21,6 +21,9 @@ impl Level {
     /// Level 2.
     pub const TWO: Self = Self(NonZeroU16::MIN.saturating_add(1));
 
+    /// Level 3.
+    pub const THREE: Self = Self(NonZeroU16::MIN.saturating_add(2));
+
     /// Above every real level: selects all the rules this build knows.
     pub(crate) const ANY: Self = Self(NonZeroU16::MAX);
 
