@@ -88,5 +88,9 @@ fn invalid(path: &Path, problems: &[Problem]) -> Failure {
 /// Such as `3 rules, 1 group`.
 fn size(policy: &policy::Policy) -> String {
     let count = |n: usize, noun| format!("{n} {noun}{}", if n == 1 { "" } else { "s" });
-    format!("{}, {}", count(policy.rules.len(), "rule"), count(policy.groups.len(), "group"))
+    format!(
+        "{}, {}",
+        count(policy.rules.len(), "rule"),
+        count(policy.named_groups().len(), "group")
+    )
 }

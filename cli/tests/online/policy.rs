@@ -20,6 +20,7 @@ reserve = [{ name = "kept", products = "cad", groups = "design", seats = 2 }]
 max = [{ name = "one each", products = "cad", per = "user", seats = 1 }]
 priority = [{ users = "urgent", level = 5 }]
 require = [{ name = "proved", products = "solver", authenticated = "user" }]
+user_domains = ["corp.test"]
 "#;
 
 fn apply(user: &Caller, text: &str) -> Value {
@@ -36,11 +37,11 @@ fn assert_enforced(user: &Caller) {
     eventually("grants resume", || user.run(&["acquire", "demo"]).status.success().then_some(()));
     for (request, reason, rule) in [
         (acquire("cad", "eve", "pc"), "POLICY_DENIED", "\"staff\" (policy line 3)"),
-        (acquire("cad", "Bob", "pc"), "POLICY_DENIED", "\"left\" (policy line 5)"),
+        (acquire("cad", r"CORP\Bob", "pc"), "POLICY_DENIED", "\"left\" (policy line 5)"),
         (acquire("remote", "eve", "pc"), "POLICY_DENIED", "\"local\""),
         (acquire("solver", "alice", "pc"), "POLICY_DENIED", "\"proved\""),
         (acquire("cad", "eve", "lab-1"), "SEATS_RESERVED", "\"kept\""),
-        (acquire("cad", "ALICE", "pc"), "POLICY_MAXIMUM", "\"one each\""),
+        (acquire("cad", "ALICE@corp.test", "pc"), "POLICY_MAXIMUM", "\"one each\""),
     ] {
         let refusal = user.refused(3, &request);
         assert_eq!(refusal.reason, reason, "{request:?}");

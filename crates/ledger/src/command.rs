@@ -23,7 +23,7 @@ use license::product::{
 use license::share::{ShareProof, TermSignature};
 use license::terms::Feature;
 use license::trust::VendorRoot;
-pub use options::{AcquireOption, AcquireWith, Item, Requester, Unlock};
+pub use options::{AcquireOption, AcquireWith, ExtendBorrow, Item, Requester, Unlock};
 pub use replace::{
     AbandonReplacement, BeginReplacement, FinishReplacement, OrderRepair, RepairRefusal,
     RepairShare, ReplacementRefusal,
@@ -167,6 +167,8 @@ pub enum Command {
     RecordAction(Action),
     /// Changes a device quota.
     Device(Box<DeviceCommand>),
+    /// Moves the deadline of a borrowed lease.
+    ExtendBorrow(ExtendBorrow),
 }
 
 /// Who forms the cluster, and whom it trusts.

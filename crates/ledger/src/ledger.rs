@@ -172,6 +172,7 @@ impl Ledger {
             Command::Acquire(body) => self.acquire(body, &[], log_id, entry),
             Command::AcquireWith(body) => self.acquire_with(body, log_id, entry),
             Command::Renew(body) => self.renew(body, entry),
+            Command::ExtendBorrow(body) => self.extend_borrow(body, entry),
             Command::Release(body) => self.release(body, None, entry),
             Command::Cancel(body) => self.cancel(body, None, entry),
             Command::Unlock(body) => self.unlock(body, entry),
@@ -190,7 +191,7 @@ impl Ledger {
             Command::RepairShare(body) => return done(self.repair_share(body, entry)),
             Command::ResetClock(body) => return done(self.reset_clock(body, entry)),
             Command::RevokeCertificate(body) => return done(self.revoke_certificate(body)),
-            Command::RaiseLevel(body) => return done(self.raise_level(body)),
+            Command::RaiseLevel(body) => return done(self.raise_level(body, entry)),
             Command::SetRetention(body) => {
                 self.set_retention(body, entry);
                 return Outcome::Done;
@@ -295,7 +296,10 @@ impl Ledger {
         if self.state.level_needed() > self.level() {
             return Err("S22: the state holds data above its feature level");
         }
-        if self.state.tagged.checkouts.iter().any(|(id, _)| self.state.demand(*id).is_none()) {
+        let tagged = &self.state.tagged;
+        let with_options = tagged.checkouts.iter().map(|(id, _)| id);
+        let mut with_rows = with_options.chain(tagged.accounting.iter().map(|(id, _)| id));
+        if with_rows.any(|id| self.state.demand(*id).is_none()) {
             return Err("S26: options outlive their request");
         }
         Ok(())

@@ -17,7 +17,7 @@ pub use license::build::Level;
 use license::product::NodeId;
 
 use crate::command::{Batch, Command, RaiseLevel, Refusal};
-use crate::ledger::Ledger;
+use crate::ledger::{Entry, Ledger};
 use crate::usage::Fact;
 
 /// The highest level this build knows.
@@ -73,6 +73,7 @@ impl Command {
             | Self::RaiseLevel(_) => Level::LOWEST,
             Self::PolicyPart(_) | Self::ApplyPolicy(_) => Level::TWO,
             Self::AcquireWith(body) => body.level(),
+            Self::ExtendBorrow(_) => Level::THREE,
             Self::Unlock(_)
             | Self::RotateRoot(_)
             | Self::RemoveLicense(_)
@@ -193,7 +194,11 @@ impl Ledger {
     /// Raises the level once the last sign of life of every member says that
     /// its build can. Judged by the log alone: a build that cannot follow
     /// applies this too, and stops then.
-    pub(crate) fn raise_level(&mut self, raise: &RaiseLevel) -> Result<(), Refusal> {
+    pub(crate) fn raise_level(
+        &mut self,
+        raise: &RaiseLevel,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
         let (level, asked) = (self.level(), raise.level);
         match asked.cmp(&level) {
             Ordering::Less => return Err(Refusal::LevelNeverFalls { level, asked }),
@@ -210,6 +215,9 @@ impl Ledger {
         self.state.scalars.level = asked;
         if level < Level::TWO {
             self.bind_installed();
+        }
+        if level < Level::THREE && asked >= Level::THREE {
+            self.reevaluate_policy(entry);
         }
         Ok(())
     }

@@ -6,6 +6,7 @@
 mod compiled;
 mod matcher;
 mod refusal;
+mod spelling;
 mod store;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::compiled::{Compiled, Decision, Maximum, Reservation, RuleId};
 pub use self::matcher::Subnet;
+pub(crate) use self::matcher::fold;
 pub use self::refusal::{Citation, PolicyRefusal};
 pub use self::store::{ApplyPolicy, PolicyPart, StoredPolicy};
 
@@ -31,6 +33,9 @@ pub const MEMBERS_MAX: usize = 250_000;
 pub const PATTERNS_MAX: usize = 1_000;
 /// Pairs of a product and a group, summed over all rules.
 pub const PAIRS_MAX: usize = 100_000;
+/// Entries of `user_domains`.
+#[doc(hidden)]
+pub const DOMAINS_MAX: usize = 256;
 /// Bytes of any name.
 pub const NAME_BYTES_MAX: usize = 128;
 
@@ -39,7 +44,7 @@ pub const NAME_BYTES_MAX: usize = 128;
 pub struct Policy {
     /// The file, with its comments.
     pub source: String,
-    /// The groups.
+    /// The groups. At level 3 the first may be unnamed; its users are the site's domains.
     pub groups: Vec<Group>,
     /// The rules, in file order.
     pub rules: Vec<Rule>,
@@ -178,6 +183,19 @@ impl Policy {
         self.directory.get(group.ldap.as_ref()?)
     }
 
+    /// The domains whose users are the site's own (level 3).
+    #[doc(hidden)]
+    pub fn user_domains(&self) -> &[String] {
+        let unnamed = self.groups.first().filter(|group| group.name.is_empty());
+        unnamed.map_or(&[], |group| &group.members.users)
+    }
+
+    /// The groups that the file defines.
+    #[doc(hidden)]
+    pub fn named_groups(&self) -> &[Group] {
+        &self.groups[usize::from(!self.user_domains().is_empty())..]
+    }
+
     /// Checks the limits, names and references.
     ///
     /// # Errors
@@ -194,6 +212,7 @@ impl Policy {
             (self.source.len(), SOURCE_BYTES_MAX, "bytes"),
             (self.rules.len(), RULES_MAX, "rules"),
             (self.groups.len(), RULES_MAX, "groups"),
+            (self.user_domains().len(), DOMAINS_MAX, "user domains"),
             (members, MEMBERS_MAX, "members"),
             (names().filter(|name| matcher::is_pattern(name)).count(), PATTERNS_MAX, "patterns"),
             (self.rules.iter().map(pairs).sum(), PAIRS_MAX, "pairs of a product and a group"),
@@ -203,7 +222,7 @@ impl Policy {
             }
         }
         let titles = self.rules.iter().map(|rule| &rule.name).filter(|name| !name.is_empty());
-        let titles = titles.chain(self.groups.iter().map(|group| &group.name));
+        let titles = titles.chain(self.named_groups().iter().map(|group| &group.name));
         if !names().chain(synced.flatten()).chain(titles).all(|name| is_valid_name(name)) {
             return Err(format!(
                 "a name is invalid; use 1 to {NAME_BYTES_MAX} bytes without control characters"

@@ -1,16 +1,19 @@
 //! Seat accounting: leases, the pool of each product, its queue, and the request
 //! records that make a retried acquire idempotent.
 
+pub(crate) mod accounting;
 mod admission;
 pub(crate) mod charge;
 pub(crate) mod checkout;
 mod claims;
 pub mod counters;
 pub mod evidence;
+mod extend;
 mod headroom;
 pub(crate) mod lease;
 mod linger;
 mod options;
+mod overlap;
 pub(crate) mod placement;
 pub(crate) mod pool;
 pub(crate) mod queue;

@@ -12,8 +12,8 @@ use history_of_chance::{
     IDS, Op, PAPERS, PRODUCTS, Step, TERMS, archive, model_of, op, op_of_level_2, paper, step,
 };
 use ledger::command::{
-    Acquire, AcquireOption, AcquireWith, Batch, Cancel, Command, Consume, LeaseId, LogId, Outcome,
-    Refusal, Release, Renew, Reply, Revoke, Standing, Token, Unlock, WithdrawShare,
+    Acquire, AcquireOption, AcquireWith, Batch, Cancel, Command, Consume, ExtendBorrow, LeaseId,
+    LogId, Outcome, Refusal, Release, Renew, Reply, Revoke, Standing, Token, Unlock, WithdrawShare,
 };
 use ledger::level::Level;
 use ledger::name::{HolderName, Subject};
@@ -181,7 +181,7 @@ impl Pair {
             return commands.push((beat.clone(), said));
         }
         let op = &self.about_somebody(op);
-        let command = self.command(op);
+        let command = self.extending(self.command(op));
         let said = self.ask_model(op, &command);
         self.model.hand_on();
         commands.push((self.with_key(command), said));
@@ -202,6 +202,16 @@ impl Pair {
         let source = format!("# {}", self.policy_revision);
         Policy { source, rules: rules.collect(), ..Policy::default() }
             .commands(self.policy_revision - 1, &subject("ops"))
+    }
+
+    /// At level 3, two of three renewals ask for an extension.
+    fn extending(&self, command: Command) -> Command {
+        match (command, self.log.len() as u64 % 3) {
+            (Command::Renew(renew), step @ 1..) if self.level >= Level::THREE => {
+                Command::ExtendBorrow(ExtendBorrow { renew, period_ms: step * step * 9_000 })
+            }
+            (command, _) => command,
+        }
     }
 
     /// A borrowed lease is released or cancelled with its key.
@@ -348,6 +358,9 @@ impl Pair {
                 self.model.acquire_with(&ask, self.extras(op))
             }
             (_, Command::Renew(r)) => self.model.renew(r.lease.0, who(&r.subject), r.token.0),
+            (_, Command::ExtendBorrow(ExtendBorrow { renew: r, period_ms })) => {
+                self.model.extend_borrow(r.lease.0, who(&r.subject), r.token.0, *period_ms)
+            }
             (_, Command::Release(r)) => self.model.release(r.lease.0, who(&r.subject), r.token.0),
             (_, Command::Cancel(c)) => self.model.cancel(c.lease.0, who(&c.subject)),
             (_, Command::Revoke(r)) => self.model.revoke(r.seat.0),
@@ -480,5 +493,10 @@ proptest! {
     #[test]
     fn level_2_matches_the_model(steps in prop::collection::vec(step(op_of_level_2()), 1..40)) {
         compare(Level::TWO, &steps);
+    }
+
+    #[test]
+    fn level_3_matches_the_model(steps in prop::collection::vec(step(op_of_level_2()), 1..40)) {
+        compare(Level::THREE, &steps);
     }
 }

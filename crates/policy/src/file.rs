@@ -76,8 +76,13 @@ fn syntax_hint(line: &str) -> &'static str {
 }
 
 fn read(reader: &mut Reader, document: &DeTable<'_>) -> (Vec<Group>, Vec<Rule>) {
-    reader.check_keys(document, &[&["groups"][..], &KINDS.map(|kind| kind.0)].concat());
-    let groups = document.get("groups").map(|value| groups(reader, value)).unwrap_or_default();
+    reader.check_keys(
+        document,
+        &[&["groups", "user_domains"][..], &KINDS.map(|kind| kind.0)].concat(),
+    );
+    let named = document.get("groups").map(|value| groups(reader, value)).unwrap_or_default();
+    let domains = document.get("user_domains").and_then(|value| user_domains(reader, value));
+    let groups: Vec<Group> = domains.into_iter().chain(named).collect();
     let names: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
     let mut rules = Vec::new();
     for kind in &KINDS {
@@ -86,6 +91,18 @@ fn read(reader: &mut Reader, document: &DeTable<'_>) -> (Vec<Group>, Vec<Rule>) 
     }
     rules.sort_by_key(|rule| rule.line);
     (groups, rules)
+}
+
+/// The site's domains, which the ledger stores as the users of an unnamed group.
+fn user_domains(reader: &mut Reader, value: &Value<'_>) -> Option<Group> {
+    let domain = |text: &str| match text.contains(['@', '\\', '*', '?', ',']) {
+        true => Err(format!("{} is not a domain; write [\"corp.test\", \"CORP\"]", quoted(text))),
+        false => name(text),
+    };
+    let users: Vec<_> = items(value).iter().filter_map(|it| reader.text(it, domain)).collect();
+    let members = Members { users, ..Members::default() };
+    let group = Group { line: reader.line(value), members, ..Group::default() };
+    (!group.members.users.is_empty()).then_some(group)
 }
 
 /// The groups, sorted by name.

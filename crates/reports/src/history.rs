@@ -91,6 +91,7 @@ impl Lease {
     pub fn new(seat: Held, since: ClusterTime, detail: Option<&Detail>) -> Self {
         let mut detail = match detail {
             Some(Detail::Seat(detail) | Detail::Carried { detail, .. }) => detail.clone(),
+            Some(Detail::Reduced { detail, .. }) => detail.clone(),
             _ => SeatDetail::default(),
         };
         detail.count = detail.count.max(1);

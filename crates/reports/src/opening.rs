@@ -83,6 +83,11 @@ impl Opening {
             (Some(Fact::Ended { seat, since, .. }), _) => {
                 self.add(Lease::new(seat.clone(), *since, detail));
             }
+            (_, Some(Detail::Reduced { seat, since, from, .. })) => {
+                let mut lease = Lease::new(seat.clone(), *since, detail);
+                lease.detail.count = *from;
+                self.add(lease);
+            }
             (_, Some(Detail::Opening { leases, restated })) => {
                 self.left = restated.then_some(*leases);
                 if self.segments == 1 {

@@ -129,10 +129,19 @@ async fn remove(
     yes: bool,
 ) -> Result<(), Failure> {
     let operator = connection.operator();
-    let users =
-        operator.list_named_users(license).await.map_err(|error| connection.unread(&error))?;
-    let is_named = users.iter().any(|named| named.user == user);
-    if is_named {
+    // The cluster decides which spellings are one user. These are all that could be.
+    let candidates = async || {
+        let users =
+            operator.list_named_users(license).await.map_err(|error| connection.unread(&error))?;
+        let spelled = user.to_lowercase();
+        let may_be = |name: &str| {
+            let name = name.to_lowercase();
+            name == spelled || spelled.split(['@', '\\']).any(|part| part == name)
+        };
+        Ok::<_, Failure>(users.iter().filter(|named| may_be(&named.user)).count())
+    };
+    let before = candidates().await?;
+    if before > 0 {
         if !yes {
             let question = format!(
                 "{user:?} loses any seats of {license}, and removals are limited.\nRemove the user?"
@@ -144,6 +153,7 @@ async fn remove(
             .await
             .map_err(|error| connection.failed(&error))?;
     }
+    let is_named = candidates().await? < before;
     call.console.result(&json!({ "license": license, "user": user, "removed": is_named }), |page| {
         let result = if is_named { "is no longer" } else { "was not" };
         page.line(format_args!("{user:?} {result} a named user of {license}"));

@@ -75,7 +75,7 @@ impl Check {
         warn(call, &self.file, &warnings);
         let result = json!({
             "rules": policy.rules.len(),
-            "groups": policy.groups.len(),
+            "groups": policy.named_groups().len(),
             "products_checked": products_checked,
             "warnings": warnings,
         });

@@ -54,7 +54,7 @@ fn named_users_and_their_devices_are_limited() {
     assert_eq!(users[1], json!({ "user": "bob", "machines": ["a", "b", "c"] }));
 
     site.caller().refused(2, &words("license users remove named bob")).says(&["--yes"]);
-    assert_eq!(site.json("license users remove named bob --yes")["removed"], true);
+    assert_eq!(site.json("license users remove named Bob --yes")["removed"], true);
     assert_eq!(site.json("license users remove named bob --yes")["removed"], false);
     site.json("acquire named --user carol");
 }
@@ -91,7 +91,7 @@ fn a_released_seat_lingers_for_its_user() {
     site.caller().give_back(&site.json("acquire lingers --user alice"));
     assert_eq!(site.cluster.held("lingers")[0]["lingering"], true);
     assert_eq!(site.refusal("acquire lingers --user bob"), "NO_SEAT_FREE");
-    site.json("acquire lingers --user alice");
+    site.json("acquire lingers --user Alice");
 }
 
 #[test]

@@ -155,6 +155,13 @@ impl Entry {
                 row.reason = Some(format!("for {}", show_millis(until.millis_since(page.time))));
                 ("lingering", Some(seat.license))
             }
+            Detail::Reduced { seat, from, detail, .. } => {
+                names(detail.requester.user.as_ref(), detail.requester.machine.as_ref());
+                (row.subject, row.holder) = (text(&seat.subject), text(&seat.holder));
+                (row.seat, details.count) = (Some(seat.token.0), Some(detail.count));
+                row.reason = Some(format!("from {from} seats"));
+                ("reduced", Some(seat.license))
+            }
             Detail::UnitsConsumed { license, subject, requester, units, used, .. } => {
                 names(requester.user.as_ref(), requester.machine.as_ref());
                 (row.subject, details.units) = (text(subject), Some(*units));

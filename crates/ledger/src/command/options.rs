@@ -1,11 +1,11 @@
-//! Acquires with options, and the command that ends a locked lease (level 2).
+//! Acquires with options, and the commands that end a locked lease and extend a borrowed one.
 
 use std::net::IpAddr;
 
 use license::product::{ProductName, Version, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Acquire, LeaseId, Token};
+use crate::command::{Acquire, LeaseId, Renew, Token};
 use crate::level::Level;
 use crate::limits::{COUNT_MAX, PRODUCTS_MAX};
 use crate::name::{Name, Subject};
@@ -131,4 +131,13 @@ pub struct Unlock {
     pub token: Option<Token>,
     /// The preimage of [`AcquireOption::ReleaseLock`].
     pub key: [u8; 32],
+}
+
+/// A renewal that also extends the lease if it is borrowed (level 3).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExtendBorrow {
+    /// The lease and its holder.
+    pub renew: Renew,
+    /// The lease lasts at least this long from now, or until its license ends.
+    pub period_ms: u64,
 }

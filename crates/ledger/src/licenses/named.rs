@@ -63,8 +63,8 @@ impl Ledger {
     }
 
     pub(crate) fn is_named(&self, license: LicenseId, requester: &Requester) -> bool {
-        self.assigned(license) > 0
-            && requester.user.as_ref().is_some_and(|user| self.assignment(license, user).is_some())
+        let is_assigned = |user| self.assignment(license, &self.normalized_user(user)).is_some();
+        self.assigned(license) > 0 && requester.user.as_ref().is_some_and(is_assigned)
     }
 
     /// A user's own license serves again in a moment; using another would take a second name.
@@ -81,6 +81,7 @@ impl Ledger {
     pub(crate) fn check_named(&self, terms: &Terms, requester: &Requester) -> Result<(), Refusal> {
         let license = terms.license;
         let Some(NamedUsers { users, devices }) = self.named_limits(license) else { return Ok(()) };
+        let requester = self.normalized(requester);
         let (Some(user), Some(machine)) = (&requester.user, &requester.machine) else {
             return Err(
                 RuleRefusal::IdentityRequired { product: terms.name.clone(), license }.into()
@@ -112,6 +113,7 @@ impl Ledger {
         entry: &mut Entry,
     ) {
         if self.named_limits(license).is_some()
+            && let requester = self.normalized(requester)
             && let (Some(user), Some(machine)) = (&requester.user, &requester.machine)
             && self.assignment(license, user).is_none_or(|known| !known.machines.contains(machine))
         {
@@ -159,7 +161,8 @@ impl Ledger {
         body: &NamedUser,
         entry: &mut Entry,
     ) -> Result<(), Refusal> {
-        let NamedUser { license, user, by } = body.clone();
+        let NamedUser { license, by, .. } = body.clone();
+        let user = self.normalized_user(&body.user);
         let users = self.users_sold(license)?;
         if self.assignment(license, &user).is_none() {
             self.check_name_free(license, &user, users)?;
@@ -174,7 +177,8 @@ impl Ledger {
         body: &NamedUser,
         entry: &mut Entry,
     ) -> Result<(), Refusal> {
-        let NamedUser { license, user, by } = body.clone();
+        let NamedUser { license, by, .. } = body.clone();
+        let user = self.normalized_user(&body.user);
         let limit = self.users_sold(license)?.max(NAMED_REMOVALS_MIN);
         let Some(assignment) = self.assignment(license, &user) else { return Ok(()) };
         // Removing a name that was never used only corrects a mistake.
@@ -184,7 +188,7 @@ impl Ledger {
         let pool = self.terms(license).and_then(|terms| self.index.pools.get(&terms.name));
         let leases = pool.into_iter().flat_map(|pool| pool.leases.values());
         let held = leases.filter_map(|id| self.state.lease(*id)).filter(|(lease, _)| {
-            lease.wanted.checkout().requester.user.as_ref() == Some(&user)
+            self.normalized(&lease.wanted.checkout().requester).user.as_ref() == Some(&user)
                 && lease.parts().any(|(id, _)| id == license)
         });
         for seat in held.map(|(lease, _)| lease.grant.token).collect::<Vec<_>>() {
@@ -208,6 +212,30 @@ impl Ledger {
         removals.count += 1;
         self.state.update_used(license, |used| used.removals = removals);
         Ok(())
+    }
+
+    /// Joins the assignments that are now spellings of one user or machine. This counts as no
+    /// removal, and revokes nothing.
+    pub(crate) fn merge_named_users(&mut self, entry: &mut Entry) {
+        let misspelled = self.state.tagged.named.iter().filter(|((_, user), assigned)| {
+            self.normalized_user(user) != *user
+                || assigned.machines.iter().any(|it| self.normalized_machine(it) != *it)
+        });
+        for (license, old) in misspelled.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            let (user, named) = (self.normalized_user(&old), &mut self.state.tagged.named);
+            let Some(mut first) = named.remove(&(license, old.clone())) else { continue };
+            if let Some(mut second) = self.assignment(license, &user).cloned() {
+                if second.since < first.since {
+                    std::mem::swap(&mut first, &mut second);
+                }
+                first.machines.extend(second.machines);
+                self.unassign(license, old, None, entry);
+            }
+            let mut seen = BTreeSet::new();
+            let machines = first.machines.iter().map(|machine| self.normalized_machine(machine));
+            let machines = machines.filter(|machine| seen.insert(machine.clone())).collect();
+            self.state.tagged.named.insert((license, user), Assignment { machines, ..first });
+        }
     }
 
     /// After an update for fewer users, removes those assigned last. Their leases go on.

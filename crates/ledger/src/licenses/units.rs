@@ -54,7 +54,7 @@ impl Ledger {
                 let denial = Denial { subject, product, holder: None, reason: refusal.reason() };
                 self.tally_denial(
                     denial,
-                    Some(RequestDetail::new(&body.requester, 0, refusal)),
+                    Some(RequestDetail::new(&self.normalized(&body.requester), 0, refusal)),
                     entry,
                 );
             }
@@ -84,7 +84,8 @@ impl Ledger {
             missing -= units;
             self.note_use(license, &body.requester, entry);
             self.state.update_used(license, |used| used.units += units);
-            let Consume { product, subject, requester, .. } = body.clone();
+            let Consume { product, subject, .. } = body.clone();
+            let requester = self.normalized(&body.requester).into_owned();
             let used = self.state.used(license).units;
             entry.note_detail(Detail::UnitsConsumed {
                 product,

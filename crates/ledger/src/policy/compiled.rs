@@ -6,8 +6,10 @@ use std::sync::Arc;
 use license::product::ProductName;
 
 use super::matcher::{ListId, Matcher, fold};
+use super::spelling::Domains;
 use super::{Citation, Effect, Per, Policy, PolicyRefusal, Rule, Who};
 use crate::command::Refusal;
+use crate::level::{HIGHEST, Level};
 
 /// The member list that contains every requester. The groups' lists are numbered from 0,
 /// and the rules' own lists follow them.
@@ -18,7 +20,7 @@ const EVERYONE: ListId = ListId::MAX;
 pub struct RuleId(pub u32);
 
 /// Seats of a product that are kept for the requesters of a rule.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reservation {
     /// The rule.
     pub rule: RuleId,
@@ -57,6 +59,8 @@ pub struct Decision {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Compiled {
     policy: Arc<Policy>,
+    /// The feature level whose rules apply.
+    pub(crate) level: Level,
     matcher: Matcher,
     by_product: BTreeMap<ProductName, Scope>,
     every_product: Scope,
@@ -92,8 +96,14 @@ impl Scope {
 impl Compiled {
     /// Indexes a policy that passed [`Policy::validate`].
     pub fn new(policy: Arc<Policy>) -> Self {
-        let mut this = Self::default();
-        for (list, group) in policy.groups.iter().enumerate() {
+        Self::at_level(policy, HIGHEST)
+    }
+
+    pub(crate) fn at_level(policy: Arc<Policy>, level: Level) -> Self {
+        let mut this = Self { level, ..Self::default() };
+        this.matcher.domains = Domains::new(policy.user_domains());
+        for (list, group) in policy.groups.iter().enumerate().filter(|(_, it)| !it.name.is_empty())
+        {
             this.matcher.add(list, &group.members);
             if let Some(users) = policy.synced_users(group) {
                 this.matcher.add_literal_users(list, users);
@@ -123,6 +133,15 @@ impl Compiled {
             let rules = lists.iter().chain(&[EVERYONE]).filter_map(|list| scope.by_list.get(list));
             decision.rules.extend(rules.flatten());
         }
+        // A site that has not named its domains still keeps `bob` out as `bob@corp.test`.
+        if self.level >= Level::THREE && self.matcher.domains.is_empty() {
+            let denies =
+                |id: &&RuleId| matches!(self.rule(**id).effect, Effect::Deny | Effect::DenyBorrow);
+            for list in self.matcher.find_unqualified(who) {
+                let rules = self.scopes(product).filter_map(|scope| scope.by_list.get(&list));
+                decision.rules.extend(rules.flatten().filter(denies));
+            }
+        }
         decision.rules.sort_unstable();
         decision.rules.dedup();
         let mut priority = None;
@@ -130,11 +149,12 @@ impl Compiled {
             match self.rule(rule).effect {
                 Effect::Reserve(seats) => decision.reservations.push(Reservation { rule, seats }),
                 Effect::Maximum(seats, per) => {
-                    let key = fold(match per {
-                        Per::Rule => "",
-                        Per::User => who.user.unwrap_or(who.subject),
-                        Per::Machine => who.machine.unwrap_or(who.subject),
-                    });
+                    let key = match (per, who.user) {
+                        (Per::Rule, _) => String::new(),
+                        (Per::User, Some(user)) => self.normalize_user(user),
+                        (Per::User, None) => fold(who.subject),
+                        (Per::Machine, _) => fold(who.machine.unwrap_or(who.subject)),
+                    };
                     decision.maximums.push(Maximum { rule, seats, key });
                 }
                 Effect::Priority(level) => priority = priority.max(Some(level)),
@@ -190,6 +210,11 @@ impl Compiled {
             return Err(PolicyRefusal::BorrowDenied(self.cite(id), product.clone()).into());
         }
         Ok(())
+    }
+
+    /// The name in lower case and without the site's domains.
+    pub(crate) fn normalize_user(&self, name: &str) -> String {
+        self.matcher.domains.normalize(name)
     }
 
     /// The refusal of a request that would exceed a maximum.

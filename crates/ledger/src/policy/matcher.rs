@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
 
+use super::spelling::{self, Domains};
 use super::{Members, Who};
 
 const WILDCARDS: [char; 2] = ['*', '?'];
@@ -57,7 +58,10 @@ fn bits(address: IpAddr) -> u128 {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Matcher {
+    pub(super) domains: Domains,
     users: Names,
+    /// Patterns such as `CORP\*`, without the domain. They match no user of another domain.
+    own_users: Names,
     hosts: Names,
     subjects: Names,
     /// By mask, then by network.
@@ -66,7 +70,11 @@ pub(super) struct Matcher {
 
 impl Matcher {
     pub(super) fn add(&mut self, list: ListId, members: &Members) {
-        members.users.iter().for_each(|name| self.users.add(list, name));
+        for name in &members.users {
+            let user = self.domains.normalize(name);
+            let is_own = is_pattern(name) && user != fold(name);
+            (if is_own { &mut self.own_users } else { &mut self.users }).add(list, &user);
+        }
         members.hosts.iter().for_each(|name| self.hosts.add(list, name));
         members.subjects.iter().for_each(|name| self.subjects.add(list, name));
         for Subnet { network, mask } in &members.subnets {
@@ -75,7 +83,16 @@ impl Matcher {
     }
 
     pub(super) fn add_literal_users(&mut self, list: ListId, users: &[String]) {
-        users.iter().for_each(|name| self.users.add_literal(list, name));
+        users.iter().for_each(|name| self.users.add_literal(list, &self.domains.normalize(name)));
+    }
+
+    /// The lists that contain the user's name without its domain, if it has one.
+    pub(super) fn find_unqualified(&self, who: &Who<'_>) -> Vec<ListId> {
+        let mut found = Vec::new();
+        if let Some((user, _)) = who.user.and_then(spelling::split) {
+            self.users.find(user, &mut found);
+        }
+        found
     }
 
     /// The lists that contain the requester, ascending.
@@ -84,6 +101,13 @@ impl Matcher {
         self.subjects.find(who.subject, &mut found);
         if let Some(user) = who.user {
             self.users.find(user, &mut found);
+            if !self.domains.is_empty() {
+                let user = self.domains.normalize(user);
+                self.users.find(&user, &mut found);
+                if spelling::split(&user).is_none() {
+                    self.own_users.find(&user, &mut found);
+                }
+            }
         }
         if let Some(machine) = who.machine {
             self.hosts.find(machine, &mut found);
@@ -149,7 +173,7 @@ pub(super) fn is_pattern(name: &str) -> bool {
 
 /// Lowers Latin, Greek and Cyrillic letters. Unicode still adds case pairs to other
 /// scripts, on which replicas built with different compilers would disagree.
-pub(super) fn fold(name: &str) -> String {
+pub(crate) fn fold(name: &str) -> String {
     if name.is_ascii() {
         return name.to_ascii_lowercase();
     }

@@ -12,6 +12,7 @@ use sha2::{Digest, Sha256};
 use super::{Compiled, ENCODED_BYTES_MAX, Policy, PolicyRefusal, RuleId};
 use crate::command::{Blob, Command, Refusal};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::name::Subject;
 use crate::state::{State, encoding};
 use crate::usage::detail::Detail;
@@ -53,6 +54,12 @@ pub struct StoredPolicy {
 }
 
 impl Policy {
+    /// The lowest feature level that can apply it.
+    #[doc(hidden)]
+    pub fn level(&self) -> Level {
+        if self.user_domains().is_empty() { Level::TWO } else { Level::THREE }
+    }
+
     /// The commands that apply this policy, in order.
     pub fn commands(&self, expected_revision: u64, by: &Subject) -> Vec<Command> {
         let bytes = encoding::encode(Vec::new(), self);
@@ -67,7 +74,8 @@ impl Policy {
 impl State {
     pub(crate) fn compile_policy(&self) -> Arc<Compiled> {
         let stored = self.tagged.policy.get(&());
-        Arc::new(stored.map(|stored| Compiled::new(stored.policy.clone())).unwrap_or_default())
+        let compile = |it: &StoredPolicy| Compiled::at_level(it.policy.clone(), self.scalars.level);
+        Arc::new(stored.map(compile).unwrap_or_default())
     }
 }
 
@@ -113,32 +121,31 @@ impl Ledger {
             return Err(PolicyRefusal::Incomplete.into());
         }
         let policy = match postcard::take_from_bytes::<Policy>(&bytes) {
-            Ok((policy, [])) if policy.validate().is_ok() => Arc::new(policy),
+            Ok((policy, [])) if policy.validate().is_ok() && policy.level() <= self.level() => {
+                Arc::new(policy)
+            }
             _ => return Err(PolicyRefusal::Invalid.into()),
         };
         let (by, date, digest) = (body.by.clone(), self.state.wall(), body.digest);
-        let stored = StoredPolicy { revision: revision + 1, by, date, policy, digest };
+        let (revision, rules) = (revision + 1, policy.rules.len() as u32);
+        entry.note_detail(Detail::PolicyApplied { revision, rules, by: by.clone() });
+        let stored = StoredPolicy { revision, by, date, policy, digest };
         self.state.tagged.policy.insert((), stored);
-        self.index.policy = self.state.compile_policy();
-        self.policy_changed(entry);
+        self.reevaluate_policy(entry);
         Ok(())
     }
 
-    /// Recounts seats and reconsiders the queues under a new policy.
-    fn policy_changed(&mut self, entry: &mut Entry) {
-        if let Some(StoredPolicy { revision, by, policy, .. }) = self.stored_policy().cloned() {
-            let rules = policy.rules.len() as u32;
-            entry.note_detail(Detail::PolicyApplied { revision, rules, by });
-        }
+    /// Recounts seats and reconsiders the queues under a new policy or feature level.
+    pub(crate) fn reevaluate_policy(&mut self, entry: &mut Entry) {
+        self.index.policy = self.state.compile_policy();
         self.rule_all();
+        self.merge_named_users(entry);
         self.hand_on_again(entry);
     }
 
     /// How many seats of a reservation are in use.
     pub fn reserved_in_use(&self, product: &ProductName, rule: RuleId) -> u64 {
         let reserved = self.policy().reservations(product).iter().find(|it| it.rule == rule);
-        self.index.pools.get(product).zip(reserved).map_or(0, |(pool, reserved)| {
-            pool.quotas.reservations.get(&rule).seats.min(reserved.seats.into())
-        })
+        self.index.pools.get(product).zip(reserved).map_or(0, |(pool, it)| pool.quotas.used_of(it))
     }
 }

@@ -5,7 +5,7 @@ use license::product::{LicenseId, ProductName, Version, WallTime};
 use license::terms::{Feature, Terms};
 
 use crate::ledger::Ledger;
-use crate::seats::pool::Pool;
+use crate::seats::pool::{Pool, Turn};
 use crate::view::Service;
 
 /// An installed license, and how much of it is used.
@@ -47,7 +47,7 @@ pub struct ProductView {
     pub total: Option<u64>,
     /// Seats taken.
     pub used: u64,
-    /// `total` less `used`.
+    /// `total` less `used`, and less the seats held back for waiters or after a restore.
     pub free: Option<u64>,
     /// Seats allowed beyond `total`.
     pub overdraft: u64,
@@ -113,15 +113,21 @@ impl Ledger {
         let left =
             |license: &Entitlement| Some(license.model.units?.saturating_sub(license.units_used));
         let room = self.room(pool);
+        let held_back = match self.quiet_until() {
+            Some(_) => u64::MAX,
+            None => self.claims(pool, Turn::LAST).total(),
+        };
         Some(ProductView {
             product: best.terms.name.clone(),
             display_name: best.terms.display_name(),
             service: best.service,
             total: room.capacity,
             used: room.taken,
-            free: room.capacity.map(|total| total.saturating_sub(room.taken)),
+            free: room
+                .capacity
+                .map(|total| total.saturating_sub(room.taken).saturating_sub(held_back)),
             overdraft: room.overdraft,
-            reserved: pool.quotas.unused,
+            reserved: pool.quotas.unused(),
             borrowed: pool.borrowed,
             waiting: pool.queue.len() as u32,
             end: highest(shown().map(|license| license.end)),

@@ -2,12 +2,13 @@
 
 use std::iter;
 
-use crate::command::{Ending, LeaseId, LogId, Outcome, Refusal, RuleRefusal, Standing, Token};
+use crate::command::{LeaseId, LogId, Outcome, Refusal, RuleRefusal, Standing, Token};
 use crate::ledger::{Entry, Ledger};
 use crate::name::Subject;
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
 use crate::seats::headroom::Headroom;
+use crate::seats::linger::Reuse;
 use crate::seats::placement::Placement;
 use crate::seats::pool::{Pool, Turn};
 use crate::seats::requests::{GrantRecord, Lease, Request, RequestState, Wanted};
@@ -22,8 +23,7 @@ pub(crate) struct Line {
 /// The seats found for one line.
 pub(crate) struct Admitted {
     placement: Placement,
-    /// The caller's lingering leases that the new one replaces.
-    replaces: Vec<LeaseId>,
+    reuse: Reuse,
 }
 
 /// Why a request is not granted now.
@@ -55,14 +55,23 @@ impl Ledger {
         let (mut admitted, mut shortage) = (Vec::with_capacity(lines.len()), None);
         for (line, Line { wanted, .. }) in lines.iter().enumerate() {
             let demand = wanted.by(subject);
-            let (replaces, is_covered) = self.lingering_for(demand);
-            let replaced =
-                || replaces.iter().filter_map(|id| Some((*id, self.state.requests.get(id)?)));
-            replaced().for_each(|(id, request)| self.index.unlink(id, request));
-            let placement = self.admit_line(demand, turn, is_covered);
-            replaced().for_each(|(id, request)| self.index.link(id, request));
+            let reuse = self.lingering_for(demand);
+            let known =
+                |&(id, kept): &(LeaseId, u32)| Some((id, self.state.requests.get(&id)?, kept));
+            let replaced = || reuse.leases.iter().filter_map(known);
+            // Only the last lease can be replaced in part.
+            let rest = replaced().find(|(_, _, kept)| *kept > 0).map(|(id, request, kept)| {
+                let mut rest = request.clone();
+                rest.reduce(kept);
+                (id, rest)
+            });
+            replaced().for_each(|(id, request, _)| self.index.unlink(id, request));
+            rest.iter().for_each(|(id, rest)| self.index.link(*id, rest));
+            let placement = self.admit_line(demand, turn, reuse.covers);
+            rest.iter().for_each(|(id, rest)| self.index.unlink(*id, rest));
+            replaced().for_each(|(id, request, _)| self.index.link(id, request));
             match placement.map_err(|blocked| Blocked { line, ..blocked }) {
-                Ok(placement) => admitted.push(Admitted { placement, replaces }),
+                Ok(placement) => admitted.push(Admitted { placement, reuse }),
                 Err(blocked) if blocked.may_wait => shortage = shortage.or(Some(blocked)),
                 Err(blocked) => return Err(blocked),
             }
@@ -142,8 +151,11 @@ impl Ledger {
     ) -> Outcome {
         let (subject, mut first) = (&request.subject, None);
         let mut log_ids = iter::once(log_id);
-        for (Line { id, wanted }, Admitted { placement, replaces }) in lines {
-            replaces.into_iter().for_each(|id| self.end(id, Ending::Released, entry));
+        for (Line { id, mut wanted }, Admitted { placement, reuse }) in lines {
+            reuse.leases.into_iter().for_each(|(id, kept)| self.reduce(id, kept, entry));
+            if reuse.inherited.is_some() {
+                wanted.accounting_mut().replaced = reuse.inherited;
+            }
             let log_id = log_ids.next().unwrap_or_else(|| entry.log_id());
             for license in placement.licenses() {
                 self.note_use(license, &wanted.checkout().requester, entry);

@@ -32,7 +32,7 @@ impl Rules {
             Counting::ExclusivePerStation => Sharing::Exclusive,
             Counting::PerInstance | Counting::Unlimited => return Sharing::Alone,
         };
-        let requester = &demand.checkout().requester;
+        let requester = demand.requester();
         let station = match self.model.station {
             None => Some(demand.subject.into()),
             Some(Station::Machine) => requester.machine.clone(),

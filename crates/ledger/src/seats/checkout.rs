@@ -129,11 +129,16 @@ impl Request {
 }
 
 impl State {
-    /// Points each request of a decoded state to its row.
+    /// Points each request of a decoded state to its rows.
     pub(crate) fn attach_checkouts(&mut self) {
         for (id, row) in self.tagged.checkouts.iter() {
             if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
                 wanted.row = Some(Arc::clone(row));
+            }
+        }
+        for (id, row) in self.tagged.accounting.iter() {
+            if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
+                wanted.accounting = Some(Arc::clone(row));
             }
         }
     }

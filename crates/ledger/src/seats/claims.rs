@@ -72,7 +72,7 @@ impl Ledger {
 
     /// `None` if a maximum blocks the waiter, or if borrowed, lingering and reserved seats
     /// leave too few for it until its wait ends.
-    fn need(
+    pub(crate) fn need(
         &self,
         demand: Demand<'_>,
         wait_until: ClusterTime,

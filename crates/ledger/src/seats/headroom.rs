@@ -5,10 +5,13 @@ use std::collections::BTreeMap;
 
 use crate::command::LeaseId;
 use crate::ledger::Ledger;
+use crate::level::Level;
 use crate::limits::CLAIMANTS_MAX;
 use crate::seats::charge::Sharing;
+use crate::seats::checkout::Demand;
 use crate::seats::pool::{Pool, Turn};
-use crate::seats::quota::Ruling;
+use crate::seats::quota::{Quotas, Ruling};
+use crate::time::ClusterTime;
 
 /// Checks requests against the large waiters of one pool.
 pub(crate) struct Headroom<'a> {
@@ -26,8 +29,9 @@ impl<'a> Headroom<'a> {
     /// Whether a request would take room that a waiter ahead of `turn` needs.
     pub(crate) fn is_held(&mut self, request: (&Ruling, &Sharing, u32), turn: Turn) -> bool {
         let Self { ledger, pool, waiters } = self;
+        let ahead = [&pool.large, &pool.capped].map(|it| it.range(..turn).take(CLAIMANTS_MAX));
         request.0.has_maximum()
-            && pool.large.range(..turn).take(CLAIMANTS_MAX).any(|(turn, id)| {
+            && ahead.into_iter().flatten().any(|(turn, id)| {
                 let Some(queued) = pool.queued(*turn) else { return false };
                 let Some(ruling) =
                     queued.ruling.as_deref().filter(|it| it.shares_maximum(request.0))
@@ -37,7 +41,11 @@ impl<'a> Headroom<'a> {
                 let sharing =
                     waiters.entry(*id).or_insert_with(|| ledger.sharing_if_reachable(pool, *id));
                 sharing.as_ref().is_some_and(|sharing| {
-                    pool.quotas.crowds_out(request, (ruling, sharing, queued.count))
+                    pool.quotas.crowds_out(
+                        ledger.policy(),
+                        request,
+                        (ruling, sharing, queued.count),
+                    )
                 })
             })
     }
@@ -47,13 +55,30 @@ impl Ledger {
     /// How a waiter's seats are counted. `None` if releases cannot bring it under its maximums
     /// and get it its seats before its wait ends.
     fn sharing_if_reachable(&self, pool: &Pool, id: LeaseId) -> Option<Sharing> {
-        let (waiting, _) = self.waiting(id)?;
+        let (waiting, request) = self.waiting(id)?;
+        let until = waiting.wait_until;
+        if self.level() < Level::THREE {
+            return Some(self.claim_of(id, &self.lasting(pool, until))?.sharing);
+        }
+        // The maximums of its other products hold room for it too, so they will let it pass.
+        let need = |demand: Demand<'_>| {
+            let pool = self.index.pools.get(&demand.wanted.product)?;
+            self.need(demand, until, Some(&self.lasting(pool, until)))
+        };
+        for other in waiting.wanted.checkout().group.iter().filter(|other| **other != id) {
+            need(self.state.demand(*other)?)?;
+        }
+        Some(need(waiting.wanted.by(&request.subject))?.sharing)
+    }
+
+    /// The counters of the borrowed and lingering leases that are still there at `until`.
+    fn lasting(&self, pool: &Pool, until: ClusterTime) -> Quotas {
         let mut lasting = pool.quotas.idle();
-        let pinned = pool.pinned.range((waiting.wait_until, LeaseId(0))..);
+        let pinned = pool.pinned.range((until, LeaseId(0))..);
         for (lease, subject) in pinned.filter_map(|((_, id), _)| self.state.lease(*id)) {
             let held = lease.wanted.by(subject);
             lasting.add(held.wanted.ruling(), &self.sharing(lease.charged, held), held.count());
         }
-        Some(self.claim_of(id, &lasting)?.sharing)
+        lasting
     }
 }

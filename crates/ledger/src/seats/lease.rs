@@ -339,15 +339,20 @@ impl Ledger {
         id: LeaseId,
         change: impl FnOnce(&mut Request) -> R,
     ) -> Option<R> {
-        let (index, rows) = (&mut self.index, &mut self.state.tagged.checkouts);
+        let (index, tagged) = (&mut self.index, &mut self.state.tagged);
         self.state.requests.update(&id, |request| {
             index.unlink(id, request);
-            let before = request.row().cloned();
+            let before = (request.row().cloned(), request.accounting().cloned());
             let result = change(request);
             match request.row() {
-                after if after == before.as_ref() => {}
-                Some(row) => rows.insert(id, row.clone()),
-                None => drop(rows.remove(&id)),
+                after if after == before.0.as_ref() => {}
+                Some(row) => tagged.checkouts.insert(id, row.clone()),
+                None => drop(tagged.checkouts.remove(&id)),
+            }
+            match request.accounting() {
+                after if after == before.1.as_ref() => {}
+                Some(row) => tagged.accounting.insert(id, row.clone()),
+                None => drop(tagged.accounting.remove(&id)),
             }
             index.link(id, request);
             result
@@ -361,6 +366,9 @@ impl Ledger {
         if let Some(row) = request.row() {
             self.state.tagged.checkouts.insert(id, row.clone());
         }
+        if let Some(row) = request.accounting() {
+            self.state.tagged.accounting.insert(id, row.clone());
+        }
         self.state.requests.insert(id, request);
     }
 
@@ -370,6 +378,9 @@ impl Ledger {
         self.index.unlink(id, &request);
         if request.row().is_some() {
             self.state.tagged.checkouts.remove(&id);
+        }
+        if request.accounting().is_some() {
+            self.state.tagged.accounting.remove(&id);
         }
         Some(request)
     }

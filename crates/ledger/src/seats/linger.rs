@@ -2,11 +2,18 @@
 //!
 //! The lease stays live in the ledger, and its holder sees it as ended.
 
+use std::iter;
+
+use serde::{Deserialize, Serialize};
+
 use crate::command::{Ending, LeaseId};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::name::Name;
+use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
-use crate::seats::requests::RequestState;
+use crate::seats::requests::{Lease, Request, RequestState};
+use crate::time::ClusterTime;
 use crate::usage::detail::Detail;
 
 /// Who may reuse a lingering seat. The subject stands in for an unknown user.
@@ -18,9 +25,41 @@ pub(crate) struct Owner {
 
 impl Owner {
     pub(crate) fn of(demand: Demand<'_>) -> Self {
-        let requester = &demand.checkout().requester;
+        let requester = demand.requester();
         let user = requester.user.clone().unwrap_or_else(|| demand.subject.into());
         Self { user, machine: requester.machine.clone() }
+    }
+}
+
+/// Seats that stay taken until a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Linger {
+    seats: u32,
+    until: ClusterTime,
+}
+
+/// The caller's lingering seats that a request takes over.
+#[derive(Default)]
+pub(crate) struct Reuse {
+    /// Each lease, and the seats of it that go on lingering.
+    pub(crate) leases: Vec<(LeaseId, u32)>,
+    /// Whether they cover the request's count.
+    pub(crate) covers: bool,
+    /// What the new lease must linger on if it ends early (level 3).
+    pub(crate) inherited: Option<Linger>,
+}
+
+impl Request {
+    /// Gives up all but `seats` of a live lease, those on further licenses first.
+    pub(crate) fn reduce(&mut self, seats: u32) {
+        let Some(wanted) = self.wanted_mut() else { return };
+        let checkout = wanted.checkout_mut();
+        let mut excess = std::mem::replace(&mut checkout.count, seats) - seats;
+        for (_, part) in checkout.spill.iter_mut().rev() {
+            let freed = excess.min(*part);
+            (*part, excess) = (*part - freed, excess - freed);
+        }
+        checkout.spill.retain(|(_, part)| *part > 0);
     }
 }
 
@@ -35,13 +74,19 @@ impl Ledger {
                 && self.seats_of(license).capacity.is_some();
             applies.then_some(linger_ms)
         };
-        let is_exempt = lease.is_borrowed() || lease.surplus || lease.lingering().is_some();
-        let Some(linger_ms) = lease.parts().filter_map(linger_of).max().filter(|_| !is_exempt)
-        else {
+        let linger_ms = lease.parts().filter_map(linger_of).max().filter(|_| !lease.is_borrowed());
+        let own = linger_ms.map(|millis| Linger {
+            seats: lease.wanted.checkout().count,
+            until: self.clock().plus_millis(millis),
+        });
+        let replaced = lease.wanted.accounting.as_ref().and_then(|row| row.replaced);
+        let linger = own.or(replaced.filter(|replaced| replaced.until > self.clock()));
+        let is_exempt = lease.surplus || lease.lingering().is_some();
+        let Some(Linger { seats, until }) = linger.filter(|_| !is_exempt) else {
             return self.end(id, ending, entry);
         };
         let ending = if lease.revoked.is_some() { Ending::Revoked } else { ending };
-        let (seat, until) = (lease.held(subject), self.clock().plus_millis(linger_ms));
+        let seat = lease.held(subject);
         if let Some(pool) = self.index.pools.get(&seat.product) {
             let owner = Owner::of(lease.wanted.by(subject));
             entry.chances.for_turns(&seat.product, pool.turns_of(&owner.user));
@@ -54,25 +99,79 @@ impl Ledger {
                 lease.wanted.checkout_mut().lingering = Some(ending);
             }
         });
+        self.end_borrow(id);
+        self.reduce(id, seats, entry);
     }
 
-    /// The caller's lingering leases that a request replaces, and whether they cover its count.
-    pub(crate) fn lingering_for(&self, demand: Demand<'_>) -> (Vec<LeaseId>, bool) {
-        let (mut leases, mut missing) = (Vec::new(), demand.count());
-        let pool = self.index.pools.get(&demand.wanted.product);
-        let Some(pool) = pool.filter(|pool| !pool.lingering.is_empty()) else {
-            return (leases, false);
+    /// A borrowed lease that begins to linger is no longer borrowed.
+    fn end_borrow(&mut self, id: LeaseId) {
+        let Some((lease, subject)) = self.state.lease(id).filter(|(it, _)| it.is_borrowed()) else {
+            return;
         };
+        let mut wanted = lease.wanted.clone();
+        wanted.checkout_mut().borrow_ms = None;
+        wanted.ruling = self.rule(wanted.by(subject), iter::empty());
+        self.change(id, |request| request.wanted_mut().map(|known| *known = wanted));
+    }
+
+    /// Leaves at most `seats` of a lingering lease taken.
+    pub(crate) fn reduce(&mut self, id: LeaseId, seats: u32, entry: &mut Entry) {
+        let from = self.state.demand(id).map_or(0, Demand::count);
+        if seats == 0 {
+            return self.end(id, Ending::Released, entry);
+        }
+        if seats >= from {
+            return;
+        }
+        let taken = |ledger: &Self| {
+            Some(ledger.index.pools.get(&ledger.state.demand(id)?.wanted.product)?.taken())
+        };
+        let before = taken(self);
+        self.change(id, |request| request.reduce(seats));
+        let freed = before.zip(taken(self)).map_or(0, |(before, after)| before - after);
+        let Some((lease, subject)) = self.state.lease(id) else { return };
+        let (seat, since) = (lease.held(subject), lease.grant.granted);
+        let detail = self.seat_detail(lease, subject, freed as u32);
+        entry.chances.for_the_next(&seat.product);
+        entry.note_detail(Detail::Reduced { seat, since, from, detail });
+    }
+
+    /// The caller's lingering seats that a request replaces. At level 2 it replaces whole leases.
+    pub(crate) fn lingering_for(&self, demand: Demand<'_>) -> Reuse {
+        let (mut reuse, mut missing) = (Reuse::default(), demand.count());
+        let pool = self.index.pools.get(&demand.wanted.product);
+        let Some(pool) = pool.filter(|pool| !pool.lingering.is_empty()) else { return reuse };
         let owner = Owner::of(demand);
-        for (_, id) in
-            pool.lingering.range((owner.clone(), LeaseId(0))..=(owner, LeaseId(u128::MAX)))
+        let own = pool.lingering.range((owner.clone(), LeaseId(0))..=(owner, LeaseId(u128::MAX)));
+        for (id, (lease, subject)) in own.filter_map(|(_, id)| Some((*id, self.state.lease(*id)?)))
         {
-            leases.push(*id);
-            missing = missing.saturating_sub(self.state.demand(*id).map_or(0, Demand::count));
+            let (held, lasts) = (lease.wanted.checkout().count, self.lingers_on(lease));
+            let kept = match self.sharing(lease.charged, lease.wanted.by(subject)) {
+                // The new lease shares its seats, so a larger one stays as it is.
+                Sharing::Shared(_) if lasts && held > demand.count() => {
+                    reuse.covers = true;
+                    continue;
+                }
+                Sharing::Alone if lasts => held.saturating_sub(missing),
+                _ => 0,
+            };
+            reuse.leases.push((id, kept));
+            if lasts {
+                let sum = reuse.inherited.get_or_insert(Linger { seats: 0, until: lease.deadline });
+                (sum.seats, sum.until) = (sum.seats + held - kept, sum.until.max(lease.deadline));
+            }
+            missing = missing.saturating_sub(held);
             if missing == 0 {
                 break;
             }
         }
-        (leases, missing == 0)
+        Reuse { covers: reuse.covers || missing == 0, ..reuse }
+    }
+
+    /// Whether a lingering lease outlasts its owner's next one. Not if its license shrank or ended.
+    fn lingers_on(&self, lease: &Lease) -> bool {
+        self.level() >= Level::THREE
+            && !lease.surplus
+            && lease.parts().all(|(license, _)| self.is_current(license))
     }
 }

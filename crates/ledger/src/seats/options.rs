@@ -1,5 +1,6 @@
 //! The options of an acquire, and the release lock among them.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
@@ -62,8 +63,12 @@ impl Ledger {
                 version,
                 ttl: body.ttl,
                 row: (checkout != PLAIN).then(|| Arc::new(checkout)),
+                accounting: None,
                 ruling: None,
             };
+            if let Cow::Owned(requester) = self.normalized(&wanted.checkout().requester) {
+                wanted.accounting_mut().requester = Some(requester);
+            }
             let products = more.iter().map(|item| &item.product).chain([&body.product]);
             wanted.ruling = self.rule(wanted.by(&body.subject), products);
             Line { id, wanted }

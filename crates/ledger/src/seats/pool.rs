@@ -36,6 +36,8 @@ pub(crate) struct Pool {
     pub(crate) queue: VecDeque<Queued>,
     /// The waiters that need several seats or products.
     pub(crate) large: BTreeMap<Turn, LeaseId>,
+    /// The waiters for one seat that need room under several maximums at once (level 3).
+    pub(crate) capped: BTreeMap<Turn, LeaseId>,
     /// The turns of each subject, user and machine that waits.
     stations: BTreeSet<(Name, Turn)>,
 }
@@ -146,6 +148,8 @@ impl Pool {
         self.stations.extend(names(demand).map(|name| (name, turn)));
         if demand.checkout().is_large() {
             self.large.insert(turn, lease);
+        } else if self.quotas.has_several_maximums(waiting.wanted.ruling()) {
+            self.capped.insert(turn, lease);
         }
         let (version, ruling) = (waiting.wanted.version, waiting.wanted.ruling.clone());
         let queued = Queued { turn, lease, version, count: demand.count(), ruling };
@@ -158,6 +162,7 @@ impl Pool {
             self.stations.remove(&(name, turn));
         }
         self.large.remove(&turn);
+        self.capped.remove(&turn);
         if self.queued(turn).is_some() {
             self.queue.remove(self.ahead_of(turn));
         }
@@ -182,7 +187,7 @@ impl Pool {
 
 /// Everything that a license may count as the request's station.
 fn names(demand: Demand<'_>) -> impl Iterator<Item = Name> {
-    let requester = &demand.checkout().requester;
+    let requester = demand.requester();
     [Some(demand.subject.into()), requester.user.clone(), requester.machine.clone()]
         .into_iter()
         .flatten()

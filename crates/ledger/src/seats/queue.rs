@@ -138,7 +138,9 @@ impl Ledger {
             let demand = waiting.wanted.by(&request.subject);
             let fact = gave_up(waiting, &request.subject, self.clock(), refusal.reason());
             entry.note_with(fact, self.request_detail(demand, &refusal).map(Detail::Request));
-            if demand.checkout().is_large() {
+            let pool = self.index.pools.get(&waiting.wanted.product);
+            let is_capped = pool.is_some_and(|pool| pool.capped.contains_key(&waiting.turn()));
+            if demand.checkout().is_large() || is_capped {
                 entry.chances.for_the_next(&waiting.wanted.product);
             }
             self.refuse_known(*id, refusal.clone());

@@ -1,19 +1,22 @@
 //! Enforcing site policy: the use of each reservation and maximum.
 //!
 //! A reservation guarantees its members a number of seats. A lease counts toward every
-//! reservation and maximum that matches it, so the counters follow from the live leases
-//! alone, in any order.
+//! maximum that matches it. At level 2 it also uses every matching reservation; from level 3
+//! each seat uses only one. The counters follow from the live leases alone, in any order.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use license::product::ProductName;
 
 use crate::command::{LeaseId, Refusal, Requester};
 use crate::ledger::Ledger;
+use crate::level::Level;
 use crate::name::{Name, Subject};
-use crate::policy::{Compiled, Maximum, Reservation, RuleId, Who};
+use crate::policy::{Compiled, Effect, Maximum, Per, Reservation, RuleId, Who};
 use crate::seats::charge::{Charges, Sharing};
 use crate::seats::checkout::Demand;
+use crate::seats::overlap;
 use crate::seats::requests::{Request, Wanted};
 
 /// What the policy says about one request. Evaluated once for each policy revision.
@@ -21,7 +24,7 @@ use crate::seats::requests::{Request, Wanted};
 pub(crate) struct Ruling {
     pub(crate) denial: Option<Box<Refusal>>,
     pub(crate) priority: i32,
-    reservations: Vec<Reservation>,
+    pub(crate) reservations: Vec<Reservation>,
     /// The key of each counter, and its limit.
     maximums: Vec<((RuleId, String), u32)>,
 }
@@ -52,26 +55,36 @@ impl Wanted {
 /// The policy counters of one product.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Quotas {
-    pub(crate) reservations: Charges<RuleId>,
+    level: Level,
+    reservations: Charges<RuleId>,
+    /// The seats of the holders that may use the same reservations (level 3).
+    members: Charges<Vec<Reservation>>,
+    /// The leases that may use several reservations (level 3).
+    overlapping: u64,
     maximums: Charges<(RuleId, String)>,
     reserved: u64,
-    /// Reserved seats that their members do not use.
-    pub(crate) unused: u64,
+    /// Reserved seats that are unused even if a seat uses every matching reservation.
+    unmatched: u64,
 }
 
 impl Quotas {
     pub(crate) fn new(policy: &Compiled, product: &ProductName) -> Self {
         let reserved = policy.reservations(product).iter().map(|it| u64::from(it.seats)).sum();
-        Self { reserved, ..Self::default() }.idle()
+        Self { level: policy.level, reserved, ..Self::default() }.idle()
     }
 
     /// The counters if no seat were taken.
     pub(crate) fn idle(&self) -> Self {
-        Self { reserved: self.reserved, unused: self.reserved, ..Self::default() }
+        let Self { level, reserved, .. } = *self;
+        Self { level, reserved, unmatched: reserved, ..Self::default() }
     }
 
     pub(crate) fn add(&mut self, ruling: &Ruling, sharing: &Sharing, count: u32) {
-        self.unused -= self.fills(ruling, sharing, count);
+        self.unmatched -= self.fills(ruling, sharing, count);
+        if self.level >= Level::THREE && ruling.has_reservation() {
+            self.members.add(ruling.reservations.clone(), sharing, count);
+            self.overlapping += u64::from(ruling.reservations.len() > 1);
+        }
         ruling.reservations.iter().for_each(|it| self.reservations.add(it.rule, sharing, count));
         ruling.maximums.iter().for_each(|(key, _)| self.maximums.add(key.clone(), sharing, count));
     }
@@ -82,7 +95,16 @@ impl Quotas {
             .iter()
             .for_each(|it| self.reservations.remove(&it.rule, sharing, count));
         ruling.maximums.iter().for_each(|(key, _)| self.maximums.remove(key, sharing, count));
-        self.unused += self.fills(ruling, sharing, count);
+        self.unmatched += self.fills(ruling, sharing, count);
+        if self.level >= Level::THREE && ruling.has_reservation() {
+            self.members.remove(&ruling.reservations, sharing, count);
+            self.overlapping -= u64::from(ruling.reservations.len() > 1);
+        }
+    }
+
+    /// Whether later requests could keep one of a waiter's maximums full at all times.
+    pub(crate) fn has_several_maximums(&self, ruling: &Ruling) -> bool {
+        self.level >= Level::THREE && ruling.maximums.len() > 1
     }
 
     /// The first maximum that one more lease would exceed.
@@ -100,25 +122,39 @@ impl Quotas {
     }
 
     /// Whether one more lease would leave a waiter too little room under a maximum of both.
-    /// Not if another maximum blocks the waiter anyway.
+    ///
+    /// Not if a narrower maximum blocks the waiter anyway: that one is emptied first. At level 2
+    /// any other maximum counts, so that two can take turns in blocking the waiter.
     pub(crate) fn crowds_out(
         &self,
+        policy: &Compiled,
         (ruling, sharing, count): (&Ruling, &Sharing, u32),
         (waiter, waiter_sharing, waiter_count): (&Ruling, &Sharing, u32),
     ) -> bool {
-        let mut crowds = false;
+        let width = |rule: RuleId| match policy.rule(rule).effect {
+            Effect::Maximum(_, Per::User) => 0,
+            Effect::Maximum(_, Per::Machine) => 1,
+            _ => 2,
+        };
+        // The widths of the narrowest maximums that are crowded, and that block the waiter.
+        let (mut crowded, mut blocking) = (u8::MAX, u8::MAX);
         for maximum @ (key, limit) in &waiter.maximums {
             let charge = self.maximums.get(key);
             let room = u64::from(*limit).saturating_sub(charge.seats);
             let needed = u64::from(charge.cost(waiter_sharing, waiter_count));
             if ruling.maximums.contains(maximum) {
                 let cost = u64::from(charge.cost(sharing, count));
-                crowds |= cost > 0 && cost + needed > room;
+                if cost > 0 && cost + needed > room {
+                    crowded = crowded.min(width(key.0));
+                }
             } else if needed > room {
-                return false;
+                if self.level < Level::THREE {
+                    return false;
+                }
+                blocking = blocking.min(width(key.0));
             }
         }
-        crowds
+        crowded < u8::MAX && crowded <= blocking
     }
 
     /// The seats that must stay free after a lease that takes `cost`. None if its own
@@ -130,11 +166,52 @@ impl Quotas {
         count: u32,
         cost: u64,
     ) -> u64 {
-        let filled = self.fills(ruling, sharing, count);
-        if cost <= filled { 0 } else { self.unused - filled }
+        let before = self.unused();
+        let after = if ruling.has_reservation() {
+            self.unused_with(ruling, sharing, count)
+        } else {
+            before
+        };
+        if cost + after <= before { 0 } else { after }
     }
 
-    /// The unused reserved seats that one more lease would use.
+    /// Reserved seats that their members do not use.
+    pub(crate) fn unused(&self) -> u64 {
+        self.unused_with(&NO_RULE, &Sharing::Alone, 0)
+    }
+
+    /// The seats in use of one reservation.
+    pub(crate) fn used_of(&self, reservation: &Reservation) -> u64 {
+        let matching = u64::from(reservation.seats) - self.unused_of(reservation);
+        let assigned = self.assigned_with(&NO_RULE, &Sharing::Alone, 0);
+        assigned.map_or(matching, |used| matching.min(*used.get(&reservation.rule).unwrap_or(&0)))
+    }
+
+    /// The unused reserved seats after one more lease.
+    fn unused_with(&self, ruling: &Ruling, sharing: &Sharing, count: u32) -> u64 {
+        let unmatched = self.unmatched - self.fills(ruling, sharing, count);
+        // A seat that different members share on one station is assigned once for each of them.
+        self.assigned_with(ruling, sharing, count)
+            .map_or(unmatched, |used| unmatched.max(self.reserved - used.values().sum::<u64>()))
+    }
+
+    /// The use of each reservation after one more lease. `None` if no seat matches several.
+    fn assigned_with(
+        &self,
+        ruling: &Ruling,
+        sharing: &Sharing,
+        count: u32,
+    ) -> Option<BTreeMap<RuleId, u64>> {
+        let overlaps = self.overlapping > 0 || ruling.reservations.len() > 1;
+        (overlaps && self.level >= Level::THREE).then(|| {
+            let own = &ruling.reservations;
+            let added = (&own[..], u64::from(self.members.get(own).cost(sharing, count)));
+            let held = self.members.iter().map(|(list, charge)| (&list[..], charge.seats));
+            overlap::assign(&held.chain([added]).collect::<Vec<_>>())
+        })
+    }
+
+    /// The unmatched reserved seats that one more lease would match.
     fn fills(&self, ruling: &Ruling, sharing: &Sharing, count: u32) -> u64 {
         let fills = |it: &Reservation| {
             self.unused_of(it).min(self.reservations.get(&it.rule).cost(sharing, count).into())
@@ -166,9 +243,11 @@ impl Ledger {
         if cost + quotas.reserved_against(ruling, sharing, demand.count(), cost) <= free {
             return Ok(());
         }
-        let blocks =
-            |it: &&Reservation| quotas.unused_of(it) > 0 && !ruling.reservations.contains(it);
-        let blocking = policy.reservations(product).iter().find(blocks);
+        let mut others =
+            policy.reservations(product).iter().filter(|it| !ruling.reservations.contains(it));
+        let blocking = others.clone().find(|it| quotas.unused_of(it) > 0);
+        // Overlapping reservations can each look full while some of their seats are unused.
+        let blocking = blocking.or_else(|| others.next().filter(|_| quotas.level >= Level::THREE));
         blocking.map_or(Ok(()), |it| Err(policy.reserved(it.rule, product)))
     }
 

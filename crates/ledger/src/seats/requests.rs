@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Ending, Grant, LeaseId, LogId, Refusal, Token};
 use crate::limits::MEMORY_MILLIS;
 use crate::name::{HolderName, Subject};
+use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
 use crate::seats::pool::Turn;
 use crate::seats::quota::Ruling;
@@ -93,6 +94,9 @@ pub(crate) struct Wanted {
     /// The request's row of the `checkouts` table, where it is encoded and hashed.
     #[serde(skip)]
     pub(crate) row: Option<Arc<Checkout>>,
+    /// Its row of the `accounting` table.
+    #[serde(skip)]
+    pub(crate) accounting: Option<Arc<Accounting>>,
     /// Derived from the policy in force.
     #[serde(skip)]
     pub(crate) ruling: Option<Arc<Ruling>>,

@@ -58,12 +58,8 @@ impl Ledger {
                 entry.chances.for_everybody(product);
             }
             // Below its maximum again, the user may join a seat on another machine.
-            if let Some(user) = demand
-                .checkout()
-                .requester
-                .user
-                .as_ref()
-                .filter(|_| lease.wanted.ruling().has_maximum())
+            if let Some(user) = &demand.requester().user
+                && lease.wanted.ruling().has_maximum()
             {
                 entry.chances.for_turns(product, pool.turns_of(user));
             }
@@ -98,7 +94,8 @@ impl Ledger {
 
     /// Notes that the claims of a product's large waiters may have changed.
     pub(crate) fn mark_changed(&self, product: &ProductName, entry: &mut Entry) {
-        if self.index.pools.get(product).is_some_and(|pool| !pool.large.is_empty()) {
+        let has_claimants = |pool: &Pool| !(pool.large.is_empty() && pool.capped.is_empty());
+        if self.index.pools.get(product).is_some_and(has_claimants) {
             entry.chances.for_the_next(product);
             self.mark_linked(product, entry);
         }
@@ -151,10 +148,13 @@ impl Ledger {
         }
         let reuses_seats = self.counts_stations_in(pool) || !pool.lingering.is_empty();
         let mut headroom = Headroom::new(self, pool);
-        let mut fits = |queued: &Queued| {
+        // Overlapping reservations make this figure expensive.
+        let mut reserved = BTreeMap::new();
+        let mut fits = |queued: &'a Queued| {
             let (ruling, count) = (queued.ruling.as_deref().unwrap_or(&NO_RULE), queued.count);
-            let reserved =
-                pool.quotas.reserved_against(ruling, &Sharing::Alone, count, count.into());
+            let reserved = *reserved.entry((&ruling.reservations, count)).or_insert_with(|| {
+                pool.quotas.reserved_against(ruling, &Sharing::Alone, count, count.into())
+            });
             u64::from(count) + reserved <= free
                 && pool.quotas.exceeded(ruling, &Sharing::Alone, count).is_none()
                 && !headroom.is_held((ruling, &Sharing::Alone, count), queued.turn)
@@ -184,7 +184,7 @@ impl Ledger {
             pool.charges.iter().any(|(_, charge)| charge.is_shared_with(&sharing))
                 && pool.quotas.exceeded(demand.wanted.ruling(), &sharing, demand.count()).is_none()
         };
-        pool.licenses.iter().any(shares) || !self.lingering_for(demand).0.is_empty()
+        pool.licenses.iter().any(shares) || !self.lingering_for(demand).leases.is_empty()
     }
 
     /// Whether who is served there depends on who has a seat.

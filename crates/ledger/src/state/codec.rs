@@ -221,7 +221,8 @@ pub(crate) fn encode_detailed_page(detailed: &DetailedPage) -> Vec<u8> {
     if trailer.is_empty() {
         encode_page(page)
     } else {
-        PAGE.encode_at(Level::TWO, &(page, trailer))
+        let details = trailer.iter().filter_map(|(_, detail)| detail.as_ref());
+        PAGE.encode_at(details.map(Detail::level).fold(Level::TWO, Level::max), &(page, trailer))
     }
 }
 

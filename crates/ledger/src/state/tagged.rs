@@ -21,6 +21,7 @@ use crate::licenses::period::Used;
 use crate::licenses::units::Consumption;
 use crate::name::{Name, Subject};
 use crate::policy::StoredPolicy;
+use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
 use crate::state::Installed;
 use crate::state::table::{Sum, Table};
@@ -116,6 +117,8 @@ tables! {
     24, Level::TWO, denied_devices: (ProductName, DeviceId) => ();
     /// Applications that may license devices.
     25, Level::TWO, device_lines: (ProductName, Subject) => ();
+    /// How each live or queued request is counted, if its options do not say it all.
+    30, Level::THREE, accounting: LeaseId => Arc<Accounting>;
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ impl Ledger {
         refusal: &Refusal,
     ) -> Option<RequestDetail> {
         (self.level() >= Level::TWO)
-            .then(|| RequestDetail::new(&demand.checkout().requester, demand.count(), refusal))
+            .then(|| RequestDetail::new(demand.requester(), demand.count(), refusal))
     }
 
     pub(crate) fn note_denial(&mut self, demand: Demand<'_>, refusal: &Refusal, entry: &mut Entry) {

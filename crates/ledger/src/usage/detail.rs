@@ -9,6 +9,7 @@ use license::product::{LicenseId, ProductName, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Action, Refusal, Requester};
+use crate::level::Level;
 use crate::name::{Name, Subject};
 use crate::state::codec::{self, CodecError};
 use crate::time::ClusterTime;
@@ -66,7 +67,7 @@ impl DetailedPage {
     }
 }
 
-/// A level-2 record. The order is the format's: new variants go at the end.
+/// A record of level 2 or higher. The order is the format's: new variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[expect(missing_docs, reason = "fields are described with their variant")]
@@ -108,6 +109,15 @@ pub enum Detail {
     PolicyApplied { revision: u64, rules: u32, by: Subject },
     /// An operator changed something.
     Action(Action),
+    /// A lease of `from` seats gave up some, and the rest linger (level 3).
+    Reduced { seat: Held, since: ClusterTime, from: u32, detail: SeatDetail },
+}
+
+impl Detail {
+    /// The level from which it may be written to the history.
+    pub(crate) fn level(&self) -> Level {
+        if matches!(self, Self::Reduced { .. }) { Level::THREE } else { Level::TWO }
+    }
 }
 
 /// A lease beyond what [`Held`] says.

@@ -170,13 +170,14 @@ impl Ledger {
         (self.level() >= Level::TWO).then(|| Detail::Seat(self.seat_detail(lease, subject, seats)))
     }
 
-    fn seat_detail(&self, lease: &Lease, subject: &Subject, seats: u32) -> SeatDetail {
+    pub(crate) fn seat_detail(&self, lease: &Lease, subject: &Subject, seats: u32) -> SeatDetail {
         let checkout = lease.wanted.checkout();
         let station = match self.sharing(lease.charged, lease.wanted.by(subject)) {
             Sharing::Shared(station) => Some(station),
             Sharing::Alone | Sharing::Exclusive(_) => None,
         };
-        let (requester, spill) = (checkout.requester.clone(), checkout.spill.clone());
+        let (requester, spill) =
+            (lease.wanted.by(subject).requester().clone(), checkout.spill.clone());
         SeatDetail {
             count: checkout.count,
             seats,

@@ -256,8 +256,8 @@ pub(crate) struct Archive {
 }
 
 pub(crate) fn archive(level: Level) -> &'static Archive {
-    static ARCHIVES: [OnceLock<Archive>; 2] = [OnceLock::new(), OnceLock::new()];
-    ARCHIVES[usize::from(level == Level::TWO)].get_or_init(|| {
+    static ARCHIVES: [OnceLock<Archive>; 3] = [const { OnceLock::new() }; 3];
+    ARCHIVES[usize::from(level.number() - 1)].get_or_init(|| {
         let mut world = World::new(2);
         let issue = |edition: usize| {
             let paper = paper(edition);

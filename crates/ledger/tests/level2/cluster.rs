@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn at_level_1() -> Self {
         let mut world = World::new(3);
-        (1..=3).for_each(|node| world.upgrade(node, Level::TWO));
+        (1..=3).for_each(|node| world.upgrade(node, crate::LEVEL));
         let mut cluster =
             Self { ledger: Ledger::new(), world, pages: vec![], term: 1, now: ClusterTime(0) };
         cluster.apply(cluster.world.genesis()).unwrap();
@@ -45,8 +45,11 @@ impl Cluster {
     }
 
     pub(crate) fn raise(&mut self) {
-        self.apply(Command::RaiseLevel(RaiseLevel { level: Level::TWO, by: subject("ops") }))
-            .unwrap();
+        self.raise_to(crate::LEVEL);
+    }
+
+    pub(crate) fn raise_to(&mut self, level: Level) {
+        self.apply(Command::RaiseLevel(RaiseLevel { level, by: subject("ops") })).unwrap();
     }
 
     pub(crate) fn apply(&mut self, command: Command) -> Answer {

@@ -3,6 +3,7 @@
 mod cluster;
 mod counts;
 mod devices;
+mod extend;
 mod firms;
 mod locks;
 mod models;
@@ -13,3 +14,5 @@ mod removal;
 mod requests;
 #[path = "../support/mod.rs"]
 mod support;
+
+const LEVEL: ledger::level::Level = ledger::level::Level::TWO;

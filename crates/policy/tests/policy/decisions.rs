@@ -77,3 +77,20 @@ fn every_maximum_counts_once_and_the_highest_priority_wins() {
     let maximums: Vec<_> = decision.maximums.iter().map(|it| (it.seats, &*it.key)).collect();
     assert_eq!((maximums, decision.priority), (vec![(20, ""), (1, "student-1")], -3));
 }
+
+#[test]
+fn a_rule_names_a_user_of_the_sites_domains_in_any_spelling() {
+    let policy = compile(
+        r"user_domains = ['corp.test', 'OLD']
+        [groups.staff]
+        users = ['CORP\ann', 'bob', 'OLD\student-*', 'eve@partner.test']
+        [[allow]]
+        groups = ['staff']",
+    );
+    let own = ["ann", r"old\Ann", "bob@corp.test", "student-1@corp.test", "eve@partner.test"];
+    check(&policy, "cad", &own, &["ann@partner.test", "student-1@partner.test", "eve", "OLD"]);
+    assert_eq!(policy.groups_of(&who("corp.test")), [""; 0]);
+    for wrong in ["'@corp.test'", "'*'", "'a,b'", "''", "7"] {
+        assert!(policy::parse(&format!("user_domains = [{wrong}]")).is_err(), "{wrong}");
+    }
+}

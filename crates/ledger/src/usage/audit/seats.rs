@@ -129,7 +129,12 @@ impl Seats {
     /// Reads a level-2 record that extends no fact.
     pub(super) fn note(&mut self, detail: &Detail) -> Result<(), String> {
         match detail {
-            Detail::Carried { seat, detail, .. } => {
+            Detail::Reduced { seat, from, detail, .. }
+                if detail.count >= self.details.get(&seat.token).map_or(*from, |it| it.count) =>
+            {
+                return Err(format!("seat {} is not reduced to fewer seats", seat.token));
+            }
+            Detail::Carried { seat, detail, .. } | Detail::Reduced { seat, detail, .. } => {
                 self.known(seat)?;
                 self.count(seat.token, -1);
                 self.details.insert(seat.token, detail.clone());

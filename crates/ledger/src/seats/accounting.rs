@@ -1,0 +1,75 @@
+//! What level 3 adds to a live or queued request: the names that it counts under, and the
+//! linger time that it took over.
+//!
+//! The names are fixed when the request arrives. A later change of the site's domains
+//! therefore cannot split one counted seat into two.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::Requester;
+use crate::ledger::Ledger;
+use crate::level::Level;
+use crate::name::Name;
+use crate::policy::fold;
+use crate::seats::checkout::Demand;
+use crate::seats::linger::Linger;
+use crate::seats::requests::{Request, Wanted};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Accounting {
+    /// Present if the request spells its names differently. Proofs keep its own spelling.
+    pub(crate) requester: Option<Requester>,
+    /// The lingering seats that the lease replaced.
+    pub(crate) replaced: Option<Linger>,
+}
+
+impl<'a> Demand<'a> {
+    /// The requester as licenses count it and the history records it.
+    pub(crate) fn requester(self) -> &'a Requester {
+        let normalized = self.wanted.accounting.as_ref().and_then(|row| row.requester.as_ref());
+        normalized.unwrap_or(&self.checkout().requester)
+    }
+}
+
+impl Wanted {
+    /// Creates the row if there is none, which only level 3 may do.
+    pub(crate) fn accounting_mut(&mut self) -> &mut Accounting {
+        Arc::make_mut(self.accounting.get_or_insert_default())
+    }
+}
+
+impl Request {
+    pub(crate) fn accounting(&self) -> Option<&Arc<Accounting>> {
+        self.demand()?.wanted.accounting.as_ref()
+    }
+}
+
+impl Ledger {
+    /// Borrowed if the names are normalized already.
+    pub(crate) fn normalized<'a>(&self, requester: &'a Requester) -> Cow<'a, Requester> {
+        let user = requester.user.as_ref().map(|user| self.normalized_user(user));
+        let machine = requester.machine.as_ref().map(|machine| self.normalized_machine(machine));
+        if (&user, &machine) == (&requester.user, &requester.machine) {
+            return Cow::Borrowed(requester);
+        }
+        Cow::Owned(Requester { user, machine, ..requester.clone() })
+    }
+
+    pub(crate) fn normalized_user(&self, user: &Name) -> Name {
+        self.respell(user, |user| self.index.policy.normalize_user(user))
+    }
+
+    pub(crate) fn normalized_machine(&self, machine: &Name) -> Name {
+        self.respell(machine, fold)
+    }
+
+    /// Below level 3, names are compared exactly. So is one that is too long in lower case.
+    fn respell(&self, name: &Name, spell: impl Fn(&str) -> String) -> Name {
+        let spelled = (self.level() >= Level::THREE).then(|| spell(name.as_str()));
+        let changed = spelled.filter(|spelled| spelled != name.as_str());
+        changed.and_then(|spelled| Name::parse(&spelled).ok()).unwrap_or_else(|| name.clone())
+    }
+}

@@ -1,0 +1,20 @@
+//! The rules of feature level 3, and those of level 2 that still hold at it.
+
+#[path = "../level2/cluster.rs"]
+#[expect(dead_code, reason = "shared with the tests of level 2")]
+mod cluster;
+#[path = "../level2/counts.rs"]
+mod counts;
+mod linger;
+#[path = "../level2/models.rs"]
+mod models;
+#[path = "../level2/quotas.rs"]
+mod quotas;
+#[path = "../level2/requests.rs"]
+mod requests;
+mod sharing;
+mod spellings;
+#[path = "../support/mod.rs"]
+mod support;
+
+const LEVEL: ledger::level::Level = ledger::level::Level::THREE;
