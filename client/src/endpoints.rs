@@ -78,7 +78,7 @@ impl Endpoint {
     }
 
     /// Parses a list such as `a:22450,b:22450`. Addresses of the form `port@host` may
-    /// also be separated by `:` or `;`.
+    /// also be separated by `:` or `;`. Empty items, as in `a,b,`, are ignored.
     ///
     /// # Errors
     /// One of them cannot be read, or there is none.
@@ -86,15 +86,18 @@ impl Endpoint {
         if socket_path(text.trim()).is_some() {
             return Ok(vec![Self::parse(text.trim())?]);
         }
+        let wrong = || InvalidEndpoint { text: text.chars().take(80).collect() };
         let addresses = text.split(',').flat_map(|item| {
-            let parts: Vec<&str> = item.split([':', ';']).collect();
+            let parts = item.split([':', ';']).filter(|part| !part.trim().is_empty());
+            let parts: Vec<&str> = parts.collect();
             if parts.iter().all(|part| part.contains('@')) { parts } else { vec![item] }
         });
         let parse = |one: &str| match socket_path(one) {
-            Some(_) => Err(InvalidEndpoint { text: text.chars().take(80).collect() }),
+            Some(_) => Err(wrong()),
             None => Self::parse(one),
         };
-        addresses.map(str::trim).map(parse).collect()
+        let list: Vec<Self> = addresses.map(str::trim).map(parse).collect::<Result<_, _>>()?;
+        if list.is_empty() { Err(wrong()) } else { Ok(list) }
     }
 
     /// The path, if this is a Unix socket.
@@ -285,7 +288,17 @@ mod tests {
             assert!(Endpoint::parse(text).is_err(), "{text:?}");
         }
         assert_eq!(Endpoint::parse_list("a:1, b").map(|list| list.len()), Ok(2));
-        assert!(Endpoint::parse_list("a,,b").is_err());
+    }
+
+    #[test]
+    fn empty_items_of_a_list_are_ignored() {
+        for text in ["a:1,b:2,", ",a:1,b:2", "a:1,, b:2, ", "1@a:2@b:", ";1@a;;2@b"] {
+            let list = Endpoint::parse_list(text);
+            assert_eq!(list, Ok(vec![Endpoint::new("a", 1), Endpoint::new("b", 2)]), "{text}");
+        }
+        for text in ["", ",", " , ", ":", "a:,b"] {
+            assert!(Endpoint::parse_list(text).is_err(), "{text:?}");
+        }
     }
 
     #[test]
