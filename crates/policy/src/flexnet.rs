@@ -20,6 +20,8 @@ use crate::file::{self, SEATS_MAX};
 use crate::reader::quoted;
 use crate::{Policy, Problem, subnet};
 
+const WILDCARDS: [char; 2] = ['*', '?'];
+
 /// A converted options file.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -122,7 +124,7 @@ fn kind(keyword: &str) -> Option<Kind> {
         "AUTOMATIC_REREAD" | "DAEMON_SELECT_TIMEOUT" | "MAX_CONNECTIONS" => {
             ignored("it configures the FlexNet daemon")
         }
-        "FQDN_MATCHING" => wider("a short host name matches in any domain, a full name exactly"),
+        "FQDN_MATCHING" => wider("a host name matches that host in any domain"),
         "BORROW_LOWWATER" => wider("any seat can be borrowed; restrict it with [[allow_borrow]]"),
         "MAX_OVERDRAFT" => wider("the whole overdraft can be used; cap the total with [[max]]"),
         "INCLUDE_ENTITLEMENT"
@@ -245,9 +247,7 @@ impl Importer {
         }
         match self.requester(who, if allows { Impact::Changed } else { Impact::Wider }) {
             Ok(entry) => {
-                if !allows {
-                    self.check_full_host_names(&entry);
-                }
+                self.check_full_host_names(&entry, allows);
                 let table = self.shared_table(head);
                 self.add(table, entry);
             }
@@ -275,18 +275,29 @@ impl Importer {
         }
         let head = format!("{head}\nseats = {seats}");
         let per = match who {
-            [_, "ALL_USERS"] => "user",
-            [_, "ALL_HOSTS"] => "machine",
-            _ => {
-                let entry = self.requester(who, Impact::Wider)?;
-                self.check_full_host_names(&entry);
-                let table = self.new_table(head);
-                self.add(table, entry);
-                return Ok(());
-            }
+            [_, all] if all.eq_ignore_ascii_case("ALL_USERS") => "user",
+            [_, all] if all.eq_ignore_ascii_case("ALL_HOSTS") => "machine",
+            [of, "*"] if of.eq_ignore_ascii_case("USER") => "user",
+            [of, "*"] if of.eq_ignore_ascii_case("HOST") => "machine",
+            _ => return self.maximum(head, who),
         };
         self.new_table(format!("{head}\nper = \"{per}\""));
         self.note(Impact::Changed, format!("limits every {per}, even one with a higher MAX"));
+        Ok(())
+    }
+
+    /// A group or subnet shares its maximum. Each name that matches a pattern has its own.
+    fn maximum(&mut self, mut head: String, who: &[&str]) -> Result<(), String> {
+        let entry = self.requester(who, Impact::Wider)?;
+        self.check_full_host_names(&entry, false);
+        if matches!(entry.0, "users" | "hosts") && entry.1.contains(WILDCARDS) {
+            let per = if entry.0 == "users" { "user" } else { "machine" };
+            head += &format!("\nper = \"{per}\"");
+            let why = format!("limits each matching {per} separately; remove `per` to share it");
+            self.note(Impact::Wider, why);
+        }
+        let table = self.new_table(head);
+        self.add(table, entry);
         Ok(())
     }
 
@@ -370,11 +381,25 @@ impl Importer {
         members.chain(group.is_none().then_some((*key, name)))
     }
 
-    fn check_full_host_names(&mut self, entry: &Entry) {
-        let full = self.members(entry).find(|(key, name)| *key == "hosts" && name.contains('.'));
-        if let Some((_, name)) = full {
+    /// Reports host names with a domain, which many clients do not send. `grants` says whether
+    /// it is an advantage to match the rule.
+    fn check_full_host_names(&mut self, entry: &Entry, grants: bool) {
+        let full = self.members(entry).filter(|(key, name)| *key == "hosts" && name.contains('.'));
+        let (mut shortened, mut kept) = (None, None);
+        for (_, name) in full {
+            match short_host_name(name) {
+                Some(short) => _ = shortened.get_or_insert_with(|| (quoted(name), quoted(short))),
+                None => _ = kept.get_or_insert_with(|| quoted(name)),
+            }
+        }
+        let impact = |is_wider| if is_wider { Impact::Wider } else { Impact::Changed };
+        if let Some((name, short)) = shortened {
+            let why = "for clients that send no domain; it matches that host in any domain";
+            self.note(impact(grants), format!("{short} was added to {name}, {why}"));
+        }
+        if let Some(name) = kept {
             let why = "does not match a client that sends its host name without the domain";
-            self.note(Impact::Wider, format!("{} {why}; use short names", quoted(name)));
+            self.note(impact(!grants), format!("{name} {why}; use short names or a subnet"));
         }
     }
 
@@ -394,13 +419,21 @@ impl Importer {
     }
 
     fn add(&mut self, table: usize, (key, item): Entry) {
-        self.tables[table].lists.entry(key).or_default().insert(item);
+        let list = self.tables[table].lists.entry(key).or_default();
+        list.extend(short_host_name(&item).filter(|_| key == "hosts").map(str::to_owned));
+        list.insert(item);
     }
 
     fn note(&mut self, impact: Impact, what: impl fmt::Display) {
         let message = format!("{}: {what}", self.keyword);
         self.notes.push(Note { line: self.line, impact, message });
     }
+}
+
+/// The first label of a full host name. A pattern has none: `*.lab` would match every host.
+fn short_host_name(name: &str) -> Option<&str> {
+    let (short, _domain) = name.split_once('.')?;
+    (file::name(short).is_ok() && !short.contains(WILDCARDS)).then_some(short)
 }
 
 fn heading(group: &str) -> String {

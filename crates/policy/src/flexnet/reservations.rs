@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Entry, Impact, Importer, SEATS_MAX};
+use super::{Entry, Impact, Importer, SEATS_MAX, WILDCARDS};
 
 /// Names that are compared. Further reservations are assumed to overlap.
 const NAMES_MAX: usize = 200_000;
@@ -27,6 +27,7 @@ impl Importer {
             self.tables[*table].comments.append(&mut self.comments);
             return Ok(());
         }
+        self.check_full_host_names(&entry, true);
         if self.add_holders(head, &entry) {
             let why = "may overlap an earlier RESERVE of this feature; for a requester who \
                        matches both, the seats do not add up";
@@ -42,7 +43,7 @@ impl Importer {
     fn add_holders(&mut self, head: &str, entry: &Entry) -> bool {
         let exact = |(key, name): (&'static str, &String)| {
             let name = if key == "hosts" { name.split('.').next()? } else { name };
-            let is_exact = key != "subnets" && !name.contains(['*', '?']);
+            let is_exact = key != "subnets" && !name.contains(WILDCARDS);
             (is_exact && self.reservations.names < NAMES_MAX).then(|| (key, name.to_lowercase()))
         };
         let new: Option<BTreeSet<Entry>> = self.members(entry).map(exact).collect();

@@ -3,7 +3,7 @@
 use policy::flexnet::Impact::{self, Changed, Ignored, Wider};
 use policy::{Compiled, flexnet};
 
-use crate::{ask, check, compile};
+use crate::{ask, check, compile, product, who};
 
 const SITE: &str = include_str!("site.opt");
 
@@ -58,8 +58,8 @@ fn every_lost_restriction_is_reported_as_wider() {
         "EXCLUDE cad USER a,b",
         "EXCLUDE cad USER \"a",
         "EXCLUDE cad HOST 10.0.0.1-9",
-        "EXCLUDE cad HOST a.example.com",
-        "MAX 1 cad HOST_GROUP h\nHOST_GROUP h a b.example.com",
+        "EXCLUDE cad HOST *.example.com",
+        "MAX 1 cad HOST_GROUP h\nHOST_GROUP h a b?.example.com",
         "EXCLUD cad USER a",
         "INCLUDE c++ USER a",
         "INCLUDE cad:VERSION=2.0 USER a",
@@ -69,6 +69,48 @@ fn every_lost_restriction_is_reported_as_wider() {
         "GROUP g a \\\nEXCLUDE cad USER b",
     ] {
         assert_eq!(import(format!("GROUP first a\n{line}")).1, [(2, Wider)], "{line}");
+    }
+}
+
+#[test]
+fn a_full_host_name_also_matches_a_client_that_sends_the_short_one() {
+    let (ws1, others) = (["a ws1", "a ws1.example.com"], ["a ws2", "a ws2.example.com"]);
+    for who in ["HOST ws1.example.com", "HOST_GROUP g\nHOST_GROUP g ws1.example.com"] {
+        let (policy, notes) = import(format!("INCLUDE cad {who}"));
+        assert_eq!(notes, [(1, Wider)]);
+        check(&policy, "cad", &ws1, &others);
+        let (policy, notes) = import(format!("EXCLUDE cad {who}"));
+        assert_eq!(notes, [(1, Changed)]);
+        check(&policy, "cad", &others, &ws1);
+        for (directive, impact) in [("RESERVE 1", Wider), ("MAX 1", Changed)] {
+            let (policy, notes) = import(format!("{directive} cad {who}"));
+            assert_eq!(notes, [(1, impact)]);
+            assert_eq!(policy.decide(&crate::who("a ws1"), &product("cad")).rules.len(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_domain_pattern_is_reported_and_admits_no_other_host() {
+    let (policy, notes) = import("INCLUDE cad HOST *.example.com");
+    assert_eq!(notes, [(1, Changed)]);
+    check(&policy, "cad", &["a ws1.example.com"], &["a ws1", "a ws1.example.org"]);
+}
+
+#[test]
+fn a_maximum_for_a_pattern_counts_each_name_separately() {
+    for (target, key, impact) in [
+        ("user *", "ann", Some(Changed)),
+        ("USER all_users", "ann", Some(Changed)),
+        ("HOST *", "ws1", Some(Changed)),
+        ("USER a*", "ann", Some(Wider)),
+        ("HOST ws?", "ws1", Some(Wider)),
+        ("GROUP g", "", None),
+    ] {
+        let (policy, notes) = import(format!("GROUP g a*\nMAX 2 sim {target}"));
+        assert_eq!(notes, Vec::from_iter(impact.map(|it| (2, it))), "{target}");
+        let maximums = policy.decide(&who("ann ws1"), &product("sim")).maximums;
+        assert_eq!((maximums[0].seats, maximums[0].key.as_str()), (2, key), "{target}");
     }
 }
 
