@@ -32,8 +32,8 @@ use super::Call;
 /// Every node has the same history.
 ///
 /// A denial counts as served later if the same subject, holder, user and machine got a seat
-/// within the window, of the same product (same-pool) or another (another-pool). The
-/// remaining denials are unmet demand.
+/// within the window, of the same product (same-pool) or another (another-pool). It is a
+/// true denial unless the same product was granted.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,

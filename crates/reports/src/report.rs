@@ -57,7 +57,7 @@ pub struct Product {
     pub seats_p99: u64,
     /// The same for all requests.
     pub peak_demand: u64,
-    /// Denials without a grant within the window, with retries counted once.
+    /// Denials without a grant of this product within the window, with retries counted once.
     pub true_denials: u64,
     /// The true denials by reason.
     pub denial_reasons: BTreeMap<String, u64>,

@@ -1,4 +1,4 @@
-//! Holds each denial until a grant follows it or its window ends.
+//! Holds each denial until its product is granted or its window ends.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -21,7 +21,7 @@ const HELD_MAX: usize = 50_000;
 const PRODUCTS_MAX: usize = 1_024;
 const FALLBACK_MS_MAX: u64 = 10_000;
 
-/// Whether a grant of another product, `later_ms` after a denial, served the same need.
+/// Whether a grant of another product, `later_ms` after a denial, may have been a substitute.
 /// Without a holder label, only a prompt one is likely to come from the same program.
 pub fn is_fallback(holder: &HolderName, later_ms: u64) -> bool {
     !holder.as_str().is_empty() || later_ms <= FALLBACK_MS_MAX
@@ -48,6 +48,9 @@ struct Denial {
     times: u64,
     /// Whether it is the count of repeats that the ledger writes after each minute.
     is_repeats: bool,
+    /// Whether a possible substitute was granted. It is a true denial all the same, because
+    /// the history does not say whether two products are related.
+    has_fallback: bool,
     /// Its share of the product's unmet demand. A retry takes it over.
     unmet: u64,
     /// For the first of a caller's retries: the latest reason, and the accounts to count it in.
@@ -87,8 +90,15 @@ impl Tally<'_> {
         self.denials.next_id += 1;
         self.denials.order.insert(id, (at.time, key.clone()));
         let held = self.denials.by_caller.entry(key).or_default();
-        let mut denial =
-            Denial { id, product: product.clone(), times, is_repeats, unmet: 0, first: None };
+        let mut denial = Denial {
+            id,
+            product: product.clone(),
+            times,
+            is_repeats,
+            has_fallback: false,
+            unmet: 0,
+            first: None,
+        };
         if !is_repeats {
             let mut earlier = held.iter_mut().filter(|it| it.product == *product);
             if let Some((latest, _)) = earlier.find_map(|it| it.first.as_mut()) {
@@ -112,20 +122,20 @@ impl Tally<'_> {
         let Requester { user, machine, .. } = &detail.requester;
         let key = (seat.subject.clone(), Some(seat.holder.clone()), user.clone(), machine.clone());
         let mut was_counted = false;
-        for denial in self.denials.by_caller.remove(&key).unwrap_or_default() {
+        for mut denial in self.denials.by_caller.remove(&key).unwrap_or_default() {
             let later_ms = since.millis_since(self.denials.order[&denial.id].0);
-            if denial.product != seat.product && !is_fallback(&seat.holder, later_ms) {
+            if denial.product != seat.product {
+                denial.has_fallback |= is_fallback(&seat.holder, later_ms);
                 self.denials.by_caller.entry(key.clone()).or_default().push_back(denial);
                 continue;
             }
             self.denials.order.remove(&denial.id);
             let Some(pool) = self.pools.get_mut(&denial.product) else { continue };
             pool.demand.unmet -= denial.unmet;
-            if denial.product == seat.product {
-                add(&mut pool.counts.served_later, denial.times);
-                was_counted |= denial.unmet > 0;
-            } else {
-                add(&mut pool.counts.served_by_another, denial.times);
+            was_counted |= denial.unmet > 0;
+            match denial.has_fallback {
+                true => add(&mut pool.counts.served_by_another, denial.times),
+                false => add(&mut pool.counts.served_later, denial.times),
             }
         }
         was_counted
@@ -149,7 +159,10 @@ impl Tally<'_> {
             }
             let pool = self.pools.entry(denial.product).or_default();
             pool.demand.unmet -= denial.unmet;
-            add(&mut pool.counts.denied, denial.times);
+            match denial.has_fallback {
+                true => add(&mut pool.counts.served_by_another, denial.times),
+                false => add(&mut pool.counts.denied, denial.times),
+            }
             if let Some((reason, accounts)) = denial.first {
                 pool.counts.true_denials += 1;
                 *pool.counts.denial_reasons.entry(reason).or_default() += 1;

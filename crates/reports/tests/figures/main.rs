@@ -43,6 +43,18 @@ fn retain(site: &mut Site, days: u32) {
 }
 
 #[test]
+fn seats_that_linger_on_beside_a_smaller_lease_count_once_for_one_user() {
+    let terms = with_model(seats(9), |model| model.linger_ms = 10 * 3_600_000);
+    let site = &mut Site::new(Level::THREE, terms);
+    let large = site.ask("Ann", 4);
+    site.at(HOUR).release(large);
+    site.at(2 * HOUR).ask("ann", 1);
+    let report = site.at(5 * HOUR).report(&query(0..5 * HOUR));
+    assert_eq!(rows(&report.users), [("ann", 4, 20.0)]);
+    assert_eq!(report.products[0].granted, 2);
+}
+
+#[test]
 fn leases_are_cut_at_the_edges_of_the_period() {
     for level in LEVELS {
         let site = &mut Site::new(level, seats(9));
@@ -194,7 +206,7 @@ fn a_license_in_emergency_mode_hides_no_overdraft_of_another() {
 }
 
 #[test]
-fn without_a_holder_only_a_prompt_grant_of_another_product_serves_a_denial() {
+fn a_grant_of_another_product_hides_no_denial() {
     let site = &mut Site::new(Level::TWO, seats(1));
     let other = support::terms("fem", 2, 2, 1, 5);
     site.license(other.clone());
@@ -203,7 +215,27 @@ fn without_a_holder_only_a_prompt_grant_of_another_product_serves_a_denial() {
     site.ask("bo", 1);
     site.at(1).ask("cy", 1);
     let cad = &site.at(HOUR).report(&Query::default()).products[0];
-    assert_eq!((cad.true_denials, cad.served_by_another), (1, 1));
+    // Without a holder, only bo's prompt grant is a possible substitute.
+    assert_eq!((cad.true_denials, cad.denied, cad.served_by_another), (2, 1, 1));
+}
+
+#[test]
+fn a_denial_stays_unmet_demand_until_its_own_product_is_granted() {
+    let site = &mut Site::new(Level::TWO, seats(1));
+    let other = support::terms("fem", 2, 2, 1, 5);
+    site.license(other.clone());
+    let held = site.ask("ana", 1);
+    site.ask("bo", 1);
+    site.product = other.name;
+    site.ask("bo", 1);
+    site.product = cad();
+    site.at(1).ask("cy", 1);
+    site.release(held);
+    site.ask("bo", 1);
+    let report = site.at(HOUR).report(&Query::default());
+    assert_eq!((report.products[0].true_denials, report.products[0].peak_demand), (1, 3));
+    let denied = report.users.iter().filter(|it| it.true_denials > 0);
+    assert_eq!(Vec::from_iter(denied.map(|it| it.name.as_str())), ["cy"]);
 }
 
 #[test]
