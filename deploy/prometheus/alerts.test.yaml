@@ -360,6 +360,21 @@ tests:
       - {eval_time: 16m, alertname: TrineClock, exp_alerts: []}
       - {eval_time: 16m, alertname: TrineCertificateRefused, exp_alerts: []}
 
+  - name: a stale LDAP group alerts after half an hour, until it is synced
+    interval: 1m
+    input_series:
+      - {series: 'trine_ldap_groups_stale{cluster="p",instance="a"}', values: "2x40 0x10"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: TrineLdapGroupStale, exp_alerts: []}
+      - eval_time: 35m
+        alertname: TrineLdapGroupStale
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p}
+            exp_annotations:
+              summary: "LDAP groups that are not in sync: 2"
+              runbook: docs/operate/alerts.md#trineldapgroupstale
+      - {eval_time: 45m, alertname: TrineLdapGroupStale, exp_alerts: []}
+
   - name: a low invoiced device stock alerts until it is refilled
     interval: 5s
     input_series:

@@ -55,6 +55,14 @@ groups:
           summary: "{{ $labels.product }} has {{ $value }} device licenses left"
           runbook: docs/operate/alerts.md#trinedevicestocklow
 
+      - alert: TrineLdapGroupStale
+        expr: max by (cluster) (trine_ldap_groups_stale) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "LDAP groups that are not in sync: {{ $value }}"
+          runbook: docs/operate/alerts.md#trineldapgroupstale
+
       - alert: TrineShareMissing
         expr: |
           min by (cluster, license) (trine_shares_live) == 2

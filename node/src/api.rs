@@ -130,7 +130,7 @@ pub(crate) fn routes(
     });
     // There may be thousands of these at once, each with as much of its message as has come.
     let seat_bytes_max = bytes_max.min(SEAT_REQUEST_BYTES as usize);
-    let devices = cluster::devices::Devices { cluster: cluster.clone(), prover };
+    let devices = cluster::devices::Devices::new(cluster.clone(), prover);
     let licensing_v2 = wire::v2::licensing_server::LicensingServer::new(seats.clone());
     let routes = discovery::routes(service.clone(), seat_bytes_max)
         .add_service(CatalogServer::new(catalog.clone()).max_decoding_message_size(seat_bytes_max))
@@ -182,11 +182,13 @@ struct Answers {
 }
 
 impl Answers {
-    /// The status to send for a no. The ledger counts its own refusals.
+    /// The status to send for a no.
     fn tell(&self, no: No) -> Status {
         if no.is_unknown() {
             self.metrics.call_unknown();
-        } else if !no.is_refusal() {
+        } else if no.is_refusal() {
+            self.metrics.call_refused(no.reason);
+        } else {
             self.metrics.call_turned_away(no.reason);
         }
         no.status

@@ -9,3 +9,4 @@ pub mod lost_share;
 pub mod observations;
 pub mod other_cluster;
 pub mod settling;
+pub mod stale_groups;

@@ -1,5 +1,6 @@
 //! The site policy in force, and checks of a new one against the cluster.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,6 +23,8 @@ pub struct Current {
     pub applied_ms: Option<i64>,
     /// The policy, with its source text and LDAP users.
     pub policy: Policy,
+    /// The synced LDAP groups whose last sync failed.
+    pub stale: BTreeSet<String>,
 }
 
 impl Current {
@@ -43,9 +46,10 @@ pub async fn current(operator: &Operator) -> Result<Current, Failure> {
         Failure::failed(format!("this build cannot read the cluster's policy: {}", problems[0]))
             .next("use the same version of trine as the nodes")
     })?;
+    let stale = reply.directory.iter().filter(|it| it.stale).map(|it| it.ldap.clone()).collect();
     policy.directory = reply.directory.into_iter().map(|it| (it.ldap, it.users)).collect();
     let (revision, applied_by, applied_ms) = (reply.revision, reply.applied_by, reply.applied_ms);
-    Ok(Current { revision, applied_by, applied_ms, policy })
+    Ok(Current { revision, applied_by, applied_ms, policy, stale })
 }
 
 /// Unknown products, reservations beyond capacity, and LDAP groups that were never synced.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use ldap3::adapters::{Adapter, EntriesOnly, PagedResults};
 use ldap3::{Ldap, LdapConnAsync, LdapConnSettings, LdapError, Scope, SearchEntry, ldap_escape};
 use ledger::policy::is_valid_name;
+use license::product::WallTime;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
@@ -20,6 +21,20 @@ use zeroize::Zeroizing;
 pub const USER_FILTER: &str = "(|(objectClass=person)(objectClass=posixAccount))";
 const GROUP_FILTER: &str = "(|(objectClass=group)(objectClass=groupOfNames)(objectClass=groupOfUniqueNames)(objectClass=groupOfMembers)(objectClass=posixGroup))";
 const MEMBER_ATTRIBUTES: &[&str] = &["member", "uniqueMember", "memberUid"];
+const STATUS_ATTRIBUTES: &[&str] = &[
+    "objectClass",
+    "userAccountControl",
+    "accountExpires",
+    "nsAccountLock",
+    "pwdAccountLockedTime",
+];
+
+/// The bit of `userAccountControl`.
+const ACCOUNT_DISABLED: i64 = 2;
+/// OpenLDAP's `pwdAccountLockedTime` for a lock that only an administrator ends.
+const LOCKED_PERMANENTLY: &str = "000001010000Z";
+/// `accountExpires` counts units of 100 ns from 1601.
+const MILLIS_FROM_1601_TO_1970: i64 = 11_644_473_600_000;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 const SYNC_TIMEOUT: Duration = Duration::from_secs(600);
@@ -51,6 +66,16 @@ pub struct Directory {
     pub user_attributes: Vec<String>,
 }
 
+/// What the directory says about some groups.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Answer {
+    /// Each group's members, including disabled accounts, or why it could not be read.
+    pub groups: BTreeMap<String, Result<Membership, Error>>,
+    /// The login names of all disabled and expired accounts, in lower case.
+    pub disabled: BTreeSet<String>,
+}
+
 /// The members of one group and its nested groups.
 #[derive(Debug, Default)]
 #[non_exhaustive]
@@ -61,7 +86,7 @@ pub struct Membership {
     pub skipped: usize,
 }
 
-/// Why the groups could not be read. There are no partial results.
+/// Why the directory or a group could not be read.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -97,21 +122,31 @@ pub fn is_suspicious(before: Option<usize>, after: usize) -> bool {
 }
 
 impl Directory {
-    /// Reads groups, each named by its DN or `cn`.
-    ///
-    /// # Errors
-    /// Any search fails, or a group is missing or ambiguous.
+    /// Reads all groups or none. Kept for programs written against release 0.1.1.
+    #[doc(hidden)]
     pub async fn read(
         &self,
         groups: &BTreeSet<&str>,
     ) -> Result<BTreeMap<String, Membership>, Error> {
+        let groups = self.read_each(groups, WallTime(0)).await?.groups;
+        groups.into_iter().map(|(name, members)| Ok((name, members?))).collect()
+    }
+
+    /// Reads groups, each named by its DN or `cn`. `now` decides which accounts have expired.
+    ///
+    /// # Errors
+    /// The users cannot be listed.
+    pub async fn read_each(&self, groups: &BTreeSet<&str>, now: WallTime) -> Result<Answer, Error> {
         let read = async {
             let mut session = self.connect().await?;
-            session.list_users(self).await?;
-            let mut found = BTreeMap::new();
+            let disabled = session.list_users(self, now).await?;
+            let mut found = Answer { groups: BTreeMap::new(), disabled };
             for group in groups {
-                let dn = session.find_group(&self.base, group).await?;
-                found.insert((*group).to_owned(), session.expand(dn).await?);
+                let members = match session.find_group(&self.base, group).await {
+                    Ok(dn) => session.expand(dn).await,
+                    Err(error) => Err(error),
+                };
+                found.groups.insert((*group).to_owned(), members);
             }
             // The result is complete, whatever becomes of the connection.
             let _ = session.ldap.with_timeout(REPLY_TIMEOUT).unbind().await;
@@ -166,17 +201,29 @@ struct Session {
 }
 
 impl Session {
-    async fn list_users(&mut self, directory: &Directory) -> Result<(), Error> {
-        let attributes: Vec<&str> = directory.user_attributes.iter().map(String::as_str).collect();
+    /// Returns the lower-case names that only disabled accounts have.
+    async fn list_users(
+        &mut self,
+        directory: &Directory,
+        now: WallTime,
+    ) -> Result<BTreeSet<String>, Error> {
+        let names: Vec<&str> = directory.user_attributes.iter().map(String::as_str).collect();
         let Directory { base, user_filter, .. } = directory;
-        for entry in self.search(base, user_filter, &attributes).await? {
-            let login = attributes.iter().find_map(|attribute| values(&entry, attribute).next());
+        let mut enabled = BTreeSet::new();
+        for entry in self.search(base, user_filter, &[&names, STATUS_ATTRIBUTES].concat()).await? {
+            // In Active Directory a computer is also a person. The filter cannot exclude it:
+            // OpenLDAP matches nothing if a negated class is unknown.
+            if has(&entry, "objectClass", "computer") {
+                continue;
+            }
+            let login = names.iter().find_map(|attribute| values(&entry, attribute).next());
             if let Some(login) = login.filter(|login| is_valid_name(login)) {
+                enabled.extend((!is_disabled(&entry, now)).then(|| login.to_lowercase()));
                 self.logins.insert(login.to_lowercase());
                 self.users.insert(entry.dn.to_lowercase(), login.clone());
             }
         }
-        Ok(())
+        Ok(&self.logins - &enabled)
     }
 
     async fn find_group(&mut self, base: &str, name: &str) -> Result<String, Error> {
@@ -192,7 +239,7 @@ impl Session {
             [] => "was not found; check its name, the base DN and the account's rights",
             _ => "is ambiguous; write its full DN in the policy",
         };
-        Err(Error::Server(format!("the LDAP group {name:?} {problem}")))
+        Err(Error::Server(format!("the group {problem}")))
     }
 
     async fn expand(&mut self, group: String) -> Result<Membership, Error> {
@@ -276,6 +323,21 @@ impl Session {
         stream.finish().await.success()?;
         Ok(entries)
     }
+}
+
+/// Whether Active Directory, 389 Directory Server or OpenLDAP has closed an account. A
+/// lockout after wrong passwords does not count.
+fn is_disabled(entry: &SearchEntry, now: WallTime) -> bool {
+    let number = |name| values(entry, name).find_map(|it| it.parse::<i64>().ok()).unwrap_or(0);
+    let expires = number("accountExpires");
+    number("userAccountControl") & ACCOUNT_DISABLED != 0
+        || (expires > 0 && expires / 10_000 - MILLIS_FROM_1601_TO_1970 <= now.0)
+        || has(entry, "nsAccountLock", "true")
+        || has(entry, "pwdAccountLockedTime", LOCKED_PERMANENTLY)
+}
+
+fn has(entry: &SearchEntry, name: &str, value: &str) -> bool {
+    values(entry, name).any(|it| it.eq_ignore_ascii_case(value))
 }
 
 /// The values of an attribute, in any case and with any options.

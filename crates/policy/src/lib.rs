@@ -10,6 +10,8 @@ pub mod flexnet;
 pub mod ldap;
 mod reader;
 mod review;
+#[doc(hidden)]
+pub mod stale;
 mod subnet;
 
 pub use ledger::policy::{Compiled, Policy, SOURCE_BYTES_MAX, Who};

@@ -183,6 +183,7 @@ fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
         },
         pools: pools.collect(),
         licenses: licenses.collect(),
+        ldap_groups_stale: policy::stale::groups(ledger.policy().policy()).len() as u64,
         cluster_time: Duration::from_millis(ledger.clock().0),
         is_leader: status.role == RaftRole::Leader,
         has_quorum: status.has_quorum,

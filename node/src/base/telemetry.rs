@@ -25,8 +25,10 @@
 //! | `trine_devices_issued` | gauge | product, kind | cluster | devices licensed |
 //! | `trine_devices_remaining` | gauge | product, kind | cluster | devices that can still be issued or drawn |
 //! | `trine_devices_low` | gauge | product, kind | cluster | 1 when at most a tenth of the stock after the latest refill is left |
+//! | `trine_ldap_groups_stale` | gauge | | cluster | LDAP groups that were never synced, or whose last sync failed |
 //! | `trine_cluster_time_seconds` | gauge | | cluster | cluster time |
 //! | `trine_calls_turned_away_total` | counter | reason | node | calls that never reached the ledger, by reason of trine.v1 |
+//! | `trine_calls_refused_total` | counter | reason | node | calls that the ledger refused, by the reason that the caller got |
 //! | `trine_calls_unknown_total` | counter | | node | calls whose outcome could not be told |
 //! | `trine_requests_total` | counter | call, code | node | calls answered, by gRPC code |
 //! | `trine_request_duration_seconds` | histogram | call | node | arrival to answer |
@@ -147,7 +149,9 @@ pub struct Metrics {
     required: Family<License, Gauge>,
     remaining: Family<LicenseProduct, Gauge>,
     devices: devices::DeviceGauges,
+    ldap_groups_stale: Gauge,
     cluster_time: Gauge<f64, AtomicU64>,
+    calls_refused: Family<Reason, Counter>,
     turned_away: Family<Reason, Counter>,
     unknown: Counter,
     requests: Family<CallCode, Counter>,
@@ -206,7 +210,9 @@ impl Metrics {
                 Family::default(),
             ),
             devices: devices::DeviceGauges::new(r),
+            ldap_groups_stale: named(r, "ldap_groups_stale", "LDAP groups that are not in sync"),
             cluster_time: seconds(r, "cluster_time", "Cluster time", Gauge::default()),
+            calls_refused: named(r, "calls_refused", "Calls the ledger refused, by error reason"),
             turned_away: named(
                 r,
                 "calls_turned_away",
@@ -330,6 +336,11 @@ impl Metrics {
         self.turned_away.get_or_create(&Reason { reason }).inc();
     }
 
+    /// A caller was told that the ledger refused, for this reason.
+    pub(crate) fn call_refused(&self, reason: &'static str) {
+        self.calls_refused.get_or_create(&Reason { reason }).inc();
+    }
+
     /// A call ended without a known outcome.
     pub(crate) fn call_unknown(&self) {
         self.unknown.inc();
@@ -444,6 +455,7 @@ mod tests {
             ..Reading::default()
         });
         metrics.call_turned_away("OVERLOADED");
+        metrics.call_refused("POLICY_DENIED");
         metrics.request_began();
         metrics.request_ended("Acquire", "OK", Duration::from_millis(1));
         metrics.connection_opened(Listener::Client);

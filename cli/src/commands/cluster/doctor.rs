@@ -4,8 +4,8 @@ use admin::connection::Connection;
 use admin::context::Target;
 use admin::doctor::diagnose::{Thresholds, diagnose};
 use admin::doctor::finding::{Finding, Severity};
-use admin::doctor::gather;
 use admin::doctor::observations::Seen;
+use admin::doctor::{gather, stale_groups};
 use admin::terminal::{Cell, Page, Tone};
 use clap::Args;
 use common::exit::Exit;
@@ -19,8 +19,8 @@ use super::Call;
 ///
 /// Queries every node, every server in the context and the given balancer health
 /// listeners. Checks clocks, disks, certificates, builds, the feature level, shares,
-/// ledgers, replication and connectivity. Client ports are tested directly, and each
-/// node reports the peer ports it cannot reach. The nodes' health ports are probed only
+/// ledgers, replication, LDAP groups and connectivity. Client ports are tested directly, and
+/// each node reports the peer ports it cannot reach. The nodes' health ports are probed only
 /// by the balancers and your monitoring. Also works when a node is down or there is no
 /// quorum.
 #[derive(Debug, Args)]
@@ -73,7 +73,11 @@ impl Doctor {
                 .next("check the addresses (--host, TRINE_HOST, the context); if they are correct, all nodes are down or a firewall blocks them"));
         }
         let thresholds = Thresholds { disk_free: self.disk_free.saturating_mul(1 << 20) };
-        let findings = diagnose(&seen, &thresholds, call.world.wall_time());
+        let mut findings = diagnose(&seen, &thresholds, call.world.wall_time());
+        if seen.cluster.is_ok() {
+            findings.extend(stale_groups::findings(&connection).await);
+            findings.sort_by_key(|finding| finding.severity);
+        }
         let (verdict, exit) = match findings.first().map(|finding| finding.severity) {
             None => ("healthy", Exit::Done),
             Some(Severity::Warning) => ("warnings", Exit::Warnings),

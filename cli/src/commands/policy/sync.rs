@@ -9,7 +9,8 @@ use common::dates::parse_short_duration;
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files;
-use policy::ldap::{self, Directory};
+use ledger::policy::{Effect, Policy};
+use policy::ldap::{self, Directory, Membership};
 use serde::Serialize;
 use serde_json::json;
 use wire::v2::DirectoryGroup;
@@ -22,8 +23,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Copy group members from LDAP or Active Directory
 ///
 /// Updates every group that has an `ldap` key in the policy in force, including members of
-/// nested groups. If any search fails, nothing changes. The nodes never contact the
-/// directory and never see its password.
+/// nested groups. A group that cannot be read keeps its members and is marked as stale; the
+/// others are still updated. The nodes never contact the directory or see its password.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -74,6 +75,8 @@ struct Change {
     added: Vec<String>,
     removed: Vec<String>,
     skipped: usize,
+    /// Why the group is stale.
+    stale: Option<String>,
 }
 
 impl SyncGroups {
@@ -93,7 +96,7 @@ impl SyncGroups {
 
     async fn once(&self, call: &Call) -> Result<(), Failure> {
         let (directory, connection) = (self.directory()?, connect(call).await?);
-        let admin::policy::Current { mut revision, policy, .. } =
+        let admin::policy::Current { mut revision, policy, stale, .. } =
             admin::policy::current(&connection.operator()).await?;
         let names: BTreeSet<&str> =
             policy.groups.iter().filter_map(|it| it.ldap.as_deref()).collect();
@@ -105,34 +108,52 @@ impl SyncGroups {
             .next("add ldap = \"GROUP\" to a group, then run `trine policy apply`"));
         }
         call.console.progress("Reading the directory");
-        let groups = directory.read(&names).await.map_err(|error| match error {
-            ldap::Error::Settings(_) => Failure::usage(error),
-            _ => Failure::unreachable("LDAP_FAILED", error).during("nothing was synced"),
-        })?;
-        let (mut changes, mut updates) = (Vec::new(), Vec::new());
-        for (ldap, ldap::Membership { users, skipped, .. }) in groups {
-            let stored = policy.directory.get(&ldap);
+        let (mut answer, outage) = match directory.read_each(&names, call.world.wall_time()).await {
+            Ok(answer) => (answer, None),
+            Err(error @ ldap::Error::Settings(_)) => return Err(Failure::usage(error)),
+            Err(error) => (ldap::Answer::default(), Some(unread(error))),
+        };
+        let deny_lists = deny_lists(&policy);
+        let (mut changes, mut updates, mut failures) = (Vec::new(), Vec::new(), Vec::new());
+        for ldap in names {
+            let stored = policy.directory.get(ldap);
             let before: BTreeSet<String> = stored.into_iter().flatten().cloned().collect();
-            if !self.allow_shrink && ldap::is_suspicious(stored.map(Vec::len), users.len()) {
-                let (before, after) = (before.len(), users.len());
-                let what = format!(
-                    "nothing was synced: the LDAP group {ldap:?} has {after} users, and had {before}"
-                );
-                return Err(Failure::refused("LDAP_GROUP_SHRANK", what).next(
-                    "check --base and the account's rights; if it is correct, add --allow-shrink",
-                ));
+            let counts = |user: &String| {
+                deny_lists.contains(ldap) || !answer.disabled.contains(&user.to_lowercase())
+            };
+            let (Membership { mut users, mut skipped, .. }, mut failure) =
+                match answer.groups.remove(ldap).transpose() {
+                    Ok(members) => (members.unwrap_or_default(), None),
+                    Err(error) => (Membership::default(), Some(unread(error))),
+                };
+            skipped += users.extract_if(.., |user| !counts(user)).count();
+            // A disabled account is a known leaver, not a sign of a directory fault.
+            let expected: Vec<String> = before.iter().filter(|it| counts(it)).cloned().collect();
+            if !self.allow_shrink
+                && ldap::is_suspicious(stored.map(|_| expected.len()), users.len())
+            {
+                failure = failure.or_else(|| Some(shrank(before.len(), users.len())));
             }
-            let added = users.difference(&before).cloned().collect();
-            let removed = before.difference(&users).cloned().collect();
+            let is_stale = failure.is_some() || outage.is_some();
+            if is_stale {
+                users.extend(expected);
+            }
             changes.push(Change {
-                ldap: ldap.clone(),
+                ldap: ldap.to_owned(),
                 users: users.len(),
-                added,
-                removed,
+                added: users.difference(&before).cloned().collect(),
+                removed: before.difference(&users).cloned().collect(),
                 skipped,
+                stale: failure.as_ref().map(|failure| failure.message().to_owned()),
             });
-            if stored.is_none() || users != before {
-                updates.push(DirectoryGroup { ldap, users: users.into_iter().collect() });
+            failures.extend(failure.map(|it| it.during(&format!("{ldap:?} was not synced"))));
+            let has_changed = match stored {
+                Some(_) => users != before || is_stale != stale.contains(ldap),
+                None => !is_stale,
+            };
+            if has_changed {
+                let (ldap, users) = (ldap.to_owned(), users.into_iter().collect());
+                updates.push(DirectoryGroup { ldap, users, stale: is_stale });
             }
         }
         let applied = !self.dry_run && !updates.is_empty();
@@ -142,7 +163,11 @@ impl SyncGroups {
                 connection.operator().apply_policy_with(&policy.source, revision, &updates).await;
             revision = reply.map_err(|error| connection.failed(&error))?.revision;
         }
-        report(call, &changes, revision, applied)
+        if let Some(outage) = outage {
+            return Err(outage.during("nothing was synced"));
+        }
+        report(call, &changes, revision, applied)?;
+        failures.into_iter().min_by_key(|it| it.exit() != Exit::Unreachable).map_or(Ok(()), Err)
     }
 
     /// Reads the files at every sync, so that a new password needs no restart.
@@ -161,6 +186,26 @@ impl SyncGroups {
     }
 }
 
+/// The LDAP groups that a deny rule names and no allow rule does. They keep their disabled
+/// accounts, because disabling an account must not lift a ban on its name.
+fn deny_lists(policy: &Policy) -> BTreeSet<&str> {
+    let named_by = |effects: [Effect; 2]| -> BTreeSet<&str> {
+        let rules = policy.rules.iter().filter(|rule| effects.contains(&rule.effect));
+        let groups = rules.flat_map(|rule| &rule.groups);
+        groups.filter_map(|group| policy.groups[*group as usize].ldap.as_deref()).collect()
+    };
+    &named_by([Effect::Deny, Effect::DenyBorrow]) - &named_by([Effect::Allow, Effect::AllowBorrow])
+}
+
+fn unread(error: ldap::Error) -> Failure {
+    Failure::unreachable("LDAP_FAILED", error)
+}
+
+fn shrank(before: usize, after: usize) -> Failure {
+    Failure::refused("LDAP_GROUP_SHRANK", format!("the group has {after} users, and had {before}"))
+        .next("check --base and the account's rights; if it is correct, add --allow-shrink")
+}
+
 fn read_password(path: &Path) -> Result<Zeroizing<String>, Failure> {
     let text = Zeroizing::new(files::read_text("password file", path, FILE_BYTES_MAX)?);
     Ok(text.lines().next().unwrap_or_default().to_owned().into())
@@ -177,6 +222,11 @@ fn report(call: &Call, changes: &[Change], revision: u64, applied: bool) -> Resu
             &["ldap group", "users", "added", "removed", "skipped"],
             changes.iter().map(row),
         );
+        for Change { ldap, stale, .. } in changes {
+            if let Some(why) = stale {
+                page.line(format_args!("{ldap:?} is stale: {why}"));
+            }
+        }
         match applied {
             true => page.line(format_args!("Applied revision {revision}")),
             false => page.line("Nothing was changed"),

@@ -7,6 +7,7 @@ import subprocess
 from types import SimpleNamespace
 
 import pytest
+import requests
 
 from conftest import eventually, free_port, read_json
 
@@ -21,8 +22,10 @@ include /etc/ldap/schema/core.schema
 include /etc/ldap/schema/cosine.schema
 include /etc/ldap/schema/nis.schema
 include /etc/ldap/schema/inetorgperson.schema
+attributetype ( 2.16.840.1.113730.3.1.610 NAME 'nsAccountLock' SUP name )
 modulepath /usr/lib/ldap
 moduleload back_mdb
+moduleload ppolicy
 TLSCertificateFile ldap.pem
 TLSCertificateKeyFile ldap.key
 sizelimit size.soft=500 size.hard=500 size.prtotal=unlimited
@@ -57,6 +60,18 @@ ENTRIES = [
     # The first range of an Active Directory member list, without the rest.
     entry("cn=truncated", "groupOfNames", f"member;range=0-0: uid=u1,{BASE}"),
     group("changing", "uid=u1"),
+    group("staff", "uid=u1", "uid=u2"),
+    group("banned", "uid=u3"),
+    group("renamed", "uid=u4"),
+    group("locks", "uid=u1", "uid=closed", "uid=inactive", "uid=mistyped"),
+    *(
+        entry(f"uid={user}", "account\nobjectClass: extensibleObject", status)
+        for user, status in [
+            ("closed", "pwdAccountLockedTime: 000001010000Z"),
+            ("mistyped", "pwdAccountLockedTime: 20260101000000Z"),
+            ("inactive", "nsAccountLock: TRUE"),
+        ]
+    ),
 ]
 
 
@@ -111,6 +126,68 @@ def members(cluster):
     return next(iter(cluster.json("policy", "show")["directory"].values()), None)
 
 
+def modify(slapd, rdn, change):
+    command = ["ldapmodify", "-x", "-H", slapd.ldap, "-D", f"uid=u0,{BASE}", "-w", PASSWORD]
+    subprocess.run(command, input=f"dn: {rdn},{BASE}\n{change}\n", text=True, check=True)
+
+
+def set_member(slapd, name, rdn):
+    modify(slapd, f"cn={name}", f"changetype: modify\nreplace: member\nmember: {rdn},{BASE}")
+
+
+def stale(cluster):
+    """The groups that the doctor reports. The metric of every node must agree."""
+    findings = cluster.json("cluster", "doctor", code=None)["findings"]
+    found = [it["about"].split()[1] for it in findings if it["code"] == "LDAP_GROUP_STALE"]
+    line = f"\ntrine_ldap_groups_stale {len(found)}\n"
+    for node in (it for it in cluster.ready["servers"] if it["server"].startswith("node")):
+        url = f"http://{node['health']}/metrics"
+        eventually(lambda url=url: line in requests.get(url, timeout=10).text)
+    return found
+
+
+def test_an_empty_or_missing_group_becomes_stale_and_the_others_sync(cluster, slapd):
+    def apply(comment, *names):
+        groups = "".join(f"[groups.{name}]\nldap = '{name}'\n" for name in names)
+        rules = "[[allow]]\ngroups = 'staff'\n[[deny]]\ngroups = 'banned'\n"
+        (cluster.home / "policy.toml").write_text(f"# {comment}\n{groups}{rules}")
+        cluster.run("policy", "apply", "policy.toml")
+
+    apply("first", "banned", "renamed", "staff")
+    assert stale(cluster) == ["banned", "renamed", "staff"]
+    cluster.run(*sync(slapd))
+    assert stale(cluster) == []
+
+    set_member(slapd, "staff", "uid=u1")
+    set_member(slapd, "banned", "uid=deleted")
+    modify(slapd, "cn=renamed", "changetype: modrdn\nnewrdn: cn=other\ndeleteoldrdn: 1")
+    cluster.run(*sync(slapd), "--dry-run", code=4)
+    assert stale(cluster) == []
+    groups = cluster.json(*sync(slapd), code=4)["groups"]
+    assert [it["ldap"] for it in groups if it["stale"]] == ["banned", "renamed"]
+    shown = cluster.json("policy", "show")
+    assert shown["directory"] == {"banned": ["u3"], "renamed": ["u4"], "staff": ["u1"]}
+    cluster.run("acquire", "demo", "--user", "u2", code=3)
+    assert cluster.json(*sync(slapd), code=4)["revision"] == shown["revision"]
+    assert stale(cluster) == ["banned", "renamed"]
+
+    apply("edited", "banned", "staff")
+    assert stale(cluster) == ["banned"]
+    cluster.run(*sync(slapd), code=3)
+    cluster.run(*sync(slapd), "--allow-shrink")
+    assert stale(cluster) == []
+    cluster.run(*sync(slapd, {"--password-file": "wrong"}), code=4)
+    assert stale(cluster) == ["banned", "staff"]
+    cluster.run(*sync(slapd))
+    assert stale(cluster) == []
+
+
+def test_closed_accounts_are_skipped_but_not_those_with_wrong_passwords(cluster, slapd):
+    allow(cluster, "locks")
+    cluster.run(*sync(slapd, {"--user-filter": "(uid=*)"}))
+    assert members(cluster) == ["mistyped", "u1"]
+
+
 def test_nested_groups_decide_grants_and_survive_an_edit(cluster, slapd):
     assert "policy sync" in allow(cluster, "R&D (*)")["warnings"][0]["message"]
     assert cluster.json(*sync(slapd), "--dry-run")["groups"][0]["skipped"] == 1
@@ -138,7 +215,7 @@ def test_nested_groups_decide_grants_and_survive_an_edit(cluster, slapd):
         ({"--user-attribute": "mail"}, 3, "has 0 users"),
     ],
 )
-def test_a_failed_or_suspicious_answer_changes_nothing(cluster, slapd, changed, code, says):
+def test_a_failed_or_suspicious_answer_keeps_the_members(cluster, slapd, changed, code, says):
     allow(cluster, f"cn=everyone,{BASE}")
     cluster.run(*sync(slapd))
     assert says in cluster.run(*sync(slapd, changed), code=code).stderr
@@ -166,13 +243,7 @@ def test_a_periodic_sync_outlives_a_failure_and_follows_changes(cluster, slapd):
     process = cluster.start("--json", *sync(slapd), "--every", "1s", **options)
     assert json.loads(process.stderr.readline())["error"]["reason"] == "LDAP_FAILED"
     allow(cluster, "changing")
-    assert read_json(process.stdout)["groups"][0]["added"] == ["u1"]
-    subprocess.run(
-        ["ldapmodify", "-x", "-H", slapd.ldap, "-D", f"uid=u0,{BASE}", "-w", PASSWORD],
-        input=f"dn: cn=changing,{BASE}\nchangetype: modify\nreplace: member\n"
-        f"member: uid=u2,{BASE}\n",
-        text=True,
-        check=True,
-    )
+    eventually(lambda: read_json(process.stdout)["groups"][0]["added"] == ["u1"])
+    set_member(slapd, "changing", "uid=u2")
     eventually(lambda: members(cluster) == ["u2"])
     process.terminate()

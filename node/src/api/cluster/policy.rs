@@ -1,6 +1,6 @@
 //! `trine.v2.SitePolicy`. The leader parses the file, so the stored text and rules agree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ledger::Ledger;
@@ -37,12 +37,11 @@ impl site_policy_server::SitePolicy for SitePolicy {
         let Some(stored) = stored else {
             return Ok(Response::new(v2::GetPolicyReply { as_of, ..Default::default() }));
         };
-        let directory = stored.policy.directory.clone().into_iter();
         Ok(Response::new(v2::GetPolicyReply {
             as_of,
             revision: stored.revision,
             source: stored.policy.source.clone(),
-            directory: directory.map(|(ldap, users)| v2::DirectoryGroup { ldap, users }).collect(),
+            directory: directory(&stored.policy).into_values().collect(),
             applied_by: stored.by.to_string(),
             applied_ms: stored.date.map(|date| date.0),
         }))
@@ -82,17 +81,23 @@ async fn apply(
     let (as_of, stored) = cluster.read(|ledger| ledger.stored_policy().cloned()).await?;
     let (revision, current) = stored.map(|it| (it.revision, it.policy)).unwrap_or_default();
     let mut reply = v2::ApplyPolicyReply { envelope: as_of, revision };
-    let is_stored =
-        |group: &v2::DirectoryGroup| current.directory.get(&group.ldap) == Some(&group.users);
+    let groups = directory(&current);
+    let is_stored = |group: &v2::DirectoryGroup| groups.get(&group.ldap) == Some(group);
     if request.source == current.source && request.directory.iter().all(is_stored) {
         return Ok(reply);
     }
     let (expected, operator) = (request.expected_revision, by.clone());
     let commands = tokio::task::spawn_blocking(move || {
-        build(request, &current).map(|policy| policy.commands(expected, &operator))
+        build(request, groups).map(|policy| (policy.level(), policy.commands(expected, &operator)))
     });
     let commands = commands.await.map_err(|_| interrupted(cluster))?;
-    for command in commands.map_err(|why| cluster.invalid(why))? {
+    let (needs, commands) = commands.map_err(|why| cluster.invalid(why))?;
+    let level = cluster.service.peek(Ledger::level);
+    if needs > level {
+        let too_low = NotAnswered::LevelTooLow { needs, level };
+        return Err(cluster.answers.tell(error::not_answered(&too_low)));
+    }
+    for command in commands {
         reply.envelope = envelope(&cluster.command(command).await?);
     }
     reply.revision =
@@ -102,23 +107,33 @@ async fn apply(
 }
 
 /// Parses the file, and gives each LDAP group its new users or else its current ones.
-fn build(request: v2::ApplyPolicyRequest, current: &Policy) -> Result<Policy, String> {
+fn build(
+    request: v2::ApplyPolicyRequest,
+    mut current: BTreeMap<String, v2::DirectoryGroup>,
+) -> Result<Policy, String> {
     let mut policy = policy::parse(&request.source).map_err(|problems| problems[0].to_string())?;
     let mut synced: BTreeMap<_, _> =
-        request.directory.into_iter().map(|group| (group.ldap, group.users)).collect();
-    for ldap in policy.groups.iter().filter_map(|group| group.ldap.as_ref()) {
-        if !policy.directory.contains_key(ldap)
-            && let Some(users) =
-                synced.remove(ldap).or_else(|| current.directory.get(ldap).cloned())
-        {
-            policy.directory.insert(ldap.clone(), users);
+        request.directory.into_iter().map(|group| (group.ldap.clone(), group)).collect();
+    let used: BTreeSet<_> = policy.groups.iter().filter_map(|group| group.ldap.clone()).collect();
+    for ldap in used {
+        let Some(group) = synced.remove(&ldap).or_else(|| current.remove(&ldap)) else { continue };
+        if group.stale {
+            policy::stale::mark(&mut policy, &ldap);
         }
+        policy.directory.insert(ldap, group.users);
     }
     if !synced.is_empty() {
         return Err("`directory` lists an LDAP group that the policy does not use".to_owned());
     }
     policy.validate()?;
     Ok(policy)
+}
+
+fn directory(policy: &Policy) -> BTreeMap<String, v2::DirectoryGroup> {
+    let groups = policy::stale::synced(policy).map(|(ldap, users, stale)| {
+        (ldap.clone(), v2::DirectoryGroup { ldap: ldap.clone(), users: users.clone(), stale })
+    });
+    groups.collect()
 }
 
 fn interrupted(cluster: &Cluster) -> Status {

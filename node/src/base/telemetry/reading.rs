@@ -18,6 +18,7 @@ pub(crate) struct Reading {
     pub(crate) licenses: Vec<LicenseReading>,
     /// Device quotas, each with its product.
     pub(crate) devices: Vec<(String, Stock)>,
+    pub(crate) ldap_groups_stale: u64,
     pub(crate) cluster_time: Duration,
     pub(crate) is_leader: bool,
     pub(crate) has_quorum: bool,
@@ -106,6 +107,7 @@ impl Metrics {
             }
         }
         self.devices.set(&reading.devices);
+        self.ldap_groups_stale.set(figure(reading.ldap_groups_stale));
         self.cluster_time.set(reading.cluster_time.as_secs_f64());
         self.is_leader.set(i64::from(reading.is_leader));
         self.has_quorum.set(i64::from(reading.has_quorum));
