@@ -1,5 +1,8 @@
 //! The command line of `trine`: the global flags and one variant per verb.
 
+use std::ffi::OsString;
+use std::path::Path;
+
 pub use admin::global::Global;
 use clap::{Parser, Subcommand};
 use common::exit;
@@ -40,6 +43,16 @@ pub struct Cli {
     pub global: Global,
     #[command(subcommand)]
     pub verb: Verb,
+}
+
+/// The process's arguments. A link named `lmstat` runs `trine lmstat`.
+pub(crate) fn of_process() -> Vec<OsString> {
+    let mut words: Vec<OsString> = std::env::args_os().collect();
+    if words.first().is_some_and(|program| Path::new(program).ends_with("lmstat")) {
+        words.insert(0, "trine".into());
+        words[1] = "lmstat".into();
+    }
+    words
 }
 
 /// What can be asked of `trine`.

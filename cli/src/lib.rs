@@ -36,7 +36,7 @@ pub fn main(world: World) -> ExitCode {
     if let Some(exit) = supervisor::internal_main() {
         return exit;
     }
-    let cli = match Cli::try_parse() {
+    let cli = match Cli::try_parse_from(args::of_process()) {
         Ok(cli) => cli,
         Err(error) => return not_understood(&error),
     };

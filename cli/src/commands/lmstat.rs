@@ -1,9 +1,11 @@
 //! `trine lmstat`: the cluster's status for scripts written against FlexNet.
 
 mod layout;
+mod servers;
+
+use std::time::Duration;
 
 use admin::connection::{Connection, runtime};
-use admin::context::{Purpose, Target};
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
@@ -18,7 +20,8 @@ use super::Call;
 ///
 /// For existing monitoring and scheduler scripts. An application identity gets the totals;
 /// an operator also gets the nodes, holders, reservations and queue. As in FlexNet, reserved
-/// seats count as in use. New scripts should use `trine products --json`.
+/// seats count as in use. A link to trine that is named lmstat runs this command.
+/// New scripts should use `trine products --json`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -34,12 +37,24 @@ pub struct Lmstat {
     /// Show this feature
     #[arg(short = 'f', value_name = "FEATURE", num_args = 0..=1, default_missing_value = "")]
     feature: Option<String>,
-    /// List the version, count and end date of every feature, or of this one
+    /// List the version, count and last valid day of every license, or of this feature's
     #[arg(short = 'i', value_name = "FEATURE", num_args = 0..=1, default_missing_value = "")]
     inventory: Option<String>,
-    /// Servers to connect to, like --host
-    #[arg(short = 'c', value_name = "PORT@HOST")]
+    /// Servers, like --host; a license file with SERVER lines; or a file for --context
+    #[arg(short = 'c', value_name = "PORT@HOST|FILE")]
     servers: Option<String>,
+    /// Like -a; the vendor daemon's name is ignored
+    #[arg(short = 'S', value_name = "VENDOR", num_args = 0..=1, default_missing_value = "")]
+    vendor: Option<String>,
+    /// Show the servers, as without a flag; the name is ignored
+    #[arg(short = 's', value_name = "SERVER", num_args = 0..=1, default_missing_value = "")]
+    _server: Option<String>,
+    /// How long to wait for an answer
+    #[arg(short = 't', value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3_600))]
+    timeout: u64,
+    /// Show only the totals of each feature
+    #[arg(long)]
+    no_user_info: bool,
     /// Print the version
     #[arg(short = 'v')]
     release: bool,
@@ -61,8 +76,12 @@ impl Lmstat {
             true => vec![layout::version()],
             false => runtime()?.block_on(self.report(call)).inspect_err(|failure| {
                 // Scripts look for this on stdout, and rarely at the exit code.
-                if failure.exit() == Exit::Unreachable && !call.console.json() {
-                    let _ = call.console.raw(layout::UNREACHABLE.as_bytes());
+                let line = match failure.reason() {
+                    "UNKNOWN_PRODUCT" => layout::NO_SUCH_FEATURE,
+                    _ => layout::UNREACHABLE,
+                };
+                if !call.console.json() {
+                    let _ = call.console.raw(line.as_bytes());
                 }
             })?,
         };
@@ -72,20 +91,22 @@ impl Lmstat {
     }
 
     async fn report(&self, call: &Call) -> Result<Vec<String>, Failure> {
-        let mut global = call.global.clone();
-        global.host = self.servers.clone().or(global.host);
-        let target = Target::resolve(&global, Purpose::Operator)
-            .or_else(|_| Target::resolve(&global, Purpose::Application))?;
-        let connection = Connection::to(target).await?;
+        let target = servers::target(&call.global, self.servers.as_deref())?;
+        let timeout = Duration::from_secs(self.timeout);
+        let connection = Connection::configured(target, |it| it.patience(timeout)).await?;
         let unread = |error| connection.unread(&error);
         let (nodes, products) = overview(&connection.client).await.map_err(unread)?;
-        let mut layout = Layout::new(&connection.target.hosts, call.world.wall_time());
-        layout.status(nodes.as_deref());
-        if self.all || self.active || self.feature.is_some() {
+        let is_operator = nodes.is_some();
+        let mut layout = Layout::new(&connection.target.hosts[0], call.world.wall_time());
+        layout.status(&match nodes {
+            Some(nodes) => servers::of_nodes(nodes),
+            None => servers::probe(&connection.target).await,
+        });
+        if self.all || self.active || self.vendor.is_some() || self.feature.is_some() {
             layout.usage_heading();
             for product in select(&products, self.feature.as_deref().unwrap_or_default())? {
                 let is_active = product.used + product.reserved > 0 || product.queue > 0;
-                if is_active && nodes.is_some() {
+                if is_active && is_operator && !self.no_user_info {
                     let users = users(&connection.operator(), &product.name).await;
                     layout.usage(product, &users.map_err(unread)?);
                 } else if is_active || !self.active {

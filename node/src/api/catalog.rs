@@ -52,10 +52,22 @@ fn show(product: ProductView) -> v2::Product {
         .filter(|license| license.end.is_none())
         .map(|license| license.model.usage_period_ms)
         .collect();
+    let last = licenses().max_by_key(|license| license.end);
+    let revoked =
+        product.service == State::Expired && last.is_some_and(|it| it.terms.is_revocation());
+    let all_expired = licenses().all(|license| license.service == State::Expired);
+    let listed = licenses().filter(|license| all_expired || license.service != State::Expired);
+    let listed = listed.map(|license| v2::ProductLicense {
+        seats: license.terms.seats.into(),
+        version: license.terms.version_max.map(|it| it.to_string()).unwrap_or_default(),
+        ends_ms: license.end.map(|date| date.0),
+    });
     v2::Product {
+        licenses: listed.collect(),
         name: product.product.to_string(),
         display_name: product.display_name,
         state: state.to_owned(),
+        revoked,
         total: product.total,
         used: product.used,
         free: product.free,

@@ -1,17 +1,23 @@
 //! The text of `trine lmstat`. Scripts match it with regular expressions, so spacing matters.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use license::product::WallTime;
 use trine_client::Endpoint;
-use wire::{v1, v2};
+use wire::v2;
 
 use super::Users;
+use super::servers::Server;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+const DAY_MS: i64 = 86_400_000;
 
+/// For any failure. Nagios counts a line with "license server " and without "UP" as down.
 pub(super) const UNREACHABLE: &str =
     "Error getting status: Cannot connect to license server system. (-15,570)\n";
+pub(super) const NO_SUCH_FEATURE: &str = "Error getting status: No such feature exists. (-5,147)\n";
 
 pub(super) fn version() -> String {
     format!("lmstat v{VERSION} build 0 trine")
@@ -19,39 +25,40 @@ pub(super) fn version() -> String {
 
 pub(super) struct Layout<'a> {
     pub(super) lines: Vec<String>,
-    /// Never empty.
-    servers: &'a [Endpoint],
+    /// The server that holders are listed under.
+    server: &'a Endpoint,
     now: WallTime,
     zone: TimeZone,
+    /// The queued requests so far. Each gets its own handle, so that no two lines are equal.
+    queued: u64,
 }
 
 impl<'a> Layout<'a> {
-    pub(super) fn new(servers: &'a [Endpoint], now: WallTime) -> Self {
-        Self { lines: Vec::new(), servers, now, zone: TimeZone::system() }
+    pub(super) fn new(server: &'a Endpoint, now: WallTime) -> Self {
+        Self { lines: Vec::new(), server, now, zone: TimeZone::system(), queued: 0 }
     }
 
-    pub(super) fn status(&mut self, nodes: Option<&[v1::Node]>) {
+    /// The heading and the status lines must name the same servers.
+    pub(super) fn status(&mut self, servers: &[Server]) {
         let now = date(self.now.0, &self.zone, "%a %-m/%-d/%Y %H:%M");
-        let server = host(self.servers[0].host());
-        let all = self.servers.iter().map(|it| format!("{}@{}", it.port(), host(it.host())));
+        let names = names(servers);
+        let named = || names.iter().zip(servers);
+        let all = named().map(|(name, it)| format!("{}@{name}", it.address.port()));
+        let master = named().find(|(_, it)| it.is_master);
+        let master = master.map_or_else(|| host(self.server.host()), |(name, _)| name.clone());
         self.add(&format!("lmstat - Trine {VERSION}\nFlexible License Manager status on {now}\n"));
         self.add(&format!("License server status: {}", Vec::from_iter(all).join(",")));
-        self.add(&format!("    License file(s) on {server}: trine:\n"));
-        if nodes.is_none() {
-            self.add(&format!("{server}: license server UP (MASTER) v{VERSION}"));
-        }
-        for node in nodes.unwrap_or_default() {
-            let address = Endpoint::parse(&node.client_address);
-            let name = address.map_or_else(|_| format!("node-{}", node.id), |it| host(it.host()));
-            let state = match (node.leader, node.alive) {
+        self.add(&format!("    License file(s) on {master}: trine:\n"));
+        for (name, server) in named() {
+            let state = match (server.is_master, server.is_up) {
                 (true, _) => "UP (MASTER)",
                 (_, true) => "UP",
                 _ => "DOWN",
             };
-            let version = if node.version.is_empty() { VERSION } else { &node.version };
+            let version = if server.version.is_empty() { VERSION } else { &server.version };
             self.add(&format!("{name}: license server {state} v{version}"));
         }
-        self.add(&format!("\nVendor daemon status (on {server}):\n\n     trine: UP v{VERSION}"));
+        self.add(&format!("\nVendor daemon status (on {master}):\n\n     trine: UP v{VERSION}"));
     }
 
     pub(super) fn usage_heading(&mut self) {
@@ -59,8 +66,10 @@ impl<'a> Layout<'a> {
     }
 
     pub(super) fn usage(&mut self, product: &v2::Product, users: &Users) {
-        let (name, version) = (&product.display_name, feature_version(product));
-        let used = product.used + product.reserved.min(product.free.unwrap_or(0));
+        let (name, version) = (&product.display_name, feature_version(&product.version));
+        // Schedulers subtract this from the total, so it includes all that they cannot get.
+        let available = product.free.unwrap_or(0).saturating_sub(product.reserved);
+        let used = product.used.max(product.total.unwrap_or(0).saturating_sub(available));
         // A scheduler must not start jobs for a product that grants nothing. An unsigned
         // term lasts only for a moment after an election.
         let serves = matches!(&*product.state, "serving" | "term-unsigned");
@@ -72,12 +81,14 @@ impl<'a> Layout<'a> {
         let holders =
             users.holders.iter().filter_map(|it| self.holder(it, version, users.as_of_ms));
         let reservations = users.reservations.iter().filter_map(|it| self.reservation(it));
-        let waiters = users.waiters.iter().filter_map(|it| self.waiter(it, version));
+        let waiters = users.waiters.iter().zip(self.queued + 1..);
+        let waiters = waiters.filter_map(|(it, handle)| self.waiter(it, version, handle));
         let lines: Vec<String> = holders.chain(reservations).chain(waiters).collect();
+        self.queued += users.waiters.len() as u64;
         if !lines.is_empty() {
             self.add(&format!(
                 "  \"{name}\" v{version}, vendor: trine, expiry: {}",
-                expiry(product)
+                expiry(product.ends_ms)
             ));
             self.add(&format!("  floating license\n\n{}\n", lines.join("\n")));
         }
@@ -90,9 +101,32 @@ impl<'a> Layout<'a> {
         self.add("");
         self.add(&row(["Feature", "Version", "#licenses", "Vendor", "Expires"]));
         self.add(&row(["_______"; 5]));
-        for it in products {
-            let count = it.total.unwrap_or(0).to_string();
-            self.add(&row([&it.display_name, feature_version(it), &count, "trine", &expiry(it)]));
+        for product in products {
+            // Equal rows are added up, because flexlm_exporter misreads a repeated line.
+            let mut rows = BTreeMap::<_, u64>::new();
+            for license in &product.licenses {
+                let day = license.ends_ms.map(|end| end.saturating_sub(1).div_euclid(DAY_MS));
+                let key = (
+                    day.unwrap_or(i64::MAX),
+                    expiry(license.ends_ms),
+                    feature_version(&license.version),
+                );
+                *rows.entry(key).or_default() += license.seats;
+            }
+            // Nodes of release 0.1.1 list no licenses.
+            if rows.is_empty() {
+                let key = (0, expiry(product.ends_ms), feature_version(&product.version));
+                rows.insert(key, product.total.unwrap_or(0));
+            }
+            for ((_, expires, version), count) in rows {
+                self.add(&row([
+                    &product.display_name,
+                    version,
+                    &count.to_string(),
+                    "trine",
+                    &expires,
+                ]));
+            }
         }
     }
 
@@ -101,8 +135,8 @@ impl<'a> Layout<'a> {
         let held_ms = as_of_ms.saturating_sub(seat.since_ms);
         let start =
             date(self.now.0.saturating_sub_unsigned(held_ms), &self.zone, "%a %-m/%-d %-H:%M");
-        let mut line = self.requester(checkout, &seat.subject, version, seat.seat);
-        line += &format!(", start {start}");
+        let (who, server) = (requester(checkout, &seat.subject), self.server());
+        let mut line = format!("    {who} (v{version}) ({server} {}), start {start}", seat.seat);
         if checkout.count > 1 {
             line += &format!(", {} licenses", checkout.count);
         }
@@ -113,28 +147,14 @@ impl<'a> Layout<'a> {
         Some(line)
     }
 
-    fn waiter(&self, queued: &v2::QueuedRequest, version: &str) -> Option<String> {
+    /// flexlm_exporter expects the version twice in this line.
+    fn waiter(&self, queued: &v2::QueuedRequest, version: &str, handle: u64) -> Option<String> {
         let (waiter, checkout) = (queued.waiter.as_ref()?, queued.checkout.as_ref()?);
-        let who = self.requester(checkout, &waiter.subject, version, waiter.position.into());
+        let (who, server) = (requester(checkout, &waiter.subject), self.server());
+        let (count, plural) = (checkout.count, plural(checkout.count.into()));
         Some(format!(
-            "{who} queued for {} license{}",
-            checkout.count,
-            plural(checkout.count.into())
+            "    {who} {version} (v{version}) ({server} {handle}) queued for {count} license{plural}"
         ))
-    }
-
-    /// The machine also stands in for FlexNet's display.
-    fn requester(
-        &self,
-        checkout: &v2::Checkout,
-        subject: &str,
-        version: &str,
-        handle: u64,
-    ) -> String {
-        let user = word(if checkout.user.is_empty() { subject } else { &checkout.user });
-        let host =
-            host(if checkout.machine.is_empty() { &checkout.address } else { &checkout.machine });
-        format!("    {user} {host} {host} (v{version}) ({} {handle})", self.server())
     }
 
     /// The unused seats, under the first requester that the rule names.
@@ -155,12 +175,40 @@ impl<'a> Layout<'a> {
     }
 
     fn server(&self) -> String {
-        format!("{}/{}", host(self.servers[0].host()), self.servers[0].port())
+        format!("{}/{}", host(self.server.host()), self.server.port())
     }
 
     fn add(&mut self, text: &str) {
         self.lines.extend(text.split('\n').map(str::to_owned));
     }
+}
+
+/// Names whose first labels differ, because flexlm_exporter tells servers apart by them. They
+/// are in lower case, because Nagios takes any line with "UP" for a running server.
+fn names(servers: &[Server]) -> Vec<String> {
+    let forms: [fn(&Endpoint) -> String; 3] = [
+        |it| host(it.host()),
+        |it| host(it.host()).replace('.', "-"),
+        |it| format!("{}-{}", host(it.host()).replace('.', "-"), it.port()),
+    ];
+    let mut names = Vec::new();
+    for form in forms {
+        names = servers.iter().map(|it| form(&it.address).to_ascii_lowercase()).collect();
+        let labels: BTreeSet<_> =
+            names.iter().map(|name: &String| name.split('.').next()).collect();
+        if labels.len() == names.len() {
+            break;
+        }
+    }
+    names
+}
+
+/// The user, the machine, and the machine again for FlexNet's display.
+fn requester(checkout: &v2::Checkout, subject: &str) -> String {
+    let user = word(if checkout.user.is_empty() { subject } else { &checkout.user });
+    let host =
+        host(if checkout.machine.is_empty() { &checkout.address } else { &checkout.machine });
+    format!("{user} {host} {host}")
 }
 
 /// A name as one field. Clients choose their names, and must not be able to imitate other
@@ -180,13 +228,13 @@ fn plural(count: u64) -> &'static str {
     if count == 1 { "" } else { "s" }
 }
 
-fn feature_version(product: &v2::Product) -> &str {
-    if product.version.is_empty() { "1.0" } else { &product.version }
+fn feature_version(version: &str) -> &str {
+    if version.is_empty() { "1.0" } else { version }
 }
 
-/// The last valid day. Year 0 means permanent.
-fn expiry(product: &v2::Product) -> String {
-    match product.ends_ms {
+/// The last valid day, in UTC. Year 0 means permanent.
+fn expiry(ends_ms: Option<i64>) -> String {
+    match ends_ms {
         Some(end) => date(end.saturating_sub(1), &TimeZone::UTC, "%d-%b-%Y").to_lowercase(),
         None => "1-jan-0".to_owned(),
     }
