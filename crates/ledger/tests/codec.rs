@@ -204,6 +204,17 @@ fn level_2_has_the_bytes_it_always_had() {
     assert_eq!(Ledger::restore(&ledger.snapshot()), Ok(ledger));
 }
 
+#[test]
+fn an_extension_of_a_borrow_has_the_bytes_it_always_had() {
+    use ledger::command::{ExtendBorrow, Renew};
+
+    let (lease, subject, token) = (LeaseId(1), subject("line-7"), Token(2));
+    let renew = Renew { lease, subject, token, hold_ended: false };
+    let commands = vec![Command::ExtendBorrow(ExtendBorrow { renew, period_ms: 5_000 })];
+    let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
+    golden("batch-2-level-3-extend.bin", &Batch { stamp, commands }.encode().unwrap());
+}
+
 /// The page that the batch writes: seats, a place given up, an operator's word.
 #[test]
 fn a_page_of_history_has_the_bytes_it_always_had() {

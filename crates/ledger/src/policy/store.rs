@@ -139,6 +139,7 @@ impl Ledger {
     pub(crate) fn reevaluate_policy(&mut self, entry: &mut Entry) {
         self.index.policy = self.state.compile_policy();
         self.rule_all();
+        self.merge_requesters(entry);
         self.merge_named_users(entry);
         self.hand_on_again(entry);
     }

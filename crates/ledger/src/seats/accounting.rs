@@ -1,8 +1,8 @@
 //! What level 3 adds to a live or queued request: the names that it counts under, and the
 //! linger time that it took over.
 //!
-//! The names are fixed when the request arrives. A later change of the site's domains
-//! therefore cannot split one counted seat into two.
+//! The names only ever become more normalized. A change of the site's domains can therefore
+//! join two counted seats, but cannot split one.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -10,13 +10,14 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Requester;
-use crate::ledger::Ledger;
+use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
 use crate::name::Name;
 use crate::policy::fold;
 use crate::seats::checkout::Demand;
 use crate::seats::linger::Linger;
 use crate::seats::requests::{Request, Wanted};
+use crate::usage::detail::Detail;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Accounting {
@@ -48,6 +49,26 @@ impl Request {
 }
 
 impl Ledger {
+    /// Lets live and queued requests share seats with new ones of the same user or machine.
+    pub(crate) fn merge_requesters(&mut self, entry: &mut Entry) {
+        let misspelled = self.index.ends.iter().filter_map(|(_, id)| {
+            match self.normalized(self.state.demand(*id)?.requester()) {
+                Cow::Owned(requester) => Some((*id, requester)),
+                Cow::Borrowed(_) => None,
+            }
+        });
+        for (id, requester) in misspelled.collect::<Vec<_>>() {
+            self.change(id, |request| {
+                request.wanted_mut().map(|it| it.accounting_mut().requester = Some(requester))
+            });
+            if let Some((lease, subject)) = self.state.lease(id) {
+                let (seat, since) = (lease.held(subject), lease.grant.granted);
+                let detail = self.seat_detail(lease, subject, 0);
+                entry.note_detail(Detail::Carried { seat, since, detail });
+            }
+        }
+    }
+
     /// Borrowed if the names are normalized already.
     pub(crate) fn normalized<'a>(&self, requester: &'a Requester) -> Cow<'a, Requester> {
         let user = requester.user.as_ref().map(|user| self.normalized_user(user));

@@ -148,8 +148,10 @@ impl Ledger {
             let (held, lasts) = (lease.wanted.checkout().count, self.lingers_on(lease));
             let kept = match self.sharing(lease.charged, lease.wanted.by(subject)) {
                 // The new lease shares its seats, so a larger one stays as it is.
-                Sharing::Shared(_) if lasts && held > demand.count() => {
-                    reuse.covers = true;
+                station @ Sharing::Shared(_) if lasts && held > demand.count() => {
+                    reuse.covers |= self.sharing(lease.charged, demand) == station
+                        && self.cost_on(pool, lease.charged, demand) == 0
+                        && self.check_usable(pool, lease.charged, demand).is_ok();
                     continue;
                 }
                 Sharing::Alone if lasts => held.saturating_sub(missing),

@@ -80,7 +80,8 @@ pub enum Detail {
     License(LicenseDetail),
     /// A part begins with this many live leases. If `restated`, each follows as `Carried`.
     Opening { leases: u64, restated: bool },
-    /// A lease that was granted at `since`, before this part began.
+    /// A lease that was granted at `since`, before this part began or before its names were
+    /// normalized.
     Carried { seat: Held, since: ClusterTime, detail: SeatDetail },
     /// This part begins with a restore from a backup.
     Restored,

@@ -128,6 +128,19 @@ fn names_taken_at_level_2_are_joined_by_the_upgrade_and_by_new_domains() {
 }
 
 #[test]
+fn a_seat_in_use_is_shared_after_the_upgrade_and_after_new_domains() {
+    let mut cluster = Cluster::at_level_1();
+    cluster.raise_to(Level::TWO);
+    cluster.sell(per_user(1));
+    cluster.expect(by(1, r"CORP\Bob", "WS"), "ok");
+    cluster.raise();
+    cluster.expect(by(2, r"CORP\Bob", "WS"), "ok");
+    cluster.expect(by(3, "bob", "ws").wait(), "queued");
+    cluster.site(&["corp.test"], &[]);
+    assert_eq!((cluster.seated(), cluster.cad().used), (vec![1, 2, 3], 1));
+}
+
+#[test]
 fn removing_a_domain_does_not_split_a_seat_in_use() {
     let mut cluster = Cluster::selling([per_user(1)]);
     cluster.site(&["corp.test"], &[]);
