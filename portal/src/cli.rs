@@ -112,10 +112,17 @@ impl Cli {
             Command::Key { name, scope, user } => {
                 let mut tx = self.open_existing().await?.write(&operator).await?;
                 let user_id = match user {
-                    Some(email) => tx.user_id(email).await?,
-                    None => tx.first_admin().await?,
+                    Some(email) => tx.user_id(email).await?.ok_or_else(|| {
+                        Failure::usage(format!("the portal has no user {email}"))
+                            .next("add the user in the portal, or run `trine-portal admin EMAIL`")
+                    })?,
+                    None => tx.first_admin().await?.ok_or_else(|| {
+                        Failure::usage("the portal has no administrator yet for the key to act as")
+                            .next("run `trine-portal serve` once, or `trine-portal admin EMAIL`")
+                    })?,
                 };
-                let input = KeyInput { name: name.clone(), user_id, scopes: scope.clone() };
+                let input =
+                    KeyInput { name: name.clone(), user_id: Some(user_id), scopes: scope.clone() };
                 let key = tx.create_key(input).await?;
                 tx.commit().await?;
                 self.print(&key.secret, &json!(key))
@@ -124,6 +131,8 @@ impl Cli {
     }
 
     async fn serve(&self, serve: &Serve) -> Result<(), Failure> {
+        // SIGHUP reloads the certificate. It must not end a portal that has none.
+        let _hangups = signal(SignalKind::hangup()).map_err(Failure::failed)?;
         let tls = serve.tls()?;
         let listener = TcpListener::bind(serve.listen).await.map_err(|error| {
             Failure::failed(format!("cannot listen on {}: {error}", serve.listen))
@@ -181,7 +190,8 @@ impl Serve {
     fn tls(&self) -> Result<Option<web::Tls>, Failure> {
         let (Some(chain), Some(key)) = (&self.tls_cert, &self.tls_key) else { return Ok(None) };
         let read = |what, path| files::read_raw(what, path, 1 << 20).map(|it| input::to_pem(&it));
-        let (chain, key) = (read("TLS certificate", chain)?, read("TLS key", key)?);
-        web::Tls::new(chain.as_bytes(), key.as_bytes()).map(Some).map_err(Failure::usage)
+        let pem = (read("TLS certificate", chain)?, read("TLS key", key)?);
+        let tls = web::Tls::new(pem.0.as_bytes(), pem.1.as_bytes());
+        tls.and_then(|tls| tls.reload_from(chain, key)).map(Some).map_err(Failure::usage)
     }
 }

@@ -2,7 +2,6 @@
 
 use std::fmt::Display;
 use std::path::Path;
-use std::sync::Arc;
 
 use admin::context::Pair;
 use axum::extract::State;
@@ -14,12 +13,13 @@ use rcgen::{
     KeyUsagePurpose,
 };
 use ring::digest::{SHA256, digest};
+use rustls::SignatureScheme;
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::{CertifiedKey, Signer, SingleCertAndKey};
-use rustls::{ServerConfig, SignatureScheme};
+use rustls::sign::{CertifiedKey, Signer};
 use tokio_rustls::TlsAcceptor;
+use web::Tls;
 
 use super::{Problem, Shared};
 use crate::Config;
@@ -57,18 +57,11 @@ impl Device {
         self.signer.sign(body).map(hex::encode).map_err(Problem::internal)
     }
 
-    /// TLS 1.2 and 1.3, with `own` or else with the device certificate.
+    /// TLS 1.2 and 1.3, with `own`, which is reloaded, or else with the device certificate.
     pub(crate) fn acceptor(&self, own: Option<&Pair>) -> Result<TlsAcceptor, Failure> {
-        let certified = match own {
-            Some(pair) => read(pair)?.0,
-            None => self.certified.clone(),
-        };
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
-            .with_safe_default_protocol_versions()
-            .map_err(Failure::failed)?
-            .with_no_client_auth()
-            .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
-        Ok(Arc::new(config).into())
+        let Some(pair) = own else { return Ok(Tls::from(self.certified.clone()).acceptor()) };
+        let tls = Tls::from(read(pair)?.0).reload_from(&pair.cert, &pair.key);
+        Ok(tls.map_err(Failure::failed)?.acceptor())
     }
 }
 

@@ -101,8 +101,9 @@ impl Console {
     async fn serve(self, call: &Call) -> Result<(), Failure> {
         let tls = match self.tls_cert.as_ref().zip(self.tls_key.as_ref()) {
             Some((chain, key)) => {
-                let (chain, key) = (read_pem("TLS certificate", chain)?, read_pem("TLS key", key)?);
-                Some(Tls::new(&chain, &key).map_err(Failure::usage)?)
+                let tls =
+                    Tls::new(&read_pem("TLS certificate", chain)?, &read_pem("TLS key", key)?);
+                Some(tls.and_then(|tls| tls.reload_from(chain, key)).map_err(Failure::usage)?)
             }
             None => None,
         };
@@ -172,7 +173,7 @@ async fn start(
     let login_link = print_link.then(|| key.link((call.world.wall)()));
     Ok((Started { url, login_link }, async move {
         let _key_file = key_file;
-        web::serve(listener, tls, router).await
+        web::serve(listener, tls, web::with_health(router)).await
     }))
 }
 

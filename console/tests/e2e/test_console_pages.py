@@ -39,7 +39,7 @@ def test_the_overview_follows_seats_and_the_queue(tab, cluster):
     expect(tab.locator("#servers article")).to_have_count(5)
     cluster.license("Solver", "--seats", 1, "--expiration", "2099-03-04T00:00:00Z")
     row = tab.locator("#product-solver")
-    expect(row).to_contain_text(re.compile(r"Solver.*0 of 1.*Mar 4, 2099", re.S))
+    expect(row).to_contain_text(re.compile(r"Solver.*0 of 1.*Mar 3, 2099, 23:59:59 UTC", re.S))
     acquire(cluster, "solver", "alice")
     waiter = cluster.start("acquire", "solver", "--user", "bob", "--wait", "5m")
     expect(row).to_contain_text(re.compile(r"1 of 1.*Full.*1 waiting", re.S))
@@ -116,14 +116,28 @@ def test_a_license_is_requested_previewed_and_renewed(tab, cluster):
 
     dates = ("--activation", "2099-01-01", "--expiration", "2100-01-01")
     upload(tab, cluster.issue("cam", "--seats", 8, *dates, "--armor"))
-    changes = ["Seats 5 8", "Starts – Jan 1, 2099", "Ends Jan 1, 2099 Jan 1, 2100", "Serial 1 2"]
+    ends = "Ends Dec 31, 2098, 23:59:59 UTC Dec 31, 2099, 23:59:59 UTC"
+    changes = ["Seats 5 8", "Starts – Jan 1, 2099", ends, "Serial 1 2"]
     expect(tab.locator(".changed")).to_have_text(changes)
     press(tab, "Install 1 license")
     expect(card).to_contain_text(re.compile("Pending renewal.*8 seats from Jan 1, 2099", re.S))
     tab.goto("/")
-    expect(tab.locator("#product-cam")).to_contain_text("Jan 1, 2100")
+    expect(tab.locator("#product-cam")).to_contain_text("Dec 31, 2099")
     upload(tab, cluster.request["request"])
     expect(tab.get_by_role("alert")).to_contain_text("request")
+
+
+def test_a_trial_shows_its_end_and_a_warning(tab, cluster):
+    cluster.license("try", "--seats", 1, "--trial", "14d")
+    expect(tab.locator("#product-try")).to_contain_text("14 days after first use")
+    tab.goto("/licenses")
+    card = tab.locator("article", has=tab.get_by_role("link", name="try"))
+    expect(card).to_contain_text("14 days after first use")
+    acquire(cluster, "try", "alice")
+    expect(card.locator(".badge.warn")).to_have_text("Ends in 14 days")
+    expect(card.locator("dt:text-is('ends') + dd")).to_contain_text("UTC")
+    tab.goto("/")
+    expect(tab.locator("#notices")).to_contain_text(re.compile("try.*expires after"))
 
 
 def test_a_policy_is_checked_compared_applied_and_explained(tab, cluster):

@@ -19,6 +19,7 @@ pub mod secret;
 mod server;
 mod session;
 mod site;
+mod tls;
 
 pub use address::Address;
 pub use form::Form;
@@ -26,9 +27,10 @@ pub use link::LinkKey;
 pub use oidc::{Oidc, OidcConfig};
 pub use page::{Page, Problem, Prose, download};
 pub use roles::{Role, Roles};
-pub use server::{Tls, serve};
+pub use server::{serve, with_health};
 pub use session::{Account, Visitor};
 pub use site::{Application, Login, Sections, Site};
+pub use tls::Tls;
 
 /// A setting that the site cannot start with.
 #[derive(Debug, thiserror::Error)]

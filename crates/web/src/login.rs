@@ -91,9 +91,9 @@ pub(crate) async fn from_provider(
         None => oidc.identify(&attempt, query.code).await,
     };
     let response = match person {
-        Ok((name, Some(role))) => sign_in(&site, name, role, None, &attempt.next()),
-        Ok((name, None)) => {
-            tracing::warn!(name, "sign-in refused: no role");
+        Ok((name, Ok(role))) => sign_in(&site, name, role, None, &attempt.next()),
+        Ok((name, Err(cause))) => {
+            tracing::warn!(name, cause, "sign-in refused: no role");
             let error = format!("{name} has no role here. Ask an administrator for access.");
             (StatusCode::FORBIDDEN, page(&site, "/", Some(&error))).into_response()
         }

@@ -11,10 +11,10 @@ use openidconnect::core::{
     CoreJweContentEncryptionAlgorithm, CoreJwsSigningAlgorithm, CoreProviderMetadata,
 };
 use openidconnect::{
-    AdditionalClaims, AsyncHttpClient, AuthType, AuthorizationCode, ClientId, ClientSecret,
-    CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest, HttpResponse, IssuerUrl,
-    Nonce, OAuth2TokenResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
-    TokenResponse, UserInfoClaims,
+    AccessToken, AdditionalClaims, AsyncHttpClient, AuthType, AuthorizationCode, ClientId,
+    ClientSecret, CsrfToken, EndpointMaybeSet, EndpointNotSet, EndpointSet, HttpRequest,
+    HttpResponse, IssuerUrl, Nonce, OAuth2TokenResponse, PkceCodeChallenge, PkceCodeVerifier,
+    RedirectUrl, Scope, SubjectIdentifier, TokenResponse, UserInfoClaims,
 };
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
@@ -107,12 +107,12 @@ impl Oidc {
         Ok(url)
     }
 
-    /// Exchanges the code for the person's name and role.
+    /// Exchanges the code for the person's name and role, or the reason for having none.
     pub(crate) async fn identify(
         &self,
         attempt: &Attempt,
         code: String,
-    ) -> Result<(String, Option<Role>), String> {
+    ) -> Result<(String, Result<Role, String>), String> {
         let client = self.client().await?;
         let exchange = client.exchange_code(AuthorizationCode::new(code)).map_err(describe)?;
         let exchange = exchange.set_pkce_verifier(attempt.verifier());
@@ -122,20 +122,36 @@ impl Oidc {
         let token: IdToken = token.parse().map_err(describe)?;
         let verified = token.into_claims(&client.id_token_verifier(), &attempt.nonce());
         let verified = verified.map_err(describe)?;
-        let subject = verified.subject().clone();
+        let (subject, access_token) = (verified.subject(), tokens.access_token());
         let mut claims = to_claims(&verified)?;
-        let complete = roles::claim(&claims, &self.config.roles.claim).is_some()
-            && roles::name(&claims).is_some();
+        let has_role = |claims: &Claims| roles::claim(claims, &self.config.roles.claim).is_some();
+        let mut user_info_error = None;
         // A provider may serve all but the subject from its UserInfo endpoint only.
-        if !complete
-            && let Ok(request) = client.user_info(tokens.access_token().clone(), Some(subject))
+        if !(has_role(&claims) && roles::name(&claims).is_some())
+            && let Ok(request) = client.user_info(access_token.clone(), Some(subject.clone()))
         {
-            let info: UserInfoClaims<OtherClaims, CoreGenderClaim> =
-                request.request_async(&self.http).await.map_err(describe)?;
-            claims.extend(to_claims(&info)?);
+            let info: Result<UserInfoClaims<OtherClaims, CoreGenderClaim>, _> =
+                request.request_async(&self.http).await;
+            match info {
+                Ok(info) => claims.extend(to_claims(&info)?),
+                Err(error) => user_info_error = Some(format!("UserInfo: {}", describe(error))),
+            }
         }
-        let name = roles::name(&claims).unwrap_or(verified.subject());
-        Ok((name.to_owned(), self.config.roles.of(&claims)))
+        let name = roles::name(&claims).unwrap_or(subject).to_owned();
+        // By default, Keycloak puts roles in the access token only.
+        if !has_role(&claims)
+            && let Some(other) = access_claims(&client, access_token, subject).filter(has_role)
+        {
+            claims = other;
+        }
+        if let Some(error) = user_info_error {
+            if !has_role(&claims) {
+                return Err(format!("{error}; {}", self.config.roles.why_none(&claims)));
+            }
+            tracing::warn!(name, error, "signing in without UserInfo");
+        }
+        let roles = &self.config.roles;
+        Ok((name, roles.of(&claims).ok_or_else(|| roles.why_none(&claims))))
     }
 
     /// Failures are cached too, so anonymous visitors cannot flood the provider's discovery.
@@ -206,6 +222,7 @@ impl Http {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut client = reqwest::Client::builder()
             .redirect(reqwest::redirect::Policy::none())
+            .user_agent(concat!("trine/", env!("CARGO_PKG_VERSION")))
             .https_only(issuer.scheme() == "https")
             .timeout(ANSWER_WITHIN);
         if is_loopback(issuer) {
@@ -216,7 +233,10 @@ impl Http {
             client =
                 client.tls_certs_only(roots.ok_or("the provider's CA is not a PEM certificate")?);
         }
-        client.build().map(Self).map_err(describe)
+        client.build().map(Self).map_err(|error| {
+            let remedy = "install the system's CA certificates, or set --oidc-ca";
+            format!("cannot verify the provider: {}; {remedy}", describe(error))
+        })
     }
 
     async fn send(&self, request: HttpRequest) -> io::Result<HttpResponse> {
@@ -242,6 +262,19 @@ impl<'c> AsyncHttpClient<'c> for Http {
     fn call(&'c self, request: HttpRequest) -> Self::Future {
         Box::pin(self.send(request))
     }
+}
+
+/// The claims of an access token, if it is a JWT that the provider signed for `subject`.
+/// It came straight from the token endpoint, and its audience is some other service.
+fn access_claims(
+    client: &Client,
+    token: &AccessToken,
+    subject: &SubjectIdentifier,
+) -> Option<Claims> {
+    let verifier = client.id_token_verifier().require_audience_match(false).allow_all_jose_types();
+    let token: IdToken = token.secret().parse().ok()?;
+    let verified = token.into_claims(&verifier, |_: Option<&Nonce>| Ok(())).ok()?;
+    to_claims(&verified).ok().filter(|_| verified.subject() == subject)
 }
 
 fn to_claims(claims: &impl Serialize) -> Result<Claims, String> {

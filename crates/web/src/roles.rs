@@ -2,6 +2,8 @@
 
 use serde_json::{Map, Value};
 
+const LOGGED_CHARS_MAX: usize = 1_000;
+
 pub(crate) type Claims = Map<String, Value>;
 
 /// What a person may do.
@@ -36,6 +38,28 @@ impl Roles {
             return Some(Role::Operator);
         }
         any(&self.viewers).then_some(Role::Viewer)
+    }
+
+    /// Why [`of`](Self::of) found no role, for the log.
+    pub(crate) fn why_none(&self, claims: &Claims) -> String {
+        let name = &self.claim;
+        if let Some(value) = claim(claims, name) {
+            let value: String = value.to_string().chars().take(LOGGED_CHARS_MAX).collect();
+            format!("no value of the claim {name} grants a role; it holds {value}")
+        } else if claims.get("_claim_names").is_some_and(|names| names.get(name).is_some()) {
+            format!(
+                "the provider left out the claim {name}, as Entra ID does above 200 groups; \
+                 send only the groups assigned to the application, or use app roles"
+            )
+        } else if name == "email" && claims.contains_key(name) {
+            "the provider has not verified the email address".to_owned()
+        } else {
+            let sent = claims.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+            format!(
+                "the provider sent no claim {name}, only {sent}; add it to the ID token, \
+                 or check --oidc-claim and --oidc-scope"
+            )
+        }
     }
 }
 

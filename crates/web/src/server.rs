@@ -3,24 +3,21 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::ConnectInfo;
+use axum::routing::get;
 use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{self, JoinSet};
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tower::Layer;
 
-use crate::ConfigError;
+use crate::Tls;
 
 const CONNECTIONS_MAX: usize = 512;
 const PER_ADDRESS_MAX: usize = 128;
@@ -29,31 +26,6 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 const START_WITHIN: Duration = Duration::from_secs(15);
 /// After this a connection takes no new request, and its last one gets as long again.
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(10 * 60);
-
-/// A server certificate and its key.
-#[derive(Clone)]
-pub struct Tls(TlsAcceptor);
-
-impl Tls {
-    /// Reads a PEM certificate chain and a PEM key.
-    ///
-    /// # Errors
-    /// Either is unreadable, or they do not belong together.
-    pub fn new(chain: &[u8], key: &[u8]) -> Result<Self, ConfigError> {
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
-        let chain = chain.ok().filter(|chain| !chain.is_empty());
-        let chain = chain.ok_or_else(|| ConfigError("the TLS certificate is not PEM".into()))?;
-        let key = PrivateKeyDer::from_pem_slice(key)
-            .map_err(|_| ConfigError("the TLS key is not an unencrypted PEM key".into()))?;
-        rustls::ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .and_then(|config| config.with_no_client_auth().with_single_cert(chain, key))
-            .map(|config| Self(Arc::new(config).into()))
-            .map_err(|error| {
-                ConfigError(format!("cannot use the TLS key and certificate: {error}"))
-            })
-    }
-}
 
 /// Serves `router` until this future is dropped. Handlers can extract [`ConnectInfo`].
 pub async fn serve(listener: TcpListener, tls: Option<Tls>, router: Router) -> Infallible {
@@ -76,6 +48,12 @@ pub async fn serve(listener: TcpListener, tls: Option<Tls>, router: Router) -> I
     }
 }
 
+/// Adds `GET /healthz`. It needs no session and accepts any `Host`, because load balancers
+/// probe by address.
+pub fn with_health(router: Router) -> Router {
+    router.route("/healthz", get(async || "ok\n"))
+}
+
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
@@ -84,7 +62,7 @@ async fn connection(stream: TcpStream, peer: SocketAddr, tls: Option<Tls>, route
     let _ = stream.set_nodelay(true);
     let stream: Box<dyn Stream> = match tls {
         None => Box::new(stream),
-        Some(Tls(acceptor)) => match timeout(START_WITHIN, acceptor.accept(stream)).await {
+        Some(tls) => match timeout(START_WITHIN, tls.acceptor().accept(stream)).await {
             Ok(Ok(stream)) => Box::new(stream),
             _ => return,
         },
