@@ -34,6 +34,7 @@ impl Portal {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut http = reqwest::Client::builder()
             .redirect(reqwest::redirect::Policy::none())
+            .user_agent(concat!("trine/", env!("CARGO_PKG_VERSION")))
             .connect_timeout(CONNECT_WITHIN)
             .timeout(ANSWER_WITHIN);
         if is_loopback(&url) {
@@ -45,8 +46,16 @@ impl Portal {
                 return Err(Failure::usage("the portal's CA file has no PEM certificate"));
             }
             http = http.tls_certs_only(roots);
+        } else if url.scheme() == "http" {
+            // Otherwise reqwest would insist on the system's CAs.
+            http = http.tls_certs_only([]);
         }
-        let http = http.build().map_err(|error| Failure::failed(cause(&error)))?;
+        let http = http.build().map_err(|error| {
+            Failure::failed(format!("cannot verify the portal's certificate: {}", cause(&error)))
+                .next(
+                    "install the package ca-certificates, or give the portal's CA with --portal-ca",
+                )
+        })?;
         Ok(Self { url: url.as_str().trim_end_matches('/').to_owned(), http })
     }
 
@@ -86,7 +95,7 @@ impl Portal {
     }
 
     async fn send(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
-        let lost = |error: reqwest::Error| self.unavailable(&cause(&error));
+        let lost = |error: reqwest::Error| self.not_reached(&error);
         let mut response = request.send().await.map_err(lost)?;
         let (status, mut body) = (response.status(), Vec::new());
         while let Some(chunk) = response.chunk().await.map_err(lost)? {
@@ -110,7 +119,25 @@ impl Portal {
         }
         match message {
             Some(why) => Failure::refused("PORTAL_REFUSED", why).during("the portal refused"),
+            None if matches!(status.as_u16(), 403 | 407 | 413) => self
+                .invalid_reply(format_args!("HTTP {status}"))
+                .next("a firewall or proxy may have blocked the request; check the address, then tell the vendor"),
             None => self.invalid_reply(format_args!("HTTP {status}")),
+        }
+    }
+
+    /// Tells a proxy's failure from the portal's. The type of the former is private to hyper.
+    fn not_reached(&self, error: &reqwest::Error) -> Failure {
+        let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+        let tunnel = causes.find(|cause| cause.to_string().starts_with("tunnel error"));
+        match tunnel.map(cause) {
+            None => self.unavailable(&cause(error)),
+            Some(why) if why.contains("authorization required") => self
+                .unavailable("the proxy asks for a valid user name and password (HTTP 407)")
+                .next("set HTTPS_PROXY=http://USER:PASSWORD@HOST:PORT; only Basic authentication works"),
+            Some(why) => self
+                .unavailable(&format!("cannot connect through the proxy: {why}"))
+                .next("check HTTPS_PROXY, and that the proxy allows the portal's host and port"),
         }
     }
 
