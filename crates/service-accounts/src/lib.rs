@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Bounds how long a key is accepted after its issuer has dropped it.
 const FETCH_INTERVAL: Duration = Duration::from_secs(60);
-/// Anyone can cause a fetch by presenting an unknown key id.
+/// Anyone can cause a fetch by presenting an unknown key id or issuer.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Shorter than a client's timeout for one attempt.
 const KEY_WAIT_MAX: Duration = Duration::from_millis(1_500);
@@ -62,7 +62,7 @@ impl Verifier {
         let Settings { file, mut clusters } = settings;
         for cluster in &mut clusters {
             if let Some(source) = &cluster.source {
-                cluster.keys = source.saved(key_cache).unwrap_or_default();
+                cluster.published = source.saved(key_cache).unwrap_or_default();
             }
         }
         Self {
@@ -135,7 +135,7 @@ impl Verifier {
         let old = self.state.borrow().clone();
         for cluster in clusters.iter_mut().filter(|cluster| cluster.source.is_some()) {
             match old.clusters.iter().find(|old| old.keys_url() == cluster.keys_url()) {
-                Some(old) => cluster.keys = old.keys.clone(),
+                Some(old) => cluster.published = old.published.clone(),
                 None => self.keys_wanted.notify_one(),
             }
         }
@@ -149,13 +149,13 @@ impl Verifier {
         let fetches = clusters.into_iter().enumerate().map(|(index, cluster)| async move {
             let Some(source) = cluster.source else { return Ok(()) };
             let failed = |error| format!("cannot fetch {}: {error:#}", source.url);
-            let keys = source.fetch().await.map_err(failed)?;
+            let published = source.fetch(cluster.published.issuers).await.map_err(failed)?;
             // Published at once, because another issuer may be slow.
             let mut clusters = self.state.borrow().clusters.clone();
-            clusters[index].keys = keys.clone();
+            clusters[index].published = published.clone();
             self.publish(clusters);
             let directory = self.key_cache.clone();
-            blocking(move || source.save(&directory, &keys)).await
+            blocking(move || source.save(&directory, &published)).await
         });
         join_all(fetches).await.into_iter().filter_map(Result::err).collect()
     }

@@ -8,7 +8,7 @@ use openidconnect::IssuerUrl;
 use reqwest::Url;
 use serde::Deserialize;
 
-use crate::keys::{self, Keys, Source};
+use crate::keys::{self, Published, Source};
 use crate::token;
 
 pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -22,11 +22,13 @@ pub struct Settings {
 
 #[derive(Clone, PartialEq)]
 pub(crate) struct Cluster {
-    pub(crate) issuer: IssuerUrl,
+    issuer: IssuerUrl,
+    /// The file names no issuer, so those that the API server names count too.
+    follows_issuer: bool,
     pub(crate) audience: String,
     /// Application names by `NAMESPACE/NAME` or `NAMESPACE/*`.
     pub(crate) allow: BTreeMap<String, String>,
-    pub(crate) keys: Keys,
+    pub(crate) published: Published,
     /// `None` if the keys come from a file.
     pub(crate) source: Option<Source>,
 }
@@ -76,6 +78,7 @@ impl Cluster {
         let [keys_file, ca, token_file] = [table.keys_file, table.ca, table.token_file]
             .map(|path| path.map(|path| directory.join(path)));
         let own_token = token_file.as_deref().map(read).transpose()?;
+        let follows_issuer = table.issuer.is_none();
         let issuer = table.issuer.or_else(|| token::own_issuer(own_token?.trim())).context(
             "set issuer to the value in `kubectl get --raw /.well-known/openid-configuration`",
         )?;
@@ -95,11 +98,19 @@ impl Cluster {
                 let url = Url::parse(&url).ok().filter(|url| url.scheme() == "https");
                 let url = url.context("keys_url must be an https:// URL")?;
                 ca.as_deref().map(keys::read_ca).transpose()?;
-                (Keys::default(), Some(Source { url, ca, token_file }))
+                (Default::default(), Some(Source { url, ca, token_file }))
             }
             _ => bail!("set either keys_url or keys_file"),
         };
-        Ok(Self { issuer, audience, allow: table.allow, keys, source })
+        let published = Published { keys, issuers: Vec::new() };
+        Ok(Self { issuer, follows_issuer, audience, allow: table.allow, published, source })
+    }
+
+    /// The issuers whose tokens are accepted.
+    pub(crate) fn issuers(&self) -> impl Iterator<Item = &IssuerUrl> {
+        let others = self.published.issuers.iter();
+        let others = others.filter(|other| self.follows_issuer && **other != self.issuer);
+        std::iter::once(&self.issuer).chain(others)
     }
 
     pub(crate) fn keys_url(&self) -> Option<&Url> {

@@ -99,21 +99,23 @@ impl Token {
         let jwt: Jwt = self.text.parse().map_err(|_| Rejection::Malformed)?;
         let mut closest = Rejection::Issuer;
         for cluster in clusters {
-            match verify(&jwt, cluster) {
-                Ok(verified) => return Ok(verified),
-                Err(rejection) => closest = closest.max(rejection),
+            for issuer in cluster.issuers() {
+                match verify(&jwt, cluster, issuer) {
+                    Ok(verified) => return Ok(verified),
+                    Err(rejection) => closest = closest.max(rejection),
+                }
             }
         }
         Err(closest)
     }
 }
 
-fn verify(jwt: &Jwt, cluster: &Cluster) -> Result<Verified, Rejection> {
+fn verify(jwt: &Jwt, cluster: &Cluster, issuer: &IssuerUrl) -> Result<Verified, Rejection> {
     let audience = ClientId::new(cluster.audience.clone());
     let verifier = CoreIdTokenVerifier::new_public_client(
         audience,
-        cluster.issuer.clone(),
-        cluster.keys.clone(),
+        issuer.clone(),
+        cluster.published.keys.clone(),
     )
     .set_allowed_algs(ALGORITHMS)
     .set_other_audience_verifier_fn(|_| true);

@@ -28,6 +28,10 @@ serviceAccounts:
   allow: {}
   # Use another audience for each Trine cluster that trusts this Kubernetes cluster.
   audience: trine
+  # By default, nodes get the tokens' issuer and keys from the API server. On EKS, which
+  # does not serve all keys there, set both: the cluster's OIDC issuer, and ISSUER/keys.
+  issuer: ""
+  keysUrl: ""
 
 agent:
   # The kubelet replaces a token after 80% of this time. The rest covers an API server outage.
@@ -61,7 +65,8 @@ node:
 balancer:
   replicas: 2
   resources:
-    requests: {cpu: 200m, memory: 64Mi}
+    # GKE Autopilot rejects a pod with anti-affinity and less than 500m.
+    requests: {cpu: 500m, memory: 64Mi}
     limits: {memory: 512Mi}
 
 # The balancers' Service. Clients outside Kubernetes also need networkPolicy.clients.

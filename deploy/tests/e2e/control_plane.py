@@ -43,13 +43,14 @@ class Kubernetes:
             f"--root-ca-file={self.ca}",
         )
 
-    def start_api(self, *keys):
-        """Signs tokens with the first key, and publishes all."""
+    def start_api(self, *keys, issuers=(ISSUER,)):
+        """Signs tokens with the first key and issuer, and accepts all."""
         self.api = self.site.network.start(
             *("api", "kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=api"),
             *(f"--bind-address={API}", f"--advertise-address={API}", "--secure-port=443"),
             *("--token-auth-file=users.csv", "--authorization-mode=RBAC", "--watch-cache=false"),
-            *("--service-cluster-ip-range=10.96.0.0/16", f"--service-account-issuer={ISSUER}"),
+            "--service-cluster-ip-range=10.96.0.0/16",
+            *(f"--service-account-issuer={issuer}" for issuer in issuers),
             f"--service-account-signing-key-file={keys[0]}",
             *(f"--service-account-key-file={key}" for key in keys),
         )
@@ -185,8 +186,9 @@ class Pod:
         spec = spec or self.spec["containers"][0]
         if http := spec[probe].get("httpGet"):
             port = next(it["containerPort"] for it in spec["ports"] if it["name"] == http["port"])
-            url = f"http://{self.network.address}:{port}{http['path']}"
-            run, command = self.site.run, ["curl", "-fsm5", url]
+            url = f"{http['scheme'].lower()}://{self.network.address}:{port}{http['path']}"
+            # The kubelet does not verify a certificate either.
+            run, command = self.site.run, ["curl", "-kfsm5", url]
         else:
             run, command = self.container(spec).exec, spec[probe]["exec"]["command"]
         eventually(lambda: run(*command, code=None).returncode == 0)

@@ -117,6 +117,11 @@ def test_all_containers_use_this_versions_image(site, chart):
     assert {container["image"] for spec in specs for container in spec} == {image(site)}
 
 
+def test_pods_with_anti_affinity_request_what_gke_autopilot_demands(chart):
+    specs = [pod.spec for pod in chart.all if "affinity" in pod.spec]
+    assert [it["containers"][0]["resources"]["requests"]["cpu"] for it in specs] == ["500m"] * 5
+
+
 def test_volumes_have_an_access_mode_that_honors_fs_group(chart):
     assert [it["spec"]["accessModes"] for it in chart.get("pvc")] == [["ReadWriteOnce"]] * 3
 
@@ -286,6 +291,7 @@ def test_optional_values_are_admitted_and_serve_the_console_over_tls(site, kuber
     for server in (balancer.sync_volumes().main, node.sync_volumes().main):
         server.exec(*server.command, "--check")
     console.start().wait_for("startupProbe")
+    console.wait_for("readinessProbe")
     route = ("--connect-to", f"::{console.network.address}:22454")
     page = site.run("curl", "-sSL", "--cacert", "options-pki/ca.pem", *route, "https://web.test")
     assert "/login/oidc" in page.stdout
@@ -353,6 +359,33 @@ def test_tokens_work_without_the_api_server_and_follow_its_new_key(kubernetes, c
     new = chart.token("cad", "--audience=trine")
     eventually(lambda: chart.rest(new)[0] == 200, 30)
     assert "signing key is unknown" in chart.rest(old)[1]
+
+
+def test_a_key_that_is_published_twice_works(kubernetes, chart):
+    kubernetes.stop_api()
+    kubernetes.start_api("rsa.key", "rsa.key", "ec.key")
+    assert len(json.loads(kubernetes.kubectl("get", "--raw=/openid/v1/jwks"))["keys"]) == 3
+    token = chart.token("cad", "--audience=trine")
+    eventually(lambda: chart.rest(token)[0] == 200, 30)
+
+
+def test_old_and_new_tokens_work_after_the_issuer_changes(site, kubernetes, chart):
+    old, node = chart.token("cad", "--audience=trine"), chart.nodes[0]
+    kubernetes.stop_api()
+    kubernetes.start_api("rsa.key", "ec.key", issuers=(f"{ISSUER}/new", ISSUER))
+    new = chart.token("cad", "--audience=trine")
+    # The node's own token still names the old issuer.
+    eventually(lambda: chart.rest(new)[0] == 200, 30)
+    node.sync_volumes()
+    node.main.stop()
+    node.main.start()
+    node.wait_for("readinessProbe")
+    eventually(lambda: chart.rest(old)[0] == chart.rest(new)[0] == 200)
+    assert "not trusted" in chart.rest(reissued(site, new, iss=f"{ISSUER}/other"))[1]
+
+    chart.upgrade(f"--set=serviceAccounts.issuer={ISSUER}/new")
+    eventually(lambda: "not trusted" in chart.rest(old)[1])
+    assert chart.rest(new)[0] == 200
 
 
 def test_existing_volumes_open_under_new_host_names(site, chart):

@@ -188,7 +188,7 @@ impl Gate {
 
     async fn account_caller(&self, verifier: &Verifier, token: &Token) -> Result<Caller, No> {
         let mut name = verifier.application(token);
-        if name == Err(Rejection::UnknownKey)
+        if matches!(name, Err(Rejection::UnknownKey | Rejection::Issuer))
             && let Ok(_turn) = self.tokens_sought.try_acquire()
         {
             name = verifier.application_after_fetch(token).await;

@@ -48,6 +48,13 @@ spec:
             {{- include "trine.operatorEnv" . | nindent 12 }}
             - {name: HOME, value: /var/lib/trine}
           {{- include "trine.loopbackProbe" 22454 | nindent 10 }}
+          {{- if $console.url }}
+          ports:
+            - {name: https, containerPort: 22454}
+          # GKE's ingress takes its health check from this probe.
+          readinessProbe:
+            httpGet: {path: /healthz, port: https, scheme: HTTPS}
+          {{- end }}
           resources: {{ toJson $console.resources }}
           volumeMounts:
             - {name: identity, mountPath: /etc/trine, readOnly: true}

@@ -11,9 +11,18 @@ data:
   service-accounts.toml: |
     [[clusters]]
     audience = {{ quote .Values.serviceAccounts.audience }}
+    {{- with .Values.serviceAccounts.issuer }}
+    issuer = {{ quote . }}
+    {{- end }}
+    {{- with .Values.serviceAccounts.keysUrl }}
+    {{- /* The node's token is for the API server only, so it cannot supply the issuer. */}}
+    {{- $_ := required "serviceAccounts.keysUrl needs serviceAccounts.issuer" $.Values.serviceAccounts.issuer }}
+    keys_url = {{ quote . }}
+    {{- else }}
     keys_url = "https://kubernetes.default.svc/openid/v1/jwks"
     ca = "kubernetes/ca.crt"
     token_file = "kubernetes/token"
+    {{- end }}
     [clusters.allow]
     {{- range $account, $application := mergeOverwrite $allow .Values.serviceAccounts.allow }}
     {{ quote $account }} = {{ quote $application }}
