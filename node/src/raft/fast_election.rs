@@ -6,12 +6,12 @@
 //! |---|---|---|
 //! | succeeds | The leader is alive, perhaps on a slow disk. | waits for the election timeout |
 //! | is refused | The process has ended. | voids the leader lease and stands |
-//! | gets no answer | The host is frozen, off or cut off. | stands when the lease has expired |
+//! | gets no answer, or finds no route | The host is frozen, off or cut off. | stands when the lease has expired |
 //!
 //! Standing starts with a pre-vote, so one follower's view cannot depose a leader.
 
 use std::convert::Infallible;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -64,6 +64,7 @@ pub(crate) async fn run(
     }
 }
 
+#[derive(Debug, PartialEq)]
 enum Failure {
     Ended,
     Silent,
@@ -71,13 +72,28 @@ enum Failure {
 
 /// Dials the leader. `None` if it may be alive.
 async fn probe(leader: u64, vote: Vote, raft: &Raft, peers: &Peers) -> Option<Failure> {
-    let (failure, silence) = match timeout(PROBE_MAX, peers.reach(leader)).await {
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => (Failure::Ended, MISSED),
-        Ok(_) => return None,
-        Err(_) => (Failure::Silent, MISSED + PROBE_MAX),
+    let failure = failure_of(peers.reach(leader)).await?;
+    let silence = match failure {
+        Failure::Ended => MISSED,
+        Failure::Silent => MISSED + PROBE_MAX,
     };
     // It may have been heard while it was dialed.
     is_missed(vote, silence, raft).await.then_some(failure)
+}
+
+/// What a dial shows. `Silent` is returned only when the leader lease has expired.
+async fn failure_of(dial: impl Future<Output = io::Result<()>>) -> Option<Failure> {
+    let answer = async {
+        match dial.await.map_err(|error| error.kind()) {
+            Err(ErrorKind::ConnectionRefused) => Some(Failure::Ended),
+            // This comes from the kernel or a router, at once. The leader may still run.
+            Err(ErrorKind::HostUnreachable | ErrorKind::NetworkUnreachable) => {
+                std::future::pending().await
+            }
+            _ => None,
+        }
+    };
+    timeout(PROBE_MAX, answer).await.unwrap_or(Some(Failure::Silent))
 }
 
 /// The last that this node heard of whom it voted for or follows.
@@ -131,4 +147,25 @@ fn turn(own: u64, leader: u64, raft: &Raft) -> Option<u32> {
     let voters = metrics.membership_config.membership().voter_ids();
     let place = voters.filter(|voter| *voter != leader).position(|voter| voter == own)?;
     u32::try_from(place).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unreachable_leader_counts_as_silent_once_its_lease_has_expired() {
+        for (error, failure, wait) in [
+            (ErrorKind::HostUnreachable, Some(Failure::Silent), PROBE_MAX),
+            (ErrorKind::NetworkUnreachable, Some(Failure::Silent), PROBE_MAX),
+            (ErrorKind::ConnectionRefused, Some(Failure::Ended), Duration::ZERO),
+            (ErrorKind::InvalidData, None, Duration::ZERO),
+        ] {
+            let began = Instant::now();
+            assert_eq!(failure_of(async { Err(error.into()) }).await, failure);
+            assert_eq!(began.elapsed(), wait);
+        }
+    }
 }
