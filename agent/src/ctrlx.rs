@@ -5,6 +5,7 @@ mod capabilities;
 mod device;
 mod license;
 mod login;
+mod logouts;
 mod modes;
 mod problem;
 mod upload;
@@ -26,13 +27,14 @@ use wire::v2::Product;
 
 use self::device::Device;
 use self::login::Logins;
+use self::logouts::Logouts;
 use self::problem::Problem;
 use crate::Config;
 use crate::caller::{Caller, Owner};
 use crate::leases::Leases;
 
 pub(crate) const BASE: &str = "/license-manager/api/v1";
-const LOGIN_PATH: &str = "/identity-manager/api/v2/auth/token";
+const IDENTITY_BASE: &str = "/identity-manager/api";
 
 const BODY_BYTES_MAX: usize = 65_536;
 /// For operators: 64 licenses of the largest size, in the text form.
@@ -64,7 +66,7 @@ impl Manager {
             None => Vec::new(),
         };
         let device = Device::open(config)?;
-        let logins = Logins::new(accounts, &device.token_secret);
+        let logins = Logins::new(accounts, &device.token_secret, Logouts::open(&config.state_dir)?);
         Ok(Self { device, leases, logins, products: Mutex::default() })
     }
 
@@ -78,9 +80,13 @@ impl Manager {
             .route("/settings", get(modes::settings).put(modes::change_settings))
             .route("/device-certificate-chain", get(device::chain))
             .route("/{*other}", any(not_found));
+        let identity = Router::new()
+            .route("/auth/token", post(login::log_in).delete(login::log_out))
+            .route("/auth/token/validity", get(login::validity));
         Router::new()
             .nest(BASE, api)
-            .route(LOGIN_PATH, post(login::log_in))
+            .nest(&format!("{IDENTITY_BASE}/v1"), identity.clone())
+            .nest(&format!("{IDENTITY_BASE}/v2"), identity)
             .method_not_allowed_fallback(async || {
                 Problem::new(StatusCode::METHOD_NOT_ALLOWED, "see the Allow header")
             })
@@ -100,10 +106,9 @@ async fn authorize(State(manager): Shared, request: Request) -> Result<Request, 
     let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, limit)).await;
 
     if matches!(Caller::of(&head.extensions).owner, Owner::Address(_))
-        && head.uri.path() != LOGIN_PATH
+        && !head.uri.path().starts_with(IDENTITY_BASE)
     {
-        let remedy = format!("send a valid bearer token; POST {LOGIN_PATH} issues one");
-        let name = &account.ok_or_else(|| Problem::new(StatusCode::UNAUTHORIZED, remedy))?.name;
+        let name = &account.ok_or_else(no_token)?.name;
         let owner = Owner::Account(name.clone());
         head.extensions.insert(Caller { owner, user: Some(name.clone()), pid: None });
     }
@@ -114,10 +119,20 @@ async fn authorize(State(manager): Shared, request: Request) -> Result<Request, 
     }
     match body {
         Ok(Ok(bytes)) => Ok(Request::from_parts(head, Body::from(bytes))),
-        _ => Err(Problem::invalid(format!(
-            "body: send at most {limit} bytes, within {BODY_TIMEOUT:?}"
-        ))),
+        _ => {
+            let problem = Problem::invalid(format!(
+                "body: send at most {limit} bytes, within {BODY_TIMEOUT:?}"
+            ));
+            let is_upload = head.uri.path().ends_with("/capabilities");
+            Err(if is_upload { problem.of_upload() } else { problem })
+        }
     }
+}
+
+fn no_token() -> Problem {
+    let remedy =
+        format!("send a valid bearer token; POST {IDENTITY_BASE}/v2/auth/token issues one");
+    Problem::new(StatusCode::UNAUTHORIZED, remedy)
 }
 
 pub(crate) async fn not_found(uri: Uri) -> Problem {

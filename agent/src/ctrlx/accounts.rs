@@ -19,6 +19,8 @@ pub(super) struct Account {
     pub(super) password: Option<String>,
     /// A fixed bearer token.
     pub(super) token: Option<String>,
+    /// Permissions that apps read from a login's token. The agent ignores them.
+    pub(super) scopes: Vec<String>,
     pub(super) operator: Option<Operator>,
 }
 
@@ -34,6 +36,8 @@ struct Entry {
     name: String,
     password: Option<String>,
     token: Option<String>,
+    #[serde(default)]
+    scopes: Vec<String>,
     operator: Option<Pair>,
 }
 
@@ -55,8 +59,8 @@ pub(super) async fn read(path: &Path, cluster: &Target) -> Result<Vec<Account>, 
     for entry in file.account {
         let offset = entry.span().start;
         check(entry.get_ref(), &accounts).map_err(|rule| wrong(offset, rule))?;
-        let Entry { name, password, token, operator } = entry.into_inner();
-        let mut account = Account { name, password, token, operator: None };
+        let Entry { name, password, token, scopes, operator } = entry.into_inner();
+        let mut account = Account { name, password, token, scopes, operator: None };
         if let Some(Pair { cert, key }) = operator {
             let [cert, key] = [cert, key].map(|file| input::place(&path.with_file_name(file)));
             for file in [&cert, &key] {
@@ -75,7 +79,10 @@ pub(super) async fn read(path: &Path, cluster: &Target) -> Result<Vec<Account>, 
 }
 
 fn check(entry: &Entry, earlier: &[Account]) -> Result<(), &'static str> {
-    let Entry { name, password, token, .. } = entry;
+    let Entry { name, password, token, scopes, .. } = entry;
+    let is_scope = |scope: &String| {
+        (1..=128).contains(&scope.len()) && scope.bytes().all(|byte| byte.is_ascii_graphic())
+    };
     let is_token = |token: &String| {
         (32..=4_096).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_graphic())
     };
@@ -87,6 +94,8 @@ fn check(entry: &Entry, earlier: &[Account]) -> Result<(), &'static str> {
         Err("password must have at least 8 bytes")
     } else if !token.iter().all(is_token) {
         Err("token must have 32 to 4096 visible ASCII characters")
+    } else if scopes.len() > 32 || !scopes.iter().all(is_scope) {
+        Err("scopes may list 32 names of 1 to 128 visible ASCII characters")
     } else if earlier
         .iter()
         .any(|other| other.name == *name || (token.is_some() && other.token == *token))

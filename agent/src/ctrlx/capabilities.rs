@@ -37,14 +37,19 @@ pub(super) async fn list(State(manager): Shared) -> Result<Json<Vec<Capability>>
     ))
 }
 
-/// Clients take any listed name for a valid license.
+/// Clients take any listed name for a valid license. A product that serves no seats, such as
+/// a device quota, can never be acquired.
 pub(super) fn is_listed(product: &&Product) -> bool {
-    product.state != "expired"
+    let has_no_seats =
+        product.state == "serving" && product.total == Some(0) && product.overdraft == 0;
+    product.state != "expired" && !has_no_seats
 }
 
-/// When the product ends. A usage period that has not started is shown as starting now.
+/// When the product or its emergency mode ends. A usage period that has not started is shown as starting now.
 pub(super) fn end_ms(product: &Product, now_ms: i64) -> Option<i64> {
-    product.ends_ms.or(product.usage_period_ms.map(|period| now_ms.saturating_add_unsigned(period)))
+    let unused_period =
+        product.usage_period_ms.map(|period| now_ms.saturating_add_unsigned(period));
+    product.emergency_ends_ms.or(product.ends_ms).or(unused_period)
 }
 
 impl Capability {

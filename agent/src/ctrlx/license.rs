@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
+use license::model::Model;
 use license::product::Version;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -71,24 +72,28 @@ pub(super) async fn acquire(
     let held = match leases.reclaim(&caller.owner, &request) {
         Some(held) => held,
         None => {
-            // For the start date. Nothing may wait after the grant, or its id could be lost.
+            // For the dates. Nothing may wait after the grant, or its id could be lost.
             drop(manager.products().await);
             let order = Order { requests: vec![request], ..Order::default() };
             leases.acquire(&caller.owner, &order).await.map_err(Problem::not_acquired)?.remove(0)
         }
     };
-    let start = lock(&manager.products)
+    let (start, emergency_end) = lock(&manager.products)
         .iter()
         .find(|one| one.name == product)
-        .and_then(|one| one.starts_ms);
+        .map_or((None, None), |one| (one.starts_ms, one.emergency_ends_ms));
+    // An end is missing from the list only if the mode has just started.
+    let longest = leases.date_ms().saturating_add_unsigned(Model::EMERGENCY_MS);
+    let emergency_end = held.grant.emergency.then_some(emergency_end.unwrap_or(longest));
+    let end = held.grant.end_ms.into_iter().chain(emergency_end).min();
     let license = License {
         id: Uuid::from_u128(held.id).to_string(),
         name: held.grant.display_name,
         version,
-        is_permanent: held.grant.end_ms.is_none(),
+        is_permanent: end.is_none(),
         tampered: held.grant.emergency,
         start_date: date(start.or(Some(0))),
-        end_date: date(held.grant.end_ms),
+        end_date: date(end),
     };
     let body = serde_json::to_vec(&license).map_err(Problem::internal)?;
     let signature = sign.then(|| manager.device.sign(&body)).transpose()?;

@@ -56,6 +56,14 @@ impl Problem {
         }
     }
 
+    /// Uploaders take the usual detail code of a 400 for "already installed", and report success.
+    pub(super) fn of_upload(mut self) -> Self {
+        if self.status == StatusCode::BAD_REQUEST {
+            self.codes.1 = "0C7A0200";
+        }
+        self
+    }
+
     pub(super) fn during(self, what: impl Display) -> Self {
         Self { description: format!("{what}: {}", self.description), ..self }
     }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use wire::v2::Product;
 
 use super::capabilities::{Capability, is_listed};
-use super::{Operator, Problem, Shared, flag};
+use super::{Manager, Operator, Problem, Shared, flag};
 
 pub(super) async fn upload(
     State(manager): Shared,
@@ -21,7 +21,16 @@ pub(super) async fn upload(
     uri: Uri,
     form: Result<Multipart, MultipartRejection>,
 ) -> Result<Response, Problem> {
-    let with_report = flag(&uri, "withChangeReport")?;
+    apply(&manager, &cluster, &uri, form).await.map_err(Problem::of_upload)
+}
+
+async fn apply(
+    manager: &Manager,
+    cluster: &Connection,
+    uri: &Uri,
+    form: Result<Multipart, MultipartRejection>,
+) -> Result<Response, Problem> {
+    let with_report = flag(uri, "withChangeReport")?;
     let file = file_part(form).await.ok_or_else(|| {
         Problem::invalid(
             "file: send the license as the part \"file\" of a multipart/form-data body",
@@ -29,7 +38,7 @@ pub(super) async fn upload(
     })?;
     let packages = packages(&file).map_err(|problem| problem.during("file"))?;
     let before = cluster.client.products().await.map_err(Problem::not_changed)?;
-    install(&cluster, &packages, manager.leases.date_ms()).await?;
+    install(cluster, &packages, manager.leases.date_ms()).await?;
     if !with_report {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }

@@ -1,16 +1,20 @@
 """The ctrlX License Manager API on the agent's socket and on HTTPS."""
 
+import base64
 import json
 import os
 import re
 import socket
 import subprocess
 import sys
+import time
+from datetime import datetime
 from pathlib import Path
 
 import pytest
 import requests
 from agent_support import Agent, seats, send
+from web_certificates import Certificate
 
 from conftest import eventually
 
@@ -58,6 +62,7 @@ def accounts(cluster):
     file.touch(0o600)
     file.write_text(
         f'[[account]]\nname = "app"\npassword = "pässword"\ntoken = "{APP}"\n'
+        'scopes = ["node-red.web.rwx"]\n'
         f'[[account]]\nname = "ana"\ntoken = "{OPERATOR}"\n'
         f'operator = {{ cert = "{cert}", key = "{key}" }}\n'
     )
@@ -190,6 +195,36 @@ def test_own_certificates(cluster, device, accounts, tmp_path):
     assert "P-256" in rsa.stderr
 
 
+def test_a_renewed_https_certificate_is_served(cluster, accounts, tmp_path):
+    certificate = Certificate(tmp_path)
+    agent = Device(cluster, "renewed", "--https", "0", "--accounts", accounts, *certificate.flags)
+    certificate.check_renewal(f"https://{agent.ready['https']}", agent.process, agent.log)
+
+
+@pytest.mark.parametrize("version", ["v1", "v2"])
+def test_an_app_reads_checks_and_ends_its_token(device, version):
+    def call(status, method, token, path="", **options):
+        base = f"/identity-manager/api/{version}/auth/token"
+        return device.https(status, method, path, token, base, **options)
+
+    def is_valid(token):
+        return call(200, "GET", token, "/validity").json()["valid"]
+
+    body = {"name": "app", "password": "pässword"}
+    token, other = (call(201, "POST", None, json=body).json()["access_token"] for _ in range(2))
+    claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
+    assert (claims["name"], claims["scope"]) == ("app", ["node-red.web.rwx"])
+    assert [is_valid(it) for it in (token, APP, "b" * 32, None)] == [True, True, False, False]
+    call(204, "DELETE", token)
+    assert not is_valid(token)
+    with device.killed():
+        pass
+    assert (is_valid(token), is_valid(other)) == (False, True)
+    device.https(401, "GET", "/capabilities", token)
+    for status, unknown in (401, token), (401, None), (400, APP):
+        call(status, "DELETE", unknown)
+
+
 def test_https_needs_a_token(device):
     for token in None, "b" * 32:
         assert codes(device.https(401, "GET", "/capabilities", token).json()) == "080E0200/0C7A0203"
@@ -210,6 +245,7 @@ def test_a_bad_accounts_file_is_refused(cluster, tmp_path):
         (0o644, 'password = "long-secret"', "chmod"),
         (0o600, "password = long-secret", "line 3"),
         (0o600, 'token = "secret"', "line 1: token"),
+        (0o600, 'password = "long-secret"\nscopes = ["a b"]', "line 1: scopes"),
     ):
         file.write_text(f'[[account]]\nname = "a"\n{line}\n')
         file.chmod(mode)
@@ -229,8 +265,11 @@ def test_only_operators_upload(cluster, device):
     files = issue(2)
     device.https(403, "PUT", "/capabilities", files=files)
     device.local(403, "PUT", "/capabilities")
-    for wrong in {"other": files["file"]}, {"file": files["file"][:-9]}, {"file": b""}:
-        device.https(400, "PUT", "/capabilities", OPERATOR, files=wrong)
+    damaged = files["file"][:-9], files["file"][:-9] + bytes(9), b"", bytes(8 << 20)
+    for wrong in {"other": files["file"]}, *({"file": it} for it in damaged):
+        problem = device.https(400, "PUT", "/capabilities", OPERATOR, files=wrong).json()
+        # Uploaders take 0C7A0202 for "already installed".
+        assert codes(problem) == "080E0200/0C7A0200"
     assert not device.capability("SWL-New")
     assert report(files) == [[("SWL-New", 2)], []]
     device.take("SWL-New")
@@ -238,6 +277,15 @@ def test_only_operators_upload(cluster, device):
     assert report(issue(5, "--armor")) == [[("SWL-New", 5)], [("SWL-New", 2)]]
     device.https(204, "PUT", "/capabilities", OPERATOR, files=issue(6))
     eventually(lambda: device.capability("SWL-New")["count"] == 6)
+
+
+def test_a_device_quota_is_not_a_capability(cluster, device):
+    files = {"file": cluster.issue("sensor", "--devices", 10).read_bytes()}
+    report = device.https(200, "PUT", "/capabilities?withChangeReport", OPERATOR, files=files)
+    assert report.json() == {"added": [], "removed": []}
+    cluster.license("SWL-Both", "--devices", 10, "--seats", 1)
+    eventually(lambda: device.capability("SWL-Both"))
+    assert not device.capability("sensor")
 
 
 def test_trial_engineering_and_emergency_modes(cluster, device):
@@ -269,8 +317,14 @@ def test_trial_engineering_and_emergency_modes(cluster, device):
     activate(204)
     activate(204)
     activate(400, activated=False)
-    assert device.take("SWL-Line")["tampered"]
+    grant = device.take("SWL-Line")
+    assert grant["tampered"] and not grant["isPermanent"]
+    end = datetime.strptime(grant["endDate"], "%Y-%m-%dT%H:%M:%S%z").timestamp()
+    assert end - time.time() == pytest.approx(10 * DAY, rel=0.01)
     assert remaining("TEMPORARY_USAGE_MODE") == pytest.approx(10 * DAY, rel=0.01)
+    listed = eventually(lambda: (it := device.capability("SWL-Line"))["count"] > 1 and it)
+    assert not listed["isPermanent"]
+    assert listed["expiresInSeconds"] == pytest.approx(10 * DAY, rel=0.01)
     mode = device.local(200, "GET", "/settings")["temporaryUsageMode"]
     assert mode["activated"] and not mode["expired"]
 
