@@ -64,7 +64,7 @@ pub(super) async fn acquire(
         count: 1,
         version: major_minor(&version),
         holder: "ctrlX".to_owned(),
-        requester: caller.requester(Default::default(), &leases.machine),
+        requester: caller.requester(Default::default(), &leases.current_machine()),
         ttl_ms: TTL_MS,
         lifetime: Lifetime::Reboot,
         ..Request::default()
