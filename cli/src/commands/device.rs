@@ -2,6 +2,7 @@
 
 mod access;
 mod format;
+mod ids;
 mod issue;
 mod list;
 mod progress;

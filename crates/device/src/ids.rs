@@ -1,11 +1,18 @@
 //! Device ids as people type them and spreadsheets save them.
 
+mod length;
+pub(crate) mod notation;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use common::failure::Failure;
 use common::files;
 use license::device::DeviceId;
+
+use self::length::Length;
+#[doc(hidden)]
+pub use self::notation::{Dump, Notation, check_plausible};
 
 const FILE_BYTES_MAX: u64 = 64 << 20;
 const ROWS_MAX: usize = 1_000_000;
@@ -15,6 +22,11 @@ const PROBLEMS_SHOWN: usize = 1_000;
 /// Column names, as [`simplified`] spells them.
 const ID_NAMES: [&str; 8] =
     ["id", "deviceid", "chipid", "uniqueid", "uid", "uuid", "eui64", "deveui"];
+/// The names that databases also give to their own keys.
+const KEY_NAMES: [&str; 2] = ["id", "deviceid"];
+/// A shorter number may be a row number.
+const CHIP_ID_DIGITS_MIN: usize = 8;
+const MAC_DIGITS: usize = 12;
 /// Spreadsheets replace the digits after these with zeros.
 const SPREADSHEET_DIGITS: usize = 15;
 
@@ -28,6 +40,23 @@ pub struct IdList {
     pub lines: Vec<usize>,
     /// Rows that repeat an earlier id.
     pub repeated: usize,
+    /// The column of the ids, from 1.
+    pub column: usize,
+    /// Its name, if the file has a header.
+    pub header: Option<String>,
+    pub(crate) repeated_lines: Vec<usize>,
+}
+
+/// How to read a list.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Reader<'a> {
+    /// A header name or a number from 1.
+    pub column: Option<&'a str>,
+    /// How the ids are written.
+    pub notation: Notation,
+    /// Accepts ids that are implausible or differ in length.
+    pub accept_unusual: bool,
 }
 
 struct Row {
@@ -45,16 +74,7 @@ struct Layout {
 
 /// Parses an id. Refuses numbers such as `1.2E15`, which would read as another id.
 pub fn parse(text: &str) -> Result<DeviceId, String> {
-    let number = text.trim().replace(',', ".");
-    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((&number, ""));
-    let is_formatted = mantissa.contains('.') || exponent.starts_with(['+', '-']);
-    if is_formatted && exponent.len() <= 4 && number.parse::<f64>().is_ok() {
-        return Err(format!(
-            "\"{:.40}\" is a spreadsheet number; enter the original id in a text column",
-            text.trim()
-        ));
-    }
-    DeviceId::parse(text).map_err(|error| error.to_string())
+    Notation::default().parse(text)
 }
 
 /// Reads a CSV file or a plain list. `column` is a header name or a number from 1.
@@ -62,11 +82,18 @@ pub fn parse(text: &str) -> Result<DeviceId, String> {
 /// # Errors
 /// The message names every invalid row.
 pub fn read(path: &Path, column: Option<&str>) -> Result<IdList, Failure> {
-    let text = files::read_text("id list", path, FILE_BYTES_MAX)?;
-    from_text(&text, column).map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
+    Reader { column, ..Reader::default() }.read(path)
 }
 
-fn from_text(text: &str, column: Option<&str>) -> Result<IdList, String> {
+impl Reader<'_> {
+    /// Like [`read`].
+    pub fn read(self, path: &Path) -> Result<IdList, Failure> {
+        let text = files::read_text("id list", path, FILE_BYTES_MAX)?;
+        from_text(&text, self).map_err(|why| Failure::usage(format!("{}: {why}", path.display())))
+    }
+}
+
+fn from_text(text: &str, reader: Reader<'_>) -> Result<IdList, String> {
     if text.contains('\0') {
         return Err("it is not a text file; save the sheet as CSV".into());
     }
@@ -75,10 +102,16 @@ fn from_text(text: &str, column: Option<&str>) -> Result<IdList, String> {
         rows(&text, *delimiter).take(HEAD_ROWS).filter(|row| row.cells.len() > 1).count()
     };
     let delimiter = b"|,;\t".iter().copied().max_by_key(split_rows).unwrap_or(b',');
-    let head: Vec<_> = rows(&text, delimiter).take(HEAD_ROWS).collect();
-    let layout = Layout::find(&head, column)?;
+    let start: Vec<_> = rows(&text, delimiter).take(2 * HEAD_ROWS).collect();
+    let layout = Layout::find(&start[..start.len().min(HEAD_ROWS)], reader.column)?;
+    if let (None, Some(header)) = (reader.column, layout.rows_skipped.checked_sub(1)) {
+        check_guess(layout.column, &start[header], &start[header + 1..])?;
+    }
 
-    let (mut list, mut seen, mut problems) = (IdList::default(), BTreeSet::new(), Vec::new());
+    let mut list =
+        IdList { column: layout.column + 1, header: layout.header.clone(), ..IdList::default() };
+    let (mut seen, mut problems) = (BTreeSet::new(), Vec::new());
+    let (mut lengths, mut unusual) = (Vec::new(), Vec::new());
     let (mut rounded, mut precision_kept) = (Vec::new(), false);
     for (index, row) in rows(&text, delimiter).skip(layout.rows_skipped).enumerate() {
         if index == ROWS_MAX {
@@ -93,14 +126,29 @@ fn from_text(text: &str, column: Option<&str>) -> Result<IdList, String> {
             Some(_) => precision_kept = true,
             None => {}
         }
-        match layout.id(&row) {
-            Ok(id) if seen.insert(id) => {
-                list.ids.push(id);
-                list.lines.push(row.line);
+        let id = match layout.id(&row, reader.notation) {
+            Ok(id) => id,
+            Err(why) => {
+                problems.push((row.line, why));
+                continue;
             }
-            Ok(_) => list.repeated += 1,
-            Err(why) => problems.push((row.line, why)),
+        };
+        match check_plausible(cell) {
+            Ok(()) => lengths.push((row.line, Length::of(cell))),
+            Err(why) => unusual.push((row.line, why)),
         }
+        if seen.insert(id) {
+            list.ids.push(id);
+            list.lines.push(row.line);
+        } else {
+            list.repeated_lines.push(row.line);
+        }
+    }
+    list.repeated = list.repeated_lines.len();
+    if !reader.accept_unusual {
+        unusual.extend(length::outliers(&lengths));
+        let remedy = "if it is correct, give --accept-unusual-ids";
+        problems.extend(unusual.into_iter().map(|(line, why)| (line, format!("{why}; {remedy}"))));
     }
     // One long number with its last digits intact shows that the column was not rounded.
     if !precision_kept {
@@ -109,9 +157,46 @@ fn from_text(text: &str, column: Option<&str>) -> Result<IdList, String> {
     }
     if !problems.is_empty() {
         problems.sort();
+        problems.dedup_by_key(|(line, _)| *line);
         return Err(describe(&problems));
     }
     if list.ids.is_empty() { Err("it has no ids".into()) } else { Ok(list) }
+}
+
+/// Refuses a column that was chosen by its name, but may hold something other than the ids.
+fn check_guess(column: usize, header: &Row, rows: &[Row]) -> Result<(), String> {
+    let cells = |column| rows.iter().map(move |row| row.cell(column));
+    let is_mostly = |column, holds: &dyn Fn(&str) -> bool| {
+        2 * cells(column).filter(|cell| holds(cell)).count() > rows.len()
+    };
+    // `trine device list --csv` writes this prefix, and row numbers lack it.
+    if header.width() == 1 || is_mostly(column, &|cell| cell.starts_with("0x")) {
+        return Ok(());
+    }
+    let name = header.cell(column);
+    if is_mostly(column, &|cell| cell.len() < CHIP_ID_DIGITS_MIN && cell.parse::<u32>().is_ok()) {
+        return Err(format!("{name:?} may hold row numbers; name the ids' column with --column"));
+    }
+    let digits = |cell: &str| notation::groups(cell).concat().len();
+    let longest = cells(column).map(digits).max().unwrap_or(0);
+    let is_rival = |cell: &str| {
+        digits(cell) >= (longest + 1).clamp(CHIP_ID_DIGITS_MIN, MAC_DIGITS) && is_id(cell)
+    };
+    let rival = (0..header.width()).find(|other| *other != column && is_mostly(*other, &is_rival));
+    match rival.filter(|_| KEY_NAMES.contains(&&*simplified(name))) {
+        Some(other) => Err(ambiguous(name, header.cell(other))),
+        None => Ok(()),
+    }
+}
+
+fn ambiguous(one: &str, other: &str) -> String {
+    format!("both {one:?} and {other:?} may hold ids; choose with --column")
+}
+
+/// In any notation.
+fn is_id(cell: &str) -> bool {
+    Notation { dump: Some(Dump::Bytes), zephyr: false }.parse(cell).is_ok()
+        && check_plausible(cell).is_ok()
 }
 
 /// A message that lists problems with their line numbers.
@@ -139,12 +224,9 @@ impl Layout {
             let mut columns = (0..row.width()).filter(|column| is_header(row, *column));
             let Some(column) = columns.next() else { continue };
             if let Some(other) = columns.next() {
-                let (one, other) = (row.cell(column), row.cell(other));
-                return Err(format!(
-                    "both {one:?} and {other:?} may hold ids; choose with --column"
-                ));
+                return Err(ambiguous(row.cell(column), row.cell(other)));
             }
-            if let Some(above) = head[..index].iter().find(|row| parse(row.cell(column)).is_ok()) {
+            if let Some(above) = head[..index].iter().find(|row| is_id(row.cell(column))) {
                 return Err(format!("line {} may be an id, but is above the header", above.line));
             }
             let header = Some(row.cell(column).to_owned());
@@ -159,22 +241,22 @@ impl Layout {
         }
     }
 
-    fn id(&self, row: &Row) -> Result<DeviceId, String> {
+    fn id(&self, row: &Row, notation: Notation) -> Result<DeviceId, String> {
         if row.width() > self.width {
             return Err(format!("{} columns instead of {}", row.width(), self.width));
         }
         // An unclosed quote makes one cell of all later rows.
         let lines = row.cells.iter().flat_map(|cell| cell.lines().skip(1));
         let mut cells = lines.filter_map(|line| line.split([',', ';', '\t', '|']).nth(self.column));
-        if cells.any(|cell| cell.len() == row.cell(self.column).len() && parse(cell).is_ok()) {
+        if cells.any(|cell| cell.len() == row.cell(self.column).len() && is_id(cell)) {
             return Err("a quoted cell contains later rows; close its quote".into());
         }
         match row.cell(self.column) {
             "" => Err("the id is missing".into()),
-            cell if row.line == 1 => {
-                parse(cell).map_err(|why| format!("{why}; if it is a header, give it as --column"))
-            }
-            cell => parse(cell),
+            cell if row.line == 1 && !is_id(cell) => notation
+                .parse(cell)
+                .map_err(|why| format!("{why}; if it is a header, give it as --column")),
+            cell => notation.parse(cell),
         }
     }
 }
@@ -221,6 +303,63 @@ fn digits_beyond_precision(cell: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
+    fn from_text(text: &str, column: Option<&str>) -> Result<IdList, String> {
+        super::from_text(text, Reader { column, ..Reader::default() })
+    }
+
+    #[test]
+    fn a_doubtful_column_must_be_named() {
+        for text in [
+            "ID,MAC\n1,A4CF12000001\n",
+            "Lot 7\nuid;Serial\n1001;SN-X1\n1002;SN-X2\n",
+            "Device ID,MAC\n1a,A4:CF:12:00:00:01\n",
+            "id,chip\n123e4567-e89b-12d3-a456-426614174000,0041002f 31385103\n",
+        ] {
+            assert!(from_text(text, None).expect_err(text).contains("--column"), "{text}");
+        }
+        for text in [
+            "id\n1\n2\n",
+            "id,made,lot\n00124b0001a2b3c4,2026-11-03 10:15,20261103\n",
+            "DevEUI,AppKey\n00124b0001a2b3c4,2b7e151628aed2a6abf7158809cf4f3c\n",
+            "id,license\n0x0000000000000001,6000010:1000:10\n",
+        ] {
+            assert_eq!(from_text(text, None).expect(text).column, 1);
+        }
+        let list = from_text("ID,MAC\n1,A4CF12000001\n", Some("id")).unwrap();
+        assert_eq!((list.column, list.header.as_deref()), (1, Some("ID")));
+    }
+
+    #[test]
+    fn a_row_unlike_the_others_is_named() {
+        for odd in [
+            "2026-11-03",
+            "00124b00",
+            "FFFFFFFFFFFFFFFF",
+            "00124b0001a2b3c",
+            "00124b0001a2b3c45",
+            "20261103101500",
+            "2",
+        ] {
+            let text = format!("00124b0001a2b3c4\n{odd}\n00:12:4b:00:01:a2:b3:c5\n");
+            let message = from_text(&text, None).expect_err(odd);
+            assert!(message.contains("rows to correct: 1\n  line 2:"), "{message}");
+            let reader = Reader { accept_unusual: true, ..Reader::default() };
+            assert_eq!(super::from_text(&text, reader).unwrap().ids.len(), 3);
+        }
+        assert!(from_text("0xa4cf12000001\n0xa4cf12000002\n0xa4cf12\n", None).is_err());
+    }
+
+    #[test]
+    fn dropped_leading_zeros_are_not_unusual() {
+        for text in [
+            "00124b0001a2b3c4\n124b0001a2b3c5\n00124b0001a2b3c6",
+            "0xa1b2c3d4e5f60718\n0xb2c3d4e5f60718\n0x91b2c3d4e5f60718",
+            "9\n10\n1000",
+        ] {
+            assert_eq!(from_text(text, None).expect(text).ids.len(), 3);
+        }
+    }
+
     #[test]
     fn every_layout_gives_the_same_ids() {
         for (text, column) in [
@@ -258,7 +397,9 @@ mod tests {
         for number in ["1.2E+15", "1,2E+15", "1.2e15", "1E-05", "1234.0"] {
             assert!(parse(number).unwrap_err().contains("spreadsheet"), "{number}");
         }
-        let ids = "12e15\n1234567e-12345678\n0012.4500.0001\n1234567890123450\n1234567890123451";
-        assert_eq!(from_text(ids, None).unwrap().ids.len(), 5);
+        for id in ["12e15", "1234567e-1234567890", "0012.4500.0001"] {
+            assert!(parse(id).is_ok(), "{id}");
+        }
+        assert_eq!(from_text("1234567890123450\n1234567890123451", None).unwrap().ids.len(), 2);
     }
 }

@@ -9,24 +9,31 @@ use common::failure::Failure;
 use common::text::parse_product;
 use license::device::{DeviceId, read_unverified};
 use tokio::time::{Instant, timeout};
-use trine_client::Reason;
+use trine_client::{CallError, Reason};
 
 use crate::station::{Station, Stock};
 
 pub(crate) const EXHAUSTED: &str = "DEVICES_EXHAUSTED";
 pub(crate) const DENIED: &str = "DEVICE_DENIED";
+pub(crate) const KNOWN: &str = "DEVICE_KNOWN";
 pub(crate) const NO_QUOTA: &str = "NO_DEVICE_QUOTA";
 
 /// How long the cluster may take before the station answers. Covers a leader election.
 const FALLBACK_AFTER: Duration = Duration::from_secs(3);
+/// How long an availability check may take. Covers the fallback.
+const PROBE_WITHIN: Duration = Duration::from_secs(5);
 /// How long the station then answers first.
 const OFFLINE_PERIOD: Duration = Duration::from_secs(30);
+
+/// For checks that concern no particular device.
+pub(crate) const PROBE_ID: DeviceId = DeviceId([0xfe; 16]);
 
 /// A source of device licenses.
 #[derive(Debug)]
 pub struct Issuer {
     source: Source,
     pub(crate) development: bool,
+    pub(crate) new_only: bool,
     failed_at: Mutex<Option<Instant>>,
 }
 
@@ -76,12 +83,18 @@ impl Issuer {
     }
 
     fn new(source: Source) -> Self {
-        Self { source, development: false, failed_at: Mutex::default() }
+        Self { source, development: false, new_only: false, failed_at: Mutex::default() }
     }
 
     /// Selects the development quota.
     pub fn development(self, development: bool) -> Self {
         Self { development, ..self }
+    }
+
+    /// Refuses ids that were counted before.
+    #[doc(hidden)]
+    pub fn new_only(self, new_only: bool) -> Self {
+        Self { new_only, ..self }
     }
 
     /// Returns the device's license, and counts the device if it is new. Safe to repeat.
@@ -94,11 +107,19 @@ impl Issuer {
         let check = self.check_batch(product, &[*id]).await?;
         if check.denied.contains(&true) {
             Err(Failure::refused(DENIED, format!("{id} is on the deny list")))
+        } else if self.new_only && check.known.contains(&true) {
+            Err(already_counted(id))
         } else if check.remaining == 0 && !check.known.contains(&true) {
             Err(Failure::refused(EXHAUSTED, format!("no {} are left", self.stock(product)?)))
         } else {
             Ok(())
         }
+    }
+
+    /// Whether the cluster or the station can answer now, even with a refusal.
+    pub(crate) async fn is_available(&self, product: &str) -> bool {
+        let check = timeout(PROBE_WITHIN, self.check_batch(product, &[PROBE_ID])).await;
+        check.is_ok_and(|check| !check.is_err_and(|failure| is_outage(&failure)))
     }
 
     /// Issues all or none of at most `BATCH_MAX` distinct ids.
@@ -108,13 +129,18 @@ impl Issuer {
         ids: &[DeviceId],
     ) -> Result<Vec<Issued>, Failure> {
         let stock = &self.stock(product)?;
-        match &self.source {
+        let issued = match &self.source {
             Source::Cluster(cluster) => issue_online(cluster, stock, ids).await,
             Source::Station(station) => station.issue(stock, ids).await,
             Source::Both(cluster, station) => {
                 let online = || issue_unless_at_station(cluster, station, stock, ids);
                 self.with_fallback(online, station.issue(stock, ids)).await
             }
+        }?;
+        // A known id costs nothing, and a check before issuing could miss a concurrent request.
+        match ids.iter().zip(&issued).find(|(_, issued)| self.new_only && !issued.new) {
+            Some((id, _)) => Err(already_counted(id)),
+            None => Ok(issued),
         }
     }
 
@@ -172,6 +198,22 @@ impl Issuer {
     }
 }
 
+fn already_counted(id: &DeviceId) -> Failure {
+    Failure::refused(KNOWN, format!("{id} was already counted; another device may have this id"))
+        .next("if it is the same device, repeat the command without --new-only")
+}
+
+/// The last attempt may say that nothing was done although an earlier one changed the count.
+pub(crate) fn count_failed(cluster: &Connection, error: &CallError) -> Failure {
+    let failure = cluster.failed(error);
+    if !matches!(error, CallError::Unknown(_)) || failure.exit() != Exit::Unreachable {
+        return failure;
+    }
+    let message = "the cluster is unavailable, and it is not known whether the request was counted";
+    Failure::unreachable(failure.reason(), message)
+        .next("repeat it unchanged, which never counts twice; see `trine cluster doctor`")
+}
+
 fn is_outage(failure: &Failure) -> bool {
     let reasons = [Reason::SharesMissing, Reason::NotFormed].map(|reason| reason.as_str());
     failure.exit() == Exit::Unreachable || reasons.contains(&failure.reason())
@@ -206,7 +248,7 @@ async fn issue_online(
         return Ok(Vec::new());
     }
     let reply = cluster.operator().issue_devices(&stock.product, stock.development, ids).await;
-    let reply = reply.map_err(|error| cluster.failed(&error))?;
+    let reply = reply.map_err(|error| count_failed(cluster, &error))?;
     let licensed = reply.licenses.iter().map(|it| Some(read_unverified(&it.license).ok()?.id));
     if !licensed.eq(ids.iter().copied().map(Some)) {
         return Err(Failure::failed("the server's licenses do not match the requested ids"));

@@ -13,7 +13,7 @@ use tempfile::NamedTempFile;
 
 use crate::ids::{self, IdList};
 use crate::image::{self, FILE_BYTES_MAX, Format};
-use crate::issuer::{DENIED, EXHAUSTED, Issued, Issuer};
+use crate::issuer::{DENIED, EXHAUSTED, Issued, Issuer, KNOWN};
 
 /// Writes the licenses of one product.
 #[derive(Debug)]
@@ -65,11 +65,17 @@ impl<'a> Writer<'a> {
         progress: impl Fn(&'static str, usize),
     ) -> Result<Totals, Failure> {
         let mut totals = Totals { repeated: list.repeated, ..Totals::default() };
-        let mut problems = Vec::new();
+        let (mut problems, mut taken) = (Vec::new(), Vec::new());
         for (ids, lines) in list.ids.chunks(BATCH_MAX).zip(list.lines.chunks(BATCH_MAX)) {
             let check = self.issuer.check_batch(self.product, ids).await?;
             for ((id, line), _) in ids.iter().zip(lines).zip(check.denied).filter(|it| it.1) {
                 problems.push((*line, format!("{id} is on the deny list")));
+            }
+            if self.issuer.new_only {
+                let known = ids.iter().zip(lines).zip(&check.known).filter(|it| *it.1);
+                taken.extend(
+                    known.map(|((id, line), _)| (*line, format!("{id} was already counted"))),
+                );
             }
             totals.known += check.known.iter().filter(|known| **known).count();
             totals.new += check.known.iter().filter(|known| !**known).count();
@@ -78,6 +84,13 @@ impl<'a> Writer<'a> {
         }
         if !problems.is_empty() {
             return Err(Failure::refused(DENIED, ids::describe(&problems)));
+        }
+        let repeated = list.repeated_lines.iter().filter(|_| self.issuer.new_only);
+        taken.extend(repeated.map(|line| (*line, "it repeats an earlier id".to_owned())));
+        if !taken.is_empty() {
+            taken.sort();
+            return Err(Failure::refused(KNOWN, ids::describe(&taken))
+                .next("if these are the same devices, repeat the command without --new-only"));
         }
         let Totals { new, remaining, .. } = totals;
         totals.remaining = remaining.checked_sub(new as u64).ok_or_else(|| {

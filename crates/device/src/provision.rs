@@ -10,6 +10,7 @@ use common::files;
 use license::device::DeviceId;
 
 pub use self::command::{Command, Commands};
+use crate::ids::{Dump, Notation, notation};
 use crate::image::{self, FILE_BYTES_MAX, Format};
 use crate::issuer::{Issued, Issuer};
 use crate::output::repeatable;
@@ -34,6 +35,7 @@ pub struct Chip {
 pub struct Programmer {
     commands: Commands,
     chip: Chip,
+    notation: Notation,
     timeout: Duration,
 }
 
@@ -54,7 +56,16 @@ impl Programmer {
         if !flash.uses("{file}") {
             return Err(Failure::usage("the --flash command must name the license as {file}"));
         }
-        Ok(Self { commands, chip, timeout })
+        Ok(Self { commands, chip, notation: Notation::default(), timeout })
+    }
+
+    /// Converts the ids that it reads.
+    #[doc(hidden)]
+    pub fn notation(self, notation: Notation) -> Result<Self, Failure> {
+        if notation.dump == Some(Dump::Words) && self.commands.read_id.uses("{file}") {
+            return Err(Failure::usage("the id is read as bytes into {file}; omit --id-dump"));
+        }
+        Ok(Self { notation, ..self })
     }
 
     /// Licenses the connected device. `progress` receives the name of each step.
@@ -86,7 +97,7 @@ impl Programmer {
         } else {
             String::from_utf8_lossy(&output).trim().to_lowercase()
         };
-        parse_id(&text, self.chip.id_bytes).map_err(Failure::failed)
+        parse_id(&text, self.chip.id_bytes, self.notation).map_err(Failure::failed)
     }
 
     async fn install(
@@ -129,8 +140,8 @@ fn read_output(file: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure> {
 }
 
 /// Requires the exact length: a short read, or a dump with its address, is another valid id.
-fn parse_id(text: &str, bytes: usize) -> Result<DeviceId, String> {
-    let digits = text.strip_prefix("0x").unwrap_or(text).replace([' ', ':', '-'], "");
+fn parse_id(text: &str, bytes: usize, notation: Notation) -> Result<DeviceId, String> {
+    let digits = notation::groups(text).concat();
     let id = hex::decode(&digits).ok().filter(|id| id.len() == bytes).ok_or_else(|| {
         let shown: String = text.chars().take(100).collect();
         format!("expected {bytes} bytes (--id-bytes), but the command gave {shown:?}")
@@ -138,5 +149,5 @@ fn parse_id(text: &str, bytes: usize) -> Result<DeviceId, String> {
     if id == vec![0; bytes] || id == vec![0xff; bytes] {
         return Err(format!("{text} is blank; check the address, the probe and read protection"));
     }
-    DeviceId::parse(&digits).map_err(|error| error.to_string())
+    notation.parse(text)
 }

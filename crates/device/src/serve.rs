@@ -20,6 +20,8 @@ use common::failure::Failure;
 use license::device::DeviceId;
 use license::product::ProductName;
 use serde::de::DeserializeOwned;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 pub use access::Access;
 pub use authority::Authority;
@@ -28,10 +30,13 @@ pub use sign::Registration;
 pub use sota::Servers;
 pub use upstream::Upstream;
 
-use crate::Issuer;
+use crate::issuer::PROBE_ID;
+use crate::{Issuer, ids};
 
 const BODY_BYTES_MAX: usize = 32 << 10;
 const BODY_WITHIN: Duration = Duration::from_secs(15);
+/// Probes need no token, so they share one answer for this long.
+const PROBE_KEPT: Duration = Duration::from_secs(1);
 
 /// Licenses devices over HTTP.
 pub struct Server {
@@ -40,6 +45,7 @@ pub struct Server {
     products: Vec<ProductName>,
     access: Access,
     registration: Option<Registration>,
+    probed: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Server {
@@ -54,13 +60,13 @@ impl Server {
         registration: Option<Registration>,
     ) -> Self {
         assert!(!products.is_empty(), "a server needs a product");
-        Self { issuer, products, access, registration }
+        Self { issuer, products, access, registration, probed: Mutex::default() }
     }
 
     /// Logs a warning for each product that a new device would be refused.
     pub async fn check_products(&self) {
         for product in &self.products {
-            if let Err(failure) = self.issuer.check(product.as_str(), &DeviceId([0xfe; 16])).await {
+            if let Err(failure) = self.issuer.check(product.as_str(), &PROBE_ID).await {
                 tracing::warn!(%product, error = failure.message(), "cannot license new devices");
             }
         }
@@ -73,7 +79,7 @@ impl Server {
         };
         Router::new()
             // lmp-device-register probes with HEAD, without its token.
-            .route("/sign", post(sign::handle).head(|| async {}))
+            .route("/sign", post(sign::handle).head(sign::probe))
             .route("/api/v1/license", post(mongoose::handle))
             // mos appends the path to its --license-server, which may end in a slash.
             .route("//api/v1/license", post(mongoose::handle))
@@ -81,6 +87,17 @@ impl Server {
             .fallback(unknown(StatusCode::NOT_FOUND))
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .with_state(self)
+    }
+
+    /// Whether the cluster or a station answers for the product of `/sign`.
+    async fn is_available(&self) -> bool {
+        let mut probed = self.probed.lock().await;
+        if let Some((_, available)) = probed.filter(|(at, _)| at.elapsed() < PROBE_KEPT) {
+            return available;
+        }
+        let available = self.issuer.is_available(self.products[0].as_str()).await;
+        *probed = Some((Instant::now(), available));
+        available
     }
 
     /// Checks the token, then reads the body. Requiring the JSON media type keeps other
@@ -100,4 +117,10 @@ impl Server {
         tracing::info!(%product, %id, new, offline, remaining, "licensed a device");
         Ok((BASE64_STANDARD.encode(&issued.license), remaining))
     }
+}
+
+/// Parses an id that a device reported.
+fn parse_id(text: &str) -> Result<DeviceId, String> {
+    let id = DeviceId::parse(text).map_err(|error| error.to_string())?;
+    ids::check_plausible(text).map(|()| id)
 }

@@ -1,13 +1,12 @@
 //! `trine device allow` and `deny`: who may issue, and which devices get no license.
 
-use std::path::PathBuf;
-
 use clap::{Args, Subcommand};
 use common::failure::Failure;
-use license::device::{BATCH_MAX, DeviceId};
+use license::device::BATCH_MAX;
+use serde::Serialize;
 use serde_json::json;
-use trine_device::ids;
 
+use super::ids::{CsvArgs, NotationArgs, Sample};
 use super::source::connect;
 use crate::commands::{Call, product_name};
 
@@ -62,14 +61,20 @@ pub(super) struct Change {
     #[arg(value_parser = product_name)]
     product: String,
     /// A device id; repeat for several
-    #[arg(long, value_name = "HEX", value_parser = ids::parse, required_unless_present = "csv")]
-    id: Vec<DeviceId>,
-    /// A CSV file of ids, or one id on each line
-    #[arg(long, value_name = "FILE", conflicts_with = "id")]
-    csv: Option<PathBuf>,
-    /// The CSV column of the ids: a name, or a number from 1
-    #[arg(long, conflicts_with = "id")]
-    column: Option<String>,
+    #[arg(long, value_name = "HEX", required_unless_present = "csv")]
+    id: Vec<String>,
+    #[command(flatten)]
+    csv: CsvArgs,
+    #[command(flatten)]
+    notation: NotationArgs,
+}
+
+#[derive(Serialize)]
+struct Changed<'a> {
+    product: &'a str,
+    count: usize,
+    #[serde(flatten)]
+    sample: Option<&'a Sample>,
 }
 
 impl Allow {
@@ -102,20 +107,24 @@ impl Deny {
 
 impl Change {
     async fn run(self, call: &Call, denied: bool) -> Result<(), Failure> {
-        let Self { product, id, csv, column } = self;
-        let ids = match csv {
-            Some(csv) => ids::read(&csv, column.as_deref())?.ids,
-            None => id,
+        let Self { product, id, csv, notation } = self;
+        let (sample, ids) = match csv.read(&notation)? {
+            Some(list) => (Some(Sample::of(&list)), list.ids),
+            None => (None, id.iter().map(|id| notation.parse(id)).collect::<Result<_, _>>()?),
         };
+        sample.iter().for_each(|sample| call.console.progress(sample));
         let (cluster, count) = (connect(call).await?, ids.len());
         for (done, batch) in (0..).step_by(BATCH_MAX).zip(ids.chunks(BATCH_MAX)) {
             cluster.operator().deny_devices(&product, batch, denied).await.map_err(|error| {
                 cluster.failed(&error).during(&format!("stopped after {done} of {count}"))
             })?;
         }
-        call.console.result(&json!({ "product": product, "count": count }), |page| {
-            let change = if denied { "put on" } else { "taken off" };
-            page.line(format_args!("Ids {change} the deny list of {product}: {count}"));
-        })
+        call.console.result(
+            &Changed { product: &product, count, sample: sample.as_ref() },
+            |page| {
+                let change = if denied { "put on" } else { "taken off" };
+                page.line(format_args!("Ids {change} the deny list of {product}: {count}"));
+            },
+        )
     }
 }

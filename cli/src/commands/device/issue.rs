@@ -7,11 +7,14 @@ use clap::Args;
 use common::failure::Failure;
 use common::files::Existing;
 use license::device::DeviceId;
+use serde::Serialize;
 use serde_json::json;
+use trine_device::Issued;
+use trine_device::ids::{IdList, check_plausible};
 use trine_device::output::{Totals, Writer};
-use trine_device::{Issued, ids};
 
 use super::format::FormatArgs;
+use super::ids::{CsvArgs, NotationArgs, Sample};
 use super::progress::Progress;
 use super::source::Source;
 use crate::commands::{Call, product_name};
@@ -32,14 +35,12 @@ pub(super) struct Issue {
     #[arg(value_parser = product_name)]
     product: String,
     /// The device id: up to 32 hexadecimal digits
-    #[arg(long, value_name = "HEX", value_parser = ids::parse, required_unless_present = "csv")]
-    id: Option<DeviceId>,
-    /// A CSV file of ids, or one id on each line
-    #[arg(long, value_name = "FILE", conflicts_with = "id")]
-    csv: Option<PathBuf>,
-    /// The CSV column of the ids: a name, or a number from 1
-    #[arg(long, conflicts_with = "id")]
-    column: Option<String>,
+    #[arg(long, value_name = "HEX", required_unless_present = "csv")]
+    id: Option<String>,
+    #[command(flatten)]
+    csv: CsvArgs,
+    #[command(flatten)]
+    notation: NotationArgs,
     /// Check the CSV file and show its cost, without counting
     #[arg(long, conflicts_with = "id")]
     dry_run: bool,
@@ -55,13 +56,26 @@ pub(super) struct Issue {
     source: Source,
 }
 
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    totals: &'a Totals,
+    #[serde(flatten)]
+    sample: &'a Sample,
+}
+
 impl Issue {
     pub(super) async fn run(self, call: &Call) -> Result<(), Failure> {
-        let format = self.format.resolve(self.id.and(self.output.as_deref()))?;
+        let id = self.id.as_deref().map(|text| {
+            check_plausible(text).map_err(|why| Failure::usage(format!("--id: {why}")))?;
+            self.notation.parse(text)
+        });
+        let (id, list) = (id.transpose()?, self.csv.read(&self.notation)?);
+        let format = self.format.resolve(id.and(self.output.as_deref()))?;
         let issuer = self.source.issuer(call).await?;
         let writer = Writer::new(&issuer, &self.product, format, Existing::forced(self.force));
-        match (&self.csv, self.id, &self.output) {
-            (Some(csv), ..) => self.issue_list(call, &writer, csv).await,
+        match (&list, id, &self.output) {
+            (Some(list), ..) => self.issue_list(call, &writer, list).await,
             (_, Some(id), Some(file)) => {
                 let issued = repeatable(writer.write_one(id, file)).await?;
                 show(call, &self.product, id, &issued, Some(file))
@@ -74,21 +88,22 @@ impl Issue {
         &self,
         call: &Call,
         writer: &Writer<'_>,
-        csv: &Path,
+        list: &IdList,
     ) -> Result<(), Failure> {
-        let list = ids::read(csv, self.column.as_deref())?;
+        let sample = Sample::of(list);
+        call.console.progress(&sample);
         let bar = Progress::new(call);
         let progress = |step, done: usize| bar.set(step, done as u64, list.ids.len() as u64);
         let (totals, title) = match &self.output {
             Some(dir) if !self.dry_run => (
-                repeatable(writer.write_all(&list, dir, progress)).await?,
+                repeatable(writer.write_all(list, dir, progress)).await?,
                 format!("Licenses written to {}: {}", dir.display(), list.ids.len()),
             ),
-            _ => (writer.estimate(&list, progress).await?, "Dry run: nothing was counted".into()),
+            _ => (writer.estimate(list, progress).await?, "Dry run: nothing was counted".into()),
         };
         drop(bar);
         let Totals { new, known, repeated, offline, remaining, development, .. } = totals;
-        call.console.result(&totals, |page| {
+        call.console.result(&Listed { totals: &totals, sample: &sample }, |page| {
             page.line(title);
             let mut facts = vec![
                 ("kind", super::kind(development)),

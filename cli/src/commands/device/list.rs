@@ -5,13 +5,12 @@ use admin::terminal::{Cell, Page, Tone};
 use clap::Args;
 use common::dates::show_date;
 use common::failure::Failure;
-use license::device::DeviceId;
 use license::product::WallTime;
 use serde::Serialize;
 use serde_json::{Value, json};
-use trine_device::ids;
 use wire::v2::{DeviceQuota, ListDevicesRequest};
 
+use super::ids::NotationArgs;
 use super::progress::Progress;
 use super::source::connect;
 use super::{kind, signer};
@@ -40,8 +39,10 @@ pub(super) struct List {
     #[arg(value_parser = product_name)]
     product: Option<String>,
     /// Only this device
-    #[arg(long, value_name = "HEX", value_parser = ids::parse)]
-    id: Option<DeviceId>,
+    #[arg(long, value_name = "HEX")]
+    id: Option<String>,
+    #[command(flatten)]
+    notation: NotationArgs,
     /// Only the newest devices of each quota
     #[arg(long, value_name = "N", conflicts_with = "id")]
     last: Option<u32>,
@@ -75,7 +76,9 @@ impl Status {
 }
 
 impl List {
-    pub(super) async fn run(self, call: &Call) -> Result<(), Failure> {
+    pub(super) async fn run(mut self, call: &Call) -> Result<(), Failure> {
+        let id = self.id.as_deref().map(|id| self.notation.parse(id)).transpose()?;
+        self.id = id.map(|id| id.to_string());
         let cluster = connect(call).await?;
         let quotas = quotas(&cluster, self.product.as_deref()).await?;
         let mut rows = Vec::new();
@@ -113,7 +116,7 @@ impl List {
             license: quota.license.clone(),
             after: self.last.map_or(0, |last| quota.issued.saturating_sub(last)),
             limit: 0,
-            id: self.id.map(|id| id.to_string()).unwrap_or_default(),
+            id: self.id.clone().unwrap_or_default(),
         };
         let (mut rows, progress) = (Vec::new(), Progress::new(call));
         while request.after < quota.issued {

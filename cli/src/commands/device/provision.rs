@@ -8,6 +8,7 @@ use common::failure::Failure;
 use trine_device::provision::{Chip, Command, Commands, Programmer};
 
 use super::format::{self, FormatArgs};
+use super::ids::NotationArgs;
 use super::issue;
 use super::source::Source;
 use crate::commands::{Call, product_name};
@@ -38,6 +39,8 @@ pub(super) struct Provision {
     /// The address of the id, such as 0x10000060
     #[arg(long, value_name = "ADDRESS", value_parser = format::address)]
     id_address: Option<u32>,
+    #[command(flatten)]
+    notation: NotationArgs,
     /// Use this programmer's commands
     #[arg(long, requires = "address")]
     preset: Option<Preset>,
@@ -97,7 +100,8 @@ impl Provision {
             address: self.format.address,
             format,
         };
-        let programmer = Programmer::new(commands, chip, self.timeout)?;
+        let programmer =
+            Programmer::new(commands, chip, self.timeout)?.notation(self.notation.of_chip())?;
         let issuer = self.source.issuer(call).await?;
         let work = programmer.provision(&issuer, &self.product, |step| call.console.progress(step));
         let (id, issued) = issue::repeatable(work).await?;

@@ -108,7 +108,8 @@ impl Serve {
                 "  mos license --license-server {url} --license-server-key TOKEN"
             ));
             if let Some(url) = &started.sign_url {
-                page.line(format_args!("  DEVICE_API={url} lmp-device-register -T TOKEN"));
+                page.line(format_args!("  DEVICE_API={url} lmp-device-register -T TOKEN --uuid UUID"));
+                page.line("\nDerive the UUID from the hardware. Without it, every attempt counts as a new device.");
             }
         })?;
         let server = Arc::new(Server::new(issuer, self.products, access, registration));
@@ -124,6 +125,7 @@ impl Serve {
         match self.tls_cert.as_ref().zip(self.tls_key.as_ref()) {
             Some((chain, key)) => {
                 Tls::new(&read_pem("TLS certificate", chain)?, &read_pem("TLS key", key)?)
+                    .and_then(|tls| tls.reload_from(chain, key))
                     .map(Some)
                     .map_err(Failure::usage)
             }

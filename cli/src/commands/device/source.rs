@@ -1,4 +1,4 @@
-//! The flags that choose between the cluster and a station.
+//! The flags that choose where licenses come from, and for which devices.
 
 use std::path::PathBuf;
 
@@ -16,6 +16,9 @@ pub(super) struct Source {
     /// Use the product's development quota
     #[arg(long)]
     development: bool,
+    /// Refuse an id that was already counted, such as a second board with the same id
+    #[arg(long)]
+    new_only: bool,
     /// Use this station when the cluster is unavailable or has no stock
     #[arg(long, value_name = "DIR", env = "TRINE_STATION")]
     station: Option<PathBuf>,
@@ -34,7 +37,7 @@ impl Source {
             }
             None => Issuer::online(connect(call).await?, None),
         };
-        Ok(issuer.development(self.development))
+        Ok(issuer.development(self.development).new_only(self.new_only))
     }
 }
 

@@ -7,10 +7,11 @@ use admin::terminal::Tone;
 use clap::Args;
 use common::failure::Failure;
 use common::files;
-use license::device::{self, DeviceId, DeviceLicense};
+use license::device::{self, DeviceLicense};
 use serde_json::json;
-use trine_device::{ids, image};
+use trine_device::image;
 
+use super::ids::NotationArgs;
 use crate::commands::{Call, product_name};
 
 /// Check a device's license offline
@@ -25,8 +26,10 @@ pub(super) struct Verify {
     /// The license: raw, a flash page, Intel HEX or base64
     file: PathBuf,
     /// The device id
-    #[arg(long, value_name = "HEX", value_parser = ids::parse)]
-    id: DeviceId,
+    #[arg(long, value_name = "HEX")]
+    id: String,
+    #[command(flatten)]
+    notation: NotationArgs,
     /// The vendor's root file; repeat to accept several
     #[arg(long, value_name = "FILE", required = true)]
     vendor_root: Vec<PathBuf>,
@@ -37,6 +40,7 @@ pub(super) struct Verify {
 
 impl Verify {
     pub(super) fn run(self, call: &Call) -> Result<(), Failure> {
+        let id = self.notation.parse(&self.id)?;
         let roots = read_roots(&self.vendor_root)?;
         let file = files::read_raw("device license", &self.file, image::FILE_BYTES_MAX)?;
         let invalid = |why: String| {
@@ -44,7 +48,7 @@ impl Verify {
         };
         let raw = image::extract(&file).map_err(invalid)?;
         let DeviceLicense { id, serial, draw, quota, .. } =
-            device::verify(&raw, self.id, &roots).map_err(|why| invalid(why.to_string()))?;
+            device::verify(&raw, id, &roots).map_err(|why| invalid(why.to_string()))?;
         let product = quota.product.as_str();
         if let Some(wanted) = self.product.as_ref().filter(|wanted| *wanted != product) {
             return Err(invalid(format!("the license is for {product}, not {wanted}")));

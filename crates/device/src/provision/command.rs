@@ -51,7 +51,8 @@ impl Commands {
         }
     }
 
-    /// OpenOCD, with `options` that select the adapter and target. Flashes Intel HEX.
+    /// OpenOCD, with `options` that select the adapter and target. Flashes Intel HEX, and fails
+    /// if that would erase other data.
     pub fn openocd(options: &[String]) -> Self {
         let command = |script: &str| {
             // Without listeners, several fixtures can share a computer.
@@ -59,11 +60,9 @@ impl Commands {
             Command::preset(start, options, &format!("-c '{script}; shutdown'"))
         };
         let dump = "init; reset init; dump_image {{file}} {address} {size}";
-        Self {
-            read_id: command(dump),
-            flash: command("program {{file}}"),
-            read_back: command(&format!("{dump}; reset run")),
-        }
+        let mut flash = command("trine_program {{file}} {address} {size}");
+        flash.words.splice(1..1, ["-c".into(), include_str!("openocd.tcl").into()]);
+        Self { read_id: command(dump), flash, read_back: command(&format!("{dump}; reset run")) }
     }
 }
 

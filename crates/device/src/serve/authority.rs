@@ -94,7 +94,7 @@ impl Authority {
             return Err(format!("its OU must be the factory, {:?}", self.factory));
         }
         let name = info.subject.iter_common_name().find_map(|name| name.as_str().ok());
-        let id = DeviceId::parse(name.ok_or("it has no CN")?)
+        let id = super::parse_id(name.ok_or("it has no CN")?)
             .map_err(|error| format!("its CN must be the device's UUID: {error}"))?;
         Ok(Csr { id, subject, key })
     }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{ConnectInfo, Request, State};
-use license::device::DeviceId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Rejection, Server};
+use super::{Rejection, Server, parse_id};
 
 /// The type that Mongoose OS reports, whatever the application is.
 const STOCK_TYPE: &str = "mos";
@@ -39,7 +38,7 @@ async fn issue(server: &Server, request: Request) -> Result<Value, Rejection> {
             format!("this server licenses {}, not {name:?}", served.join(", ")),
         )
     })?;
-    let id = DeviceId::parse(&device_id).map_err(|error| Rejection::field("device_id", error))?;
+    let id = parse_id(&device_id).map_err(|error| Rejection::field("device_id", error))?;
     let (text, left) = server.issue(product, id).await?;
     Ok(json!({ "text": text, "left": left }))
 }

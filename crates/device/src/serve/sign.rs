@@ -45,6 +45,10 @@ pub(super) async fn handle(
     Ok((StatusCode::CREATED, Json(files)))
 }
 
+pub(super) async fn probe(State(server): State<Arc<Server>>) -> StatusCode {
+    if server.is_available().await { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
+}
+
 /// Counting is the last step, because it cannot be undone.
 async fn register(server: &Server, request: Request) -> Result<Value, Rejection> {
     let Some(Registration { authority, servers, upstream }) = &server.registration else {

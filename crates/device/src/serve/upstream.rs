@@ -47,6 +47,7 @@ impl Upstream {
         // A redirect would take the token to another host.
         let mut http = reqwest::Client::builder()
             .redirect(reqwest::redirect::Policy::none())
+            .user_agent(concat!("trine/", env!("CARGO_PKG_VERSION")))
             .timeout(ANSWER_WITHIN);
         if let Some(path) = ca {
             let pem = Certificates::read(path.to_owned())?.pem();

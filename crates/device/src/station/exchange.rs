@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::state::{Draw, Record};
 use super::{DrawStatus, Phase, Station, Stock};
-use crate::issuer::{EXHAUSTED, NO_QUOTA};
+use crate::issuer::{EXHAUSTED, NO_QUOTA, count_failed};
 
 /// How a station reports to the cluster.
 #[derive(Debug, Clone, Copy)]
@@ -101,7 +101,7 @@ impl Station {
             .operator()
             .draw_devices(&product, development, &name, &key.public(), count)
             .await;
-        match drawn.map_err(|error| cluster.failed(&error)) {
+        match drawn.map_err(|error| count_failed(cluster, &error)) {
             Ok(delegation) => {
                 let delegation = hex::encode(delegation.encode());
                 self.update(index, Record::Drawn { index, delegation }).await
@@ -132,7 +132,7 @@ impl Station {
         let delegation = draw.delegation.as_ref().expect("a completed draw has a delegation");
         let (ids, close) = (draw.ids(), draw.phase != Phase::Open);
         let reply = cluster.operator().reconcile_devices(delegation, &draw.key, &ids, close).await;
-        let reply = reply.map_err(|error| cluster.failed(&error))?;
+        let reply = reply.map_err(|error| count_failed(cluster, &error))?;
         if reply.closed {
             // If a copy of this station closed the draw, ids may have been issued meanwhile.
             let phase = if close { Phase::Returned } else { Phase::Returning };

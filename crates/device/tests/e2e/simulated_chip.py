@@ -1,4 +1,4 @@
-"""As much of an nRF52840's debug interface as OpenOCD and pyOCD need. It runs no instructions."""
+"""As much of three chips' debug interfaces as OpenOCD and pyOCD need. No instructions run."""
 
 import mmap
 import socketserver
@@ -34,7 +34,7 @@ READ_ONLY = {
 
 
 class Chip:
-    """An ADIv5 debug port in front of memory. Flash is a file, which outlives each tool."""
+    """An nRF52840 behind an ADIv5 debug port. Flash is a file, which outlives each tool."""
 
     def __init__(self, flash_file):
         with open(flash_file, "r+b") as file:
@@ -59,7 +59,11 @@ class Chip:
                 self.ap[address] = value
             fixed = {0xF8: 0xE00FF003, 0xFC: 0x24770011, 0x10000FC: 0x02880000, 0x100000C: 1}
             return (self.ap | fixed | {0: self.ap[0] | 0x40}).get(address, 0)
-        return self.read(target & ~3) if value is None else self.write(target & ~3, value)
+        word = self.read(target & ~3) if value is None or self.ap[0] & 7 < 2 else 0
+        if value is None:
+            return word
+        lanes = (1 << (8 << (self.ap[0] & 7))) - 1 << 8 * (target & 3)
+        return self.write(target & ~3, word & ~lanes | value & lanes)
 
     def read(self, address):
         if address < FLASH_BYTES:
@@ -90,6 +94,53 @@ class Chip:
     def resume(self):
         """Returns whether the core halts again."""
         return False
+
+
+class Stm32f4(Chip):
+    """With 1 MiB of flash."""
+
+    BASE, CONTROL = 0x08000000, 0x40023C10
+    SECTORS_KIB = (16, 16, 16, 16, 64) + (128,) * 7
+
+    def __init__(self, flash_file, id_words):
+        super().__init__(flash_file)
+        self.words |= {0xE0042000: 0x10076413, 0x1FFF7A20: 1024 << 16, 0x40023C14: 0x0FFFAAED}
+        self.words |= {0x1FFF7A10 + 4 * index: word for index, word in enumerate(id_words)}
+
+    def read(self, address):
+        # The flash controller is never locked.
+        return 0 if address == self.CONTROL else super().read(self.unmapped(address))
+
+    def write(self, address, value):
+        if address == self.CONTROL and value & 0x10002 == 0x10002:
+            sector = value >> 3 & 0xF
+            start, size = 1024 * sum(self.SECTORS_KIB[:sector]), 1024 * self.SECTORS_KIB[sector]
+            self.flash[start : start + size] = b"\xff" * size
+        super().write(self.unmapped(address), value)
+
+    def unmapped(self, address):
+        return address - self.BASE if 0 <= address - self.BASE < FLASH_BYTES else address
+
+
+class Lpc11c24(Chip):
+    """Only its RAM, and the boot ROM's command that reads the id."""
+
+    def __init__(self, flash_file, id_words):
+        super().__init__(flash_file)
+        self.id_words = id_words
+
+    def read(self, address):
+        is_ram = 0x10000000 <= address < 0x10002000
+        return self.words.get(address, 0) if is_ram else super().read(address)
+
+    def resume(self):
+        command, result, link, pc = (self.registers.get(number, 0) for number in (0, 1, 14, 15))
+        if pc != 0x1FFF1FF0 or self.read(command) != 58:
+            return False
+        for index, word in enumerate((0, *self.id_words)):
+            self.write(result + 4 * index, word)
+        self.registers[15] = link & ~1
+        return link & 1 == 1 and self.read(link & ~1) & 0xFF00 == 0xBE00
 
 
 # The next JTAG state for TMS 0 and 1. The two scan paths share their later states.

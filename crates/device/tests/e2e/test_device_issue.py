@@ -4,6 +4,7 @@ import base64
 import struct
 import subprocess
 import zlib
+from concurrent.futures import ThreadPoolExecutor
 
 from production_line import Line
 
@@ -57,6 +58,73 @@ def test_a_list_is_checked_before_anything_is_counted(cluster):
     assert (cost["new"], cost["repeated"], cost["remaining"]) == (2, 1, 298)
     assert line.counts() == (0, 0, 300)
     assert not (line.dir / "lot").exists()
+
+
+def test_the_column_is_shown_and_never_guessed_from_row_numbers(cluster):
+    line = Line(cluster, "column", 5)
+    (line.dir / "lot.csv").write_text("ID,MAC\n1,A4CF12000001\n2,A4CF12000002\n")
+    issue = ("device", "issue", "column", "--csv", "lot.csv", "-o", "lot")
+    deny = ("device", "deny", "add", "column", "--csv", "lot.csv")
+    sample = ["0000a4cf12000001", "0000a4cf12000002"]
+    for command in ((*issue, "--dry-run"), issue, deny):
+        assert "--column" in line.run(*command, code=2)
+        result = line.run(*command, "--column", "mac")
+        assert (result["column"], result["header"], result["sample"]) == (2, "MAC", sample)
+        shown = cluster.run(*command, "--column", "mac", cwd=line.dir).stderr
+        assert f'column 2 ("MAC"), starting with {sample[0]}' in shown
+    assert sorted(line.files("lot")) == sample
+
+
+def test_unusual_ids_are_named_before_anything_is_counted(cluster):
+    line = Line(cluster, "unusual", 5)
+    rows = [ID, "2026-11-03", "00124b00", "FFFFFFFFFFFFFFFF", "00124b0001a2b3c5"]
+    (line.dir / "lot.csv").write_text("\n".join(rows))
+    command = ("device", "issue", "unusual", "--csv", "lot.csv", "-o", "lot")
+    problems = line.run(*command, code=2).splitlines()[1:]
+    assert [problem.split(":")[0].strip() for problem in problems] == ["line 2", "line 3", "line 4"]
+    assert "date" in line.issue(rows[1], code=2)
+    assert "blank" in line.issue(rows[3], code=2)
+    assert line.counts() == (0, 0, 5)
+    assert line.run(*command, "--accept-unusual-ids")["new"] == 5
+    line.run("device", "deny", "add", "unusual", "--id", rows[3])
+
+
+def test_debugger_words_are_converted_only_on_request(cluster):
+    line = Line(cluster, "words", 5)
+    words, zephyr = "0041002f 31385103 32373438", ("--id-order", "zephyr")
+    assert "--id-dump" in line.issue(words, code=2)
+    assert "--id-dump" in line.issue(ID, *zephyr, code=2)
+    dump = ("--id-dump", "words")
+    assert line.issue(words, *dump)["id"] == "2f0041000351383138343732"
+    device = line.issue(words, *dump, *zephyr)["id"]
+    assert device == "32373438313851030041002f"
+    flags = ("--id", words, *dump, *zephyr)
+    line.run("device", "verify", "out", *flags, "--vendor-root", cluster.vendor_root)
+    assert line.run("device", "list", "words", *flags)["devices"][0]["id"] == device
+    (line.dir / "lot.csv").write_text(words)
+    deny = ("device", "deny", "add", "words", "--csv", "lot.csv")
+    assert "--id-dump" in line.run(*deny, code=2)
+    line.run(*deny, *dump, *zephyr)
+    assert line.run("device", "deny", "list", "words")["ids"] == [device]
+
+
+def test_new_only_licenses_one_of_the_boards_that_share_an_id(cluster):
+    line = Line(cluster, "twins", 5)
+
+    def issue(board):
+        flags = ("--id", ID, "--new-only", "-o", f"board-{board}.lic")
+        return cluster.run("device", "issue", "twins", *flags, code=None, cwd=line.dir).returncode
+
+    with ThreadPoolExecutor(8) as pool:
+        assert sorted(pool.map(issue, range(8))) == [0] + [3] * 7
+    assert len(line.files(".")) == 1
+    known = int(ID, 16)
+    message = line.run(*line.lot("lot", [known + 1, known, known + 1]), "--new-only", code=3)
+    assert "line 2:" in message and "line 3: it repeats" in message
+    assert line.counts() == (1, 0, 4)
+    line.run("device", "station", "draw", "twins", "--count", 2, "--station", "station")
+    for code in (0, 3):
+        line.issue("b2", "--new-only", "--station", "station", "--offline", code=code)
 
 
 def test_a_line_needs_permission_and_obeys_the_deny_list(cluster):

@@ -16,7 +16,7 @@ import pytest
 import requests
 import tomllib
 
-from conftest import read_json
+from conftest import eventually, read_json
 
 TOKEN, OTHER_TOKEN, UPSTREAM_TOKEN = "a" * 24, "b" * 24, "c" * 40
 OPEN = ("--plain-http", "--no-auth")
@@ -198,6 +198,7 @@ def test_a_bad_field_is_named(server, costs_nothing):
         ("csr", f"{first}\n{edited}{last}\n", "signature"),
         ("csr", csr("/OU=acme"), "no CN"),
         ("csr", csr("/CN=kitchen/OU=acme"), "UUID"),
+        ("csr", csr(f"/CN={'f' * 32}/OU=acme"), "blank"),
         ("csr", csr(f"/CN={device}"), "OU"),
         ("csr", csr(f"/CN={device}/OU=other"), "OU"),
         ("csr", csr(f"/CN={device}/OU=acme/CN={uuid4()}"), "repeats"),
@@ -215,7 +216,7 @@ def test_a_bad_field_is_named(server, costs_nothing):
         ("overrides", {"a": {"b": "[" * 20_000}}, "one TOML value"),
     ]:
         assert reason in server.sign(good | {field: value}, 400)["errors"][field]
-    for device in ("", "0", "xyz", "f" * 33):
+    for device in ("", "0", "xyz", "f" * 16, "f" * 33):
         assert "device_id" in server.license(device, status=400)["message"]
     assert "gateway, scarce" in server.license("2", "demo", 400)["message"]
 
@@ -257,9 +258,22 @@ def test_a_development_server_leaves_the_invoiced_quota_alone(cluster, costs_not
     assert Server(cluster, "gateway", "--development", *OPEN).license("de7")["left"] == 2
 
 
+def test_a_new_only_server_refuses_a_known_id(cluster):
+    server = Server(cluster, "gateway", "--new-only", *OPEN)
+    server.license("7e1")
+    assert "DEVICE_KNOWN" in server.license("7e1", status=403)["message"]
+
+
+def test_the_banner_asks_for_a_uuid(cluster):
+    flags = ("--listen", "127.0.0.1:0", "--certs", "certs", *OPEN)
+    banner = cluster.start("device", "serve", "gateway", *flags).stdout
+    assert "--uuid UUID" in next(line for line in banner if "lmp-device-register" in line)
+
+
 class Upstream(BaseHTTPRequestHandler):
     def do_PUT(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        assert self.headers["User-Agent"].startswith("trine/")
         self.server.calls.append((self.path, self.headers["OSF-TOKEN"], body))
         # None closes the connection without an answer.
         if status := self.server.statuses.pop(0):
@@ -327,11 +341,21 @@ def test_a_station_serves_without_a_cluster_and_survives_a_kill(cluster):
 
 def test_only_a_server_with_a_station_works_through_an_outage(cluster):
     cluster.run("device", "station", "draw", "gateway", "--count", 1, "--station", "reserve")
-    alone = Server(cluster, "gateway", *OPEN)
+    alone = Server(cluster, "gateway", *OPEN, "--certs", "certs")
     backed = Server(cluster, "gateway", *OPEN, "--station", "reserve")
-    with cluster.frozen("node-1", "node-2"):
-        alone.license("61", status=503)
+    body, before, leader = registration(), alone.left(), cluster.leader()
+    # The leader logs the request, and commits it when its followers are back.
+    with cluster.frozen(*{"node-1", "node-2", "node-3"} - {leader}):
+        message = alone.sign(body, 503)["message"]
+        alone.call("HEAD", "/sign", 503)
+        backed.call("HEAD", "/sign", 200)
         verify(cluster, backed.license("62")["text"], "62")
+    eventually(lambda: requests.head(alone.url + "/sign", timeout=30).ok)
+    is_unknown = "not known whether" in message
+    assert is_unknown != ("nothing was done" in message)
+    assert is_unknown or alone.left() == before
+    alone.sign(body)
+    assert alone.left() == before - 1
 
 
 def test_unsafe_settings_and_wrong_files_stop_the_start(cluster):

@@ -12,6 +12,7 @@ use ledger::devices::Account;
 use ledger::name::{Name, Subject};
 use license::device::{self, DeviceId, GroupSignature};
 use license::product::LicenseId;
+use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 use wire::v2::{self, devices_server};
 
@@ -24,8 +25,10 @@ use crate::net::identity::{Role, application_name};
 
 #[derive(Clone)]
 pub(in crate::api) struct Devices {
-    pub(in crate::api) cluster: Arc<Cluster>,
-    pub(in crate::api) prover: Arc<Prover>,
+    cluster: Arc<Cluster>,
+    prover: Arc<Prover>,
+    /// Requests that begin with the same id take turns, so only one hears that it is new.
+    turns: Arc<[Mutex<()>; 256]>,
 }
 
 #[tonic::async_trait]
@@ -35,11 +38,14 @@ impl devices_server::Devices for Devices {
         request: Request<v2::DevicesRequest>,
     ) -> Result<Response<v2::IssueDevicesReply>, Status> {
         let (order, ids) = self.order_of_ids(&request)?;
+        let turn = ids[0].0.into_iter().fold(0, u8::wrapping_add);
+        let turn = self.turns[usize::from(turn)].lock().await;
         // The command decides. This look only tells which ids were known before it.
         let before = self.cluster.service.peek(|ledger| check(ledger, &order, &ids));
         let known = before.map_or_else(|_| vec![false; ids.len()], |before| before.known);
         let index =
             self.change(DeviceCommand::Count { order: order.clone(), ids: ids.clone() }).await?;
+        drop(turn);
 
         let (stock, unsigned) = self.peek(|ledger| {
             let stock = ledger.device_stock(&order)?;
@@ -172,6 +178,10 @@ impl devices_server::Devices for Devices {
 }
 
 impl Devices {
+    pub(in crate::api) fn new(cluster: Arc<Cluster>, prover: Arc<Prover>) -> Self {
+        Self { cluster, prover, turns: Arc::new(std::array::from_fn(|_| Mutex::new(()))) }
+    }
+
     /// The caller, unless it is an operator.
     fn line<T>(&self, request: &Request<T>) -> Result<Option<Subject>, Status> {
         let caller = self.cluster.answers.caller(request)?;
@@ -238,7 +248,9 @@ impl Devices {
         let (_, revision) = opened.edition();
         let stored = self.change(DeviceCommand::Sign { license, revision, item, signature }).await;
         // The item is counted, so the caller must not hear that nothing was done.
-        self.valid(stored.map(drop).map_err(|status| error::devices_not_signed(status.message())))
+        self.valid(
+            stored.map(drop).map_err(|_| error::devices_not_signed("the signature was not stored")),
+        )
     }
 
     fn updated_meanwhile(&self) -> Status {
