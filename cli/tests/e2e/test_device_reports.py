@@ -1,6 +1,7 @@
 """`trine device report`, and what `trine vendor verify-report` finds in a series."""
 
 import os
+import re
 import shutil
 import signal
 
@@ -78,13 +79,51 @@ def test_development_devices_are_not_invoiced_and_cannot_hide_another_quota(clus
     assert "missing quota:" in verify(cluster, "fan.report")
 
 
+def test_a_credit_applies_once_and_is_subtracted_in_one_report(cluster):
+    def credit(devices, code=0):
+        request = ("--request", cluster.request["request"], "--dir", cluster.dir / "vendor")
+        flags = ("--ca-fingerprint", cluster.request["ca_fingerprint"], "-o", "credit.license")
+        flags += ("--product", "lamp", "--credit-devices", devices, "--force")
+        return cluster.run("vendor", "issue", *request, *flags, code=code)
+
+    assert "was sold 0" in credit(1, code=2).stderr
+    license_id = cluster.license("lamp", "--devices", 3)["license"]
+    for device in "123":
+        issue(cluster, "lamp", device)
+    assert report(cluster, "lamp", "lamp-1.report") == [(3, 3, 3, 0)]
+    assert "was sold 3" in credit(4, code=2).stderr
+    assert "none -> 2" in credit(2).stdout
+    cluster.run("license", "install", "credit.license")
+    cluster.run("license", "install", "credit.license")
+    cluster.run("license", "remove", license_id, "--yes")
+    cluster.run("license", "install", "credit.license")
+    issue(cluster, "lamp", "4")
+    cluster.license("lamp", "--devices", 10, "--from-scratch")
+    cluster.run("license", "install", "credit.license", code=3)
+    assert report(cluster, "lamp", "lamp-2.report") == [(12, 1, -1, 11)]
+
+    # This credit's own file is never installed.
+    credit(1)
+    cluster.license("lamp")
+    assert report(cluster, "lamp", "lamp-3.report") == [(1, 0, -1, 12)]
+    assert report(cluster, "lamp", "lamp-4.report") == [(0, 0, 0, 12)]
+    report(cluster, "lamp", "lamp.report", "--number", "1-4")
+    rows = cluster.json("vendor", "verify-report", "--dir", cluster.dir / "vendor", "lamp.report")
+    figures = [(row["credited"], row["invoiced"]) for row in rows["reports"]]
+    assert figures == [(0, 3), (2, -1), (1, -1), (0, 0)]
+    assert re.search(r"credited +2\s+to invoice +-1", verify(cluster, "lamp.report", code=0))
+
+
 def test_a_restore_keeps_backed_up_licenses_and_shows_in_the_reports(cluster):
     cluster.license("valve", "--devices", 10)
     first = issue(cluster, "valve", "1")
+    cluster.license("tap", "--devices", 10)
+    cluster.license("tap", "--credit-devices", 1)
     recipient = cluster.run("cluster", "backup-key", "-o", "backup.key").stdout
     (cluster.home / "backup.pub").write_text(recipient)
     cluster.run("cluster", "backup", "old.backup", "--recipient", "backup.pub")
     issue(cluster, "valve", "2")
+    cluster.license("tap", "--credit-devices", 2)
     assert report(cluster, "valve", "before.report") == [(10, 2, 2, 8)]
 
     nodes = [it for it in cluster.ready["servers"] if it["server"].startswith("node")]
@@ -103,3 +142,7 @@ def test_a_restore_keeps_backed_up_licenses_and_shows_in_the_reports(cluster):
     assert report(cluster, "valve", "after.report") == [(10, 1, 1, 9)]
     assert "restored:" in verify(cluster, "after.report", code=0)
     assert "broken chain:" in verify(cluster, "before.report", "after.report")
+    # One credit is in the backup. The other needs its file again.
+    assert report(cluster, "tap", "tap-1.report") == [(11, 0, -1, 11)]
+    cluster.run("license", "install", "tap.license")
+    assert report(cluster, "tap", "tap-2.report") == [(2, 0, -2, 13)]

@@ -8,12 +8,15 @@
 //! `docs/reference/device-format.md` specifies.
 
 mod chain;
+mod credit;
 mod id;
 mod signing;
 mod station;
 
 pub(crate) use self::chain::certify;
 pub use self::chain::{Chain, EXTENSION_TAG, Quota};
+#[doc(hidden)]
+pub use self::credit::{CREDITS_TAG, Credit};
 pub use self::id::DeviceId;
 pub use self::signing::{Batch, Document, GroupSignature, Source, assemble};
 pub use self::station::{Delegation, Draw, Entry, StationKey};
