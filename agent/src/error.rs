@@ -1,5 +1,6 @@
 //! The agent's own failures, in the form of the cluster's.
 
+use rest::Problem;
 use trine_client::{CallError, Failure, Outcome, Reason};
 
 pub(crate) fn failure(outcome: Outcome, reason: Reason, message: impl Into<String>) -> Failure {
@@ -33,6 +34,14 @@ pub(crate) fn id_reused() -> Failure {
 
 pub(crate) fn bad_answer() -> Failure {
     failure(Outcome::Unknown, Reason::BadAnswer, "the cluster's reply does not match the call")
+}
+
+/// The REST form of a failure.
+pub(crate) fn problem(failure: Failure) -> Problem {
+    match failure.reason {
+        Reason::IdReused => Problem::key_reused(),
+        reason => Problem::new(reason.as_str(), outcome_name(failure.outcome), failure.message),
+    }
 }
 
 pub(crate) fn outcome_name(outcome: Outcome) -> &'static str {

@@ -3,6 +3,7 @@
 mod acquire;
 mod journal;
 mod keeper;
+mod keys;
 mod record;
 mod table;
 mod upstream;
@@ -30,7 +31,9 @@ const WARN_DAYS_BEFORE_END: i64 = 28;
 
 pub(crate) struct Leases {
     pub(crate) client: Client,
+    /// The name at the start. Request ids are derived from it, so it must not change.
     pub(crate) machine: String,
+    follows_host_name: bool,
     wall: fn() -> SystemTime,
     idle_timeout_ms: u64,
     table: Mutex<Table>,
@@ -75,6 +78,7 @@ impl Leases {
         Ok(Arc::new(Self {
             client,
             machine: config.machine.clone().or_else(|| whoami::hostname().ok()).unwrap_or_default(),
+            follows_host_name: config.machine.is_none(),
             wall,
             idle_timeout_ms: millis(config.idle_timeout),
             table: Mutex::new(Table::new(journal, records)),
@@ -82,6 +86,12 @@ impl Leases {
             in_outage: AtomicBool::new(false),
             warned: Mutex::default(),
         }))
+    }
+
+    /// The name for requests. DHCP or cloud-init may set the host name after the start.
+    pub(crate) fn current_machine(&self) -> String {
+        let current = self.follows_host_name.then(whoami::hostname).and_then(Result::ok);
+        current.unwrap_or_else(|| self.machine.clone())
     }
 
     /// Starts the keepers of the stored leases.
@@ -323,6 +333,7 @@ fn has_expired(failure: &Failure) -> bool {
 /// No holder survives a reboot. A borrowed seat does, and only its key releases it.
 fn end_after_reboot(record: &mut Record) {
     record.retention_ms = record.retention_ms.map(|_| 0);
+    record.lease.iter_mut().for_each(|lease| lease.refusal = None);
     if let Some(lease) = &mut record.lease
         && !matches!(lease.request.lifetime, Lifetime::Borrow(_))
     {

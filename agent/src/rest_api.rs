@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use axum::http::Extensions;
 use rest::{Backend, Consume, Lease, LeaseRef, Problem, Release, Renew, Renewal, SeatOrder};
-use trine_client::{Failure, Reason};
 use wire::seats::NOT_AFTER_AHEAD_MS;
 use wire::v2::session_reply::Answer;
 use wire::v2::session_request::Call;
 use wire::{v1, v2};
 
 use crate::caller::Caller;
-use crate::error::{bad_answer, outcome_name, upstream};
+use crate::error::{bad_answer, problem, upstream};
 use crate::leases::{Held, Leases, Lifetime, Order, Request};
 use crate::millis;
 use crate::process::ProcessId;
@@ -35,14 +34,17 @@ impl Backend for RestApi {
             (Some(_), _) => Err("a borrowed seat cannot be tied to a process".to_owned()),
         };
         let lifetime = lifetime.map_err(|rule| Problem::invalid("pid", rule))?;
-        request.requester = caller.requester(request.requester, &self.0.machine);
+        request.requester = caller.requester(request.requester, &self.0.current_machine());
         let order = Order {
             wait_ms: millis(order.wait),
             nonce: request.nonce.as_slice().try_into().ok(),
             key: order.key.map(|key| key.request_id(&caller.scope(&self.0.machine))),
             requests: Request::split(request, lifetime),
         };
-        let held = self.0.acquire(&caller.owner, &order).await.map_err(problem)?;
+        let held = match order.key {
+            Some(key) => self.0.acquire_once(&caller.owner, &order, key).await?,
+            None => self.0.acquire(&caller.owner, &order).await.map_err(problem)?,
+        };
         Ok(held.into_iter().zip(order.requests).map(lease).collect())
     }
 
@@ -98,7 +100,10 @@ impl RestApi {
         machine: Option<String>,
     ) -> v2::Requester {
         let [user, machine] = [user, machine].map(Option::unwrap_or_default);
-        caller.requester(v2::Requester { user, machine, user_verified: false }, &self.0.machine)
+        caller.requester(
+            v2::Requester { user, machine, user_verified: false },
+            &self.0.current_machine(),
+        )
     }
 }
 
@@ -122,11 +127,4 @@ fn lease((held, request): (Held, Request)) -> Lease {
 /// Without a proof the agent applies the tolerance, and the caller must not add it again.
 fn callers_tolerance(held: &Held) -> Duration {
     Duration::from_millis(if held.proof.is_empty() { 0 } else { held.grant.outage_tolerance_ms })
-}
-
-fn problem(failure: Failure) -> Problem {
-    match failure.reason {
-        Reason::IdReused => Problem::key_reused(),
-        reason => Problem::new(reason.as_str(), outcome_name(failure.outcome), failure.message),
-    }
 }

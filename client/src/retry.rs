@@ -78,8 +78,7 @@ pub fn after(failure: &Failure, failures: u32, mistrusts: u32, jitter: u64) -> N
 /// What all the tries of one call together came to: the `last` failure, and
 /// whether some earlier try left a doubt.
 ///
-/// The ledger's word settles every doubt, because it knows the id; that a later
-/// try was not done says nothing of an earlier one.
+/// Only a refusal that settles the id removes that doubt.
 pub(crate) fn verdict(last: Failure, doubt: bool) -> CallError {
     match last.outcome {
         Outcome::Refused if !(doubt && leaves_id_open(last.reason)) => CallError::Refused(last),
@@ -104,25 +103,29 @@ pub(crate) fn most_telling(before: Option<Failure>, last: Failure) -> Failure {
     }
 }
 
-/// Whether the ledger refuses for this reason without settling what becomes of
-/// the id: an earlier copy that is still on its way may yet take a seat.
-pub(crate) fn leaves_id_open(reason: Reason) -> bool {
-    matches!(
-        reason,
-        Reason::TermUnsigned
-            | Reason::LeaderChanged
-            | Reason::TooFarAhead
-            | Reason::LedgerFull
-            | Reason::NotFormed
-    )
+/// The refusals that do not settle a request id: an earlier copy may hold a seat, or may
+/// still arrive and take one. `crates/rest/tests/outcomes.rs` checks them on a ledger.
+#[doc(hidden)]
+pub const UNSETTLED: &[Reason] = &[
+    Reason::TermUnsigned,
+    Reason::LeaderChanged,
+    Reason::TooFarAhead,
+    Reason::LedgerFull,
+    Reason::NotFormed,
+    Reason::LevelTooLow,
+    // During the grant freeze, the ledger also refuses the retry of a live lease.
+    Reason::Restored,
+];
+
+fn leaves_id_open(reason: Reason) -> bool {
+    UNSETTLED.contains(&reason)
 }
 
 /// Whether a failed acquire has no lease and no queue position, and cannot get one later.
 #[doc(hidden)]
 pub fn took_nothing(failure: &Failure) -> bool {
-    // After a restore, even the retry of a live lease is refused as an outage.
     let has_lease = failure.reason.is_outage()
-        || matches!(failure.reason, Reason::ProofRefused | Reason::IdReused);
+        || matches!(failure.reason, Reason::ProofRefused | Reason::IdReused | Reason::NoSuchLease);
     failure.outcome == Outcome::Refused && !leaves_id_open(failure.reason) && !has_lease
 }
 
@@ -230,9 +233,7 @@ mod tests {
     #[test]
     fn a_refusal_settles_a_doubt_only_if_the_ledger_remembers_it() {
         let said = |outcome, reason, doubt| verdict(Failure::new(outcome, reason, ""), doubt);
-        for reason in
-            [Reason::TermUnsigned, Reason::TooFarAhead, Reason::LedgerFull, Reason::NotFormed]
-        {
+        for &reason in UNSETTLED {
             let refused = said(Outcome::Refused, reason, false);
             assert!(matches!(refused, CallError::Refused(_)), "{reason}");
             let open = said(Outcome::Refused, reason, true);

@@ -1,24 +1,21 @@
 //! Acquiring leases. A request is stored before it is sent, so that it can be withdrawn
 //! even if the agent dies before the answer.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use rest::DEFAULT_RELEASE_KEY;
-use tokio::sync::OwnedMutexGuard;
 use trine_client::attempt::Attempts;
 use trine_client::retry::took_nothing;
-use trine_client::{Failure, Outcome, Reason};
+use trine_client::{Failure, Outcome};
 use wire::v2::session_request::Call;
 
 use super::record::{Attempt, End, Grant, Lease, Lifetime, Request};
 use super::{Held, Leases, Order};
 use crate::caller::Owner;
-use crate::error::id_reused;
-use crate::{lock, now, uptime_ms};
+use crate::{now, uptime_ms};
 
 /// How long past its wait an acquire is retried: longer than a failover.
-const PATIENCE: Duration = Duration::from_secs(6);
+pub(super) const PATIENCE: Duration = Duration::from_secs(6);
 
 impl Leases {
     /// Takes one lease for each request, or none. Dropping the future withdraws them.
@@ -29,16 +26,6 @@ impl Leases {
     ) -> Result<Vec<Held>, Failure> {
         let wait_end = uptime_ms() + order.wait_ms;
         let mut attempts = order.requests[0].attempts(PATIENCE, order.wait_ms);
-        let _only_request_with_key;
-        if let Some(key) = order.key {
-            _only_request_with_key = self.lock_key(key).await;
-            let earlier = self.table().attempt(key);
-            if let Some(earlier) = earlier
-                && let Some(held) = Box::pin(self.repeat(owner, order, &earlier)).await?
-            {
-                return Ok(held);
-            }
-        }
         loop {
             let attempt = self
                 .new_attempt(order.requests.len(), wait_end.saturating_sub(uptime_ms()))
@@ -57,7 +44,7 @@ impl Leases {
         }
     }
 
-    async fn try_acquire(
+    pub(super) async fn try_acquire(
         self: &Arc<Self>,
         owner: &Owner,
         order: &Order,
@@ -79,7 +66,13 @@ impl Leases {
         };
         let mut table = self.table();
         if answer.as_ref().is_err_and(took_nothing) {
-            attempt.ids.iter().for_each(|id| table.remove(*id));
+            for id in &attempt.ids {
+                match order.key {
+                    // The record stays, to answer retries.
+                    Some(_) => table.update(*id, |lease| lease.unconfirmed = None),
+                    None => table.remove(*id),
+                }
+            }
         }
         for held in answer.iter().flatten() {
             // The idle timeout starts now, not before the wait.
@@ -91,50 +84,6 @@ impl Leases {
             self.warn_of_license_end(&held.grant);
         }
         answer
-    }
-
-    /// Answers a request whose idempotency key is known. `None` once the earlier attempt
-    /// is certain to hold no seat.
-    async fn repeat(
-        self: &Arc<Self>,
-        owner: &Owner,
-        order: &Order,
-        earlier: &Attempt,
-    ) -> Result<Option<Vec<Held>>, Failure> {
-        if earlier.ids.len() != order.requests.len() {
-            return Err(id_reused());
-        }
-        let mut was_granted = true;
-        for (id, request) in earlier.ids.iter().zip(&order.requests) {
-            let lease = self.table().access(*id, owner)?.cloned();
-            let lease = lease.ok_or_else(|| End::Released.failure())?;
-            if lease.request != *request {
-                return Err(id_reused());
-            }
-            was_granted &= lease.grant.is_some();
-        }
-        let mut held = Vec::new();
-        for (id, request) in earlier.ids.iter().zip(&order.requests) {
-            if was_granted {
-                held.push(self.renew_or_tolerate(*id, order.nonce, false).await?);
-                continue;
-            }
-            match self
-                .send_release(*id, None, request.release_lock.and(Some(DEFAULT_RELEASE_KEY)))
-                .await
-            {
-                // It was granted, and only the caller can release it.
-                Err(failure) if failure.reason == Reason::ReleaseLocked => {
-                    let attempts = &mut request.attempts(PATIENCE, 0);
-                    return self.try_acquire(owner, order, earlier, attempts).await.map(Some);
-                }
-                withdrawn => withdrawn?,
-            }
-        }
-        if !was_granted {
-            earlier.ids.iter().for_each(|id| self.table().remove(*id));
-        }
-        Ok(was_granted.then_some(held))
     }
 
     /// Hands back a seat that this owner released during the current outage, with the rest
@@ -157,16 +106,6 @@ impl Leases {
         );
         tokio::spawn(Arc::clone(self).keep(id));
         Some(Held { id, token, grant, expires_in_ms: 0, proof: Vec::new() })
-    }
-
-    async fn lock_key(&self, key: u128) -> OwnedMutexGuard<()> {
-        let turn = {
-            let mut keys = lock(&self.busy_keys);
-            let turn = keys.get(&key).and_then(Weak::upgrade).unwrap_or_default();
-            keys.insert(key, Arc::downgrade(&turn));
-            turn
-        };
-        turn.lock_owned().await
     }
 }
 

@@ -18,7 +18,7 @@ const REFUSED_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Timers stop during a suspend, so a long sleep checks the uptime at this interval.
 const SLEEP_MS_MAX: u64 = 5_000;
 /// How long an ended lease answers retries and explains its end.
-const RETENTION_MS: u64 = 60_000;
+pub(super) const RETENTION_MS: u64 = 60_000;
 /// How long a ctrlX application can still release a lease whose end it cannot know of.
 const CTRLX_RETENTION_MS: u64 = 30 * 86_400_000;
 
@@ -147,7 +147,9 @@ impl Leases {
                 RETENTION_MS + lease.request.ttl_ms
             }
             // Under the caller's own lock it may still be held, and only a retry can find it.
-            (Some(End::Abandoned), Lifetime::Borrow(ms)) => RETENTION_MS + ms,
+            (Some(End::Abandoned), Lifetime::Borrow(ms)) if lease.unconfirmed.is_some() => {
+                RETENTION_MS + ms
+            }
             _ if lease.retry.is_some() => RETENTION_MS,
             _ => return table.remove(id),
         };

@@ -40,6 +40,9 @@ pub(crate) struct Lease {
     pub(super) unconfirmed: Option<u128>,
     /// The idempotency key, and what its request sent.
     pub(super) retry: Option<(u128, Attempt)>,
+    /// The answer to retries with that key, if the request was refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) refusal: Option<Box<Refusal>>,
     pub(super) ended: Option<End>,
     /// Its release failed because the cluster is unavailable.
     pub(super) release_delayed: bool,
@@ -91,6 +94,14 @@ pub(super) struct Attempt {
     pub(super) ids: Vec<u128>,
     pub(super) not_after_ms: u64,
     pub(super) wait_until_ms: u64,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Refusal {
+    pub(super) reason: String,
+    pub(super) message: String,
+    /// From this time, the key starts a new request.
+    pub(super) until: u64,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -177,6 +188,7 @@ impl Lease {
             grant: None,
             unconfirmed: None,
             retry: None,
+            refusal: None,
             ended: None,
             release_delayed: false,
             released: CancellationToken::new(),

@@ -251,11 +251,39 @@ def test_a_key_has_one_effect(cluster, agent):
         assert [seat["count"] for seat in seats(cluster, "once")] == [2]
     assert request() == first and first[2] == 7
     agent.acquire("once", 422, key)
-    for lease in first[:2]:
+    for lease, outcome in (first[0], "unknown"), (first[1], "refused"):
         agent.release({"id": lease})
-    agent.acquire("once", 410, key, count=2, also=[{"product": "demo"}])
+        ended = agent.acquire("once", 410, key, count=2, also=[{"product": "demo"}])
+        assert ended["outcome"] == outcome
     cluster.run("units", "consume", "once", 7, env=agent.env())
-    agent.call(409, "POST", "/v1/products/once/consume", {"units": 1})
+    for headers, outcome in (None, "refused"), ({"Idempotency-Key": "job-2"}, "not-done"):
+        exhausted = agent.call(409, "POST", "/v1/products/once/consume", {"units": 1}, headers)
+        assert exhausted["outcome"] == outcome
+
+
+def test_a_refusal_outlasts_a_restart_and_then_expires(cluster, agent):
+    cluster.license("full", "--seats", 1)
+    key, lease = {"Idempotency-Key": "full"}, agent.acquire("full")
+    refusal = agent.acquire("full", 409, key)
+    assert refusal["outcome"] == "refused"
+    agent.release(lease)
+    with agent.killed():
+        pass
+    assert agent.acquire("full", 409, key) == refusal
+    assert agent.acquire("full", 422, key, ttl=5)["outcome"] == "not-done"
+    with agent.killed():
+        agent.edit_state(lambda text: re.sub(r'"until":\d+', '"until":0', text))
+    agent.acquire("full", headers=key)
+
+
+def test_a_key_with_a_seat_is_not_refused(cluster, agent):
+    license_id = cluster.license("unproved", "--seats", 1)["license"]
+    key = {"Idempotency-Key": "unproved"}
+    agent.acquire("unproved", headers=key, ttl=600)
+    for node in 1, 2:
+        cluster.run("license", "withdraw-share", license_id, "--node", node, "--yes")
+    assert agent.acquire("unproved", None, key, ttl=600)["outcome"] == "unknown"
+    assert len(seats(cluster, "unproved")) == 1
 
 
 def test_a_wait_is_served_or_withdrawn(cluster, agent):
@@ -342,20 +370,3 @@ def test_the_agent_starts_without_a_cluster_and_stops_cleanly(cluster):
         assert agent.acquire("demo", 503)["reason"] == "UNREACHABLE"
         agent.process.terminate()
         assert agent.process.wait() == 0 and not agent.socket.exists()
-
-
-@pytest.mark.parametrize("command", ["sh seat.sh", "node seat.mjs", "java Seat.java"])
-def test_example(cluster, agent, command):
-    tool, file = command.split()
-    options = {"env": agent.env(tcp=tool != "sh"), "text": True, "stdout": subprocess.PIPE}
-    cluster.license(tool, "--seats", 1)
-    command = [tool, EXAMPLES / file, tool]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, **options) as example:
-        try:
-            assert any(line.startswith("working") for line in example.stdout)
-            second = subprocess.run(command, input="\n", stderr=subprocess.STDOUT, **options)
-            assert second.returncode != 0 and "taken" in second.stdout
-        finally:
-            example.communicate("\n")
-    assert example.returncode == 0
-    eventually(lambda: not seats(cluster, tool))

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use trine_cli::devcluster::Server;
 
 use self::https::{Https, Reply};
+use super::backup::{hosts, lose_everything};
 use super::caller::{Caller, eventually};
 use super::cluster::{Cluster, word};
 use super::shared::Shared;
@@ -51,7 +52,8 @@ pub(super) fn assert_served_at_level_1(cluster: &Cluster, vendor: &Caller) {
     let leases = Server::NODES.map(|node| granted(api.header(KEY, "k").at(node).acquire(&request)));
     assert_eq!(cluster.held("plain").len(), 1);
     assert_eq!([api.renew(&leases[1]).0, api.release(&leases[2]).0], [200, 204]);
-    refused(api.acquire(&json!({"product": "plain", "count": 2})), 403, "LEVEL_TOO_LOW");
+    let counted = api.header(KEY, "two").acquire(&json!({"product": "plain", "count": 2}));
+    assert_eq!(refused(counted, 403, "LEVEL_TOO_LOW")["outcome"], "not-done");
 }
 
 #[test]
@@ -133,7 +135,7 @@ fn a_key_grants_once_for_each_caller_and_body() {
     for field in ["wait", "ttl", "count"] {
         let mut changed = request.clone();
         changed[field] = json!(2);
-        refused(api.acquire(&changed), 422, "ID_REUSED");
+        assert_eq!(refused(api.acquire(&changed), 422, "ID_REUSED")["outcome"], "not-done");
     }
     let lease = granted(api.acquire(&request));
     let other = granted(Https::new(cluster, "neighbor").header(KEY, "0").acquire(&request));
@@ -199,4 +201,33 @@ fn grants_and_queue_positions_survive_a_leader_kill() {
     until_queued(&cluster, "work", 1);
     cluster.stop(follower);
     refused(cluster.block_on(waiting).unwrap().unwrap(), 503, "DRAINING");
+}
+
+#[test]
+fn the_grant_freeze_refuses_only_keys_without_a_lease() {
+    let cluster = Cluster::alone();
+    cluster.license("cad", 3);
+    let api = Https::new(&cluster, "cad");
+    let request = json!({"product": "cad", "ttl": 600});
+    let lease = granted(api.header(KEY, "held").acquire(&request));
+    let operator = cluster.caller().with("TRINE_BACKUP_PASSPHRASE", "correct horse");
+    operator.json(&["cluster", "backup", "today.backup"]);
+    lose_everything(&cluster, &[1, 2, 3]);
+    let nodes = hosts(&cluster);
+    operator.json(&["--host", &nodes, "cluster", "restore", "today.backup", "--yes"]);
+    assert_eq!(api.renew(&lease).0, 200);
+
+    let waiting = json!({"product": "cad", "wait": 1});
+    for (key, body, outcome) in [
+        ("held", &request, "unknown"),
+        ("new", &request, "refused"),
+        ("waits", &waiting, "refused"),
+    ] {
+        let reply = eventually("a decision", || {
+            let reply = cluster.block_on(api.header(KEY, key).start("POST", "leases", body));
+            let is_decided = |it: &Value| it["reason"] == "RESTORED" || it["outcome"] == "refused";
+            reply.unwrap().ok().filter(|(_, problem)| is_decided(problem))
+        });
+        assert_eq!(refused(reply, 503, "RESTORED")["outcome"], outcome, "{key}");
+    }
 }

@@ -297,6 +297,15 @@ mod tests {
     }
 
     #[test]
+    fn a_request_that_was_queued_before_a_restore_may_hold_a_seat() {
+        let mut attempts = client();
+        let frozen = |attempts: &mut _| fail(attempts, Outcome::Refused, Reason::Restored, at(1));
+        assert_eq!(frozen(&mut attempts), Err(Outcome::Refused));
+        enqueue(&mut attempts, at(1)).unwrap();
+        assert_eq!(frozen(&mut attempts), Err(Outcome::Unknown));
+    }
+
+    #[test]
     fn a_proxy_resends_in_an_outage_and_then_reports_an_unknown_outcome() {
         let outage =
             |attempts: &mut _, now| fail(attempts, Outcome::NotDone, Reason::NoQuorum, now);

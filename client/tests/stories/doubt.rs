@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tonic::Code;
 use trine_client::testing::{
     FakeCluster, Fault, LEDGER_FULL, NO_QUORUM, OUTCOME_UNKNOWN, TOO_FAR_AHEAD,
 };
-use trine_client::{Acquire, AcquireError, Client, LeaseId, Reason};
+use trine_client::{Acquire, AcquireError, Client, LeaseId, Outcome, Reason};
 use wire::v1::AcquireRequest;
 
 use super::support::{PRODUCT, Recorder, client, cluster, comes_true, connect, one_door, quick};
@@ -108,6 +109,20 @@ async fn a_refusal_by_a_full_ledger_does_not_settle_an_earlier_doubt() {
     let late = arrives_late(&cluster, &recorder.acquires()[0].0).await;
     assert!(matches!(late, AcquireError::Refused(_)), "{late}");
     assert_eq!((cluster.seats_held(PRODUCT), cluster.grants()), (0, 0));
+}
+
+/// The backup contains the grant whose reply was lost.
+#[tokio::test]
+async fn a_seat_whose_retry_meets_the_grant_freeze_is_withdrawn() {
+    let cluster = cluster(1, 1).await;
+    let client = client(&cluster).await;
+    client.whoami().await.unwrap();
+    cluster.once(0, Fault::LoseReply);
+    cluster.once(0, Fault::Fail(Code::FailedPrecondition, "RESTORED", Outcome::Refused));
+    let error = client.acquire(PRODUCT).send().await.unwrap_err();
+    assert!(matches!(error, AcquireError::Unknown { withdrawn: true, .. }), "{error}");
+    assert!(client.settle(Duration::from_secs(10)).await);
+    assert_eq!((cluster.seats_held(PRODUCT), cluster.grants()), (0, 1));
 }
 
 #[tokio::test]

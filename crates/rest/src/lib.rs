@@ -8,6 +8,7 @@ mod extract;
 mod id;
 mod legacy;
 mod openapi;
+mod outcome;
 mod problem;
 mod reply;
 pub mod reports;

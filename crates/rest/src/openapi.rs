@@ -18,7 +18,10 @@ const COMMON_ERRORS: &[(&str, &str)] = &[
     ("401", "The credentials are missing or rejected."),
     ("403", "The caller's role, the license or the site policy does not allow this."),
     ("429", "The server is overloaded. Send the same request again."),
-    ("503", "A failover or outage is in progress. Send the same request again."),
+    (
+        "503",
+        "A failover or outage is in progress. Send the same request again, with a new Idempotency-Key if the outcome is `refused`.",
+    ),
 ];
 
 const BODY_ERRORS: &[(&str, &str)] = &[

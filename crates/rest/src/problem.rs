@@ -25,7 +25,9 @@ pub struct Problem {
     detail: Box<str>,
     /// A stable code, such as `NO_SEAT_FREE`.
     reason: Box<str>,
-    /// `refused` or `not-done`: this attempt had no effect. `unknown`: it may have had one.
+    /// `refused`: the request's Idempotency-Key holds nothing and will get nothing. `not-done`:
+    /// this attempt had no effect, but another with the same key may. `unknown`: the request may
+    /// have taken effect.
     outcome: Box<str>,
     /// The field, parameter or header at fault.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -52,7 +54,7 @@ impl Problem {
     pub fn key_reused() -> Self {
         let detail = "this Idempotency-Key was used with a different request; \
                       repeat that request unchanged, or use a new key";
-        Self::new("ID_REUSED", "refused", detail).with_field(IdempotencyKey::HEADER)
+        Self::new("ID_REUSED", "not-done", detail).with_field(IdempotencyKey::HEADER)
     }
 
     /// No route has this path.
@@ -75,7 +77,11 @@ impl Problem {
     /// Marks the request as one that may still take effect.
     #[must_use]
     pub fn with_unknown_outcome(self) -> Self {
-        Self { outcome: "unknown".into(), ..self }
+        self.with_outcome("unknown")
+    }
+
+    pub(crate) fn with_outcome(self, outcome: &str) -> Self {
+        Self { outcome: outcome.into(), ..self }
     }
 
     /// The stable code, such as `NO_SEAT_FREE`.

@@ -63,8 +63,8 @@ async fn acquire<B: Backend>(
     if request.pid.is_some() && !B::IS_AGENT {
         return Err(Problem::invalid("pid", "only `trine agent` can tie a seat to a process"));
     }
-    let mut leases =
-        backend.acquire_seats(&head.extensions, request).await?.into_iter().map(Lease::from);
+    let leases = backend.acquire_seats(&head.extensions, request).await;
+    let mut leases = leases.map_err(Problem::for_acquire)?.into_iter().map(Lease::from);
     let first = leases.next().expect("a backend grants one lease for each item");
     let location = [(LOCATION, format!("/v1/leases/{}", first.id))];
     let grant = Grant { first, also: leases.collect() };
@@ -138,7 +138,7 @@ async fn products<B: Backend>(
     params(
         ("product" = String, Path, pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", example = "demo", description = "The product's name."),
         ("Idempotency-Key" = Option<String>, Header, nullable = false, pattern = "^[!-~][ -~]{0,254}$",
-            description = "A retry with the same key, identity, product and units within 24 hours consumes nothing more."),
+            description = "A retry with the same key, identity, product and units within 24 hours consumes at most once. After an error it is tried again."),
     ),
     request_body = ConsumeRequest,
     responses(
@@ -156,7 +156,12 @@ async fn consume<B: Backend>(
     let body: ConsumeRequest = read_json(&head.headers, body).await?;
     let key = IdempotencyKey::read(&head.headers, "consume")?;
     let request = body.validate(&path_parameter(&mut head).await, key)?;
-    Ok(Json(Consumed { units_left: backend.consume(&head.extensions, request).await? }))
+    let has_key = request.key.is_some();
+    match backend.consume(&head.extensions, request).await {
+        Ok(units_left) => Ok(Json(Consumed { units_left })),
+        Err(problem) if has_key => Err(problem.for_consume_with_key()),
+        Err(problem) => Err(problem),
+    }
 }
 
 /// Empty, and thus invalid, if it is not UTF-8.

@@ -127,6 +127,7 @@ def test_several_products_are_granted_all_or_none(cluster, api):
     assert (first["count"], first["also"][0]["id"]) == (2, retry["also"][0]["id"])
     api("POST", "leases", 409, request)
     api("DELETE", f"leases/{first['also'][0]['id']}", 204)
+    assert api("POST", "leases", 410, request, {"Idempotency-Key": "all"})["outcome"] == "unknown"
     assert [product(api, name)["used"] for name in ("mesher", "solver")] == [2, 0]
     assert product(api, "mesher")["display_name"] == "Mesher"
 
@@ -168,6 +169,18 @@ def test_units_are_consumed_once(cluster, api):
     api("POST", path, 422, {"units": 4}, key)
     assert api("POST", path, 409, {"units": 8})["reason"] == "UNITS_EXHAUSTED"
     assert product(api, "render")["units_left"] == 7
+
+
+def test_a_key_is_refused_only_if_it_stays_refused(cluster, api):
+    def outcomes(status):
+        key = {"Idempotency-Key": "before-the-license"}
+        seat = api("POST", "leases", 404, {"product": "later"}, key)
+        units = api("POST", "products/later/consume", status, {"units": 1}, key)
+        return seat["outcome"], units.get("outcome")
+
+    assert outcomes(404) == ("refused", "not-done")
+    cluster.license("later", "--seats", 1, "--units", 10)
+    assert outcomes(200) == ("refused", None)
 
 
 def test_proofs_verify_and_a_lock_needs_its_key(cluster, api, tmp_path):

@@ -77,16 +77,37 @@ impl Attempt<'_> {
             Ok(reply) => return Ok(reply),
             Err(status) => status,
         };
-        let Some(refused_at) = id_reused_at(&status) else { return Err(problem(status)) };
+        let Some(at) = refused_at(&status, "ID_REUSED") else {
+            return Err(self.failed(status).await);
+        };
         // The body differs, or this node had not yet applied the first attempt.
-        let applied = self.node.service().peek_after(refused_at, |_| ()).await;
+        let applied = self.node.service().peek_after(at, |_| ()).await;
         applied.map_err(|why| self.unsettled(error::not_answered(&why)))?;
         let first = self.first_not_after();
         if first == self.not_after_ms {
             return Err(problem(status));
         }
         self.not_after_ms = first;
-        self.send().await.map_err(problem)
+        self.resend().await
+    }
+
+    async fn resend(&self) -> Result<SeatReply, Problem> {
+        match self.send().await {
+            Ok(reply) => Ok(reply),
+            Err(status) => Err(self.failed(status).await),
+        }
+    }
+
+    /// The problem of a failed send, with its outcome for the key.
+    async fn failed(&self, status: Status) -> Problem {
+        // During the grant freeze, the ledger also refuses the retry of a live lease.
+        if let Some(at) = refused_at(&status, "RESTORED") {
+            let grant = self.node.service().peek_after(at, |ledger| ledger.grant(LeaseId(self.id)));
+            if !matches!(grant.await, Ok(None)) {
+                return problem(status).with_unknown_outcome();
+            }
+        }
+        problem(status).for_acquire()
     }
 
     /// The first attempt's `not_after`, or a new one if this node knows of no attempt.
@@ -115,18 +136,18 @@ impl Attempt<'_> {
                 return Err(self.unsettled(revoked));
             }
             let mut waiter = service.wait_for(LeaseId(self.id));
-            let pause = match self.send().await.map_err(problem) {
+            let pause = match self.resend().await {
                 Ok(reply) if reply.queued.is_some() => {
                     confirmed = Instant::now();
                     POLL_INTERVAL
                 }
+                Ok(granted) => return Ok(granted),
+                Err(problem) if problem.is_refused() => return Err(problem),
                 Err(problem) if problem.is_transient() && confirmed.elapsed() < POSITION_KEPT => {
                     RETRY_INTERVAL
                 }
-                Err(problem) if problem.is_transient() => {
-                    return Err(problem.with_unknown_outcome());
-                }
-                decided => return decided,
+                // The request is still queued, or was granted.
+                Err(problem) => return Err(problem.with_unknown_outcome()),
             };
             tokio::select! {
                 biased;
@@ -166,8 +187,14 @@ impl Attempt<'_> {
         if reply.grants.is_empty() {
             return Err(problem(self.node.seats.answers.mismatched()));
         }
+        let has_live = reply.grants.iter().any(|grant| grant.live_until_ms().is_some());
         let grants = reply.grants.into_iter().zip(self.lease_ids());
-        grants.map(|(grant, id)| live_lease(id, grant, reply.envelope)).collect()
+        let leases = grants.map(|(grant, id)| live_lease(id, grant, reply.envelope));
+        leases.collect::<Option<_>>().ok_or_else(|| {
+            let detail = "this request was granted, and its lease has ended; \
+                          use a new Idempotency-Key to take another seat";
+            Problem::new("LEASE_ENDED", if has_live { "unknown" } else { "refused" }, detail)
+        })
     }
 }
 
@@ -191,14 +218,10 @@ async fn withdraw(seats: Seats, origin: Origin, ids: Vec<u128>) {
     }
 }
 
-fn live_lease(id: u128, grant: SeatGrant, at: v1::Envelope) -> Result<Lease, Problem> {
-    let Some(deadline_ms) = grant.live_until_ms() else {
-        let detail = "this request was granted, and its lease has ended; \
-                      use a new Idempotency-Key to take another seat";
-        return Err(Problem::new("LEASE_ENDED", "refused", detail));
-    };
+fn live_lease(id: u128, grant: SeatGrant, at: v1::Envelope) -> Option<Lease> {
+    let deadline_ms = grant.live_until_ms()?;
     let (granted, details) = (grant.granted, grant.details.unwrap_or_default());
-    Ok(Lease {
+    Some(Lease {
         id: LeaseRef { lease: id, token: granted.token },
         product: granted.product,
         count: details.count.max(1),
@@ -214,9 +237,9 @@ fn live_lease(id: u128, grant: SeatGrant, at: v1::Envelope) -> Result<Lease, Pro
     })
 }
 
-/// The log entry of an `ID_REUSED` refusal.
-fn id_reused_at(status: &Status) -> Option<LogId> {
-    let info = status.get_details_error_info().filter(|info| info.reason == "ID_REUSED")?;
+/// The log entry of a refusal for `reason`.
+fn refused_at(status: &Status, reason: &str) -> Option<LogId> {
+    let info = status.get_details_error_info().filter(|info| info.reason == reason)?;
     let mut numbers = info.metadata.get("log_id")?.split('.').map_while(|part| part.parse().ok());
     Some(LogId { epoch: numbers.next()?, index: numbers.next()?, position: 0 })
 }
