@@ -58,14 +58,17 @@ def command_for(program):
     return ["wine", f"{program}.exe"] if WINDOWS else [program]
 
 
-def compile_with_pkg_config(source, package, directory):
-    """Builds a C or C++ file, and returns the command that runs it."""
+def compile_with_pkg_config(source, package, directory, before=(), after=()):
+    """Builds a C or C++ file, and returns the command that runs it.
+
+    `before` and `after` are compiler arguments around those of the package.
+    """
     program = directory / source.stem
     compiler = [CC, "-std=c99"] if source.suffix == ".c" else [CXX, "-std=c++17", "-pthread"]
     flags = shlex.split(run(["pkg-config", "--cflags", "--libs", package]).stdout)
     if package == "trine" and not WINDOWS:
         flags.append(f"-Wl,-rpath,{BUILT}/c/lib")
-    run([*compiler, *WARNINGS, source, "-o", program, *flags])
+    run([*compiler, *WARNINGS, source, "-o", program, *before, *flags, *after])
     return command_for(program)
 
 
@@ -105,3 +108,12 @@ def expect_usage(cluster, seats=0, waiting=0):
         return (len(listed["seats"]), len(listed["waiting"])) == (seats, waiting)
 
     eventually(matches, seconds=5)
+
+
+@contextmanager
+def asleep(cluster, process):
+    """Suspends a program until its lease has ended, and for the length of a `with` block."""
+    process.send_signal(signal.SIGSTOP)
+    eventually(lambda: not held(cluster))
+    yield
+    process.send_signal(signal.SIGCONT)
