@@ -1,5 +1,6 @@
 // Usage: hold [PRODUCT]
 // Waits for a seat, then works on each line of input while it is licensed. Ctrl-C ends the wait.
+// After a sleep or an outage, it pauses until it has a seat again.
 #include <signal.h>
 #include <stdio.h>
 #include <trine.h>
@@ -26,6 +27,7 @@ int main(int argc, char **argv) {
   request = trine_request_new(argc > 1 ? argv[1] : "demo");
   trine_request_set_ttl_ms(request, 10 * 1000);
   trine_request_set_wait_ms(request, 10 * 60 * 1000);
+  trine_request_set_reacquire(request, true);
   trine_request_on_queue(request, on_queue, NULL);
 
   trine_client *client;
@@ -39,7 +41,7 @@ int main(int argc, char **argv) {
 
   char line[256];
   while (status == TRINE_OK && fgets(line, sizeof line, stdin)) {
-    status = trine_seat_check(seat);
+    status = trine_seat_wait_usable(seat, 10 * 60 * 1000);
     if (status == TRINE_OK) printf("done: %s", line);
   }
 

@@ -70,7 +70,7 @@ enum trine_state
   TRINE_STATE_HELD = 1,
   // Renewal is failing. Save your work.
   TRINE_STATE_AT_RISK = 2,
-  // Stop. The seat is held again if a renewal succeeds.
+  // Stop. The seat is held again if it is renewed or acquired again.
   TRINE_STATE_OVERDUE = 3,
 };
 #ifndef __cplusplus
@@ -217,6 +217,11 @@ trine_status trine_client_borrow(const trine_client *client,
                                  const trine_request *request,
                                  uint64_t period_ms);
 
+// Makes this machine's borrow last at least `period_ms` from now, also while it is in use.
+trine_status trine_client_extend_borrowed(const trine_client *client,
+                                          const char *product,
+                                          uint64_t period_ms);
+
 // Returns a borrowed seat early.
 trine_status trine_client_return_borrowed(const trine_client *client, const char *product);
 
@@ -235,7 +240,7 @@ trine_status trine_acquire(const char *product, trine_seat **seat);
 // Creates options that take everything from the environment. Never returns NULL.
 trine_options *trine_options_new(void);
 
-// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user" or "machine",
+// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user", "machine" or "proxy",
 // in place of the variable TRINE_HOST, TRINE_CA and so on.
 trine_status trine_options_set(trine_options *options, const char *name, const char *value);
 
@@ -274,6 +279,14 @@ trine_status trine_client_consume(const trine_client *client,
                                   const char *product,
                                   uint64_t units,
                                   uint64_t *units_left);
+
+// Like trine_client_consume(), but repeating the call within 24 h consumes nothing more. `id` is
+// 1 to 255 bytes of text, unique in the cluster, such as a UUID.
+trine_status trine_client_consume_with_id(const trine_client *client,
+                                          const char *product,
+                                          uint64_t units,
+                                          const char *id,
+                                          uint64_t *units_left);
 
 // Fetches the product's key and opens a file made by `trine vendor protect`.
 trine_status trine_seat_open(const trine_seat *seat, const char *path, trine_reader **reader);
@@ -336,6 +349,10 @@ trine_status trine_request_set_ttl_ms(trine_request *request, uint64_t ttl_ms);
 // Sets how long to queue for a seat: under 24 h, 0 by default.
 trine_status trine_request_set_wait_ms(trine_request *request, uint64_t wait_ms);
 
+// Sets whether a seat whose lease has ended, as after a sleep, queues for a new one instead of
+// being lost. It is overdue meanwhile, and comes back with a new token. Off by default.
+trine_status trine_request_set_reacquire(trine_request *request, bool reacquire);
+
 // Sets the label that operators see: up to 128 bytes.
 trine_status trine_request_set_holder(trine_request *request, const char *holder);
 
@@ -362,6 +379,10 @@ void trine_request_free(trine_request *request);
 
 // Returns TRINE_OK if the seat may be used now. Does not block or use the network.
 trine_status trine_seat_check(const trine_seat *seat);
+
+// Like trine_seat_check(), but waits up to `timeout_ms` while the seat is overdue. UINT64_MAX
+// means no limit.
+trine_status trine_seat_wait_usable(const trine_seat *seat, uint64_t timeout_ms);
 
 // The current state; TRINE_STATE_LOST for NULL and in a forked child.
 trine_state trine_seat_state(const trine_seat *seat);

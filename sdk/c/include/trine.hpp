@@ -107,6 +107,7 @@ class Request {
   Request &wait(std::chrono::milliseconds v) {
     return set(trine_request_set_wait_ms, detail::ms(v));
   }
+  Request &reacquire(bool on = true) { return set(trine_request_set_reacquire, on); }
   Request &release_date(int64_t unix_seconds) {
     return set(trine_request_set_release_date, unix_seconds);
   }
@@ -148,6 +149,10 @@ class [[nodiscard]] Seat {
 
   bool usable() const { return trine_seat_check(get()) == TRINE_OK; }
   void check() const { trine::check(trine_seat_check(get())); }
+  // Like check(), but waits while the seat is overdue.
+  void wait_usable(std::chrono::milliseconds timeout = (std::chrono::milliseconds::max)()) const {
+    trine::check(trine_seat_wait_usable(get(), timeout.count() < 0 ? 0 : detail::ms(timeout)));
+  }
   trine_state state() const { return trine_seat_state(get()); }
   Owned<trine_seat_info> info() const { return make<trine_seat_info>(trine_seat_get_info, get()); }
 
@@ -200,8 +205,18 @@ class Client {
     check(trine_client_consume(get(), detail::text(product), units, &left));
     return left;
   }
+  // Repeating it with the same id consumes nothing more.
+  uint64_t consume(const std::string &product, uint64_t units, const std::string &id) const {
+    uint64_t left = 0;
+    check(
+        trine_client_consume_with_id(get(), detail::text(product), units, detail::text(id), &left));
+    return left;
+  }
   void borrow(const Request &request, std::chrono::milliseconds period) const {
     check(trine_client_borrow(get(), request.get(), detail::ms(period)));
+  }
+  void extend_borrowed(const std::string &product, std::chrono::milliseconds period) const {
+    check(trine_client_extend_borrowed(get(), detail::text(product), detail::ms(period)));
   }
   void return_borrowed(const std::string &product) const {
     check(trine_client_return_borrowed(get(), detail::text(product)));

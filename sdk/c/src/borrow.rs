@@ -41,6 +41,20 @@ pub extern "C" fn trine_client_borrow(
     })
 }
 
+/// Makes this machine's borrow last at least `period_ms` from now, also while it is in use.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn trine_client_extend_borrowed(
+    client: Option<&trine_client>,
+    product: *const c_char,
+    period_ms: u64,
+) -> trine_status {
+    status(|| {
+        let product = unsafe { text("product", product) }?;
+        let period = Duration::from_millis(period_ms);
+        required("client", client)?.0.extend_borrowed(product, period)?.wait().map(drop)
+    })
+}
+
 /// Returns a borrowed seat early.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_client_return_borrowed(

@@ -37,7 +37,7 @@ pub extern "C" fn trine_options_new() -> Box<trine_options> {
     Box::new(trine_options(Ok(Settings::default())))
 }
 
-/// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user" or "machine",
+/// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user", "machine" or "proxy",
 /// in place of the variable TRINE_HOST, TRINE_CA and so on.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_options_set(
@@ -143,7 +143,24 @@ pub unsafe extern "C" fn trine_client_consume(
     units_left: Option<&mut MaybeUninit<u64>>,
 ) -> trine_status {
     output(units_left.or(Some(&mut MaybeUninit::uninit())), || {
-        required("client", client)?.0.consume(unsafe { text("product", product) }?, units)?.wait()
+        let product = unsafe { text("product", product) }?;
+        required("client", client)?.0.consume(product, units, None)?.wait()
+    })
+}
+
+/// Like trine_client_consume(), but repeating the call within 24 h consumes nothing more. `id` is
+/// 1 to 255 bytes of text, unique in the cluster, such as a UUID.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn trine_client_consume_with_id(
+    client: Option<&trine_client>,
+    product: *const c_char,
+    units: u64,
+    id: *const c_char,
+    units_left: Option<&mut MaybeUninit<u64>>,
+) -> trine_status {
+    output(units_left.or(Some(&mut MaybeUninit::uninit())), || {
+        let (product, id) = unsafe { (text("product", product)?, text("id", id)?) };
+        required("client", client)?.0.consume(product, units, Some(id))?.wait()
     })
 }
 

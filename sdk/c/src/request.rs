@@ -100,6 +100,19 @@ pub extern "C" fn trine_request_set_wait_ms(
     })
 }
 
+/// Sets whether a seat whose lease has ended, as after a sleep, queues for a new one instead of
+/// being lost. It is overdue meanwhile, and comes back with a new token. Off by default.
+#[unsafe(no_mangle)]
+pub extern "C" fn trine_request_set_reacquire(
+    request: Option<&mut trine_request>,
+    reacquire: bool,
+) -> trine_status {
+    set(request, |request| {
+        request.reacquire = reacquire;
+        Ok(())
+    })
+}
+
 /// Sets the label that operators see: up to 128 bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_request_set_holder(

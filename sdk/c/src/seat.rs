@@ -4,6 +4,7 @@ use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use trine_sdk::{Client, Error, Info, ProcessLocal, Result, Seat, State, unix_seconds};
 
@@ -12,7 +13,7 @@ use crate::ffi::{Context, allocate, c_string, free, output, required};
 
 /// A lease of one or more seats of a product. It is renewed until trine_release().
 pub struct trine_seat {
-    pub(crate) seat: Arc<Seat>,
+    pub(crate) seat: Seat,
     watcher: ProcessLocal<Mutex<Option<JoinHandle<Result<()>>>>>,
     _client: Arc<Client>,
 }
@@ -26,7 +27,7 @@ pub enum trine_state {
     TRINE_STATE_HELD = 1,
     /// Renewal is failing. Save your work.
     TRINE_STATE_AT_RISK = 2,
-    /// Stop. The seat is held again if a renewal succeeds.
+    /// Stop. The seat is held again if it is renewed or acquired again.
     TRINE_STATE_OVERDUE = 3,
 }
 
@@ -76,6 +77,16 @@ pub type trine_lost_callback = Option<
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_seat_check(seat: Option<&trine_seat>) -> trine_status {
     status(|| required("seat", seat)?.seat.status().remaining.map(drop))
+}
+
+/// Like trine_seat_check(), but waits up to `timeout_ms` while the seat is overdue. UINT64_MAX
+/// means no limit.
+#[unsafe(no_mangle)]
+pub extern "C" fn trine_seat_wait_usable(
+    seat: Option<&trine_seat>,
+    timeout_ms: u64,
+) -> trine_status {
+    status(|| required("seat", seat)?.seat.until_usable(Duration::from_millis(timeout_ms))?.wait())
 }
 
 /// The current state; TRINE_STATE_LOST for NULL and in a forked child.
@@ -144,13 +155,16 @@ pub unsafe extern "C" fn trine_seat_on_lost(
         if watcher.is_some() {
             return Err(Error::invalid("this seat already has a callback"));
         }
-        let notify = move |error: Error| {
-            let (reason, message) = (c_string(error.reason), c_string(&error.message));
-            unsafe { callback(reason.as_ptr(), message.as_ptr(), context.get()) }
+        let losses = handle.seat.losses()?;
+        let notify = move || {
+            while let Some(error) = losses.next()?.wait()? {
+                let (reason, message) = (c_string(error.reason), c_string(&error.message));
+                unsafe { callback(reason.as_ptr(), message.as_ptr(), context.get()) }
+            }
+            Ok(())
         };
-        let seat = Arc::clone(&handle.seat);
         let thread = thread::Builder::new().name("trine-on-lost".into());
-        *watcher = Some(thread.spawn(move || seat.watch(notify)).map_err(Error::internal)?);
+        *watcher = Some(thread.spawn(notify).map_err(Error::internal)?);
         Ok(())
     })
 }
@@ -176,7 +190,7 @@ pub unsafe extern "C" fn trine_release(seat: *mut trine_seat) -> trine_status {
 
 impl trine_seat {
     pub(crate) fn new(seat: Seat, client: Arc<Client>) -> Self {
-        Self { seat: Arc::new(seat), watcher: ProcessLocal::new(Mutex::default()), _client: client }
+        Self { seat, watcher: ProcessLocal::new(Mutex::default()), _client: client }
     }
 
     fn watcher(&self) -> Result<MutexGuard<'_, Option<JoinHandle<Result<()>>>>> {

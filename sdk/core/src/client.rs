@@ -5,17 +5,18 @@ use std::sync::{Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
-use trine_client::Options;
 use trine_client::borrow::{Borrow, Store};
 use trine_client::proof::VendorRoot;
+use trine_client::{LeaseId, Options};
 
 use crate::executor::Executor;
 use crate::{Borrowed, Error, ProcessLocal, Product, Request, Result, Seat, Task};
 
 /// Each setting replaces the variable with its name in upper case after `TRINE_`.
-const SETTINGS: [&str; 8] =
-    ["credentials", "host", "ca", "cert", "key", "token_file", "user", "machine"];
+const SETTINGS: [&str; 9] =
+    ["credentials", "host", "ca", "cert", "key", "token_file", "user", "machine", "proxy"];
 const CLUSTER: [&str; 3] = ["TRINE_HOST", "CODEMETER_HOST", "TRINE_CA"];
 const IDENTITY: [&str; 3] = ["TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"];
 
@@ -93,10 +94,14 @@ impl Client {
         Ok(task.with_places(places))
     }
 
-    /// Consumes units exactly once. The result is the number left.
-    pub fn consume(&self, product: &str, units: u64) -> Result<Task<u64>> {
+    /// Consumes units exactly once, also across calls with the same `id`. The result is the
+    /// number left.
+    pub fn consume(&self, product: &str, units: u64, id: Option<&str>) -> Result<Task<u64>> {
         let (client, executor) = self.open()?;
-        let consume = client.consume(product, units);
+        let mut consume = client.consume(product, units);
+        if let Some(id) = id {
+            consume = consume.id(request_id(id)?);
+        }
         Ok(executor.call(async { Ok(consume.send().await?.remaining) }))
     }
 
@@ -119,6 +124,14 @@ impl Client {
         }
         let store = Store::from_env()?;
         Ok(executor.call(async move { Ok(client.borrow(&borrow, &store).await?) }))
+    }
+
+    /// Makes a borrow last at least `period` from now.
+    pub fn extend_borrowed(&self, product: &str, period: Duration) -> Result<Task<Borrowed>> {
+        let (client, executor) = self.open()?;
+        let (product, store) = (product.to_owned(), Store::from_env()?);
+        Ok(executor
+            .call(async move { Ok(client.extend_borrowed(&product, period, &store).await?) }))
     }
 
     /// Returns a borrowed seat early.
@@ -152,4 +165,13 @@ impl Drop for Client {
     fn drop(&mut self) {
         self.close();
     }
+}
+
+/// As in `trine units consume --id`, 32 hexadecimal digits are the id, and other text is hashed.
+fn request_id(text: &str) -> Result<LeaseId> {
+    if !(1..=255).contains(&text.len()) {
+        return Err(Error::invalid("the id must have 1 to 255 bytes"));
+    }
+    let hash = Sha256::digest(text);
+    Ok(text.parse().unwrap_or(LeaseId(u128::from_be_bytes(std::array::from_fn(|at| hash[at])))))
 }

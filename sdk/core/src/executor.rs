@@ -28,7 +28,7 @@ impl Executor {
         let runtime = Builder::new_current_thread()
             .enable_all()
             .thread_name("trine-blocking")
-            // An idle thread waits in parking_lot's global table, which a forked child inherits.
+            // A name lookup must not leave an idle thread in the host.
             .thread_keep_alive(Duration::ZERO)
             .build()
             .map_err(Error::internal)?;

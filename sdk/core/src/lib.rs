@@ -19,7 +19,7 @@ pub use error::{Error, Kind, Result};
 pub use fork::ProcessLocal;
 pub use offline::{Reader, check_borrowed, vendor_root, verify_proof};
 pub use request::{Item, Request, unix_seconds};
-pub use seat::{Info, Seat, State, Status};
+pub use seat::{Info, Losses, Seat, State, Status};
 pub use task::{Progress, Task};
 pub use trine_client::Product;
 pub use trine_client::borrow::Borrowed;

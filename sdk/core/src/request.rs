@@ -37,6 +37,8 @@ pub struct Request {
     pub machine: Option<String>,
     /// When this build of the application was released, in seconds since 1970.
     pub release_date: Option<i64>,
+    /// Whether a seat takes a new lease when its lease has ended.
+    pub reacquire: bool,
     /// Whether the task reports queue positions, which costs one more call.
     pub report_queue: bool,
 }
@@ -51,6 +53,9 @@ impl Request {
             .count(first.count)
             .version(&first.version)
             .wait(self.wait);
+        if self.reacquire {
+            acquire = acquire.reacquire();
+        }
         if let Some(ttl) = self.ttl {
             acquire = acquire.ttl(ttl);
         }

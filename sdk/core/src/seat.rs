@@ -3,8 +3,9 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::sync::{RwLock, watch};
+use tokio::sync::{Mutex, RwLock, mpsc, watch};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use trine_client::clock::{BootClock, Clock};
 use trine_client::{Details, Failure, Grant, Loss, Reason, Standing};
 
@@ -18,7 +19,7 @@ pub enum State {
     Held,
     /// Usable, but renewal is failing.
     AtRisk,
-    /// Not usable until a renewal succeeds.
+    /// Not usable until it is renewed or acquired again.
     Overdue,
     /// Ended by the cluster.
     Lost,
@@ -52,6 +53,15 @@ pub struct Info {
 pub struct Seat {
     shared: ProcessLocal<Arc<Shared>>,
     granted: Info,
+}
+
+/// The times that a seat stopped being usable, in order.
+pub struct Losses(ProcessLocal<Arc<Observed>>);
+
+struct Observed {
+    reports: Mutex<mpsc::UnboundedReceiver<Error>>,
+    releasing: CancellationToken,
+    _observer: AbortOnDropHandle<()>,
 }
 
 struct Shared {
@@ -107,39 +117,42 @@ impl Seat {
         current.unwrap_or_else(|| self.granted.clone())
     }
 
-    /// Waits until the seat's usability equals `usable`, or the seat is lost or released.
-    pub fn until_usable_is(&self, usable: bool) -> Result<Task<Status>> {
+    /// Waits until the seat is usable. Fails if it is lost or released, or after `timeout`.
+    pub fn until_usable(&self, timeout: Duration) -> Result<Task<()>> {
         let shared = Arc::clone(self.shared.get()?);
-        Ok(Task::new(async move {
-            let mut standing = shared.standing.clone();
-            loop {
-                standing.mark_unchanged();
-                let status = shared.status();
-                let has_ended = matches!(status.state, State::Lost | State::Released);
-                if has_ended || status.remaining.is_ok() == usable {
-                    return Ok(status);
-                }
-                let changed = shared.releasing.run_until_cancelled(standing.changed()).await;
-                if matches!(changed, Some(Err(_))) && !shared.releasing.is_cancelled() {
-                    let stopped = Error::internal("renewal has stopped");
-                    let remaining = shared.status().remaining.and(Err(stopped));
-                    return Ok(Status { state: State::Lost, remaining });
-                }
-            }
-        }))
+        if shared.status().remaining.is_ok() {
+            return Ok(Task::new(async { Ok(()) }));
+        }
+        let waiting = AbortOnDropHandle::new(shared.executor.clone().spawn(async move {
+            let status = tokio::time::timeout(timeout, shared.until_usable_is(true)).await;
+            status.unwrap_or_else(|_| shared.status()).remaining.map(drop)
+        }));
+        Ok(Task::new(async { waiting.await.unwrap_or_else(|_| Err(released())) }))
     }
 
-    /// Calls `on_lost` each time the seat stops being usable. Blocks until it is lost or released.
-    pub fn watch(&self, on_lost: impl Fn(Error)) -> Result<()> {
-        loop {
-            match self.until_usable_is(false)?.wait()? {
-                Status { state: State::Overdue | State::Lost, remaining: Err(why) } => on_lost(why),
-                _ => return Ok(()),
+    /// Waits until the seat is overdue, lost or released, and returns the cause.
+    pub fn until_lost(&self) -> Result<Task<Error>> {
+        Ok(self.losses()?.next()?.map(|loss| loss.unwrap_or_else(released)))
+    }
+
+    /// Starts to record each time the seat stops being usable, including now if it already has.
+    pub fn losses(&self) -> Result<Losses> {
+        let shared = Arc::clone(self.shared.get()?);
+        let (report, reports) = mpsc::unbounded_channel();
+        let releasing = shared.releasing.clone();
+        // On the background thread, because a busy application would miss a short loss.
+        let observer = shared.executor.clone().spawn(async move {
+            while let Status { state: State::Overdue | State::Lost, remaining: Err(why) } =
+                shared.until_usable_is(false).await
+            {
+                let _ = report.send(why);
+                if shared.until_usable_is(true).await.remaining.is_err() {
+                    break;
+                }
             }
-            if self.until_usable_is(true)?.wait()?.remaining.is_err() {
-                return Ok(());
-            }
-        }
+        });
+        let (reports, _observer) = (Mutex::new(reports), AbortOnDropHandle::new(observer));
+        Ok(Losses(ProcessLocal::new(Arc::new(Observed { reports, releasing, _observer }))))
     }
 
     /// Fetches the key of the product's protected files.
@@ -174,7 +187,37 @@ impl Drop for Seat {
     }
 }
 
+impl Losses {
+    /// Waits for the next loss. `None` after a final loss, and once the release has started.
+    pub fn next(&self) -> Result<Task<Option<Error>>> {
+        let observed = Arc::clone(self.0.get()?);
+        Ok(Task::new(async move {
+            let loss = observed.reports.lock().await.recv().await;
+            Ok(loss.filter(|_| !observed.releasing.is_cancelled()))
+        }))
+    }
+}
+
 impl Shared {
+    /// Waits until the seat's usability equals `usable`, or the seat is lost or released.
+    async fn until_usable_is(&self, usable: bool) -> Status {
+        let mut standing = self.standing.clone();
+        loop {
+            standing.mark_unchanged();
+            let status = self.status();
+            let has_ended = matches!(status.state, State::Lost | State::Released);
+            if has_ended || status.remaining.is_ok() == usable {
+                return status;
+            }
+            let changed = self.releasing.run_until_cancelled(standing.changed()).await;
+            if matches!(changed, Some(Err(_))) && !self.releasing.is_cancelled() {
+                let stopped = Error::internal("renewal has stopped");
+                let remaining = self.status().remaining.and(Err(stopped));
+                return Status { state: State::Lost, remaining };
+            }
+        }
+    }
+
     /// `None` once the release has started.
     fn read<T>(&self, read: impl FnOnce(&trine_client::Seat) -> T) -> Option<T> {
         self.seat.try_read().ok()?.as_ref().filter(|_| !self.releasing.is_cancelled()).map(read)
@@ -197,7 +240,7 @@ impl Shared {
 impl Info {
     fn of(seat: &trine_client::Seat) -> Self {
         Self {
-            grant: Grant { token: seat.token(), ..seat.grant().clone() },
+            grant: seat.current_grant(),
             details: seat.details(),
             in_outage: seat.in_outage(),
             proof: seat.proof(),

@@ -43,6 +43,7 @@ impl Client {
             match name.as_str() {
                 "ttl" => request.ttl = Some(duration(name, value)?),
                 "wait" => request.wait = duration(name, value)?,
+                "reacquire" => request.reacquire = value.is_truthy()?,
                 "holder" => request.holder = value.extract()?,
                 "user" => request.user = value.extract()?,
                 "machine" => request.machine = value.extract()?,
@@ -60,8 +61,9 @@ impl Client {
         })
     }
 
-    fn consume(&self, product: &str, units: &Bound<'_, PyAny>) -> PyResult<Task> {
-        Task::new(self.0.consume(product, count("units", units)?), |py, left| left.into_py_any(py))
+    fn consume(&self, product: &str, units: &Bound<'_, PyAny>, id: Option<&str>) -> PyResult<Task> {
+        let task = self.0.consume(product, count("units", units)?, id);
+        Task::new(task, |py, left| left.into_py_any(py))
     }
 
     fn products(&self) -> PyResult<Task> {
@@ -74,6 +76,10 @@ impl Client {
     fn borrow(&self, product: &Bound<'_, PyAny>, period: &Bound<'_, PyAny>) -> PyResult<Task> {
         let request = Request { items: vec![item(product)?], ..Request::default() };
         Task::new(self.0.borrow(&request, duration("period", period)?), convert::borrowed)
+    }
+
+    fn extend_borrowed(&self, product: &str, period: &Bound<'_, PyAny>) -> PyResult<Task> {
+        Task::new(self.0.extend_borrowed(product, duration("period", period)?), convert::borrowed)
     }
 
     fn return_borrowed(&self, product: &str) -> PyResult<Task> {

@@ -13,7 +13,7 @@ mod _native {
     #[pymodule_export]
     use crate::client::{Client, check_borrowed, verify_proof};
     #[pymodule_export]
-    use crate::seat::{ContentKey, Reader, Seat};
+    use crate::seat::{ContentKey, Losses, Reader, Seat};
     #[pymodule_export]
     use crate::task::{Task, Wakeups};
 

@@ -7,7 +7,7 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use trine_sdk::State;
 
-use crate::convert::{self, Object, exception};
+use crate::convert::{self, Object, duration, exception};
 use crate::task::Task;
 
 #[pyclass(frozen)]
@@ -34,20 +34,16 @@ impl Seat {
     }
 
     fn lost(&self) -> PyResult<Task> {
-        Task::new(self.0.until_usable_is(false), |py, status| {
-            status.remaining.err().map(exception).into_py_any(py)
-        })
+        Task::new(self.0.until_lost(), |py, cause| exception(cause).into_py_any(py))
     }
 
-    fn watch(&self, py: Python<'_>, on_lost: Py<PyAny>) -> PyResult<()> {
-        let notify = |error| {
-            Python::try_attach(|py| {
-                if let Err(raised) = on_lost.call1(py, (exception(error),)) {
-                    raised.write_unraisable(py, Some(on_lost.bind(py)));
-                }
-            });
-        };
-        py.detach(|| self.0.watch(notify)).map_err(exception)
+    fn usable(&self, timeout: Option<&Bound<'_, PyAny>>) -> PyResult<Task> {
+        let timeout = timeout.map_or(Ok(Duration::MAX), |given| duration("timeout", given))?;
+        Task::new(self.0.until_usable(timeout), |py, ()| Ok(py.None()))
+    }
+
+    fn losses(&self) -> PyResult<Losses> {
+        self.0.losses().map(Losses).map_err(exception)
     }
 
     fn content_key(&self) -> PyResult<Task> {
@@ -56,6 +52,16 @@ impl Seat {
 
     fn release(&self) -> PyResult<Task> {
         Task::new(Ok(self.0.release()), |py, ()| Ok(py.None()))
+    }
+}
+
+#[pyclass(frozen)]
+pub(crate) struct Losses(trine_sdk::Losses);
+
+#[pymethods]
+impl Losses {
+    fn next(&self) -> PyResult<Task> {
+        Task::new(self.0.next(), |py, loss| loss.map(exception).into_py_any(py))
     }
 }
 

@@ -6,12 +6,9 @@ use std::time::Duration;
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
-use trine_sdk::{Error, ProcessLocal, Progress, Result};
+use trine_sdk::{ProcessLocal, Progress, Result};
 
 use crate::convert::{Object, exception};
-
-/// How often a blocked call lets Python run its signal handlers.
-const SIGNAL_POLL: Duration = Duration::from_millis(50);
 
 /// A result that becomes a Python object once a thread is attached.
 type Deferred = Box<dyn FnOnce(Python<'_>) -> Object + Send>;
@@ -31,8 +28,8 @@ impl Task {
 
 #[pymethods]
 impl Task {
-    fn wait(&self, py: Python<'_>) -> Object {
-        report(py, py.detach(|| self.0.wait_for(SIGNAL_POLL)))
+    fn wait(&self, py: Python<'_>, seconds: f64) -> Object {
+        report(py, py.detach(|| self.0.wait_for(Duration::from_secs_f64(seconds))))
     }
 
     fn poll(&self, py: Python<'_>, wakeups: &Wakeups, key: u64) -> Object {
@@ -65,10 +62,12 @@ impl Wakeups {
         Self(ProcessLocal::new((sender, Mutex::new(receiver))))
     }
 
-    fn next(&self, py: Python<'_>) -> PyResult<u64> {
+    fn next(&self, py: Python<'_>, seconds: f64) -> PyResult<Option<u64>> {
         let (_, receiver) = self.0.get().map_err(exception)?;
-        let key = py.detach(|| receiver.lock().unwrap_or_else(PoisonError::into_inner).recv());
-        key.map_err(Error::internal).map_err(exception)
+        Ok(py.detach(|| {
+            let receiver = receiver.lock().unwrap_or_else(PoisonError::into_inner);
+            receiver.recv_timeout(Duration::from_secs_f64(seconds)).ok()
+        }))
     }
 }
 

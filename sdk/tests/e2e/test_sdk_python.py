@@ -3,6 +3,7 @@
 import asyncio
 import importlib
 import queue
+import socket
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from datetime import date, datetime, timedelta, timezone
@@ -119,13 +120,48 @@ def test_closing_releases_seats_and_ends_waits(client):
 
 @pytest.mark.parametrize(
     "name",
-    ["exit_while_holding_and_waiting", "fork", "pool fork", "pool spawn", "hold_the_gil"],
+    [
+        *("exit_while_holding_and_waiting", "fork", "daemon", "pool fork", "pool spawn"),
+        *("hold_the_gil", "notebook", "idle_threads blocking", "idle_threads asyncio"),
+    ],
 )
 def test_process_scenario(cluster, name):
     # Python 3.12 warns about any fork in a process with threads.
     python = [sys.executable, "-W", "ignore::DeprecationWarning"]
     done = sdk.run([*python, sdk.SOURCE / "tests/programs/processes.py", *name.split()])
     assert done.stdout + done.stderr == ""
+
+
+@pytest.mark.parametrize("name", ["exit_in_on_lost", "blocked_event_loop"])
+def test_each_sleep_is_reported_and_the_seat_comes_back(cluster, name):
+    program = [sys.executable, sdk.SOURCE / "tests/programs/processes.py", name]
+    with sdk.started(program, cluster.app_env) as process:
+        for _ in range(2):
+            assert process.stdout.readline() == "licensed\n"
+            with sdk.asleep(cluster, process):
+                pass
+        assert (process.stdout.read(), process.wait()) == ("", 0)
+
+
+def test_the_proxy_setting_is_used(cluster):
+    with socket.create_server(("127.0.0.1", 0)) as proxy:
+        proxy.settimeout(60)
+        url = f"http://127.0.0.1:{proxy.getsockname()[1]}"
+        with trine.Client(proxy=url, timeout=1) as client, pytest.raises(trine.UnavailableError):
+            client.products()
+        with proxy.accept()[0] as connection:
+            method, target = connection.recv(1000).decode().split()[:2]
+    assert method == "CONNECT" and target in cluster.hosts
+
+
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+def test_other_greenlets_run_during_waits_and_on_lost(cluster, library):
+    program = [sys.executable, sdk.SOURCE / "tests/programs/greenlets.py", library]
+    with sdk.started(program, cluster.app_env) as process:
+        token = process.stdout.readline().strip()
+        assert token.isdigit(), token + process.stdout.read()
+        cluster.run("seats", "revoke", token)
+        assert (process.stdout.read(), process.wait()) == ("", 0)
 
 
 def test_asyncio_cancellation_leaves_the_queue(cluster):
@@ -162,6 +198,8 @@ def test_asyncio_reports_a_revoked_seat(cluster):
             cluster.run("seats", "revoke", seat.info.token)
             assert (await seat.wait_lost()).reason == (await losses.get()).reason == "SEAT_REVOKED"
             assert not seat.usable
+            with raises(trine.SeatLostError, "SEAT_REVOKED"):
+                await seat.wait_usable()
 
     asyncio.run(asyncio.wait_for(main(), 60))
 
@@ -217,17 +255,39 @@ def test_license_models(cluster, client):
     )
 
 
+def test_a_consume_with_an_unknown_outcome_is_retried_by_its_id(cluster, client):
+    cluster.license("render", "--seats", 1, "--units", 100)
+    with trine.Client(timeout=2) as impatient:
+        assert impatient.consume("render", 10) == 90
+        with cluster.frozen(*NODES), pytest.raises(trine.UnavailableError) as raised:
+            impatient.consume("render", 5, id="job 1")
+    assert raised.value.outcome_unknown
+    assert client.consume("render", 5, id="job 1") == 85
+    assert asyncio.run(trine.aio.Client().consume("render", 5, id="job 1")) == 85
+    with raises(trine.Error, "ID_REUSED"):
+        client.consume("render", 6, id="job 1")
+    for id in ("", "x" * 256):
+        with pytest.raises(trine.InvalidError, match="1 to 255"):
+            client.consume("render", 5, id=id)
+    # The command line reads an id in the same way.
+    for id, left in (("job 2", 84), ("0123456789abcdef" * 2, 83)):
+        cluster.run("units", "consume", "render", 1, "--id", id, env=cluster.app_env)
+        assert client.consume("render", 1, id=id) == left
+
+
 def test_emergency_mode_is_flagged(cluster, client):
     cluster.license("plant", "--seats", 1, "--allow-emergency")
-    before = client.seat("plant").info
-    cluster.run("license", "emergency", before.license, "--yes")
-    assert client.seat("plant").info.emergency and not before.emergency
+    with client.seat("plant") as seat:
+        before = seat.info
+        cluster.run("license", "emergency", before.license, "--yes")
+        assert client.seat("plant").info.emergency and not before.emergency
 
 
 def test_a_borrowed_seat_works_offline(cluster, client):
     cluster.license("field", "--seats", 2, "--borrow", "1d")
     root = Path(cluster.vendor_root).read_bytes()
     assert client.borrow("field", timedelta(hours=1), count=2).count == 2
+    assert client.extend_borrowed("field", timedelta(hours=3)).remaining > timedelta(hours=2)
     with cluster.frozen(*NODES):
         assert trine.check_borrowed("field", vendor_root=root).remaining > timedelta(minutes=30)
         with trine.Client(vendor_root=root).seat("field") as seat:
@@ -245,6 +305,8 @@ def test_an_outage_stops_only_seats_without_tolerance(cluster, client):
         assert isinstance(losses.get(timeout=60), trine.SeatLostError)
         eventually(lambda: tolerant.info.in_outage)
         assert (tolerant.state, strict.state) == (trine.State.AT_RISK, trine.State.OVERDUE)
+        with pytest.raises(trine.SeatLostError, match="not renewed"):
+            strict.wait_usable(0.1)
         with pytest.raises(trine.UnavailableError):
             trine.Client(timeout=0.5).seat("demo")
         assert losses.empty()

@@ -3,10 +3,15 @@
 import asyncio
 import ctypes
 import gc
+import logging.handlers
 import multiprocessing
 import os
+import queue
+import socket
 import sys
 import threading
+import time
+import warnings
 
 import trine
 
@@ -22,6 +27,7 @@ def is_taken(product):
 def exit_while_holding_and_waiting():
     trine.Client().seat("single", ttl=3600, on_lost=print)
     gc.collect()
+    warnings.filterwarnings("ignore", "seat .* is still held")
     assert is_taken("single")
     queued = threading.Event()
 
@@ -41,15 +47,67 @@ def fork():
     with trine.seat("single", on_lost=print) as seat:
         if os.fork() == 0:
             assert not seat.usable
-            assert trine.seat("demo").usable
-            assert asyncio.run(trine.aio.seat("demo")).usable
+            assert not trine.held()
+            own = (trine.seat("demo"), asyncio.run(trine.aio.seat("demo")))
+            assert trine.held() == own and all(seat.usable for seat in own)
             sys.exit()
         assert os.wait()[1] == 0
         assert seat.usable and is_taken("single")
 
 
+def daemon():
+    trine.seat("single").release()
+    for pairs in (0, 16):
+        if os.fork() == 0:
+            os.closerange(3, 1024)
+            ends = [end for _ in range(pairs) for end in socket.socketpair()]
+            for end in ends:
+                end.send(b"data")
+            gc.collect()
+            trine.seat("single").release()
+            assert all(end.recv(8, socket.MSG_DONTWAIT) == b"data" for end in ends)
+            sys.exit()
+        assert os.wait()[1] == 0
+
+
+def notebook():
+    sys.ps1 = "In : "  # IPython sets this.
+    cell, variables = compile('seat = trine.seat("demo")', "cell", "exec"), {"trine": trine}
+    with warnings.catch_warnings(record=True) as warned:
+        for _ in range(3):
+            exec(cell, variables)
+        first, second, third = trine.held()
+        assert third == variables["seat"] != first
+        assert [(w.filename, str(w.message).split(" is ")[0]) for w in warned] == [
+            ("cell", f"seat {seat.info.token} of demo") for seat in (first, second)
+        ]
+        trine.held().release()
+        assert not trine.held() and variables["seat"].state is trine.State.RELEASED
+
+        # A seat without a reference is fine until the program asks for another.
+        trine.seat("single")
+        assert len(warned) == 2
+        assert is_taken("Single") and len(warned) == 3
+
+
+def idle_threads(api):
+    async def main():
+        async with trine.aio.seat("demo", on_lost=print):
+            return os.listdir("/proc/self/task")
+
+    if api == "asyncio":
+        assert len(asyncio.run(main())) <= 3
+    else:
+        with trine.seat("demo", on_lost=print):
+            assert len(os.listdir("/proc/self/task")) <= 3
+
+
+kept = []
+
+
 def worker(product):
-    return trine.seat(product, ttl=3600).info
+    kept.append(trine.seat(product, ttl=3600))
+    return kept[-1].info
 
 
 def pool(method):
@@ -61,6 +119,34 @@ def pool(method):
         workers.join()
         assert [(type(e), e.reason) for e in errors] == [(trine.NoSeatError, "NO_SEAT_FREE")]
         assert is_taken("single")
+
+
+def exit_in_on_lost():
+    logged = queue.Queue()
+    logging.getLogger("trine").addHandler(logging.handlers.QueueHandler(logged))
+    with trine.seat("single", ttl=4, reacquire=True, on_lost=sys.exit) as seat:
+        for _ in range(2):
+            print("licensed")
+            assert "SystemExit" in logged.get().getMessage()
+            seat.wait_usable()
+
+
+def blocked_event_loop():
+    async def main():
+        losses = asyncio.Queue()
+        async with trine.aio.seat(
+            "single", ttl=4, reacquire=True, on_lost=losses.put_nowait
+        ) as seat:
+            for _ in range(2):
+                token = seat.info.token
+                print("licensed")
+                # The loop is blocked until the seat is back, and must still learn of the loss.
+                while seat.info.token == token:
+                    time.sleep(0.05)
+                assert isinstance(await losses.get(), trine.SeatLostError)
+                await seat.wait_usable()
+
+    asyncio.run(main())
 
 
 def hold_the_gil():

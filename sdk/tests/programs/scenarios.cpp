@@ -10,6 +10,7 @@
 #include <trine.hpp>
 #ifndef _WIN32
 #include <signal.h>
+#include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
 #endif
@@ -63,6 +64,7 @@ static void arguments() {
   THROWS(TRINE_INVALID, Options().set("hots", "x"));
   THROWS(TRINE_INVALID, Options().vendor_root("x", SIZE_MAX));
   THROWS(TRINE_CONFIG, Client(Options().set("ca", "missing.pem")));
+  THROWS(TRINE_CONFIG, Client(Options().set("proxy", "not a URL")));
   THROWS(TRINE_REFUSED, Seat("unsold"));
   EXPECT(trine_error_reason() == "UNKNOWN_PRODUCT"s && !trine_error_outcome_unknown());
 
@@ -76,6 +78,7 @@ static void ownership() {
   Seat seat = Client().acquire(Request("single"));
   seat.on_lost([](const trine::Error &) { EXPECT(!"a release is not a loss"); });
   THROWS(TRINE_INVALID, seat.on_lost([](const trine::Error &) {}));
+  seat.wait_usable();
   EXPECT(seat.state() == TRINE_STATE_HELD);
   THROWS(TRINE_NO_SEAT, Seat("single"));
   seat = Seat("demo");
@@ -117,6 +120,7 @@ static void release_in_callback() {
   static std::promise<trine_status> released;
   auto release = [](const char *, const char *, void *lost) {
     EXPECT(trine_seat_check(static_cast<trine_seat *>(lost)) == TRINE_SEAT_LOST);
+    EXPECT(trine_seat_wait_usable(static_cast<trine_seat *>(lost), UINT64_MAX) == TRINE_SEAT_LOST);
     released.set_value(trine_release(static_cast<trine_seat *>(lost)));
   };
   trine::check(trine_seat_on_lost(seat, release, seat));
@@ -170,6 +174,10 @@ static void models() {
   EXPECT(Seat("suite").info()->overdraft);
   EXPECT(client.consume("suite", 7) == 3);
   THROWS(TRINE_REFUSED, client.consume("suite", 4));
+  EXPECT(client.consume("suite", 1, "job 1") == 2 && Client().consume("suite", 1, "job 1") == 2);
+  EXPECT(client.consume("suite", 1, "job 2") == 1);
+  THROWS(TRINE_INVALID, client.consume("suite", 1, ""));
+  EXPECT(trine_client_consume_with_id(client.get(), "suite", 1, nullptr, nullptr) == TRINE_INVALID);
 
   auto products = make<trine_products>(trine_client_products, client.get());
   std::map<std::string, uint64_t> totals;
@@ -189,6 +197,8 @@ static void borrow() {
   THROWS(TRINE_REFUSED, Client().borrow(Request("field"), 48h));
   Client().borrow(Request("field").count(2), 1h);
   EXPECT(check()->count == 2 && check()->ends > std::time(nullptr));
+  Client().extend_borrowed("field", 3h);
+  EXPECT(check()->count == 2 && check()->ends > std::time(nullptr) + 2 * 3600);
   Client().return_borrowed("field");
   THROWS(TRINE_NOT_BORROWED, check());
 }
@@ -221,6 +231,40 @@ static void unix_fork() {
   seat.check();
 }
 
+// A daemon closes what it inherits, and its own sockets then get the same numbers.
+static void unix_daemon() {
+  Seat("single").release();
+  for (size_t pairs : {0u, 16u}) {
+    if (fork() == 0) {
+      alarm(60);
+      for (int descriptor = 3; descriptor < 1024; descriptor++) close(descriptor);
+      std::vector<int> sockets(2 * pairs);
+      for (size_t i = 0; i < pairs; i++) {
+        EXPECT(socketpair(AF_UNIX, SOCK_STREAM, 0, &sockets[2 * i]) == 0);
+      }
+      for (int end : sockets) EXPECT(write(end, "data", 4) == 4);
+      Seat("single").release();
+      char data[8];
+      for (int end : sockets) EXPECT(recv(end, data, sizeof data, MSG_DONTWAIT) == 4);
+      std::_Exit(0);
+    }
+    int status;
+    EXPECT(wait(&status) > 0 && status == 0);
+  }
+}
+
+// The test suspends this program until its lease has ended.
+static void unix_reacquire() {
+  std::promise<void> lost;
+  Seat seat = Client().acquire(Request("single").ttl(4s).reacquire());
+  uint64_t token = seat.info()->token;
+  seat.on_lost([&](const trine::Error &) { lost.set_value(); });
+  std::cout << "licensed" << std::endl;
+  lost.get_future().get();
+  seat.wait_usable();
+  EXPECT(seat.info()->token > token);
+}
+
 // The process would die if the library's thread accepted the signal.
 static void unix_signals() {
   Seat seat("single");
@@ -242,7 +286,7 @@ int main(int, char **argv) {
       SCENARIO(cancel),    SCENARIO(proofs),       SCENARIO(content),
       SCENARIO(models),    SCENARIO(borrow),       SCENARIO(release_in_callback),
 #ifndef _WIN32
-      SCENARIO(unix_fork), SCENARIO(unix_signals),
+      SCENARIO(unix_fork), SCENARIO(unix_daemon), SCENARIO(unix_signals), SCENARIO(unix_reacquire),
 #endif
   };
   files = argv + 2;

@@ -22,7 +22,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._native import check_borrowed, verify_proof
-from ._sync import Client, Seat, Seats, seat, seats
+from ._sync import Client, Seat, Seats, held, seat, seats
 from ._types import Borrowed, Item, Product, Proof, SeatInfo, SeatOptions, State
 
 __version__ = _native.VERSION
@@ -51,6 +51,7 @@ __all__ = [
     "UnavailableError",
     "aio",
     "check_borrowed",
+    "held",
     "seat",
     "seats",
     "verify_proof",

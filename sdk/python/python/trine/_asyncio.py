@@ -3,22 +3,21 @@
 import asyncio
 import functools
 import os
-import threading
 from collections.abc import Callable
 from contextlib import suppress
-from typing import ParamSpec, TypeVar
+from typing import TypeVar
 
-from ._native import Task, Wakeups
-from ._types import OnQueue
+from ._blocking import IDLE_SECONDS, block, start
+from ._native import Losses, Task, Wakeups
+from ._types import OnLost, OnQueue
 
 _T = TypeVar("_T")
-_P = ParamSpec("_P")
 
 
 async def wait(task: Task[_T], on_queue: OnQueue | None = None) -> _T:
     dispatcher = _dispatcher(os.getpid())
     ready = asyncio.Event()
-    dispatcher.waiters[id(task)] = in_this_loop(ready.set)
+    dispatcher.waiters[id(task)] = _in_this_loop(ready.set)
     try:
         while True:
             ready.clear()
@@ -34,13 +33,37 @@ async def wait(task: Task[_T], on_queue: OnQueue | None = None) -> _T:
         del dispatcher.waiters[id(task)]
 
 
-def in_this_loop(callback: Callable[_P, object]) -> Callable[_P, None]:
+def watch(losses: Losses, on_lost: OnLost) -> None:
+    """Calls `on_lost` on the running loop for each loss.
+
+    This is not an asyncio task, which a program would find in `all_tasks` and cancel or await.
+    """
+    dispatcher, loop = _dispatcher(os.getpid()), asyncio.get_running_loop()
+    key, task = id(losses), losses.next()
+
+    def poll() -> None:
+        nonlocal task
+        while dispatcher.waiters.get(key) is wake:
+            progress = task.poll(dispatcher.wakeups, key)
+            if progress is None:
+                return
+            if len(progress) == 1 and progress[0] is not None:
+                loop.call_soon(on_lost, progress[0])
+                task = losses.next()
+            else:
+                del dispatcher.waiters[key]
+
+    wake = dispatcher.waiters[key] = _in_this_loop(poll)
+    poll()
+
+
+def _in_this_loop(callback: Callable[[], object]) -> Callable[[], None]:
     """Wraps `callback` so that any thread can schedule it on the running loop."""
     loop = asyncio.get_running_loop()
 
-    def schedule(*args: _P.args, **kwargs: _P.kwargs) -> None:
+    def schedule() -> None:
         with suppress(RuntimeError):  # The loop has closed.
-            loop.call_soon_threadsafe(lambda: callback(*args, **kwargs))
+            loop.call_soon_threadsafe(callback)
 
     return schedule
 
@@ -49,11 +72,11 @@ class _Dispatcher:
     def __init__(self) -> None:
         self.wakeups = Wakeups()
         self.waiters: dict[int, Callable[[], None]] = {}
-        threading.Thread(target=self._run, name="trine-asyncio", daemon=True).start()
+        start("trine-asyncio", self._run)
 
     def _run(self) -> None:
         while True:
-            if wake := self.waiters.get(self.wakeups.next()):
+            if wake := self.waiters.get(block(self.wakeups.next, IDLE_SECONDS)):
                 wake()
 
 

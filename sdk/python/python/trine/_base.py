@@ -4,22 +4,20 @@ import inspect
 import io
 import logging
 import os
-import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import date, datetime, time, timedelta, timezone
 from multiprocessing.util import Finalize
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
-from . import _native
+from . import _held, _native
 from ._errors import ClosedError, Error, InvalidError
 from ._types import Duration, FilePath, Item, OnLost, SeatInfo, SeatOptions, State
 
 if TYPE_CHECKING:
     from typing_extensions import Buffer
 
-# Keeps seats and their clients alive, so that garbage collection never releases a seat.
-_held: set["BaseSeat"] = set()
+_Seat = TypeVar("_Seat", bound="BaseSeat")
 
 
 class BaseClient:
@@ -34,6 +32,7 @@ class BaseClient:
         token_file: FilePath | None = None,
         user: str | None = None,
         machine: str | None = None,
+        proxy: str | None = None,
         vendor_root: bytes | Sequence[bytes] | None = None,
         timeout: Duration = 10,
     ) -> None:
@@ -42,8 +41,14 @@ class BaseClient:
         `vendor_root` is the contents of one or more vendor.root files; each grant and renewal
         then needs a proof. Calls retry for `timeout` without a definite answer.
         """
-        files = {"ca": ca, "cert": cert, "key": key, "token_file": token_file}
-        given = {"host": host, "user": user, "machine": machine, "credentials": credentials} | files
+        files = {
+            "credentials": credentials,
+            "ca": ca,
+            "cert": cert,
+            "key": key,
+            "token_file": token_file,
+        }
+        given = {"host": host, "user": user, "machine": machine, "proxy": proxy} | files
         options = [(name, os.fspath(value)) for name, value in given.items() if value is not None]
         self._settings = (options, _roots(vendor_root), timeout)
         self._by_pid: dict[int, _native.Client] = {}
@@ -68,25 +73,38 @@ class BaseClient:
         if any(inspect.iscoroutinefunction(value) for value in options.values()):
             raise TypeError("a callback must be a plain function, not a coroutine function")
         items = [item if isinstance(item, Item) else Item(item) for item in products]
+        for item in items:
+            _held.warn_if_unreferenced(item.product)
         arguments = {**options, "release_date": _unix_seconds(options.get("release_date"))}
         return self._client().acquire(items, list(arguments.items()))
+
+    def _granted(
+        self,
+        kind: type[_Seat],
+        granted: Sequence[_native.Seat],
+        watch: Callable[[_native.Losses, OnLost], None],
+        on_lost: OnLost | None,
+    ) -> list[_Seat]:
+        seats = [kind(self, seat) for seat in granted]
+        for seat in seats:
+            if on_lost is not None:
+                watch(seat._seat.losses(), on_lost)
+        # Last, so that a failure above releases the seats.
+        for seat in seats:
+            _held.add(seat, self, seat._seat)
+        return seats
 
     def _close(self) -> None:
         self._closed = True
         if client := self._by_pid.get(os.getpid()):
             client.close()
-        _held.difference_update([seat for seat in _held.copy() if seat._owner is self])
+        _held.remove_all(self)
 
 
 class BaseSeat:
-    def __init__(self, owner: BaseClient, seat: _native.Seat, on_lost: OnLost | None) -> None:
+    def __init__(self, owner: BaseClient, seat: _native.Seat) -> None:
         self._owner = owner
         self._seat = seat
-        if on_lost is not None:
-            threading.Thread(
-                target=seat.watch, args=(on_lost,), name="trine-on-lost", daemon=True
-            ).start()
-        _held.add(self)
 
     @property
     def info(self) -> SeatInfo:
@@ -109,11 +127,17 @@ class BaseSeat:
         """
         return self._seat.check()
 
+    def __eq__(self, other: object) -> bool:
+        return self._seat is other._seat if isinstance(other, BaseSeat) else NotImplemented
+
+    def __hash__(self) -> int:
+        return hash(self._seat)
+
     def __repr__(self) -> str:
         return f"<Seat {self.info.token} of {self.info.product}: {self.state.value}>"
 
     def _release(self) -> _native.Task[None]:
-        _held.discard(self)
+        _held.remove(self._seat)
         return self._seat.release()
 
 

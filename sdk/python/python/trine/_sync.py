@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import functools
 import io
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
+from . import _held
 from ._base import BaseClient, BaseSeat, ProtectedFile, logging_failed_release
+from ._blocking import wait, watch
 from ._errors import SeatLostError
-from ._native import Task
-from ._types import Borrowed, Duration, FilePath, Item, OnQueue, Product, SeatOptions
+from ._types import Borrowed, Duration, FilePath, Item, Product, SeatOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
-
-_T = TypeVar("_T")
 
 
 def seat(
@@ -27,6 +26,11 @@ def seat(
 def seats(*products: str | Item, **options: Unpack[SeatOptions]) -> Seats:
     """Acquires up to 8 products, all or none, with the settings in the environment."""
     return _default_client().seats(*products, **options)
+
+
+def held() -> Seats:
+    """The seats that this process holds, oldest first, from all clients and from `trine.aio`."""
+    return Seats(Seat(entry.owner, seat) for seat, entry in _held.current().items())
 
 
 class Client(BaseClient):
@@ -45,26 +49,33 @@ class Client(BaseClient):
 
     def seats(self, *products: str | Item, **options: Unpack[SeatOptions]) -> Seats:
         """Acquires up to 8 products, all or none."""
-        granted = _wait(self._acquire(products, options), options.get("on_queue"))
-        return Seats(Seat(self, seat, options.get("on_lost")) for seat in granted)
+        granted = wait(self._acquire(products, options), options.get("on_queue"))
+        return Seats(self._granted(Seat, granted, watch, options.get("on_lost")))
 
     def products(self) -> list[Product]:
         """Lists the licensed products by name."""
-        return _wait(self._client().products())
+        return wait(self._client().products())
 
-    def consume(self, product: str, units: int) -> int:
-        """Consumes pay-per-use units exactly once, and returns the number left."""
-        return _wait(self._client().consume(product, units))
+    def consume(self, product: str, units: int, *, id: str | None = None) -> int:
+        """Consumes pay-per-use units exactly once, and returns the number left.
+
+        Repeating a call with the same `id` within 24 h consumes nothing more.
+        """
+        return wait(self._client().consume(product, units, id))
 
     def borrow(
         self, product: str, period: Duration, *, count: int = 1, version: str | None = None
     ) -> Borrowed:
         """Borrows a seat for offline use on this machine."""
-        return _wait(self._client().borrow(Item(product, count, version), period))
+        return wait(self._client().borrow(Item(product, count, version), period))
+
+    def extend_borrowed(self, product: str, period: Duration) -> Borrowed:
+        """Makes this machine's borrow last at least `period` from now."""
+        return wait(self._client().extend_borrowed(product, period))
 
     def return_borrowed(self, product: str) -> None:
         """Returns a borrowed seat early."""
-        _wait(self._client().return_borrowed(product))
+        wait(self._client().return_borrowed(product))
 
     def close(self) -> None:
         """Ends all calls and releases all seats. Takes up to 5 s if the cluster is unreachable."""
@@ -82,15 +93,19 @@ class Seat(BaseSeat):
 
     def wait_lost(self) -> SeatLostError:
         """Waits until the seat is overdue, lost or released, and returns the cause."""
-        return _wait(self._seat.lost())
+        return wait(self._seat.lost())
+
+    def wait_usable(self, timeout: Duration | None = None) -> None:
+        """Like `check`, but waits up to `timeout` while the seat is overdue."""
+        wait(self._seat.usable(timeout))
 
     def open(self, path: FilePath) -> io.BufferedReader:
         """Opens a file made by `trine vendor protect`. The stream cannot seek."""
-        return io.BufferedReader(ProtectedFile(path, _wait(self._seat.content_key())))
+        return io.BufferedReader(ProtectedFile(path, wait(self._seat.content_key())))
 
     def release(self) -> None:
         """Releases the seat. May be called again, and does nothing in a forked child."""
-        _wait(self._release())
+        wait(self._release())
 
     def __enter__(self) -> Self:
         Seats([self]).__enter__()
@@ -107,7 +122,7 @@ class Seats(tuple[Seat, ...]):
     def release(self) -> None:
         """Releases all of them."""
         for task in [seat._release() for seat in self]:
-            _wait(task)
+            wait(task)
 
     def __enter__(self) -> Self:
         try:
@@ -124,18 +139,3 @@ class Seats(tuple[Seat, ...]):
 
 
 _default_client = functools.cache(Client)
-
-
-def _wait(task: Task[_T], on_queue: OnQueue | None = None) -> _T:
-    try:
-        while True:
-            # Returns every 50 ms, which lets signal handlers run.
-            progress = task.wait()
-            if progress is None:
-                continue
-            if len(progress) == 1:
-                return progress[0]
-            if on_queue is not None:
-                on_queue(*progress)
-    finally:
-        task.cancel()

@@ -22,6 +22,8 @@ class SeatOptions(TypedDict, total=False):
     """How long to queue: under 24 h, 0 by default."""
     ttl: Duration
     """How long a seat stays taken after a crash: 1 s to 24 h, 30 s by default."""
+    reacquire: bool
+    """Whether a seat whose lease has ended, as after a sleep, queues for a new one."""
     holder: str | None
     """The label that operators see."""
     user: str | None
@@ -50,7 +52,7 @@ class State(Enum):
     AT_RISK = "at-risk"
     """Usable, but renewal is failing."""
     OVERDUE = "overdue"
-    """Not usable until a renewal succeeds."""
+    """Not usable until it is renewed or acquired again."""
     LOST = "lost"
     RELEASED = "released"
     """Released, or inherited through fork."""

@@ -8,7 +8,7 @@ import io
 from collections.abc import Coroutine, Generator
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._asyncio import in_this_loop, wait
+from ._asyncio import wait, watch
 from ._base import BaseClient, BaseSeat, ProtectedFile, logging_failed_release
 from ._errors import SeatLostError
 from ._types import Borrowed, Duration, FilePath, Item, Product, SeatOptions
@@ -56,8 +56,7 @@ class Client(BaseClient):
 
         async def acquire() -> Seats:
             granted = await wait(self._acquire(products, options), options.get("on_queue"))
-            on_lost = options.get("on_lost")
-            return Seats(Seat(self, seat, on_lost and in_this_loop(on_lost)) for seat in granted)
+            return Seats(self._granted(Seat, granted, watch, options.get("on_lost")))
 
         return Acquiring(acquire())
 
@@ -65,15 +64,22 @@ class Client(BaseClient):
         """Lists the licensed products by name."""
         return await wait(self._client().products())
 
-    async def consume(self, product: str, units: int) -> int:
-        """Consumes pay-per-use units exactly once, and returns the number left."""
-        return await wait(self._client().consume(product, units))
+    async def consume(self, product: str, units: int, *, id: str | None = None) -> int:
+        """Consumes pay-per-use units exactly once, and returns the number left.
+
+        Repeating a call with the same `id` within 24 h consumes nothing more.
+        """
+        return await wait(self._client().consume(product, units, id))
 
     async def borrow(
         self, product: str, period: Duration, *, count: int = 1, version: str | None = None
     ) -> Borrowed:
         """Borrows a seat for offline use on this machine."""
         return await wait(self._client().borrow(Item(product, count, version), period))
+
+    async def extend_borrowed(self, product: str, period: Duration) -> Borrowed:
+        """Makes this machine's borrow last at least `period` from now."""
+        return await wait(self._client().extend_borrowed(product, period))
 
     async def return_borrowed(self, product: str) -> None:
         """Returns a borrowed seat early."""
@@ -96,6 +102,10 @@ class Seat(BaseSeat):
     async def wait_lost(self) -> SeatLostError:
         """Waits until the seat is overdue, lost or released, and returns the cause."""
         return await wait(self._seat.lost())
+
+    async def wait_usable(self, timeout: Duration | None = None) -> None:
+        """Like `check`, but waits up to `timeout` while the seat is overdue."""
+        await wait(self._seat.usable(timeout))
 
     async def open(self, path: FilePath) -> io.BufferedReader:
         """Opens a file made by `trine vendor protect`. The stream blocks and cannot seek."""
