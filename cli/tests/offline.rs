@@ -289,7 +289,7 @@ fn a_vendor_issues_what_inspect_explains() {
     let words = [&issue[..], &["--expiration", "none", "-o", "2b.license"]].concat();
     let page = run(dir.path(), &words);
     let page = String::from_utf8_lossy(&page.stdout).into_owned();
-    assert!(page.contains("2030-01-01T00:00:00Z -> no end"), "{page}");
+    assert!(page.contains("2029-12-31 23:59:59 UTC -> no end"), "{page}");
     // A number from somewhere else, and no word in the book of what was there.
     let tail = ["--tmr-id", "7", "--serial", "4", "--seats", "8", "-o", "2c.license"];
     let unknown = refused(dir.path(), 2, &[&issue[..], &tail].concat());

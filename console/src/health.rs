@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin::doctor::diagnose::{Thresholds, diagnose};
+use admin::doctor::diagnose::{Thresholds, diagnose, is_about_terms};
 use admin::doctor::finding::{Finding, Severity};
 use admin::doctor::gather::gather;
 use admin::doctor::observations::{Observations, Seen, name};
@@ -36,6 +36,8 @@ pub(crate) struct Health {
     pub(crate) verdict: Label,
     pub(crate) servers: Vec<Server>,
     pub(crate) findings: Vec<(Label, Finding)>,
+    /// Licenses that end soon, have ended or were revoked. They do not affect the verdict.
+    pub(crate) notices: Vec<(Label, Finding)>,
     pub(crate) has_balancers: bool,
 }
 
@@ -92,7 +94,10 @@ impl Health {
         if balancers.is_empty() {
             servers.extend(seen.doors.iter().enumerate().map(endpoint));
         }
-        let findings = diagnose(&seen, &THRESHOLDS, WallTime(app.now_ms()));
+        let (notices, findings): (Vec<_>, Vec<_>) =
+            diagnose(&seen, &THRESHOLDS, WallTime(app.now_ms()))
+                .into_iter()
+                .partition(|it| is_about_terms(&seen, it));
         let verdict = match findings.first() {
             _ if seen.is_nobody_there() => Label::new("bad", "Unreachable"),
             None => Label::new("good", "Healthy"),
@@ -103,8 +108,9 @@ impl Health {
                 Severity::NotKnownYet => Label::new("", "Settling"),
             },
         };
-        let findings = findings.into_iter().map(|it| (severity(it.severity), it)).collect();
-        Ok(Self { verdict, servers, findings, has_balancers: !balancers.is_empty() })
+        let [findings, notices] = [findings, notices]
+            .map(|all| all.into_iter().map(|it| (severity(it.severity), it)).collect::<Vec<_>>());
+        Ok(Self { verdict, servers, findings, notices, has_balancers: !balancers.is_empty() })
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use admin::validity;
 use common::failure::Failure;
 use wire::{v1, v2};
 
 use crate::App;
 use crate::cache::Loaded;
-use crate::show::{Label, Text};
+use crate::show::{self, Label, REVOKED, Text};
 
 pub(crate) struct Inventory {
     pub(crate) status: v1::StatusReply,
@@ -22,6 +23,17 @@ pub(crate) struct License {
     pub(crate) status: v1::License,
     pub(crate) terms: v2::LicenseTerms,
     pub(crate) validity: v2::Validity,
+}
+
+impl License {
+    /// The exclusive end of the revision in force.
+    pub(crate) fn end_ms(&self) -> Option<i64> {
+        self.validity.current.as_ref().and_then(validity::end).map(|end| end.0)
+    }
+
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.validity.current.as_ref().is_some_and(validity::is_revoked)
+    }
 }
 
 impl Inventory {
@@ -49,7 +61,7 @@ impl Inventory {
         for product in &mut products {
             let renewed = licenses.iter().filter(|it| it.validity.pending.is_some());
             for license in renewed.filter(|it| it.status.product == product.name) {
-                if license.status.expiration_ms == product.ends_ms {
+                if license.end_ms() == product.ends_ms {
                     product.ends_ms = license.validity.end_ms;
                 }
             }
@@ -70,8 +82,19 @@ impl Inventory {
             "serving" => Label::new("good", "Available"),
             "term-unsigned" => Label::new("warn", "Starting"),
             "not-yet-active" => Label::new("", "Not yet active"),
+            "expired" if self.is_revoked(product) => Label::new("bad", REVOKED),
             state => Label::new("bad", state.words()),
         }
+    }
+
+    /// Whether the product's last license ended with a revocation.
+    fn is_revoked(&self, product: &v2::Product) -> bool {
+        let own = self.licenses.iter().filter(|it| it.status.product == product.name);
+        own.max_by_key(|it| it.end_ms()).is_some_and(License::is_revoked)
+    }
+
+    pub(crate) fn ends(&self, product: &v2::Product) -> String {
+        show::ends(product.ends_ms, product.usage_period_ms.filter(|_| product.ends_ms.is_none()))
     }
 
     pub(crate) fn seats_used(&self) -> u64 {

@@ -1,10 +1,24 @@
 //! Formatting for templates. These are methods because templates pass references.
 
-use jiff::Timestamp;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
 
 pub(crate) const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
 /// An end date is highlighted this long before it.
 const NOTICE_MS: i64 = 30 * DAY_MS;
+const MOMENT: &str = "%b %-d, %Y, %H:%M:%S UTC";
+
+pub(crate) const REVOKED: &str = "Revoked by the vendor";
+
+/// When a license ends, given its exclusive end and a usage period that has not started.
+pub(crate) fn ends(end_ms: Option<i64>, period_ms: Option<u64>) -> String {
+    match (end_ms.map(|end| end.last_moment()), period_ms.map(|period| period.span())) {
+        (Some(end), None) => end,
+        (Some(end), Some(period)) => format!("{period} after first use, at most {end}"),
+        (None, Some(period)) => format!("{period} after first use"),
+        (None, None) => "Never".into(),
+    }
+}
 
 pub(crate) trait Count {
     /// `12,345`
@@ -46,17 +60,23 @@ pub(crate) trait Date {
     /// The time is omitted at midnight.
     fn moment(&self) -> String;
     fn day(&self) -> String;
+    /// The last valid second before this exclusive end, with the zone.
+    fn last_moment(&self) -> String;
     /// The time left until an end date.
     fn left(&self, now_ms: &i64) -> Label;
 }
 
 impl Date for i64 {
     fn moment(&self) -> String {
-        if self % DAY_MS == 0 { self.day() } else { strftime(*self, "%b %-d, %Y, %H:%M:%S UTC") }
+        if self % DAY_MS == 0 { self.day() } else { strftime(*self, MOMENT) }
     }
 
     fn day(&self) -> String {
         strftime(*self, "%b %-d, %Y")
+    }
+
+    fn last_moment(&self) -> String {
+        strftime(self.saturating_sub(1), MOMENT)
     }
 
     fn left(&self, now_ms: &i64) -> Label {
@@ -70,8 +90,10 @@ impl Date for i64 {
 }
 
 fn strftime(millis: i64, format: &str) -> String {
-    Timestamp::from_millisecond(millis)
-        .map_or_else(|_| millis.to_string(), |time| time.strftime(format).to_string())
+    // A timestamp ends before 9999-12-31, which vendors write for "never".
+    let time =
+        DateTime::constant(1970, 1, 1, 0, 0, 0, 0).checked_add(SignedDuration::from_millis(millis));
+    time.map_or_else(|_| millis.to_string(), |time| time.strftime(format).to_string())
 }
 
 pub(crate) trait Text {

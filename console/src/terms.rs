@@ -8,13 +8,27 @@ use license::terms::Terms;
 use wire::v1;
 
 use crate::inventory::{Inventory, License};
-use crate::show::{Count, Date, Label};
+use crate::show::{self, Count, Date, Label, REVOKED};
 
 type Facts = Vec<(&'static str, String)>;
 
 impl License {
+    /// What was sold, with the end that applies now, and how much of it is used.
+    pub(crate) fn summary(&self) -> Facts {
+        let period = self.validity.current.and_then(|it| it.unstarted_period_ms);
+        let mut facts = self.facts();
+        for (name, value) in facts.iter_mut().filter(|(name, _)| *name == "ends") {
+            (*name, *value) = match self.end_ms() {
+                Some(end) if self.is_revoked() => ("revoked", end.last_moment()),
+                end => ("ends", show::ends(end, period)),
+            };
+        }
+        facts.extend(self.usage());
+        facts
+    }
+
     /// What was sold.
-    pub(crate) fn facts(&self) -> Facts {
+    fn facts(&self) -> Facts {
         let terms = &self.terms;
         let mut model = Model::default();
         model.borrow_max_ms = terms.borrow_max_ms;
@@ -35,16 +49,15 @@ impl License {
     }
 
     /// How much of it is used.
-    pub(crate) fn usage(&self) -> Facts {
+    fn usage(&self) -> Facts {
         let terms = &self.terms;
         let emergencies = Some(terms.emergencies_left).filter(|left| *left > 0);
         present([
             ("seats in use", Some(self.status.seats_held.grouped())),
             ("units used", terms.units.map(|_| terms.units_used.grouped())),
             ("users assigned", terms.named_users.map(|_| terms.named_users_assigned.to_string())),
-            ("usage period ends", terms.usage_period_end_ms.map(|end| end.moment())),
             ("emergency starts left", emergencies.map(|left| left.to_string())),
-            ("emergency mode ends", terms.emergency_end_ms.map(|end| end.moment())),
+            ("emergency mode ends", terms.emergency_end_ms.map(|end| end.last_moment())),
         ])
     }
 }
@@ -114,8 +127,10 @@ fn warnings(terms: &Terms, current: Option<&License>, now_ms: i64) -> Vec<String
     if let Some(start) = terms.activation.filter(|start| start.0 > now_ms) {
         warnings.push(format!("These terms take effect on {}.", start.0.moment()));
     }
-    if let Some(end) = terms.expiration.filter(|end| end.0 <= now_ms) {
-        warnings.push(format!("This license ended on {}.", end.0.moment()));
+    if terms.is_revocation() {
+        warnings.push(format!("{REVOKED}. Installing this file ends the license."));
+    } else if let Some(end) = terms.expiration.filter(|end| end.0 <= now_ms) {
+        warnings.push(format!("This license ended after {}.", end.0.last_moment()));
     }
     if let Some(pending) = current.and_then(|it| it.validity.pending) {
         warnings.push(format!("It replaces the pending renewal, serial {}.", pending.serial));
@@ -159,7 +174,7 @@ fn facts(license: v1::License, model: &Model) -> Facts {
         ("seats", Some(seats)),
         ("counting", Some(license.counting)),
         ("starts", license.activation_ms.map(|start| start.moment())),
-        ("ends", Some(license.expiration_ms.map_or("Never".into(), |end| end.moment()))),
+        ("ends", Some(show::ends(license.expiration_ms, model.usage_period_ms))),
         ("highest version", text(license.version_max)),
         ("feature map", (license.feature_map != 0).then(|| format!("{:#x}", license.feature_map))),
         ("feature text", text(license.feature_text)),

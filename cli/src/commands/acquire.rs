@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use admin::connection::{self, Connection};
 use admin::terminal::{Console, Page, Tone};
-use admin::terms::license_end;
+use admin::terms::{license_end, license_until};
 use clap::Args;
 use common::dates::{parse_date, parse_short_duration, show_millis};
 use common::exit::Exit;
@@ -240,7 +240,7 @@ impl Acquired {
 
 /// What a user should know about an unusual grant.
 pub(super) fn notices(details: &Details) -> impl Iterator<Item = String> {
-    let until = license_end(details).map(|end| format!(" until {end}")).unwrap_or_default();
+    let until = license_until(details).map(|end| format!(" until {end}")).unwrap_or_default();
     let notices = [
         details.trial.then(|| format!("is licensed as a trial{until}")),
         details.overdraft.then(|| "was granted as overdraft, beyond the licensed seats".into()),

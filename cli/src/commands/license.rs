@@ -25,7 +25,9 @@ use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::LicenseId;
 use serde::Serialize;
+use trine_client::CallError;
 use vendor::directory::FILE_BYTES_MAX;
+use wire::v2::Validity;
 
 use super::Call;
 
@@ -272,7 +274,7 @@ impl Install {
             return bundle::install(call, connection, &packages).await;
         }
         let installed = connection.operator().install_license(package).await;
-        let installed = installed.map_err(|error| connection.failed(&error))?;
+        let installed = installed.map_err(|error| not_installed(connection, &error))?;
         let (license, serial) = (installed.license, installed.serial);
         let outcome = Installed::await_outcome(connection, license.clone(), serial).await;
         let installed = outcome.map_err(|failure| {
@@ -288,6 +290,17 @@ impl Install {
         warn_of_surplus(call, connection, &license).await;
         Ok(Exit::Done)
     }
+}
+
+/// A vendor who simply issues again would get past this refusal, with outdated terms.
+fn not_installed(connection: &Connection, error: &CallError) -> Failure {
+    let failure = connection.failed(error);
+    if !failure.message().contains("is not newer than the installed serial") {
+        return failure;
+    }
+    failure.next(
+        "if this file is new, the vendor's records lack your license; send them the file from `trine license receipt` for `trine vendor recover`",
+    )
 }
 
 /// Best effort: the license is installed whether or not its status can be read.
@@ -310,7 +323,7 @@ impl Installed {
         license: String,
         serial: u64,
     ) -> Result<Self, Failure> {
-        let all = validity::fetch(connection).await.map_err(|error| connection.unread(&error))?;
+        let all = validities(connection).await?;
         let own = all.into_iter().find(|found| found.license == license).unwrap_or_default();
         let revision = own.current.into_iter().chain(own.pending).find(|it| it.serial == serial);
         let starts_soon = revision.and_then(|revision| {
@@ -333,8 +346,8 @@ impl Installed {
     }
 }
 
-async fn pending_updates(connection: &Connection) -> Result<Vec<PendingUpdate>, Failure> {
-    PendingUpdate::list(connection).await.map_err(|error| connection.unread(&error))
+async fn validities(connection: &Connection) -> Result<Vec<Validity>, Failure> {
+    validity::fetch(connection).await.map_err(|error| connection.unread(&error))
 }
 
 /// All that are installed, those too that are not there for users.
@@ -367,10 +380,11 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
     let (licenses, hidden): (Vec<_>, Vec<_>) =
         installed(connection).await?.into_iter().partition(|license| there(&license.id));
     let hidden = hidden.into_iter().map(|license| license.id).collect();
+    let validity = validities(connection).await?;
     let listed = Listed {
-        licenses: roots::fetch(connection, &licenses).await?,
+        licenses: roots::fetch(connection, &licenses, &validity).await?,
         hidden,
-        pending_updates: pending_updates(connection).await?,
+        pending_updates: PendingUpdate::list(&validity),
     };
     call.console.result(&listed, |page| {
         match (&licenses[..], &listed.hidden[..]) {
@@ -378,7 +392,7 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
                 "No licenses are installed. Ask the vendor for one with `trine license request`.",
             ),
             ([], _) => {}
-            (licenses, _) => report::license_table(licenses, false, page),
+            (licenses, _) => report::license_table_with(licenses, &validity, false, page),
         }
         listed.pending_updates.iter().for_each(|update| update.show(page));
         roots::show(&listed.licenses, page);
@@ -395,11 +409,15 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
 impl Show {
     async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
         let licenses = matching(connection, &self.license).await?;
-        let mut pending_updates = pending_updates(connection).await?;
+        let validity = validities(connection).await?;
+        let mut pending_updates = PendingUpdate::list(&validity);
         pending_updates.retain(|update| licenses.iter().any(|shown| shown.id == update.license));
-        let shown = Shown { licenses: roots::fetch(connection, &licenses).await?, pending_updates };
+        let shown = Shown {
+            licenses: roots::fetch(connection, &licenses, &validity).await?,
+            pending_updates,
+        };
         call.console.result(&shown, |page| {
-            licenses.iter().for_each(|license| license.show(page));
+            licenses.iter().for_each(|license| license.show_with(&validity, page));
             roots::show(&shown.licenses, page);
             shown.pending_updates.iter().for_each(|update| update.show(page));
         })?;

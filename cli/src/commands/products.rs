@@ -3,10 +3,12 @@
 use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::terminal::{Cell, Page};
+use admin::validity::REVOKED;
 use clap::Args;
-use common::dates::show_millis;
+use common::dates::{show_end, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
+use license::product::WallTime;
 use rest::{Product, Seconds};
 
 use super::Call;
@@ -40,38 +42,40 @@ impl Products {
                 return Err(unknown.next("`trine products` lists them all"));
             }
         }
+        // The JSON dates are rounded to seconds.
+        let ends: Vec<_> = products.iter().map(|it| it.ends_ms.map(WallTime)).collect();
         let listed = rest::Products::from(products);
-        call.console.result(&listed, |page| show(&listed.products, page))?;
+        call.console.result(&listed, |page| show(&listed.products, &ends, page))?;
         Ok(Exit::Done)
     }
 }
 
-fn show(products: &[Product], page: &mut Page) {
+fn show(products: &[Product], ends: &[Option<WallTime>], page: &mut Page) {
     if products.is_empty() {
         page.line("No product is licensed. An operator adds one with `trine license install`.");
         return;
     }
     let seats =
         |count: Option<u64>| count.map_or("unlimited".to_owned(), |count| count.to_string());
-    let row = |product: &Product| {
+    let row = |(product, date): (&Product, &Option<WallTime>)| {
         let cells = [
             product.display_name.clone(),
             seats(product.total),
             product.used.to_string(),
             seats(product.free),
             product.queue.to_string(),
-            end(product),
+            end(product, *date),
             notes(product),
         ];
         Vec::from(cells.map(Cell::from))
     };
     let columns = ["product", "total", "used", "free", "queue", "ends", "notes"];
-    page.table(&columns, products.iter().map(row));
+    page.table(&columns, products.iter().zip(ends).map(row));
 }
 
-fn end(product: &Product) -> String {
-    match (&product.end_date, product.usage_period) {
-        (Some(date), _) => date.clone(),
+fn end(product: &Product, date: Option<WallTime>) -> String {
+    match (date, product.usage_period) {
+        (Some(date), _) => show_end(date),
         (None, Some(period)) => format!("{} after first use", duration(period)),
         (None, None) => "never".to_owned(),
     }
@@ -84,13 +88,18 @@ fn duration(seconds: Seconds) -> String {
 fn notes(product: &Product) -> String {
     let units = product.units_left.zip(product.units_total);
     let borrow = product.borrow_max.map(duration);
+    let unused = product.total.map_or(0, |total| total.saturating_sub(product.used));
+    let held_back = unused.saturating_sub(product.free.unwrap_or(0));
+    let why = if product.queue > 0 { "for the queue" } else { "after a restore" };
     let notes = [
-        (product.state != "serving").then(|| product.state.replace('-', " ")),
+        product.revoked.then(|| REVOKED.to_owned()),
+        (product.state != "serving" && !product.revoked).then(|| product.state.replace('-', " ")),
         product.emergency.then(|| "emergency mode".to_owned()),
         product.trial.then(|| "trial".to_owned()),
         product.version.as_ref().map(|version| format!("up to version {version}")),
         units.map(|(left, total)| format!("{left} of {total} units left")),
         (product.reserved > 0).then(|| format!("{} free but reserved", product.reserved)),
+        (held_back > 0).then(|| format!("{held_back} held back {why}")),
         (product.overdraft > 0).then(|| format!("overdraft {}", product.overdraft)),
         borrow.map(|max| format!("borrow up to {max}")),
     ];

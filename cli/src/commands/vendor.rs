@@ -7,6 +7,7 @@ mod header;
 mod inspect;
 mod issue;
 mod protect;
+mod recover;
 pub(super) mod verify_report;
 
 use std::path::PathBuf;
@@ -46,6 +47,7 @@ enum Action {
     Init(Init),
     Issue(Box<issue::Issue>),
     Bundle(bundle::Bundle),
+    Recover(recover::Recover),
     Protect(protect::Protect),
     Inspect(inspect::Inspect),
     Convert(convert::Convert),
@@ -109,6 +111,7 @@ impl Vendor {
             Action::Init(init) => init.run(call),
             Action::Issue(issue) => issue.run(call),
             Action::Bundle(bundle) => bundle.run(call),
+            Action::Recover(recover) => recover.run(call),
             Action::Protect(protect) => protect.run(call),
             Action::Inspect(inspect) => inspect.run(call),
             Action::Convert(convert) => convert.run(call),

@@ -86,7 +86,9 @@ fn a_license_goes_by_mail_with_the_names_and_dates_vendors_use() {
     };
     let past = caller.run(&issue("31-dec-2020"));
     assert!(past.status.success());
-    assert!(String::from_utf8_lossy(&past.stderr).contains("2020-12-31T00:00:00Z is in the past"));
+    assert!(
+        String::from_utf8_lossy(&past.stderr).contains("2020-12-30 23:59:59 UTC, is in the past")
+    );
 
     let issued = caller.json(&issue("9999-12-31"));
     assert_eq!(issued["expiration"], "9999-12-31T00:00:00Z");

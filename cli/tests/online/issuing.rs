@@ -5,8 +5,9 @@ use std::fs;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::caller::Caller;
+use super::caller::{Caller, eventually};
 use super::cluster::{Cluster, word};
+use super::findings::until_found;
 
 /// The development vendor, with the cluster's request.
 struct Vendor {
@@ -57,6 +58,7 @@ fn an_update_keeps_the_model_and_adds_to_its_totals() {
     assert_eq!(
         update["changed"],
         json!([
+            {"term": "until", "before": "10d after first use", "now": "no end"},
             {"term": "units sold in all", "before": "100", "now": "150"},
             {"term": "usage period", "before": "10d", "now": "none"},
             {"term": "trial", "before": "yes", "now": "none"},
@@ -79,6 +81,93 @@ fn an_update_keeps_the_model_and_adds_to_its_totals() {
     ] {
         vendor.caller.refused(2, &vendor.words("cad-pro", &wrong)).says(&[says]);
     }
+}
+
+#[test]
+fn a_trial_has_an_end_and_a_warning_from_its_first_use() {
+    let cluster = Cluster::alone();
+    let vendor = Vendor::of(&cluster);
+    let (user, show) = (&vendor.caller, ["license", "show", "cad"]);
+    let install = |terms: &[&str]| {
+        vendor.issue("cad", terms);
+        user.json(&["license", "install", "cad"]);
+    };
+    install(&["--seats", "2", "--trial", "14d"]);
+    assert!(user.page(&show).contains("14d after first use"));
+    until_found(cluster.caller(), &[], 0, &[]);
+
+    user.json(&["acquire", "cad"]);
+    let shown = user.json(&show)["licenses"][0].clone();
+    assert_eq!(word(&shown, "end"), word(&shown["terms"], "usage_period_end"));
+    let about = format!("cad ({})", word(&shown, "id"));
+    until_found(cluster.caller(), &[], 7, &[("LICENSE_EXPIRING", &about)]);
+    let page = user.page(&show);
+    let end = page.lines().find_map(|line| line.trim().strip_prefix("until")).unwrap().trim();
+    assert!(end.ends_with(" UTC"), "{page}");
+    for command in [&["license", "list"][..], &["cluster", "status"], &["products"]] {
+        assert!(user.page(command).contains(end), "{command:?}");
+    }
+
+    // A paid license is installed ahead of the trial's end.
+    let start = word(&shown, "end");
+    install(&["--trial=none", "--activation", &start, "--valid-through", "2099-06-26"]);
+    assert!(user.page(&show).contains("2099-06-26 23:59:59 UTC"));
+    until_found(cluster.caller(), &[], 0, &[]);
+}
+
+#[test]
+fn an_ended_trial_is_no_fault_beside_a_paid_license() {
+    let cluster = Cluster::alone();
+    let vendor = Vendor::of(&cluster);
+    let user = &vendor.caller;
+    vendor.issue("cad", &["--seats", "2", "--trial", "1s"]);
+    let trial = word(&user.json(&["license", "install", "cad"]), "license");
+    user.json(&["acquire", "cad"]);
+    eventually("the trial's end", || {
+        let shown = user.json(&["license", "show", &trial]);
+        (shown["licenses"][0]["reason"] == "its usage period is over").then_some(())
+    });
+    vendor.issue("cad", &["--seats", "2", "--tmr-id", "2"]);
+    user.json(&["license", "install", "cad"]);
+    until_found(cluster.caller(), &[], 0, &[]);
+}
+
+#[test]
+fn a_restored_directory_does_not_replace_what_it_has_lost() {
+    let cluster = Cluster::alone();
+    let vendor = Vendor::of(&cluster);
+    let (user, dir) = (&vendor.caller, vendor.dir.path());
+    let log = dir.join("vendor/issued.jsonl");
+    // The backup has many issues of the same license id to another customer.
+    let other = json!({
+        "license": word(&vendor.issue("cad", &["--seats", "1"]), "license"), "serial": 9,
+        "product": "cad", "cluster": "another", "seats": 1, "issued_ms": 0,
+    });
+    let mut backup = format!("{other}\n");
+    fs::write(&log, &backup).unwrap();
+    vendor.issue("cad", &["--seats", "30", "--units", "100"]);
+    user.json(&["license", "install", "cad"]);
+    fs::rename(dir.join("cad"), dir.join("paid")).unwrap();
+    user.json(&["license", "receipt", "cad", "-o", "receipt"]);
+
+    backup += &format!("{}\n", other.to_string().replace(":9", ":10"));
+    for proof in ["paid", "receipt"] {
+        fs::write(&log, &backup).unwrap();
+        vendor.issue("cad", &["--seats", "2"]);
+        user.refused(3, &["license", "install", "cad"]).says(&["trine vendor recover"]);
+        let added = || user.json(&["vendor", "recover", proof])["added"].clone();
+        assert_eq!(added()[0]["seats"], 30);
+        assert_eq!(added(), json!([]));
+        let update = vendor.issue("cad", &["--units", "5"]);
+        assert_eq!([&update["seats"], &update["model"]["units"]], [30, 105]);
+    }
+    assert_eq!(user.json(&["license", "install", "cad"])["serving"], true);
+
+    user.json(&["vendor", "init", "--dir", "other", "--name", "Other", "--firm", "7"]);
+    for file in ["paid", "receipt", "cluster.request"] {
+        user.refused(2, &["vendor", "recover", "--dir", "other", file]).says(&[file]);
+    }
+    assert!(!dir.join("other/issued.jsonl").exists());
 }
 
 #[test]

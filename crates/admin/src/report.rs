@@ -1,11 +1,14 @@
 //! The cluster's answers as stable JSON objects and as table rows.
 
-use common::dates::show_date;
+use common::dates::{parse_date, show_date};
+use common::terms::end_in_words;
 use license::product::WallTime;
 use serde::Serialize;
 use wire::v1;
+use wire::v2::Validity;
 
 use crate::terminal::{Cell, Page, Tone};
+use crate::validity;
 
 /// A license, as `trine license list|show` and `trine cluster status` print it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -154,8 +157,21 @@ impl License {
         }
     }
 
+    /// Only the validity knows of a usage period or a revocation.
+    fn until(&self, all: &[Validity]) -> String {
+        let expiration = self.expiration.as_deref().and_then(|it| parse_date(it).ok());
+        validity::current(all, &self.id)
+            .map_or_else(|| end_in_words(expiration, None), validity::until)
+    }
+
     /// All of it, one fact a line.
     pub fn show(&self, page: &mut Page) {
+        self.show_with(&[], page);
+    }
+
+    /// [`Self::show`] with the end that the cluster reports.
+    #[doc(hidden)]
+    pub fn show_with(&self, validity: &[Validity], page: &mut Page) {
         let otherwise = |value: &Option<String>, otherwise: &str| {
             value.clone().unwrap_or_else(|| otherwise.to_owned())
         };
@@ -170,7 +186,7 @@ impl License {
             ("shares", page.tone(self.shares_tone(), &self.shares_in_words())),
             ("signed for this term", if self.signed { "yes" } else { "no" }.to_owned()),
             ("from", otherwise(&self.activation, "at once")),
-            ("until", otherwise(&self.expiration, "no end")),
+            ("until", self.until(validity)),
             ("highest version", otherwise(&self.version_max, "any")),
             ("features", format!("{:#010x}", self.feature_map)),
             ("text", self.feature_text.clone()),
@@ -197,6 +213,17 @@ impl License {
 ///
 /// `withheld` says that the cluster grants nothing, whatever the licenses are.
 pub fn license_table(licenses: &[License], withheld: bool, page: &mut Page) {
+    license_table_with(licenses, &[], withheld, page);
+}
+
+/// [`license_table`] with the ends that the cluster reports.
+#[doc(hidden)]
+pub fn license_table_with(
+    licenses: &[License],
+    validity: &[Validity],
+    withheld: bool,
+    page: &mut Page,
+) {
     let rows = licenses.iter().map(|license| {
         let serving = match license.serving {
             true if withheld => Cell::toned(Tone::Bad, "withheld"),
@@ -209,7 +236,7 @@ pub fn license_table(licenses: &[License], withheld: bool, page: &mut Page) {
             license.serial.to_string().into(),
             license.seats_in_words().into(),
             license.waiting.to_string().into(),
-            license.expiration.clone().unwrap_or_else(|| "no end".to_owned()).into(),
+            license.until(validity).into(),
             Cell::toned(license.shares_tone(), license.shares_in_words()),
             serving,
         ]

@@ -2,7 +2,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use common::dates::{show_date, show_millis};
+use common::dates::{show_date, show_end, show_millis};
 use license::product::WallTime;
 use serde_json::{Value, json};
 use trine_client::{CallError, Details, Operator, Reason};
@@ -20,11 +20,12 @@ pub async fn fetch(operator: &Operator) -> Result<Vec<LicenseTerms>, CallError> 
 /// One phrase for each term that the license has.
 pub fn describe(terms: &LicenseTerms) -> Vec<String> {
     let span = |what: &str, ms: u64| (ms > 0).then(|| format!("{what} {}", show_millis(ms)));
+    let last = |end| show_end(WallTime(end));
     let phrases = [
-        terms.emergency_end_ms.map(|end| format!("emergency mode until {}", date(end))),
+        terms.emergency_end_ms.map(|end| format!("emergency mode until {}", last(end))),
         terms.trial.then(|| "trial".to_owned()),
         terms.usage_period_ms.map(|period| match terms.usage_period_end_ms {
-            Some(end) => format!("usage period until {}", date(end)),
+            Some(end) => format!("usage period until {}", last(end)),
             None => format!("usable for {} from first use", show_millis(period)),
         }),
         (!terms.station.is_empty()).then(|| format!("counted by {}", terms.station)),
@@ -36,7 +37,7 @@ pub fn describe(terms: &LicenseTerms) -> Vec<String> {
             .map(|users| format!("{} of {users} named users", terms.named_users_assigned)),
         terms.named_users.map(|_| format!("devices per user {}", terms.devices_per_user)),
         span("borrow up to", terms.borrow_max_ms.unwrap_or(0)),
-        terms.maintenance_until_ms.map(|end| format!("maintenance until {}", date(end))),
+        terms.maintenance_until_ms.map(|end| format!("maintenance until {}", last(end))),
         span("linger", terms.linger_ms),
         (terms.overdraft > 0).then(|| format!("overdraft {}", terms.overdraft)),
         span("outage tolerance", terms.outage_tolerance_ms),
@@ -75,6 +76,16 @@ fn date(millis: i64) -> String {
 /// RFC 3339.
 #[doc(hidden)]
 pub fn license_end(details: &Details) -> Option<String> {
+    end_of(details).map(show_date)
+}
+
+/// The last valid day and time.
+#[doc(hidden)]
+pub fn license_until(details: &Details) -> Option<String> {
+    end_of(details).map(show_end)
+}
+
+fn end_of(details: &Details) -> Option<WallTime> {
     let millis = details.end?.duration_since(UNIX_EPOCH).ok()?.as_millis();
-    Some(show_date(WallTime(millis.try_into().ok()?)))
+    Some(WallTime(millis.try_into().ok()?))
 }

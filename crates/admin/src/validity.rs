@@ -1,6 +1,7 @@
 //! License dates and pending updates, as operator commands report them.
 
-use common::dates::show_date;
+use common::dates::{show_date, show_end};
+use common::terms::end_in_words;
 use license::product::WallTime;
 use serde::Serialize;
 use trine_client::{CallError, Reason};
@@ -11,6 +12,9 @@ use crate::connection::Connection;
 use crate::report;
 use crate::terminal::Page;
 
+/// How every tool names a revocation.
+pub const REVOKED: &str = "revoked by the vendor";
+
 /// The validity of each license. Empty if the leader's build does not report it.
 pub async fn fetch(connection: &Connection) -> Result<Vec<Validity>, CallError> {
     match connection.operator().list_validity().await {
@@ -20,10 +24,34 @@ pub async fn fetch(connection: &Connection) -> Result<Vec<Validity>, CallError> 
     }
 }
 
-/// `expired on DATE` or `becomes active on DATE`; `None` for an active revision.
+/// The revision in force of the license with this id.
+pub fn current<'a>(all: &'a [Validity], license: &str) -> Option<&'a Revision> {
+    all.iter().find(|it| it.license == license)?.current.as_ref()
+}
+
+/// The exclusive end. A leader of release 0.1.1 reports only the expiration.
+pub fn end(revision: &Revision) -> Option<WallTime> {
+    revision.end_ms.or(revision.expiration_ms).map(WallTime)
+}
+
+/// Whether a revocation has ended the license. Emergency mode can outlast one.
+pub fn is_revoked(revision: &Revision) -> bool {
+    revision.revoked && revision.phase() == Phase::Expired
+}
+
+/// The last valid day and time, or what else ends the revision.
+pub fn until(revision: &Revision) -> String {
+    if is_revoked(revision) {
+        return REVOKED.to_owned();
+    }
+    end_in_words(end(revision), revision.unstarted_period_ms)
+}
+
+/// Completes "it …"; `None` for an active revision.
 pub fn why_inactive(revision: &Revision) -> Option<String> {
     match revision.phase() {
-        Phase::Expired => Some(format!("expired on {}", date(revision.expiration_ms)?)),
+        Phase::Expired if revision.revoked => Some(format!("was {REVOKED}")),
+        Phase::Expired => Some(format!("expired after {}", show_end(end(revision)?))),
         Phase::NotYetActive => Some(format!("becomes active on {}", date(revision.activation_ms)?)),
         Phase::Active | Phase::Unspecified => None,
     }
@@ -56,6 +84,8 @@ pub struct PendingUpdate {
     unlimited: bool,
     activation: Option<String>,
     expiration: Option<String>,
+    #[serde(skip)]
+    until: String,
     phase: &'static str,
     /// Why it has not taken effect.
     reason: String,
@@ -63,20 +93,21 @@ pub struct PendingUpdate {
 
 impl PendingUpdate {
     /// The pending updates of all licenses.
-    pub async fn list(connection: &Connection) -> Result<Vec<Self>, CallError> {
-        Ok(fetch(connection).await?.into_iter().filter_map(Self::of).collect())
+    pub fn list(all: &[Validity]) -> Vec<Self> {
+        all.iter().filter_map(Self::of).collect()
     }
 
-    fn of(validity: Validity) -> Option<Self> {
+    fn of(validity: &Validity) -> Option<Self> {
         let update = validity.pending?;
         Some(Self {
-            license: validity.license,
-            product: validity.product,
+            license: validity.license.clone(),
+            product: validity.product.clone(),
             serial: update.serial,
             seats: update.seats,
             unlimited: update.unlimited,
             activation: date(update.activation_ms),
             expiration: date(update.expiration_ms),
+            until: until(&update),
             phase: phase_name(&update),
             reason: why_inactive(&update)
                 .unwrap_or_else(|| "is waiting for two shares to sign".to_owned()),
@@ -85,14 +116,13 @@ impl PendingUpdate {
 
     /// Writes one line about it.
     pub fn show(&self, page: &mut Page) {
-        let Self { license, product, serial, reason, .. } = self;
+        let Self { license, product, serial, until, reason, .. } = self;
         let seats = match self.seats {
             0 if self.unlimited => "unlimited seats".to_owned(),
             seats => report::seats(seats),
         };
-        let end = self.expiration.as_ref().map_or("no end".into(), |end| format!("until {end}"));
         page.line(format_args!(
-            "{product} ({license}): the installed update (serial {serial}, {seats}, {end}) {reason}"
+            "{product} ({license}): the installed update (serial {serial}, {seats}, until: {until}) {reason}"
         ));
     }
 }

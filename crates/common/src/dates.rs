@@ -44,6 +44,23 @@ pub fn show_date(time: WallTime) -> String {
     }
 }
 
+/// The last valid second before an exclusive `end`, as `2027-12-31 23:59:59 UTC`. People are
+/// shown this, because `2028-01-01` reads as if that day were still valid.
+#[doc(hidden)]
+pub fn show_end(end: WallTime) -> String {
+    show_date(WallTime(end.0.saturating_sub(1))).replace('T', " ").replace('Z', " UTC")
+}
+
+/// Reads a last valid day in UTC, or an exact time, and returns the exclusive end.
+#[doc(hidden)]
+pub fn parse_last_day(text: &str) -> Result<WallTime, String> {
+    /// 9999-12-31T23:59:59Z
+    const LATEST: WallTime = WallTime(253_402_300_799_000);
+    let time = parse_date(text)?;
+    let is_day = text.trim().len() <= "31-jan-2027".len();
+    Ok(if is_day { time.plus_millis(86_400_000).min(LATEST) } else { time })
+}
+
 /// Reads `90s`, `5m`, `1h30m`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     humantime::parse_duration(text)
@@ -86,6 +103,19 @@ mod tests {
         }
         assert_eq!(parse_date("9999-12-31"), Ok(WallTime(253_402_214_400_000)));
         assert!(["permanent", "PERMANENT", "1-jan-0", "01-jan-0000"].into_iter().all(is_permanent));
+    }
+
+    #[test]
+    fn a_last_valid_day_is_shown_as_it_was_entered() {
+        for (entered, shown) in [
+            ("2027-06-26", "2027-06-26 23:59:59 UTC"),
+            ("29-feb-2028", "2028-02-29 23:59:59 UTC"),
+            ("9999-12-31", "9999-12-31 23:59:58 UTC"),
+            ("2027-06-27T00:00:00Z", "2027-06-26 23:59:59 UTC"),
+            ("2027-06-27T01:00:00+02:00", "2027-06-26 22:59:59 UTC"),
+        ] {
+            assert_eq!(parse_last_day(entered).map(show_end).as_deref(), Ok(shown));
+        }
     }
 
     #[test]

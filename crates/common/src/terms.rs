@@ -1,9 +1,10 @@
 //! A license model in words.
 
 use license::model::{Model, Station};
+use license::product::WallTime;
 use license::terms::Counting;
 
-use crate::dates::{show_date, show_millis};
+use crate::dates::{show_end, show_millis};
 
 /// The value of `trine vendor issue --counting` that these terms came from.
 pub fn counting_name(counting: Counting, model: &Model) -> &'static str {
@@ -19,6 +20,16 @@ pub fn counting_name(counting: Counting, model: &Model) -> &'static str {
     }
 }
 
+/// When a license ends, given its exclusive end and a usage period whose start is unknown.
+pub fn end_in_words(end: Option<WallTime>, period_ms: Option<u64>) -> String {
+    match (end.map(show_end), period_ms.map(show_millis)) {
+        (Some(end), None) => end,
+        (Some(end), Some(period)) => format!("{period} after first use, at most {end}"),
+        (None, Some(period)) => format!("{period} after first use"),
+        (None, None) => "no end".to_owned(),
+    }
+}
+
 /// Name and value of each term that the model sets, except the counting.
 pub fn model_facts(model: &Model) -> Vec<(&'static str, String)> {
     let period = |millis: u64| (millis > 0).then(|| show_millis(millis));
@@ -31,7 +42,7 @@ pub fn model_facts(model: &Model) -> Vec<(&'static str, String)> {
         ("devices per user", model.named_users.map(|named| named.devices.to_string())),
         ("usage period", model.usage_period_ms.map(show_millis)),
         ("trial", model.trial.then(|| "yes".to_owned())),
-        ("maintenance until", model.maintenance_until.map(show_date)),
+        ("maintenance until", model.maintenance_until.map(show_end)),
         ("linger", period(model.linger_ms)),
         ("overdraft", number(model.overdraft)),
         ("outage tolerance", period(model.outage_tolerance_ms)),

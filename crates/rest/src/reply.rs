@@ -160,11 +160,13 @@ pub struct Product {
     pub display_name: String,
     /// `serving`, `term-unsigned`, `shares-missing`, `not-yet-active` or `expired`.
     pub state: String,
+    /// The state is `expired` because the vendor revoked the license.
+    pub revoked: bool,
     /// Seats in force, without the overdraft; null if unlimited.
     pub total: Option<u64>,
     /// Seats in use.
     pub used: u64,
-    /// Seats not in use, including reserved ones; null if unlimited.
+    /// Seats that a request can get now, including reserved ones; null if unlimited.
     pub free: Option<u64>,
     /// Free seats that the site policy reserves.
     pub reserved: u64,
@@ -202,6 +204,7 @@ impl From<Vec<v2::Product>> for Products {
             name: product.name,
             display_name: product.display_name,
             state: product.state,
+            revoked: product.revoked,
             total: product.total,
             used: product.used,
             free: product.free,

@@ -9,7 +9,7 @@ use admin::doctor::other_cluster;
 use admin::doctor::settling::is_unheard;
 use admin::report;
 use admin::terminal::{Cell, Page, Tone};
-use admin::validity::PendingUpdate;
+use admin::validity::{self, PendingUpdate};
 use clap::Args;
 use common::dates::{show_date, show_millis};
 use common::exit::Exit;
@@ -67,6 +67,8 @@ struct Report {
     licenses: Vec<report::License>,
     /// Installed updates that have not taken effect.
     pending_updates: Vec<PendingUpdate>,
+    #[serde(skip)]
+    validity: Vec<wire::v2::Validity>,
 }
 
 #[derive(Debug, Serialize)]
@@ -207,8 +209,7 @@ impl Status {
         let connection = Connection::to(target).await?;
         let nodes = super::nodes(&connection.target, call);
         let operator = connection.operator();
-        let status =
-            async { Ok((operator.status().await?, PendingUpdate::list(&connection).await?)) };
+        let status = async { Ok((operator.status().await?, validity::fetch(&connection).await?)) };
         let status: Result<_, CallError> = tokio::select! {
             status = status => status,
             // A leader is waited for, but not where there can be none.
@@ -218,8 +219,8 @@ impl Status {
             }
         };
         match status {
-            Ok((status, pending_updates)) => {
-                let report = Report::whole(&connection, status, pending_updates).await;
+            Ok((status, validity)) => {
+                let report = Report::whole(&connection, status, validity).await;
                 call.console.result(&report, |page| report.show(page, call.world.wall_time()))?;
                 Ok(Exit::Done)
             }
@@ -243,7 +244,7 @@ impl Report {
     async fn whole(
         connection: &Connection,
         status: v1::StatusReply,
-        pending_updates: Vec<PendingUpdate>,
+        validity: Vec<wire::v2::Validity>,
     ) -> Self {
         let endpoints: Vec<Endpoint> = status
             .nodes
@@ -326,7 +327,8 @@ impl Report {
             from_before,
             other_cluster,
             licenses: status.licenses.into_iter().map(report::License::from).collect(),
-            pending_updates,
+            pending_updates: PendingUpdate::list(&validity),
+            validity,
         }
     }
 
@@ -345,6 +347,7 @@ impl Report {
             other_cluster: BTreeMap::new(),
             licenses: Vec::new(),
             pending_updates: Vec::new(),
+            validity: Vec::new(),
         }
     }
 
@@ -401,7 +404,7 @@ impl Report {
             node.warn_of_certificates(page, now);
         }
         if !self.licenses.is_empty() {
-            report::license_table(&self.licenses, self.withholds(), page);
+            report::license_table_with(&self.licenses, &self.validity, self.withholds(), page);
             self.pending_updates.iter().for_each(|update| update.show(page));
         } else if self.quorum {
             page.line(

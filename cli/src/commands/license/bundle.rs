@@ -6,7 +6,7 @@ use common::failure::Failure;
 use license::package::Package;
 use serde_json::json;
 
-use super::{Call, Installed, warn_of_surplus};
+use super::{Call, Installed, not_installed, warn_of_surplus};
 
 /// Installs each package. One that is refused does not hold up the others.
 pub(super) async fn install(
@@ -20,7 +20,7 @@ pub(super) async fn install(
         match connection.operator().install_license(package.encode()).await {
             Ok(reply) => accepted.push((product, reply)),
             Err(error) => {
-                let failure = connection.failed(&error);
+                let failure = not_installed(connection, &error);
                 call.console.progress(format_args!("{product}: {}", failure.message()));
                 if failed.insert(failure).exit() != Exit::Refused {
                     break;

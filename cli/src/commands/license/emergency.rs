@@ -2,7 +2,7 @@
 
 use admin::connection::Connection;
 use clap::Args;
-use common::dates::show_date;
+use common::dates::{show_date, show_end};
 use common::exit::Exit;
 use common::failure::Failure;
 use license::product::WallTime;
@@ -42,9 +42,10 @@ impl Emergency {
             call.console.confirm(&question, "add --yes to confirm")?;
         }
         let reply = connection.operator().start_emergency(&license).await;
-        let end = show_date(WallTime(reply.map_err(|error| connection.failed(&error))?.end_ms));
+        let end = WallTime(reply.map_err(|error| connection.failed(&error))?.end_ms);
+        let (end, last) = (show_date(end), show_end(end));
         call.console.result(&json!({ "license": license, "emergency_end": end }), |page| {
-            page.line(format_args!("{product} ({license}) is in emergency mode until {end}"));
+            page.line(format_args!("{product} ({license}) is in emergency mode until {last}"));
         })?;
         Ok(Exit::Done)
     }

@@ -24,7 +24,7 @@ use super::{Call, matching};
 #[command(after_help = "\
 Examples:
   trine license receipt cad-pro
-  trine license receipt 6000010:1:1000001 --armor -o cad-pro.receipt")]
+  trine license receipt 6000010:1:1482093317 --armor -o cad-pro.receipt")]
 pub(super) struct Receipt {
     /// License id (FIRM:PRODUCT:TMR) or product name
     license: String,

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use admin::connection::Connection;
 use admin::report::License;
 use admin::terminal::Page;
-use admin::terms;
+use admin::{terms, validity};
+use common::dates::show_date;
 use common::failure::Failure;
 use serde::Serialize;
 use trine_client::Reason;
+use wire::v2::Validity;
 
 /// A license and the root that it is signed under.
 #[derive(Debug, Serialize)]
@@ -19,6 +21,10 @@ pub(super) struct WithRoot<'a> {
     root_fingerprint: Option<String>,
     /// Null if the leader runs release 0.1.0.
     terms: Option<serde_json::Value>,
+    /// The exclusive end, counting a running usage period; null if it has none so far.
+    end: Option<String>,
+    /// Whether the vendor revoked it.
+    revoked: bool,
     #[serde(skip)]
     described: Vec<String>,
 }
@@ -26,6 +32,7 @@ pub(super) struct WithRoot<'a> {
 pub(super) async fn fetch<'a>(
     connection: &Connection,
     licenses: &'a [License],
+    all: &[Validity],
 ) -> Result<Vec<WithRoot<'a>>, Failure> {
     let roots = match connection.operator().list_license_roots().await {
         Ok(listed) => listed.roots,
@@ -37,8 +44,11 @@ pub(super) async fn fetch<'a>(
     let with_root = |license: &'a License| {
         let root = roots.iter().find(|root| root.license == license.id);
         let found = all_terms.iter().find(|terms| terms.license == license.id);
+        let current = validity::current(all, &license.id);
         WithRoot {
             license,
+            end: current.map_or(license.expiration.clone(), |it| validity::end(it).map(show_date)),
+            revoked: current.is_some_and(|it| it.revoked),
             root_fingerprint: root.map(|root| root.fingerprint.clone()),
             terms: found.map(terms::to_json),
             described: found.map(terms::describe).unwrap_or_default(),

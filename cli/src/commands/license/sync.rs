@@ -31,6 +31,7 @@ const RETRY_AFTER: Duration = Duration::from_mins(5);
 /// Fetch renewals, refills and revocations from the vendor's portal
 ///
 /// Updates the installed licenses that the portal manages, and sends a receipt for each.
+/// Names the vendor's licenses that the portal does not know.
 /// Sends no usage unless you add --send-reports. Works with one node down. The nodes never
 /// contact the portal, so its outage does not affect seats. Needs feature level 2.
 #[derive(Debug, Args)]
@@ -60,6 +61,13 @@ struct Synced {
     /// How many reports were sent.
     reports: u32,
     error: Option<String>,
+}
+
+/// A license under the portal's root for which it has no ticket.
+#[derive(Debug, Serialize)]
+struct Unknown {
+    license: String,
+    product: String,
 }
 
 /// One contact with the portal.
@@ -108,6 +116,18 @@ impl SyncLicenses {
         let contact = Contact { cluster: status.cluster_id, containers, request };
         let offers = portal.sync(&contact).await?.licenses;
         let installed = validity::fetch(&connection).await.map_err(unread)?;
+        let roots = operator.list_license_roots().await.map_err(unread)?.roots;
+        let mut unknown = Vec::new();
+        for own in installed.iter().filter(|own| offers.iter().all(|it| it.license != own.license))
+        {
+            if roots
+                .iter()
+                .any(|it| it.license == own.license && it.fingerprint == root.fingerprint())
+            {
+                unknown
+                    .push(Unknown { license: own.license.clone(), product: own.product.clone() });
+            }
+        }
 
         let mut round = Round {
             call,
@@ -140,7 +160,14 @@ impl SyncLicenses {
             }
             licenses.push(synced);
         }
-        call.console.result(&json!({ "licenses": licenses }), |page| show(&licenses, page))?;
+        call.console.result(&json!({ "licenses": licenses, "unknown": unknown }), |page| {
+            show(&licenses, page);
+            for Unknown { license, product } in &unknown {
+                page.line(format_args!(
+                    "warning: the portal does not know {product} ({license}), so it gets no renewals or updates; send the vendor the file from `trine license receipt {license}`"
+                ));
+            }
+        })?;
         failed.map_or(Ok(()), Err)
     }
 }

@@ -12,6 +12,7 @@ mod tests;
 
 use license::product::WallTime;
 
+pub use self::licenses::is_about_terms;
 use super::finding::Finding;
 use super::observations::Observations;
 

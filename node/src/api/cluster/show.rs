@@ -223,6 +223,10 @@ fn reason(view: &LicenseView) -> String {
             format!("{live} of 3 shares live and {SHARES_NEEDED} are needed ({})", down.join(", "))
         }
         Service::NotYetActive => "its activation time has not come".to_owned(),
+        Service::Expired if view.terms.is_revocation() => "revoked by the vendor".to_owned(),
+        Service::Expired if view.terms.expiration.is_none() => {
+            "its usage period is over".to_owned()
+        }
         Service::Expired => "its expiration time has passed".to_owned(),
     }
 }

@@ -1,6 +1,6 @@
 //! Licenses that do not serve or end soon, and shares that are missing.
 
-use common::dates::show_date;
+use common::dates::show_end;
 use license::product::WallTime;
 use wire::v2::revision::Phase;
 use wire::{v1, v2};
@@ -9,7 +9,7 @@ use super::super::finding::Finding;
 use super::super::observations::{Observations, name};
 use crate::doctor::lost_share::{WITHOUT_SHARE, lost_place};
 use crate::doctor::settling::{has_new_leader, has_new_members};
-use crate::validity::why_inactive;
+use crate::validity::{self, why_inactive};
 
 /// How long before its end a license gets a warning, as in the alert `TrineLicenseExpiring`.
 const EXPIRY_WARNING_MILLIS: i64 = 28 * 24 * 3_600_000;
@@ -31,12 +31,22 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
         .collect()
 }
 
+/// Whether a finding is about what the vendor granted, and so no fault of the servers.
+pub fn is_about_terms(seen: &Observations, finding: &Finding) -> bool {
+    let has_ended = |it: &v2::Validity| {
+        finding.about == format!("{} ({})", it.product, it.license)
+            && it.current.is_some_and(|current| current.phase() == Phase::Expired)
+    };
+    matches!(finding.code, "LICENSE_EXPIRING" | "LICENSE_NOT_ACTIVE")
+        || (finding.code.starts_with("LICENSE_") && seen.validity.iter().any(has_ended))
+}
+
 fn expiring(validity: &v2::Validity) -> Option<Finding> {
     let end = validity.end_ms?;
     if !(1..=EXPIRY_WARNING_MILLIS).contains(&end.saturating_sub(validity.date_ms?)) {
         return None;
     }
-    let mut what = format!("it expires on {}", show_date(WallTime(end)));
+    let mut what = format!("it expires after {}", show_end(WallTime(end)));
     if let Some(why) = validity.pending.as_ref().and_then(why_inactive) {
         what = format!("{what}; its installed update {why}");
     }
@@ -63,6 +73,20 @@ fn of_license(
     license: &v1::License,
 ) -> Option<Finding> {
     let about = format!("{} ({})", license.product, license.id);
+    let current = validity::current(&seen.validity, &license.id);
+    if current.is_some_and(validity::is_revoked) {
+        let what = format!("it was {}", validity::REVOKED);
+        let advice = format!(
+            "ask the vendor for a new license, or run `trine license remove {}` once the vendor has its receipt",
+            license.id
+        );
+        return Some(Finding::error("LICENSE_REVOKED", about, what, advice));
+    }
+    let expired = current.filter(|it| it.phase() == Phase::Expired && !license.serving);
+    if let Some(why) = expired.and_then(why_inactive) {
+        let advice = "if the date in `trine cluster status` is correct, run `trine license request` and ask the vendor for a renewal";
+        return Some(Finding::error("LICENSE_NOT_SERVING", about, format!("it {why}"), advice));
+    }
     if !license.serving {
         let reason = match license.reason.as_str() {
             "" => "no reason is given",
