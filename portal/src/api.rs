@@ -63,8 +63,11 @@ pub(crate) fn router(portal: Portal) -> Router {
     router.with_state(portal)
 }
 
-async fn health(State(portal): State<Portal>) -> Result<&'static str> {
-    portal.read(&Actor::portal()).await.map(|_| "ok\n")
+async fn health(State(portal): State<Portal>) -> (StatusCode, &'static str) {
+    match portal.health().await {
+        Ok(()) => (StatusCode::OK, "ok\n"),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why),
+    }
 }
 
 impl Operation {

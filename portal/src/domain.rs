@@ -37,11 +37,12 @@ mod groups;
 mod keys;
 mod lifecycle;
 mod query;
+mod sales;
 mod terms;
 mod tickets;
 mod users;
 
 pub(crate) use self::{
     actor::*, audit::*, calendar::*, catalog::*, credentials::*, customers::*, groups::*, keys::*,
-    lifecycle::*, query::*, terms::*, tickets::*, users::*,
+    lifecycle::*, query::*, sales::*, terms::*, tickets::*, users::*,
 };

@@ -59,7 +59,7 @@ impl Client {
     pub(crate) fn behind(proxies: &[IpNet], peer: IpAddr, headers: &HeaderMap) -> Self {
         let lines = headers.get_all("x-forwarded-for").iter();
         let hops = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b',')).rev();
-        let mut hops = hops.map_while(|hop| str::from_utf8(hop).ok()?.trim().parse().ok());
+        let mut hops = hops.map_while(|hop| address(str::from_utf8(hop).ok()?.trim()));
         let mut client = peer.to_canonical();
         while proxies.iter().any(|proxy| proxy.contains(&client))
             && let Some(hop) = hops.next()
@@ -68,6 +68,15 @@ impl Client {
         }
         Self(client)
     }
+}
+
+/// Some proxies, such as Azure Application Gateway, add the client's port.
+fn address(hop: &str) -> Option<IpAddr> {
+    let parse = |host: &str| host.trim_matches(['[', ']']).parse().ok();
+    parse(hop).or_else(|| {
+        let (host, port) = hop.rsplit_once(':')?;
+        port.parse::<u16>().ok().and(parse(host))
+    })
 }
 
 /// An IPv6 host can use any address of its /64.
@@ -96,6 +105,26 @@ mod tests {
         assert_eq!(attempts(&limiter), 10);
         limiter.started -= Duration::from_secs(INTERVAL_SECONDS);
         assert_eq!(attempts(&limiter), 1);
+    }
+
+    #[test]
+    fn a_forwarded_address_may_have_a_port() {
+        for (hop, client) in [
+            ("192.0.2.1:50123", "192.0.2.1"),
+            ("192.0.2.1:1, 10.0.0.2:443", "192.0.2.1"),
+            ("[2001:db8::1]:50123", "2001:db8::1"),
+            ("[2001:db8::1]", "2001:db8::1"),
+            ("2001:db8::1:50123", "2001:db8::1"),
+            ("2001:db8::1", "2001:db8::1"),
+            ("192.0.2.1:http", "10.0.0.1"),
+            ("192.0.2.1, unknown", "10.0.0.1"),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.append("x-forwarded-for", hop.parse().unwrap());
+            let proxies = ["10.0.0.0/24".parse().unwrap()];
+            let found = Client::behind(&proxies, [10, 0, 0, 1].into(), &headers);
+            assert_eq!(found.0.to_string(), client, "{hop}");
+        }
     }
 
     #[test]

@@ -12,7 +12,8 @@ use axum::http::request::Parts;
 use common::failure::Failure;
 use ipnet::IpNet;
 use license::product::WallTime;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 
 use crate::db::{Database, Tx};
 use crate::domain::Actor;
@@ -20,6 +21,11 @@ use crate::error::{Error, Result};
 use crate::issuing::Signer;
 pub(crate) use crate::limiter::Client;
 use crate::limiter::Limiter;
+
+const DUE_WORK_INTERVAL: Duration = Duration::from_secs(5);
+/// The portal is unhealthy when its due work has not committed for this long.
+const STALLED_AFTER: Duration = Duration::from_secs(15);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The process's one wall clock.
 pub(crate) fn now() -> WallTime {
@@ -37,6 +43,8 @@ pub(crate) struct Portal {
     pub logins: Arc<Limiter>,
     /// Bounds the memory and processors that password hashing takes.
     pub hashing: Arc<Semaphore>,
+    /// When the due work last committed.
+    written: watch::Sender<Instant>,
 }
 
 impl Portal {
@@ -48,6 +56,7 @@ impl Portal {
             guesses: Arc::default(),
             logins: Arc::default(),
             hashing: Semaphore::new(2).into(),
+            written: watch::Sender::new(Instant::now()),
         })
     }
 
@@ -65,6 +74,17 @@ impl Portal {
         Client::behind(&self.proxies, peer, headers)
     }
 
+    /// Checks reading, and judges writing by the due work, so that a probe takes no lock.
+    pub(crate) async fn health(&self) -> Result<(), &'static str> {
+        if self.written.borrow().elapsed() > STALLED_AFTER {
+            return Err("cannot write to the database; see the portal's log\n");
+        }
+        match tokio::time::timeout(HEALTH_TIMEOUT, self.db.read()).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err("cannot read the database; check its server\n"),
+        }
+    }
+
     /// Renews and expires all due tickets, in batches so that other writers get a turn.
     pub(crate) async fn run_due_work(&self) -> Result<()> {
         loop {
@@ -72,6 +92,7 @@ impl Portal {
             let tickets = tx.advance_due_tickets().await?;
             crate::api::idempotency::expire(&mut tx).await?;
             tx.commit().await?;
+            self.written.send_replace(Instant::now());
             if tickets == 0 {
                 return Ok(());
             }
@@ -81,7 +102,7 @@ impl Portal {
 
     pub(crate) async fn keep_running_due_work(&self) -> Infallible {
         loop {
-            tokio::time::sleep(Duration::from_secs(5)).await;
+            tokio::time::sleep(DUE_WORK_INTERVAL).await;
             // A failure is already logged, and the next round retries.
             let _ = self.run_due_work().await;
         }

@@ -1,4 +1,4 @@
-//! The four billing reports. Each covers only the tickets that its actor sees.
+//! The billing reports. Each covers only what its actor sees.
 
 mod table;
 
@@ -21,6 +21,11 @@ const ROWS_MAX: usize = 100_000;
 
 const TICKETS: &str = "tickets t JOIN customers c ON c.id = t.customer_id \
                        JOIN products p ON p.id = t.product_id";
+/// Each line of the ledger, with its period.
+const SALES: &str = "sales l JOIN periods s ON s.id = l.period_id \
+                     JOIN tickets t ON t.id = l.ticket_id JOIN customers c ON c.id = l.customer_id \
+                     JOIN products p ON p.id = l.product_id \
+                     LEFT JOIN resellers r ON r.id = l.reseller_id";
 const NAMES: &str =
     "c.name AS customer, c.reference AS customer_reference, p.item, p.name AS product";
 
@@ -28,18 +33,20 @@ const NAMES: &str =
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
     Renewals,
+    Changes,
     Subscriptions,
     Royalties,
     Usage,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 4] =
-        [Self::Renewals, Self::Subscriptions, Self::Royalties, Self::Usage];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Renewals, Self::Changes, Self::Subscriptions, Self::Royalties, Self::Usage];
 
     pub(crate) fn slug(self) -> &'static str {
         match self {
             Self::Renewals => "renewals",
+            Self::Changes => "changes",
             Self::Subscriptions => "subscriptions",
             Self::Royalties => "royalties",
             Self::Usage => "usage",
@@ -49,6 +56,7 @@ impl Kind {
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Renewals => "Renewed subscriptions",
+            Self::Changes => "Subscription changes",
             Self::Subscriptions => "Active subscriptions by reseller",
             Self::Royalties => "Royalties",
             Self::Usage => "Usage by customer and item",
@@ -111,6 +119,7 @@ impl Portal {
         let (selection, mut tx) = (filter.check()?, self.read(actor).await?);
         match kind {
             Kind::Renewals => tx.renewals(&selection).await,
+            Kind::Changes => tx.changes(&selection).await,
             Kind::Subscriptions => tx.subscriptions(&selection).await,
             Kind::Royalties => tx.royalties(&selection).await,
             Kind::Usage => tx.usage(&selection).await,
@@ -120,47 +129,54 @@ impl Portal {
 
 impl Tx {
     async fn renewals(&mut self, selection: &Selection) -> Result<Table> {
-        let days = [selection.period.0, selection.period.1].map(Day::of);
-        let rest = "s.renewed_on >= $1 AND s.renewed_on < $2 ORDER BY s.renewed_on, s.id";
-        self.period_table(selection, rest, days).await
+        self.booked(selection, "l.kind = 'renewal'").await.map(period_table)
     }
 
+    async fn changes(&mut self, selection: &Selection) -> Result<Table> {
+        let rows = self.booked(selection, "l.kind NOT IN ('sale', 'renewal')").await?;
+        let columns = "booked_on kind reseller customer customer_reference item ticket_id \
+                       reference seats_before seats starts_on ends_on";
+        Ok(Table::new(columns, rows))
+    }
+
+    /// The periods that cover the day, each as of its latest line by then.
     async fn subscriptions(&mut self, selection: &Selection) -> Result<Table> {
-        let rest = "s.starts_on <= $1 AND s.ends_on >= $2 \
-                    AND (t.revoked_on IS NULL OR t.revoked_on > $1) \
+        let rest = "s.starts_on <= $1 AND s.ends_on >= $2 AND l.status <> 'revoked' \
+                    AND l.id = (SELECT MAX(id) FROM sales WHERE period_id = s.id AND booked_on <= $1) \
                     ORDER BY COALESCE(r.name, ''), c.name, t.id";
-        self.period_table(selection, rest, [selection.day.unwrap_or(self.today()); 2]).await
+        let day = selection.day.unwrap_or(self.today());
+        self.lines(selection, rest, [day; 2]).await.map(period_table)
     }
 
-    async fn period_table(
+    /// The lines of these kinds that were booked in the selected period.
+    async fn booked(&mut self, selection: &Selection, kinds: &str) -> Result<Vec<Value>> {
+        let rest = format!(
+            "{kinds} AND l.booked_on >= $1 AND l.booked_on < $2 ORDER BY l.booked_on, l.id"
+        );
+        self.lines(selection, &rest, [selection.period.0, selection.period.1].map(Day::of)).await
+    }
+
+    async fn lines(
         &mut self,
         selection: &Selection,
         rest: &str,
         days: [Day; 2],
-    ) -> Result<Table> {
+    ) -> Result<Vec<Value>> {
         let select = format!(
-            "SELECT r.name AS reseller, {NAMES}, t.id AS ticket_id, t.reference, t.status, \
-             s.seats, s.starts_on, s.ends_on, s.renewed_on FROM {TICKETS} \
-             JOIN periods s ON s.ticket_id = t.id LEFT JOIN resellers r ON r.id = s.reseller_id"
+            "SELECT r.name AS reseller, {NAMES}, t.id AS ticket_id, t.reference, l.booked_on, \
+             l.kind, l.status, l.seats, l.seats_before, s.starts_on, s.ends_on, s.renewed_on \
+             FROM {SALES}"
         );
-        let rows = self.report_rows(selection, &select, rest, json!(days)).await?;
-        let mut totals = BTreeMap::<_, (u64, u64)>::new();
-        for row in &rows {
-            let total = totals.entry(row["reseller"].as_str()).or_default();
-            *total = (total.0 + 1, total.1 + number(row, "seats"));
-        }
-        let notes = totals.iter().map(|(reseller, (count, seats))| {
-            format!("{}: subscriptions {count}, seats {seats}", reseller.unwrap_or("Direct sales"))
-        });
-        let columns = "reseller customer customer_reference item ticket_id reference seats \
-                       starts_on ends_on renewed_on status";
-        Ok(Table { notes: notes.collect(), ..Table::new(columns, rows) })
+        self.rows_where(&self.actor.visible_sales(), selection, &select, rest, json!(days)).await
     }
 
-    /// Also lists counted licenses that have no report in the period.
+    /// A row for each ticket and price. Also lists counted licenses that have no report in the
+    /// period.
     async fn royalties(&mut self, selection: &Selection) -> Result<Table> {
         let select = format!(
-            "SELECT {NAMES}, t.id AS ticket_id, p.royalty, p.currency, MAX(r.to_ms) AS until_ms{}, \
+            "SELECT {NAMES}, t.id AS ticket_id, MAX(r.to_ms) AS until_ms{}, \
+             CASE WHEN COUNT(r.id) = 0 THEN p.royalty ELSE r.royalty END AS royalty, \
+             CASE WHEN COUNT(r.id) = 0 THEN p.currency ELSE r.currency END AS currency, \
              (SELECT held FROM reports h WHERE h.ticket_id = t.id AND h.number IS NOT NULL \
              AND h.to_ms <= $2 ORDER BY h.to_ms DESC LIMIT 1) AS held_by_stations \
              FROM {TICKETS} LEFT JOIN reports r ON r.ticket_id = t.id \
@@ -171,21 +187,24 @@ impl Tx {
         let rest = format!(
             "t.cluster IS NOT NULL AND ({} OR {}) \
              AND (r.id IS NOT NULL OR t.status IN ('active', 'canceled')) \
-             GROUP BY c.id, p.id, t.id ORDER BY c.name, p.item, t.id",
+             GROUP BY c.id, p.id, t.id, r.royalty, r.currency \
+             ORDER BY c.name, p.item, t.id, MIN(r.id)",
             sells("devices"),
             sells("units"),
         );
         let mut rows = self.report_rows(selection, &select, &rest, json!(selection.period)).await?;
-        let (mut totals, shows_prices) = (BTreeMap::<_, u128>::new(), self.actor.is_seller());
+        let (mut totals, shows_prices) = (BTreeMap::<_, i128>::new(), self.actor.is_seller());
         for row in &mut rows {
             row["reported_until"] =
                 json!(row["until_ms"].as_i64().map(|it| show_date(WallTime(it))));
-            let Some(royalty) = row["royalty"].as_u64().filter(|_| shows_prices) else {
+            let Some(royalty) = row["royalty"].as_i64().filter(|_| shows_prices) else {
                 (row["royalty"], row["currency"]) = (Value::Null, Value::Null);
                 continue;
             };
-            let amount = royalty.saturating_mul(number(row, "devices") + number(row, "units"));
-            *totals.entry(text(&row["currency"])).or_default() += u128::from(amount);
+            // Credited devices can make this negative.
+            let count: i64 = ["devices", "units"].iter().filter_map(|it| row[*it].as_i64()).sum();
+            let amount = royalty.saturating_mul(count);
+            *totals.entry(text(&row["currency"])).or_default() += i128::from(amount);
             row["amount"] = amount.into();
         }
         let mut notes = self.findings(selection, "%").await?;
@@ -238,13 +257,23 @@ impl Tx {
         rest: &str,
         bounds: Value,
     ) -> Result<Vec<Value>> {
+        self.rows_where(&self.actor.visible_tickets(), selection, select, rest, bounds).await
+    }
+
+    async fn rows_where(
+        &mut self,
+        visible: &str,
+        selection: &Selection,
+        select: &str,
+        rest: &str,
+        bounds: Value,
+    ) -> Result<Vec<Value>> {
         let sql = format!(
-            "{select} WHERE ({}) \
+            "{select} WHERE ({visible}) \
              AND ($3 = '' OR LOWER(c.name) = LOWER($3) OR c.reference = $3) \
              AND ($4 = '' OR LOWER($4) IN (LOWER(p.item), LOWER(p.name))) \
              AND ($5 = '' OR t.id IN (SELECT ticket_id FROM revisions WHERE license LIKE $5)) \
              AND {rest} LIMIT {}",
-            self.actor.visible_tickets(),
             ROWS_MAX + 1,
         );
         let license = selection.license.as_deref().unwrap_or_default();
@@ -255,6 +284,20 @@ impl Tx {
         }
         Ok(rows)
     }
+}
+
+fn period_table(rows: Vec<Value>) -> Table {
+    let mut totals = BTreeMap::<_, (u64, u64)>::new();
+    for row in &rows {
+        let total = totals.entry(row["reseller"].as_str()).or_default();
+        *total = (total.0 + 1, total.1 + number(row, "seats"));
+    }
+    let notes = totals.iter().map(|(reseller, (count, seats))| {
+        format!("{}: subscriptions {count}, seats {seats}", reseller.unwrap_or("Direct sales"))
+    });
+    let columns = "reseller customer customer_reference item ticket_id reference seats \
+                   starts_on ends_on renewed_on status";
+    Table { notes: notes.collect(), ..Table::new(columns, rows) }
 }
 
 /// More items for a SELECT list: the sums of these columns of `reports r`.

@@ -10,7 +10,7 @@ use license::product::WallTime;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use sqlx::any::AnyRow;
-use sqlx::{AssertSqlSafe, Column, Row};
+use sqlx::{Column, Row};
 
 use super::Transaction;
 use crate::domain::{Actor, Day};
@@ -90,17 +90,8 @@ impl Tx {
     }
 
     async fn fetch(&mut self, sql: &str, args: Value) -> Result<Vec<AnyRow>> {
-        let mut query = sqlx::query(AssertSqlSafe(sql));
-        for arg in args.as_array().expect("parameters are an array") {
-            query = match arg {
-                Value::Null | Value::Number(_) => query.bind(arg.as_i64()),
-                Value::Bool(flag) => query.bind(i64::from(*flag)),
-                // PostgreSQL fails on NUL, even in a comparison.
-                Value::String(text) => query.bind(text.replace('\0', "\u{fffd}")),
-                json => query.bind(json.to_string()),
-            };
-        }
-        Ok(query.fetch_all(&mut *self.transaction).await?)
+        let args = args.as_array().expect("parameters are an array");
+        Ok(self.transaction.fetch(sql, args).await?)
     }
 }
 

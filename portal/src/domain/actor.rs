@@ -125,6 +125,15 @@ impl Actor {
         }
     }
 
+    /// An SQL condition on `sales l` and its ticket `t`. A reseller keeps the lines that were
+    /// booked for it when a customer moves on.
+    pub(crate) fn visible_sales(&self) -> String {
+        match self.user.role {
+            Role::Reseller => format!("l.reseller_id = {}", self.user.reseller_id.unwrap_or(0)),
+            _ => self.visible_tickets(),
+        }
+    }
+
     /// An SQL condition on a column of customer ids.
     pub(super) fn visible_customers(&self, column: &str) -> String {
         match self.user.role {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::dates::parse_duration;
+use common::dates::{parse_date, parse_duration};
 use serde_json::{Value, json};
 
 use super::Terms;
@@ -56,7 +56,7 @@ fn choices(rule: &str) -> impl Iterator<Item = &str> {
     rule.split(',').map(str::trim)
 }
 
-/// Numbers and periods are compared by size, and all else as text.
+/// Numbers and periods are compared by size, dates in any spelling, and all else as text.
 fn covers(choice: &str, value: &str) -> bool {
     let size = |text: &str| {
         let text = text.trim();
@@ -65,7 +65,7 @@ fn covers(choice: &str, value: &str) -> bool {
     let (low, high) = choice.split_once("..").unwrap_or((choice, choice));
     match [low, value, high].map(size) {
         [Some(low), Some(value), Some(high)] => (low..=high).contains(&value),
-        _ => choice == value,
+        _ => choice == value || parse_date(choice).is_ok_and(|it| parse_date(value) == Ok(it)),
     }
 }
 
@@ -79,6 +79,7 @@ mod tests {
             ("trial_days", "5, 30,60 , 90", json!(60), json!(31)),
             ("seats", "2 .. 10", json!(10), json!(null)),
             ("borrow", "1h..7d, none", json!("48h"), json!("8d")),
+            ("expiration", "1-jan-2028", json!("2028-01-01"), json!("2028-01-02")),
             ("counting", "per-user", json!("per-user"), json!("unlimited")),
             ("development", "false, none", json!(null), json!(true)),
         ] {

@@ -1,10 +1,10 @@
 //! Customers and resellers.
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use super::{Filter, List, NameInput, Named, Select, permit};
+use super::{Filter, LineKind, List, NameInput, Named, Select, permit};
 use crate::db::Tx;
 use crate::error::{Checks, Result};
 
@@ -95,8 +95,12 @@ impl Tx {
                        (SELECT reseller_id FROM customers WHERE id = $1) WHERE customer_id = $1";
             self.execute(sql, json!([id])).await?;
             let sql = "UPDATE periods SET reseller_id = t.reseller_id FROM tickets t \
-                       WHERE t.id = ticket_id AND t.customer_id = $1 AND periods.starts_on >= $2";
-            self.execute(sql, json!([id, self.today()])).await?;
+                       WHERE t.id = ticket_id AND t.customer_id = $1 AND periods.starts_on >= $2 \
+                       RETURNING ticket_id";
+            for period in self.all::<Value>(sql, json!([id, self.today()])).await? {
+                let ticket = self.ticket(period["ticket_id"].as_i64().unwrap_or_default()).await?;
+                self.book_changes(&ticket, LineKind::Transfer).await?;
+            }
         }
         self.customer(id).await
     }

@@ -6,7 +6,9 @@ use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 
 use super::allowed::check_allowed;
-use super::{Actor, Day, Filter, List, Product, Right, Schedule, Select, Status, Terms, Ticket};
+use super::{
+    Actor, Day, Filter, LineKind, List, Product, Right, Schedule, Select, Status, Terms, Ticket,
+};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result, parse};
 
@@ -60,6 +62,7 @@ impl Tx {
             let sql = "UPDATE periods SET seats = NULLIF($2, 0) WHERE ticket_id = $1 AND \
                        (starts_on >= $3 OR (ends_on >= $3 AND ($2 = 0 OR seats < $2)))";
             self.execute(sql, json!([id, ticket.terms.seats.unwrap_or(0), self.today()])).await?;
+            self.book_changes(&ticket, LineKind::Change).await?;
             return self.advance(ticket).await;
         }
         if ticket.terms.subscription.is_some() {
@@ -88,6 +91,7 @@ impl Tx {
             (ticket.status, ticket.canceled_on) = (Status::Canceled, Some(self.today()));
             ticket.due_on = Some(end.plus(1));
             self.audit("ticket.cancel", id, json!({"ends_on": end})).await?;
+            self.book_changes(&ticket, LineKind::Cancellation).await?;
         }
         self.advance(ticket).await
     }
@@ -99,6 +103,7 @@ impl Tx {
             (ticket.status, ticket.canceled_on) = (Status::Active, None);
             ticket.due_on = Some(schedule.renewal(end, self.today()));
             self.audit("ticket.resume", id, json!({})).await?;
+            self.book_changes(&ticket, LineKind::Resumption).await?;
         }
         self.advance(ticket).await
     }
@@ -110,6 +115,7 @@ impl Tx {
             (ticket.status, ticket.revoked_on) = (Status::Revoked, Some(self.today()));
             ticket.due_on = None;
             self.audit("ticket.revoke", id, json!({})).await?;
+            self.book_changes(&ticket, LineKind::Revocation).await?;
         }
         self.advance(ticket).await
     }
@@ -152,7 +158,10 @@ impl Tx {
     ) -> Result<()> {
         check_allowed(&product.allowed, terms, before)?;
         if terms.sold()?.0.expiration_ms.is_some_and(|end| end <= self.now.max(start.start())) {
-            return Err(Error::field("expiration", "Enter a date after today and the start."));
+            return Err(Error::field(
+                "expiration",
+                "Enter an end that is in the future and after the start.",
+            ));
         }
         Ok(())
     }
@@ -210,7 +219,8 @@ impl Tx {
             "ticket_id": ticket.id, "reseller_id": ticket.reseller_id, "seats": ticket.terms.seats,
             "starts_on": start, "ends_on": end, "renewed_on": renewed_on,
         });
-        self.insert("periods", period).await.map(drop)
+        let period = self.insert("periods", period).await?;
+        self.book_period(ticket, period, renewed_on).await
     }
 }
 

@@ -66,9 +66,10 @@ optional_terms! {
     /// Counted from the first use.
     trial_days: u32,
     activation: String,
-    /// Exclusive.
+    /// Exclusive: with `2028-01-01`, the last valid day is 2027-12-31 in UTC.
     expiration: String,
     version_max: String,
+    /// Exclusive.
     maintenance_until: String,
     feature_map: u32,
     text: String,

@@ -1,8 +1,10 @@
 //! The revisions of a ticket's license, and the rules for signing the next.
 
-use common::dates::show_date;
+use std::ops::Range;
+
+use common::dates::{show_date, show_end};
 use license::model::Model;
-use license::product::{LicenseId, ProductCode, WallTime};
+use license::product::{FirmCode, LicenseId, ProductCode, WallTime};
 use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
@@ -17,9 +19,9 @@ use crate::error::{Error, Result};
 use crate::portal::Portal;
 use crate::reports::Table;
 
-/// A ticket's TMR id is this plus its id. So it is never taken for an update of another
-/// ticket, or of a license from `trine vendor issue`.
-const TMR_BASE: i64 = 1_000_000;
+/// The TMR ids of tickets. They have ten digits and fit a signed 32-bit integer. Release 0.1.1
+/// and `trine vendor issue` use lower ones.
+const TMR_IDS: Range<u32> = 1_000_000_000..2_000_000_000;
 
 #[derive(Deserialize)]
 pub(super) struct Revision {
@@ -101,15 +103,19 @@ impl Tx {
         let vendor = self.signer.open(&key).await?;
         let license = match last {
             Some(last) => LicenseId::parse(&last.line.entry.license).map_err(Error::internal)?,
-            None => directory::license_id(
-                vendor.certificate().firm(),
-                ProductCode(ticket.product_code),
-                (TMR_BASE + ticket.id).try_into().map_err(Error::internal)?,
-            ),
+            None => {
+                let cluster = request.cluster().to_string();
+                self.new_license_id(vendor.certificate().firm(), ticket, &cluster).await?
+            }
         };
         let serial = last.map_or(1, |last| last.line.entry.serial.max(lost_serial) + 1);
         let sale = Sale { license, serial, product: &ticket.product, sold: &sold, model: &model };
         let mut terms = sale.terms(request, self.now).map_err(Error::internal)?;
+        // An imported license can have terms that tickets do not state.
+        if let Some(Revision { line, .. }) = last {
+            terms.set_device_credits(&line.device_credits);
+            terms.set_borrow_content(line.borrow_content && model.borrow_max_ms.is_some());
+        }
         if revoked {
             terms.revoke();
         }
@@ -125,6 +131,26 @@ impl Tx {
         let action = if last.is_none() { "ticket.activate" } else { "ticket.reissue" };
         self.audit(action, ticket.id, json!(line)).await?;
         Ok(Activated { license: package })
+    }
+
+    /// Derived from the ticket's random code. A counter would repeat after a restore, and a new
+    /// license would replace a paid one. A ticket that is redeemed again gets the same id.
+    async fn new_license_id(
+        &mut self,
+        firm: FirmCode,
+        ticket: &Ticket,
+        cluster: &str,
+    ) -> Result<LicenseId> {
+        let mut digest = format!("license id {}", ticket.code);
+        loop {
+            digest = web::secret::hash(&digest);
+            let number = u32::from_str_radix(&digest[..8], 16).map_err(Error::internal)?;
+            let tmr = TMR_IDS.start + number % (TMR_IDS.end - TMR_IDS.start);
+            let id = directory::license_id(firm, ProductCode(ticket.product_code), tmr);
+            if self.ticket_of(cluster, &id.to_string()).await?.is_none() {
+                return Ok(id);
+            }
+        }
     }
 
     /// Marks an activated ticket as confirmed only while a receipt covers its present terms.
@@ -165,12 +191,12 @@ impl Portal {
             let entry = revision.line.entry;
             json!({
                 "serial": entry.serial, "license": entry.license, "seats": entry.seats,
-                "expires": entry.sold.and_then(|sold| sold.expiration_ms).map(show_date),
+                "valid_through": entry.sold.and_then(|sold| sold.expiration_ms).map(show_end),
                 "issued": show_date(WallTime(entry.issued_ms)),
                 "confirmed": revision.confirmed_at, "revoked": revision.revoked,
             })
         });
-        Ok(Table::new("serial license seats expires issued confirmed revoked", rows))
+        Ok(Table::new("serial license seats valid_through issued confirmed revoked", rows))
     }
 }
 

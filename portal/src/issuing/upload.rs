@@ -84,10 +84,19 @@ impl Tx {
             }
             let (ticket, mut row) =
                 (self.billed_ticket(&ticket, statement).await?, figures(statement)?);
+            if let Some(devices) = statement.devices() {
+                let credited = i64::from(report.devices_credited());
+                row["devices"] = json!(i64::from(devices.invoiced()) - credited);
+            }
             (row["from_ms"], row["to_ms"]) = (json!(statement.from), json!(statement.to));
             self.audit("ticket.report", ticket, row.clone()).await?;
             (row["file_id"], row["ticket_id"]) = (json!(file_id), json!(ticket));
             (row["series"], row["statement"]) = (json!(series), json!(statement));
+            let sql = "SELECT royalty, currency FROM products \
+                       WHERE id = (SELECT product_id FROM tickets WHERE id = $1)";
+            let price: Value = self.first(sql, json!([ticket])).await?.unwrap_or_default();
+            row["royalty"] = price["royalty"].clone();
+            row["currency"] = price["currency"].clone();
             self.insert("reports", row).await?;
             grown.insert(series, (ticket, report));
             uploaded.reports += 1;
@@ -261,7 +270,6 @@ fn figures(statement: &Statement) -> Result<Value> {
         Body::Devices(devices) => vec![
             ("number", devices.number.into()),
             ("held", devices.closing.held.into()),
-            ("devices", devices.invoiced().into()),
             ("development_devices", (devices.issued() - devices.invoiced()).into()),
         ],
         _ => return Err(refuse("The portal does not know this kind of report.")),
@@ -275,7 +283,7 @@ fn figures(statement: &Statement) -> Result<Value> {
 fn not_imported(report: &Report) -> Error {
     let (license, serial) = (report.terms.license, report.terms.serial.0);
     refuse(format!(
-        "The portal does not know license {license} serial {serial}. Ask the vendor to import it."
+        "The portal does not know license {license} serial {serial}. Ask the vendor to recover or import it."
     ))
 }
 

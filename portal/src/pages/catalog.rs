@@ -50,8 +50,9 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
     let mut defaults = TERMS.iter().map(|term| terms::field("defaults.", term, None));
     editor.add("", defaults.by_ref().take(USUAL).collect());
     editor.add("More terms", defaults.collect());
-    let rules = TERMS.iter().map(|(name, _, label, _)| {
-        Field::text(&format!("allowed.{name}"), &format!("{label}: allowed"))
+    let rules = TERMS.iter().map(|&(name, kind, label, _)| {
+        let kind = if kind == Kind::LastDay { kind } else { Kind::Text };
+        Field::new(kind, &format!("allowed.{name}"), &format!("{label}: allowed"))
     });
     editor.add("Allowed values", rules.collect());
     let input = editor.input()?;

@@ -4,6 +4,8 @@ use std::fmt::Display;
 
 use askama::Template;
 use axum::http::StatusCode;
+use common::dates::{parse_date, parse_last_day, show_date};
+use license::product::WallTime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -11,7 +13,7 @@ use web::{Page, Prose};
 
 use super::view::text;
 use super::visit::{EarlyReply, Visit};
-use crate::domain::{Filter, List};
+use crate::domain::{Day, Filter, List};
 use crate::error::{Error, Result, parse};
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -20,6 +22,8 @@ pub(super) enum Kind {
     Text,
     Number,
     Date,
+    /// A last valid day, or a list of them. The input is the exclusive end that the API takes.
+    LastDay,
     Flag,
     Password,
     File,
@@ -45,6 +49,26 @@ impl askama::filters::HtmlSafe for Field {}
 /// Selects the rows that a menu offers.
 pub(super) fn menu(customer_id: Option<i64>) -> Filter {
     Filter { limit: Some(1000), customer_id, ..Filter::default() }
+}
+
+/// Exclusive ends as last valid days. An end within a day stays a time.
+pub(super) fn last_days(ends: &str) -> String {
+    map_dates(ends, |end| parse_date(end).ok().map(|end| day_or_time(end, -1)))
+}
+
+fn exclusive_ends(days: &str) -> String {
+    map_dates(days, |day| parse_last_day(day).ok().map(|end| day_or_time(end, 0)))
+}
+
+fn day_or_time(time: WallTime, days_added: i64) -> String {
+    let day = Day::of(time);
+    if day.start() == time { day.plus(days_added).to_string() } else { show_date(time) }
+}
+
+/// Text that is no date is kept, for validation to judge.
+fn map_dates(list: &str, convert: impl Fn(&str) -> Option<String>) -> String {
+    let items = list.split(',').map(|it| convert(it).unwrap_or_else(|| it.trim().to_owned()));
+    items.collect::<Vec<_>>().join(", ")
 }
 
 impl Field {
@@ -91,11 +115,15 @@ impl Field {
         self
     }
 
-    fn value(&self) -> Value {
+    fn value(&self, initial: &Value) -> Value {
         let mut values = self.values.iter().map(|text| match self.kind {
             Kind::Number => text.trim().parse::<u64>().map_or(json!(text), Value::from),
             Kind::Flag => json!(true),
             Kind::Password => json!(text),
+            Kind::LastDay if initial.as_str().is_some_and(|it| last_days(it) == *text) => {
+                initial.clone()
+            }
+            Kind::LastDay => json!(exclusive_ends(text)),
             _ => json!(text.trim()),
         });
         if self.multiple { values.collect() } else { values.next().unwrap_or_default() }
@@ -153,11 +181,11 @@ impl<'a> Editor<'a> {
     /// Adds a group of fields. One with a title is folded while all its fields are empty.
     pub(super) fn add(&mut self, title: &'static str, fields: Vec<Field>) {
         let fill = |field: Field| {
-            let initial = field.name.split('.').fold(&self.initial, |value, name| &value[name]);
-            let values = match (&self.visit.form, initial) {
+            let values = match (&self.visit.form, self.initial_of(&field)) {
                 _ if field.kind == Kind::File => Vec::new(),
                 (Some(form), _) => form.all(&field.name).collect(),
                 (None, Value::Array(items)) => items.iter().map(text).collect(),
+                (None, Value::String(ends)) if field.kind == Kind::LastDay => vec![last_days(ends)],
                 (None, value) => vec![text(value)],
             };
             field.filled(values)
@@ -174,7 +202,7 @@ impl<'a> Editor<'a> {
         }
         let mut input = self.fixed.clone();
         for field in self.groups.iter().flat_map(|group| &group.fields) {
-            let value = field.value();
+            let value = field.value(self.initial_of(field));
             // `terms` is a patch, in which only null removes a value.
             if !value.is_null() || field.name.starts_with("terms.") {
                 *field.name.split('.').fold(&mut input, |value, name| &mut value[name]) = value;
@@ -211,6 +239,10 @@ impl<'a> Editor<'a> {
             }
             self.page(error.status())
         })
+    }
+
+    fn initial_of(&self, field: &Field) -> &Value {
+        field.name.split('.').fold(&self.initial, |value, name| &value[name])
     }
 
     fn page(&self, status: StatusCode) -> EarlyReply {

@@ -111,7 +111,7 @@ pub(super) async fn assign(visit: Visit) -> Reply {
 
 pub(super) async fn cancel(visit: Visit) -> Reply {
     let (mut tx, ticket, editor) = open(&visit, "Cancel").await?;
-    let end = ticket.ends_on.map_or("its end".into(), |day| day.to_string());
+    let end = ticket.ends_on.map_or("its end".into(), |day| format!("{day} UTC"));
     editor.confirm("Cancel subscription", &format!("It runs through {end} and does not renew."))?;
     tx.cancel_ticket(ticket.id).await?;
     visit.commit(tx, &path(&ticket), "Canceled the subscription.").await

@@ -1,7 +1,7 @@
 //! The labels and form fields of license terms.
 
-use super::editor::Kind::{self, Flag, Number, Text};
-use super::editor::{Editor, Field};
+use super::editor::Kind::{self, Flag, LastDay, Number, Text};
+use super::editor::{Editor, Field, last_days};
 use crate::domain::{PeriodEnd, Product, SeatCounting};
 
 /// Name, kind, label and hint.
@@ -13,16 +13,16 @@ pub(super) const TERMS: &[Term] = &[
     ("seats", Number, "Seats", ""),
     ("counting", Text, "Counting", "What takes a seat; by default each instance"),
     ("trial_days", Number, "Trial days", "Counted from the first use"),
-    ("expiration", Text, "Expires", "YYYY-MM-DD, without a subscription"),
+    ("expiration", LastDay, "Valid through", "YYYY-MM-DD in UTC, without a subscription"),
     ("subscription", Text, "Subscription", "When each period ends"),
     ("notice_days", Number, "Notice days", "The cancellation period; by default 30"),
     ("fiscal_start_month", Number, "First fiscal month", "1 to 12"),
     ("devices", Number, "Devices", "A production quota"),
     ("development", Flag, "Development quota", "Its devices are not invoiced"),
     ("units", Number, "Units", "For pay per use"),
-    ("activation", Text, "Valid from", "YYYY-MM-DD"),
+    ("activation", Text, "Valid from", "YYYY-MM-DD in UTC"),
     ("version_max", Text, "Highest version", "Such as 4.2"),
-    ("maintenance_until", Text, "Maintenance until", "YYYY-MM-DD"),
+    ("maintenance_until", LastDay, "Maintenance through", "YYYY-MM-DD in UTC"),
     ("feature_map", Number, "Feature map", "32 bits, as a decimal number"),
     ("text", Text, "Feature text", ""),
     ("borrow", Text, "Longest borrow", "Such as 7d"),
@@ -39,6 +39,7 @@ pub(super) const TERMS: &[Term] = &[
 pub(super) fn field(prefix: &str, term: &Term, rule: Option<&String>) -> Field {
     let (name, kind, label, hint) = *term;
     let field = Field::new(kind, &format!("{prefix}{name}"), label).hint(hint);
+    let rule = rule.map(|rule| if kind == LastDay { last_days(rule) } else { rule.clone() });
     match (name, rule) {
         (_, Some(rule)) if kind == Flag || rule.contains("..") => {
             field.hint(&format!("Allowed: {rule}"))

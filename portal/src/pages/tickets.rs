@@ -1,5 +1,8 @@
 //! The list of tickets, and one ticket.
 
+use common::terms::end_in_words;
+use serde_json::{Value, json};
+
 use super::terms::TERMS;
 use super::view::{Labels, Table, View, facts};
 use super::visit::{Reply, Visit};
@@ -13,7 +16,7 @@ const FACTS: Labels = &[
     ("Status", "status"),
     ("License", "delivery"),
     ("Starts", "starts_on"),
-    ("Subscription ends", "ends_on"),
+    ("Valid through", "valid_through"),
     ("Cancel by", "cancel_by"),
     ("Canceled", "canceled_on"),
     ("Revoked", "revoked_on"),
@@ -29,7 +32,18 @@ pub(super) fn may_sell(actor: &Actor) -> bool {
 }
 
 pub(super) fn table(visit: &Visit, tickets: List<Ticket>) -> Table {
-    Table::new(visit, tickets, &FACTS[..7], "/tickets/{id}")
+    let rows = List { items: tickets.items.iter().map(with_end).collect(), next: tickets.next };
+    Table::new(visit, rows, &FACTS[..7], "/tickets/{id}")
+}
+
+fn with_end(ticket: &Ticket) -> Value {
+    let mut row = json!(ticket);
+    if ticket.status != Status::Revoked
+        && let Ok((sold, model)) = ticket.sold()
+    {
+        row["valid_through"] = end_in_words(sold.expiration_ms, model.usage_period_ms).into();
+    }
+    row
 }
 
 pub(super) async fn list(visit: Visit) -> Reply {
@@ -63,8 +77,9 @@ pub(super) async fn show(visit: Visit) -> Reply {
         let command = format!("trine license activate {} --portal {portal}", ticket.code);
         view.copies.push(("Activate it on the cluster", command));
     }
-    view.facts.push(("Sale", facts(&ticket, FACTS.iter().copied())));
-    view.facts.push(("Terms", facts(&ticket.terms, TERMS.iter().map(|term| (term.2, term.0)))));
+    view.facts.push(("Sale", facts(&with_end(&ticket), FACTS.iter().copied())));
+    let terms = TERMS.iter().filter(|term| term.0 != "expiration").map(|term| (term.2, term.0));
+    view.facts.push(("Terms", facts(&ticket.terms, terms)));
     if !periods.items.is_empty() {
         let columns = &[
             ("From", "starts_on"),

@@ -2,6 +2,7 @@
 
 use askama::Template;
 use axum::response::IntoResponse;
+use common::dates::{parse_date, show_end};
 use serde::Serialize;
 use serde_json::{Value, json};
 use web::{Page, Prose};
@@ -130,7 +131,7 @@ impl askama::filters::HtmlSafe for Cell {}
 
 impl Cell {
     fn new(field: &str, value: &Value) -> Self {
-        let text = text(value);
+        let text = field_text(field, value);
         let class = match (field, text.as_str()) {
             ("status" | "delivery", "active" | "confirmed") => "badge good",
             ("status" | "delivery", "canceled" | "issued") => "badge warn",
@@ -152,6 +153,17 @@ pub(super) fn facts(
     facts.filter(|(_, cell)| !cell.text.is_empty()).collect()
 }
 
+/// Like [`text`], but an end is shown as its last valid day, with the zone.
+fn field_text(field: &str, value: &Value) -> String {
+    match (field, value.as_str()) {
+        ("expiration" | "maintenance_until", Some(end)) => {
+            parse_date(end).map_or_else(|_| end.to_owned(), show_end)
+        }
+        ("ends_on", Some(day)) => format!("{day} UTC"),
+        _ => text(value),
+    }
+}
+
 pub(super) fn text(value: &Value) -> String {
     let parts: Vec<_> = match value {
         Value::Null | Value::Bool(false) => return String::new(),
@@ -160,7 +172,7 @@ pub(super) fn text(value: &Value) -> String {
         Value::String(text) => return text.clone(),
         Value::Array(items) => items.iter().map(text).collect(),
         Value::Object(fields) => {
-            let part = |(name, value): (&String, &Value)| match text(value) {
+            let part = |(name, value): (&String, &Value)| match field_text(name, value) {
                 text if text.is_empty() => None,
                 text if value.is_object() => Some(format!("{name} ({text})")),
                 text => Some(format!("{}: {text}", name.replace('_', " "))),

@@ -18,7 +18,7 @@ from threading import Thread
 
 import pytest
 import requests
-from portal_fixtures import Portal, unique
+from portal_fixtures import Portal, psql, unique
 
 from conftest import Cluster, eventually, free_port
 
@@ -126,6 +126,8 @@ def test_two_tickets_pool_their_seats_and_a_revocation_ends_one(site, cluster):
     assert site.delivery(first) == "confirmed"
     site.install(original, code=3)
     assert [site.shown(it)["serving"] for it in (first, second)] == [False, True]
+    assert [site.shown(it)["revoked"] for it in (first, second)] == [True, False]
+    assert site.shown(first)["reason"] == "revoked by the vendor"
     assert "revoked" in site.activate(first, code=3)["message"]
     cluster.run("license", "remove", second["license"], "--yes")
     assert site.sync(second) is None
@@ -151,6 +153,49 @@ def test_a_restored_portal_signs_above_the_installed_serial(site):
     assert site.run("sync", code=3)["reason"] == "PORTAL_BEHIND"
     assert site.sync(ticket)["serial"] == 3
     assert not site.shown(ticket)["serving"]
+
+
+def copy_portal(source, target):
+    """Backs up a stopped portal, and restores it as `target`."""
+    if source.database:
+        psql(target.database, subprocess.check_output(["pg_dump", source.database], text=True))
+    else:
+        shutil.copytree(source.dir, target.dir)
+
+
+def test_a_restored_portal_neither_repeats_nor_forgets_a_license(cluster, tmp_path, new_database):
+    original, restored = (Portal(tmp_path / name, new_database()) for name in "ab")
+    with original:
+        site = Site(cluster, original)
+        product, customer = site.api.product(), site.api.customer()
+        early = site.api.ticket(product, customer)
+        original.stop()
+        copy_portal(original, restored)
+        original.start()
+        early |= site.activate(early)
+        paid = site.sell(product, customer, terms={"seats": 30})
+    with restored:
+        site.portal, site.api = restored, restored.api
+        small = site.sell(product, customer, terms={"seats": 2})
+        assert small["id"] == paid["id"] and small["license"] != paid["license"]
+        site.change(small, seats=3)
+        # A ticket that is redeemed again does not double its seats.
+        site.activate(early, code=3)
+        synced = site.run("sync")
+        assert synced["unknown"] == [{"license": paid["license"], "product": product["name"]}]
+        assert [site.shown(it)["seats"] for it in (early, paid, small)] == [5, 30, 3]
+        assert cluster.json("products", product["name"])["products"][0]["total"] == 38
+        page = cluster.run("license", "sync", "--portal", restored.url).stdout
+        assert f"does not know {product['name']} ({paid['license']})" in page
+
+        receipt = site.write("license", "receipt", paid["license"])
+        cluster.run("vendor", "recover", "--dir", site.vendor, receipt)
+        assert restored.json("import", site.vendor)["tickets"] == 1
+        recovered = site.api.get("tickets")["items"][0]
+        assert site.activate(recovered)["license"] == paid["license"]
+        site.change(recovered, seats=31)
+        assert site.run("sync")["unknown"] == []
+        assert site.shown(paid)["seats"] == 31
 
 
 def test_racing_clusters_get_one_license(site, foreign_request):
@@ -243,6 +288,9 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
     assert billed() == [(2, 0, 300), (0, 1, 0), (0, 0, 1050)]
     assert set(billed(to=day(-2))) == {(0, 0, 0)}
 
+    same = {name: sensor[name] for name in ("product_group_id", "item", "name", "defaults")}
+    api.put(f"products/{sensor['id']}", **same, royalty=999, currency="EUR")
+    assert billed() == [(2, 0, 300), (0, 1, 0), (0, 0, 1050)]
     rows = api.get("reports/royalties", item=sensor["item"])["rows"]
     assert [it["held_by_stations"] for it in rows] == [2, 0]
 
@@ -258,7 +306,7 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
         for it in (customer, api.customer())
     )
     assert [it["amount"] for it in own.get("reports/royalties")["rows"]] == [None] * 3
-    for report in ("renewals", "subscriptions", "royalties", "usage"):
+    for report in ("renewals", "changes", "subscriptions", "royalties", "usage"):
         assert other.get(f"reports/{report}") == {"rows": [], "notes": []}
 
     # A free item does not take over the units, and another customer's ticket repeats none.
@@ -309,7 +357,8 @@ def test_an_offline_site_exchanges_files(site, cluster):
 
 def test_imported_licenses_get_updates_within_the_rule_against_clones(site):
     product = unique("Legacy")
-    installed = site.issue_by_hand(product, "--seats", 2, "--borrow", "7d")
+    borrowing = ("--borrow", "7d", "--borrow-content", "yes")
+    installed = site.issue_by_hand(product, "--seats", 2, *borrowing)
     assert site.portal.json("import", site.vendor)["tickets"] == 1
     ticket = site.api.get("tickets")["items"][0] | installed
     site.issue_by_hand(product, "--seats", 3)
@@ -318,7 +367,7 @@ def test_imported_licenses_get_updates_within_the_rule_against_clones(site):
     lines = [json.loads(line) for line in log.read_text().splitlines()]
     for line in lines:
         line["containers"][1:] = ["130-0000000001", "130-0000000002"]
-    log.write_text(json.dumps(lines[-1]))
+    log.write_text(json.dumps(lines[-1]) + "\n")
     site.portal.sql(
         f"UPDATE revisions SET line_json = '{json.dumps(lines[0])}' WHERE package IS NULL"
     )
@@ -340,6 +389,21 @@ def test_imported_licenses_get_updates_within_the_rule_against_clones(site):
     assert site.sync(ticket)["serial"] == 3
     after = site.shown(ticket)
     assert (after["seats"], after["terms"]) == (3, before["terms"])
+    signed = f"SELECT line_json FROM revisions WHERE ticket_id = {ticket['id']} AND serial = 3"
+    assert "borrow_content" in site.portal.sql(signed)
+
+
+def test_credited_devices_of_an_imported_license_are_not_billed(site):
+    product = unique("sensor")
+    installed = site.issue_by_hand(product, "--devices", 3)
+    site.write("device", "issue", product, "--id", "a1")
+    site.issue_by_hand(product, "--credit-devices", 2)
+    site.portal.json("import", site.vendor)
+    ticket = site.api.get("tickets")["items"][0] | installed
+    assert site.sync(ticket)["serial"] == 3
+    site.run("sync", "--send-reports", "production", "--until-now")
+    rows = site.api.get("reports/royalties")["rows"]
+    assert [row["devices"] for row in rows if row["ticket_id"] == ticket["id"]] == [-1]
 
 
 def test_a_released_vendor_directory_is_imported_and_its_key_protected(cluster, tmp_path):
@@ -357,6 +421,14 @@ def test_a_released_vendor_directory_is_imported_and_its_key_protected(cluster, 
         portal.run("import", cluster.dir / "vendor", "--replace-key")
         (synced,) = cluster.json("license", "sync", "--portal", portal.url)["licenses"]
         assert (synced["product"], synced["status"]) == ("demo", "updated")
+
+
+def test_a_key_before_the_first_start_names_the_remedy(cluster, tmp_path):
+    portal = Portal(tmp_path)
+    portal.run("import", cluster.dir / "vendor")
+    assert "trine-portal serve" in portal.run("key", "shop", "--scope", "access", code=2).stderr
+    portal.run("admin", "ann@example.com")
+    assert portal.json("key", "shop", "--scope", "access")["secret"]
 
 
 def test_the_client_checks_the_certificate_and_bounds_replies(cluster):

@@ -188,8 +188,10 @@ def test_billing_periods_follow_changes_of_seats_and_reseller(api):
     periods = api.get(f"tickets/{ticket['id']}/periods")["items"]
     assert [it["seats"] for it in periods] == [20, 100, 5]
     api.put(f"customers/{customer['id']}", name=customer["name"], reseller_id=reseller["id"])
-    rows = api.get("reports/renewals", customer=customer["name"])["rows"]
-    assert [it["reseller"] for it in rows] == [None, reseller["name"]]
+    for period, name in [(periods[1], None), (periods[0], reseller["name"])]:
+        day = period["ends_on"]
+        (row,) = api.get("reports/subscriptions", customer=customer["name"], day=day)["rows"]
+        assert (row["reseller"], row["seats"]) == (name, period["seats"])
 
 
 def test_a_customer_with_rights_sees_no_prices(api):

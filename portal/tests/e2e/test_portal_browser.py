@@ -5,7 +5,7 @@ import json
 from datetime import date, datetime, timedelta, timezone
 
 import pytest
-from console_browser import new_tab, press
+from console_browser import new_link, new_tab, press
 from playwright.sync_api import expect
 from portal_fixtures import Portal
 
@@ -96,7 +96,7 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
         assert not shop.api.get("tickets", reference="PO-17")["items"]
         submit(tab, "Create ticket", {"Seats": "7"})
         expect(fact(tab, "Order")).to_have_text("PO-17")
-        first_end = fact(tab, "Subscription ends").inner_text()
+        first_end = fact(tab, "Valid through").inner_text()
 
         cluster.run("license", "activate", secret(tab), "--portal", shop.url)
         tab.reload()
@@ -109,7 +109,7 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
         shop.start()
         tab.reload()
         submit(tab, "Sign in", {"Email": "admin@localhost", "Password": PASSWORD})
-        assert fact(tab, "Subscription ends").inner_text() > first_end
+        assert fact(tab, "Valid through").inner_text() > first_end
         cluster.run("license", "sync", "--portal", shop.url)
         renewed = expiration()
         assert renewed - before >= timedelta(days=365)
@@ -169,9 +169,52 @@ def test_a_customer_assigns_a_ticket_and_activates_it_offline(chromium, cluster,
         expect(member.locator("tbody tr")).to_contain_text(["confirmed"])
 
 
+def test_all_pages_and_commands_agree_on_an_end_and_a_revocation(chromium, cluster, shop):
+    product, customer = shop.api.product(), shop.api.customer()
+    name, console_url = product["name"], cluster.ready["console"]["url"]
+    with new_tab(chromium, shop.url) as tab, new_tab(chromium, console_url) as console:
+        accept(tab, shop.api.post(f"users/{shop.api.user('admin')['id']}/invitation")["path"])
+        console.goto(new_link(cluster, console_url))
+        tab.goto(f"/tickets/new?customer_id={customer['id']}&product_id={product['id']}")
+        submit(tab, "Create ticket", {"Valid through": "2099-06-26"})
+        end = "2099-06-26 23:59:59 UTC"
+        expect(fact(tab, "Valid through")).to_have_text(end)
+        activated = cluster.json("license", "activate", secret(tab), "--portal", shop.url)
+        press(tab, "Change terms")
+        expect(tab.get_by_label("Valid through")).to_have_value("2099-06-26")
+        press(tab, "Save")
+        expect(tab.locator("tbody tr")).to_contain_text([end])
+        (ticket,) = shop.api.get("tickets", product_id=product["id"])["items"]
+        assert ticket["terms"]["expiration"] == "2099-06-27"
+        commands = [("license", "list"), ("license", "show", name), ("cluster", "status")]
+        commands.append(("vendor", "inspect", download(tab, "Download license")))
+        for command in [*commands, ("products", name)]:
+            assert end in cluster.run(*command).stdout, command
+        for path in ("/licenses", f"/products/{name}", "/"):
+            console.goto(path)
+            expect(console.locator("main")).to_contain_text("Jun 26, 2099, 23:59:59 UTC")
+
+        follow(tab, "Revoke", "Revoke")
+        cluster.run("license", "sync", "--portal", shop.url)
+        commands[-1] = ("vendor", "inspect", download(tab, "Download license"))
+        for command in commands:
+            assert "revoked by the vendor" in cluster.run(*command).stdout, command
+        findings = cluster.json("cluster", "doctor", code=8)["findings"]
+        assert [it["code"] for it in findings if name in it["about"]] == ["LICENSE_REVOKED"]
+        expect(console.locator(f"#product-{name}")).to_contain_text("Revoked by the vendor")
+        expect(console.locator("#notices")).to_contain_text(name)
+        expect(console.locator("#findings")).not_to_contain_text(name)
+        expect(console.locator("#verdict")).not_to_contain_text("Degraded")
+        console.goto("/licenses")
+        card = console.locator("article", has_text=activated["license"])
+        expect(card).to_contain_text("Revoked by the vendor")
+
+
 def test_saving_a_form_changes_only_what_was_edited(chromium, shop):
     defaults = {"seats": 3, "units": 10, "trial_days": 30, "text": "42", "linger": "5m"}
-    product = shop.api.product(defaults=defaults, allowed={"trial_days": "5, 30, 60, 90, none"})
+    dates = {"expiration": "1-jan-2099", "maintenance_until": "2098-01-01T12:00:00Z"}
+    allowed = {"trial_days": "5, 30, 60, 90, none", "expiration": "1-jan-2099, 2100-01-01"}
+    product = shop.api.product(defaults=defaults | dates, allowed=allowed)
     ticket = shop.api.ticket(product)
     groups = sorted([product["product_group_id"], shop.api.product()["product_group_id"]])
     staff = shop.api.user("staff", may_create=groups[:1], may_revoke=groups[1:])
@@ -189,4 +232,4 @@ def test_saving_a_form_changes_only_what_was_edited(chromium, shop):
         tab.get_by_role("button", name="Save").dblclick()
         expect(fact(tab, "Units")).to_have_text("15")
         terms = shop.api.get(f"tickets/{ticket['id']}")["terms"]
-        assert terms == {"seats": 3, "units": 15, "trial_days": 60, "text": "42"}
+        assert terms == {"seats": 3, "units": 15, "trial_days": 60, "text": "42"} | dates

@@ -83,7 +83,8 @@ def test_the_command_line_recovers_an_administrator(tmp_path):
         portal.run("admin", email.upper())
         last = Api(portal, key).get("audit-log")["items"][0]
         assert (last["actor"], last["action"]) == ("command line", "user.invite")
-        portal.run("key", "erp", "--user", "nobody@example.com", "--scope", "access", code=2)
+        unknown = portal.run("key", "erp", "--user", "no@example.com", "--scope", "access", code=2)
+        assert "no user no@example.com" in unknown.stderr
 
 
 def test_an_online_backup_restores(tmp_path):

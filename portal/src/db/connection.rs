@@ -1,0 +1,171 @@
+//! One connection: all that differs between SQLite and PostgreSQL.
+//!
+//! PostgreSQL sessions hold no state between transactions: no settings, locks or named
+//! statements. A pooler such as PgBouncer may therefore run each on another session.
+
+use std::fs::OpenOptions;
+use std::io;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use common::failure::Failure;
+use serde_json::Value;
+use sqlx::any::AnyRow;
+use sqlx::migrate::{MigrateError, Migration, MigrationType, Migrator};
+use sqlx::postgres::{PgConnectOptions, PgConnection};
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection as _, Executor, SqlSafeStr};
+
+/// Includes SQLite's wait for a lock.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+const SQLITE_SETTINGS: &str =
+    "PRAGMA busy_timeout = 15000; PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL";
+
+const POSTGRES_READ: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
+    SET LOCAL jit = off; SET LOCAL statement_timeout = '120s'; \
+    SET LOCAL idle_in_transaction_session_timeout = '60s'";
+/// A stricter isolation level would take its snapshot before the lock is granted.
+const POSTGRES_WRITE: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; \
+    SET LOCAL jit = off; SET LOCAL synchronous_commit = on; SET LOCAL lock_timeout = '15s'; \
+    SET LOCAL idle_in_transaction_session_timeout = '60s'; SELECT pg_advisory_xact_lock(8470)";
+
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Read,
+    /// Waits for the writers of other processes.
+    Write,
+}
+
+#[derive(Clone)]
+pub(super) enum Source {
+    Sqlite(Box<SqliteConnectOptions>),
+    Postgres(Box<PgConnectOptions>),
+}
+
+impl Source {
+    pub(super) fn new(dir: &Path, url: Option<&str>) -> Result<Self, Failure> {
+        let Some(url) = url else {
+            // Create the file first, because SQLite would make it world-readable.
+            common::files::private_dir("portal directory", dir)?;
+            let path = dir.join(super::FILE);
+            let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
+            let absolute = file.and_then(|_| path.canonicalize());
+            let absolute = absolute.map_err(|error| Failure::writing("database", &path, &error))?;
+            return Ok(Self::Sqlite(SqliteConnectOptions::new().filename(absolute).into()));
+        };
+        if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
+            return Err(Failure::usage("--database must be postgres://USER@HOST/DATABASE")
+                .next("for SQLite, omit it and choose a directory with --dir"));
+        }
+        let options: PgConnectOptions = url.parse().map_err(|error| {
+            Failure::failed(format!("cannot open the database: {error}")).next("check --database")
+        })?;
+        // PgBouncer refuses extra_float_digits. Without a cache, each statement is also planned
+        // for its values; a generic plan would scan all tickets for a rare status.
+        let options = options.extra_float_digits(None::<i8>).statement_cache_capacity(0);
+        Ok(Self::Postgres(options.into()))
+    }
+
+    pub(super) async fn connect(&self) -> sqlx::Result<Connection> {
+        let connect = async {
+            Ok(match self {
+                Self::Postgres(options) => Connection::Postgres(options.connect().await?),
+                Self::Sqlite(options) => {
+                    let mut connection = Connection::Sqlite(options.connect().await?);
+                    connection.execute(SQLITE_SETTINGS).await?;
+                    connection
+                }
+            })
+        };
+        within(CONNECT_TIMEOUT, connect).await
+    }
+}
+
+pub(super) enum Connection {
+    Sqlite(SqliteConnection),
+    Postgres(PgConnection),
+}
+
+/// Runs the same code on either kind of connection.
+macro_rules! either {
+    ($connection:expr, $it:ident => $code:expr) => {
+        match $connection {
+            Connection::Sqlite($it) => $code,
+            Connection::Postgres($it) => $code,
+        }
+    };
+}
+
+impl Connection {
+    pub(super) fn begin_statement(&self, access: Access) -> &'static str {
+        match (self, access) {
+            (Self::Sqlite(_), Access::Read) => "BEGIN",
+            (Self::Sqlite(_), Access::Write) => "BEGIN IMMEDIATE",
+            (Self::Postgres(_), Access::Read) => POSTGRES_READ,
+            (Self::Postgres(_), Access::Write) => POSTGRES_WRITE,
+        }
+    }
+
+    pub(super) async fn execute(&mut self, statements: &'static str) -> sqlx::Result<()> {
+        either!(self, it => it.execute(statements).await.map(drop))
+    }
+
+    pub(super) async fn fetch(&mut self, sql: &str, args: &[Value]) -> sqlx::Result<Vec<AnyRow>> {
+        either!(self, it => {
+            let mut query = sqlx::query(AssertSqlSafe(sql));
+            for arg in args {
+                query = match arg {
+                    Value::Null | Value::Number(_) => query.bind(arg.as_i64()),
+                    Value::Bool(flag) => query.bind(i64::from(*flag)),
+                    // PostgreSQL fails on NUL, even in a comparison.
+                    Value::String(text) => query.bind(text.replace('\0', "\u{fffd}")),
+                    json => query.bind(json.to_string()),
+                };
+            }
+            query.fetch_all(it).await?.into_iter().map(|row| AnyRow::try_from(&row)).collect()
+        })
+    }
+
+    /// Applies the missing `migrations`, all or none, under the lock that writers take.
+    pub(super) async fn migrate(&mut self, migrations: &[&str]) -> Result<(), MigrateError> {
+        let serial = match self {
+            Self::Sqlite(_) => "INTEGER PRIMARY KEY AUTOINCREMENT",
+            Self::Postgres(_) => "BIGSERIAL PRIMARY KEY",
+        };
+        let migrations = (1..).zip(migrations).map(|(version, sql)| {
+            let sql = AssertSqlSafe(sql.replace("BIGSERIAL PRIMARY KEY", serial)).into_sql_str();
+            Migration::new(version, "trine-portal".into(), MigrationType::Simple, sql, false)
+        });
+        let mut migrator = Migrator::with_migrations(migrations.collect());
+        // Its own lock belongs to the session.
+        migrator.set_locking(false);
+        let begin = self.begin_statement(Access::Write);
+        either!(self, it => {
+            let mut transaction = within(CONNECT_TIMEOUT, it.begin_with(begin)).await?;
+            migrator.run(&mut *transaction).await?;
+            Ok(transaction.commit().await?)
+        })
+    }
+
+    pub(super) async fn ping(&mut self) -> sqlx::Result<()> {
+        either!(self, it => it.ping().await)
+    }
+
+    pub(super) async fn close(self) {
+        // All that was committed is stored, whether or not this succeeds.
+        let _ = either!(self, it => within(CLOSE_TIMEOUT, it.close()).await);
+    }
+}
+
+/// sqlx has no read timeout, and would wait for a lost reply forever.
+pub(super) async fn within<T>(
+    timeout: Duration,
+    work: impl Future<Output = sqlx::Result<T>>,
+) -> sqlx::Result<T> {
+    tokio::time::timeout(timeout, work).await.map_err(|_| {
+        io::Error::new(io::ErrorKind::TimedOut, format!("no reply in {} s", timeout.as_secs()))
+    })?
+}

@@ -1,0 +1,127 @@
+"""Past reports stay as they were: after later changes, and after an upgrade."""
+
+import hashlib
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+from portal_fixtures import Portal, psql
+
+pytest_plugins = ["portal_fixtures"]
+
+
+def report(api, name, *columns, **params):
+    return [
+        tuple(row[it] for it in columns) for row in api.get(f"reports/{name}", **params)["rows"]
+    ]
+
+
+def test_later_changes_are_dated_lines_and_leave_past_reports_alone(tmp_path, new_database):
+    with Portal(tmp_path, new_database()) as portal:
+        api = portal.api
+        portal.start(at="2031-06-10")
+        old, new = (api.post("resellers", name=name) for name in ("Old", "New"))
+        sellers = [api.acting_as(api.user("reseller", reseller_id=it["id"])) for it in (old, new)]
+        customer = api.customer(reseller_id=old["id"])
+        terms = {"subscription": "anniversary", "seats": 10}
+        path = f"tickets/{api.ticket(customer=customer, terms=terms)['id']}"
+
+        def past():
+            may = {"from": "2032-05-01", "to": "2032-05-31"}
+            asked = [("renewals", may), ("changes", may)]
+            asked += [("subscriptions", {"day": day}) for day in ("2032-05-20", "2032-06-30")]
+            return [it.get(f"reports/{name}", **by) for it in (api, *sellers) for name, by in asked]
+
+        portal.start(at="2032-12-05")
+        before = past()
+        assert [(it["renewed_on"], it["seats"]) for it in before[0]["rows"]] == [("2032-05-11", 10)]
+        for seats in (50, 50, 20):
+            api.call("PATCH", path, json={"terms": {"seats": seats}})
+        api.post(f"{path}/cancel")
+        api.post(f"{path}/resume")
+        backdated = api.ticket(starts_on="2031-06-10", terms=terms)
+        assert report(api, "renewals", "renewed_on", **{"from": "2032-12-01"}) == [("2032-05-11",)]
+        api.post(f"tickets/{backdated['id']}/revoke")
+
+        portal.start(at="2033-05-20")
+        api.put(f"customers/{customer['id']}", name=customer["name"], reseller_id=new["id"])
+        portal.start(at="2033-07-01")
+        api.post(f"{path}/revoke")
+
+        assert past() == before
+        columns = ("booked_on", "kind", "reseller", "seats_before", "seats")
+        assert report(api, "changes", *columns, customer=customer["name"]) == [
+            ("2032-12-05", "change", "Old", 10, 50),
+            ("2032-12-05", "cancellation", "Old", 50, 50),
+            ("2032-12-05", "resumption", "Old", 50, 50),
+            ("2033-05-20", "transfer", "New", 20, 20),
+            ("2033-07-01", "revocation", "New", 20, 20),
+        ]
+        for day, rows in [
+            ("2032-12-04", [("Old", 10)]),
+            ("2032-12-05", [("Old", 50)]),
+            ("2033-06-30", [("New", 20)]),
+            ("2033-07-01", []),
+        ]:
+            assert report(api, "subscriptions", "reseller", "seats", day=day) == rows
+        assert report(sellers[1], "changes", "kind") == [("transfer",), ("revocation",)]
+
+
+RELEASED_ROWS = """
+INSERT INTO product_groups (name) VALUES ('CAD');
+INSERT INTO products (product_group_id, item, name, code, defaults_json, allowed_json, royalty,
+    currency, archived_flag) VALUES (1, 'CAD', 'cad', 1, '{}', '{}', 150, 'EUR', 0);
+INSERT INTO customers (name) VALUES ('Example Ltd');
+INSERT INTO tickets (code, product_id, customer_id, admins_only_flag, terms_json, status, cluster,
+    created_at, starts_on, ends_on, canceled_on, revoked_on, due_on) VALUES
+  ('A', 1, 1, 0, '{"seats":10,"subscription":"anniversary","units":9}', 'canceled', 'c',
+   '2031-06-10T09:00:00Z', '2031-06-10', '2033-06-09', '2032-08-01', NULL, '2033-06-10'),
+  ('B', 1, 1, 0, '{"seats":3,"subscription":"anniversary"}', 'revoked', NULL,
+   '2031-06-01T09:00:00Z', '2031-06-10', '2032-06-09', NULL, '2031-09-01', NULL);
+INSERT INTO periods (ticket_id, seats, starts_on, ends_on, renewed_on) VALUES
+  (1, 8, '2031-06-10', '2032-06-09', NULL), (2, 3, '2031-06-10', '2032-06-09', NULL),
+  (1, 10, '2032-06-10', '2033-06-09', '2032-05-11');
+INSERT INTO report_files (content) VALUES ('');
+INSERT INTO reports (file_id, ticket_id, series, from_ms, to_ms, statement_json, units)
+  VALUES (1, 1, 'usage/1', 1, 2, '{}', 7);
+"""
+
+
+def create_released_database(portal):
+    """The schema of release 0.1.1, as its migrator left it, with a few rows."""
+    script = """CREATE TABLE _sqlx_migrations (version BIGINT PRIMARY KEY,
+        description TEXT NOT NULL, installed_on TIMESTAMPTZ NOT NULL DEFAULT CURRENT_TIMESTAMP,
+        success BOOLEAN NOT NULL, checksum BYTEA NOT NULL, execution_time BIGINT NOT NULL);"""
+    for version, name in enumerate(("0001_core", "0002_issuing"), 1):
+        sql = (Path(__file__).parents[2] / f"migrations/{name}.sql").read_text()
+        if not portal.database:
+            sql = sql.replace("BIGSERIAL PRIMARY KEY", "INTEGER PRIMARY KEY AUTOINCREMENT")
+        digest = hashlib.sha384(sql.encode()).hexdigest()
+        checksum = f"'\\x{digest}'" if portal.database else f"x'{digest}'"
+        script += f"""{sql} INSERT INTO _sqlx_migrations
+            VALUES ({version}, 'trine-portal', CURRENT_TIMESTAMP, TRUE, {checksum}, 0);"""
+    if portal.database:
+        psql(portal.database, script + RELEASED_ROWS)
+        return
+    portal.dir.mkdir(mode=0o700)
+    with closing(sqlite3.connect(portal.dir / "portal.sqlite")) as db:
+        db.executescript(script + RELEASED_ROWS)
+
+
+def test_a_released_database_keeps_its_reports(tmp_path, new_database):
+    portal = Portal(tmp_path, new_database())
+    create_released_database(portal)
+    with portal:
+        api = portal.api
+        portal.start(at="2032-12-05")
+        api.call("PATCH", "tickets/1", json={"terms": {"seats": 50}})
+        api.put("products/1", product_group_id=1, item="CAD", name="cad", royalty=9, currency="USD")
+        assert report(api, "renewals", "renewed_on", "seats") == [("2032-05-11", 10)]
+        for day, rows in [
+            ("2031-08-31", [(8, "active"), (3, "active")]),
+            ("2031-09-01", [(8, "active")]),
+            ("2032-08-01", [(10, "canceled")]),
+            ("2032-12-05", [(50, "canceled")]),
+        ]:
+            assert report(api, "subscriptions", "seats", "status", day=day) == rows
+        assert report(api, "royalties", "amount", "currency") == [(1050, "EUR")]
