@@ -17,6 +17,7 @@ use crate::seat::{Seat, Source};
 use crate::time::millis;
 
 pub mod attempt;
+mod borrowed;
 pub(crate) mod request;
 mod waiting;
 mod withdrawal;
@@ -38,6 +39,9 @@ pub struct Acquire {
     wait: Duration,
     patience: Duration,
     fail_fast: bool,
+    reacquire: bool,
+    /// Products of which this asks only for what the borrowed seats lack.
+    partly_borrowed: Vec<String>,
     lease: Option<LeaseId>,
     not_after_ms: Option<u64>,
     on_place: Option<Box<dyn Fn(Place) + Send + Sync>>,
@@ -50,6 +54,8 @@ impl Acquire {
             wait: Duration::ZERO,
             patience: core.patience,
             fail_fast: false,
+            reacquire: false,
+            partly_borrowed: Vec::new(),
             lease: None,
             not_after_ms: None,
             on_place: None,
@@ -80,6 +86,17 @@ impl Acquire {
     /// Not at all unless set. Dropping the future leaves the queue.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.wait = wait;
+        self
+    }
+
+    /// Takes a new lease if this one ends, as it does when the machine sleeps or is offline
+    /// for longer than the TTL. The seat is [overdue](crate::Standing::Overdue) and queues
+    /// without a time limit. It comes back with a new [token](Seat::token).
+    ///
+    /// The seat is still lost if it is revoked, or refused for a reason that waiting does not
+    /// change, such as an expired license. The seats of several products come back separately.
+    pub fn reacquire(mut self) -> Self {
+        self.reacquire = true;
         self
     }
 
@@ -140,22 +157,23 @@ impl Acquire {
         Ok(self.send_all().await?.swap_remove(0))
     }
 
-    async fn send_all(&self) -> Result<Vec<Seat>, AcquireError> {
+    async fn send_all(self) -> Result<Vec<Seat>, AcquireError> {
         self.validate()?;
         // A chosen id names a lease in the cluster.
-        let borrowed = self.lease.is_none().then(|| Seat::from_borrowed(&self.core, &self.request));
-        let unusable = match borrowed {
-            Some(Ok(Some(seats))) => return Ok(seats),
-            other => other.and_then(Result::err),
-        };
-        let mut outcome = self.ask_cluster().await;
-        if let Some(why) = unusable
-            && let Err(AcquireError::Refused(failure) | AcquireError::NotDone(failure)) =
-                &mut outcome
-        {
-            failure.message = format!("{} ({why})", failure.message);
+        if self.lease.is_some() || self.core.borrowed.is_none() {
+            return self.ask_cluster().await;
         }
-        outcome
+        Box::pin(self.send_with_borrowed()).await
+    }
+
+    fn source(&self, position: usize) -> Source {
+        let is_partial = self.partly_borrowed.contains(&self.request.items[position].product);
+        Source {
+            request: Arc::clone(&self.request),
+            position,
+            reacquire: self.reacquire,
+            may_use_borrowed: self.lease.is_none() && !is_partial,
+        }
     }
 
     pub(crate) async fn ask_cluster(&self) -> Result<Vec<Seat>, AcquireError> {
@@ -272,7 +290,7 @@ impl Acquire {
         }
         let mut proofs = proofs.into_iter();
         let seats = grants.into_iter().enumerate().map(|(position, (grant, hold, details))| {
-            let source = Source { request: Arc::clone(&self.request), position };
+            let source = self.source(position);
             Seat::take(Arc::clone(&self.core), source, grant, hold, details, proofs.next())
         });
         Ok(seats.collect())

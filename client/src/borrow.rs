@@ -2,6 +2,7 @@
 //!
 //! [`Client::borrow`] saves the proof of a long lease in a [`Store`]. A client made with
 //! [`Options::from_env`](crate::Options::from_env) then answers [`Client::acquire`] from it.
+//! When the period ends, a seat that is in use moves to an ordinary lease if it can.
 
 mod error;
 mod record;
@@ -10,17 +11,19 @@ mod store;
 use std::time::{Duration, SystemTime};
 
 use wire::seats::NOT_AFTER_AHEAD_MS;
-use wire::v2;
+use wire::{v1, v2};
 
 pub use self::error::BorrowError;
 pub(crate) use self::record::Checked;
-use self::record::Record;
+use self::record::{Extension, Record, Supplement};
 pub(crate) use self::store::Slot;
 pub use self::store::Store;
 use crate::client::Client;
-use crate::error::{CallError, Reason};
+use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::lease::LeaseId;
-use crate::protocol::Call;
+use crate::proof::{Claim, Terms};
+use crate::protocol::{Answer, Call};
+use crate::time::millis;
 
 /// A request to borrow seats.
 #[derive(Debug, Clone)]
@@ -92,7 +95,11 @@ impl Client {
                 return Err(error);
             }
             Err(BorrowError::Invalid { product, .. })
-                if slot.read().is_ok_and(|old| old.is_live_elsewhere()) =>
+                if slot
+                    .read()
+                    .ok()
+                    .zip(slot.supplement().ok())
+                    .is_some_and(|(old, more)| old.is_live_elsewhere(&more)) =>
             {
                 let why = "it was borrowed on another machine; return it there, or set \
                            TRINE_BORROW_DIR to a directory that only this machine uses";
@@ -109,7 +116,11 @@ impl Client {
         slot.write(&record)?;
         let taken = async {
             record.proof = self.take(request, &record, clock.cluster_time_ms).await?;
-            let checked = record.check(&request.product, self.core.verifier())?;
+            let checked = record.check(&request.product, None, self.core.verifier())?;
+            let key_parts = self.key_parts(&record, &checked.terms, &checked.claim).await?;
+            if !key_parts.is_empty() {
+                slot.write(&Supplement { extension: None, key_parts })?;
+            }
             slot.write(&record)?;
             Ok(checked.borrowed)
         };
@@ -118,6 +129,48 @@ impl Client {
             tracing::warn!("a failed borrow may hold seats; return the product to free them");
         }
         taken
+    }
+
+    /// Makes borrowed seats last `period` from now, or until the license ends if that is sooner.
+    /// It never shortens a borrow and needs no free seat. Running programs follow it.
+    ///
+    /// # Errors
+    /// No valid borrow exists, the license or the site policy does not allow this period, or
+    /// the cluster is unreachable or below feature level 3. The seats stay usable as before,
+    /// but the cluster may already count the longer period. The call can be repeated.
+    pub async fn extend_borrowed(
+        &self,
+        product: &str,
+        period: Duration,
+        store: &Store,
+    ) -> Result<Borrowed, BorrowError> {
+        if period < Duration::from_secs(1) {
+            return Err(BorrowError::Request { why: "extend by at least one second".to_owned() });
+        }
+        let (slot, verifier) = (store.shared(product)?, self.core.verifier());
+        let (claim, record) = (slot.check(verifier)?.claim, slot.read()?);
+        self.require_borrower(product, &record).await?;
+        let start_ms = record::now_ms();
+        let call = Call::Renew(v2::RenewRequest {
+            request: Some(renewal(&claim)),
+            nonce: record.nonce(start_ms).to_vec(),
+            borrow_ms: millis(period),
+        });
+        let Answer::Renew(v2::RenewReply { proof, .. }) = self.relay(call).await? else {
+            return Err(
+                CallError::from(Failure::bad_answer("the reply belongs to another call")).into()
+            );
+        };
+        let extension = Extension { start_ms, proof };
+        let extended =
+            record.extended(product, &extension, verifier).map_err(|why| BorrowError::Invalid {
+                product: product.to_owned(),
+                why: format!("it was not extended, because {why}"),
+            })?;
+        require_extended(&extended.claim, period)?;
+        let key_parts = self.key_parts(&record, &extended.terms, &extended.claim).await?;
+        slot.write(&Supplement { extension: Some(extension), key_parts })?;
+        Ok(slot.check(verifier)?.borrowed)
     }
 
     /// Returns borrowed seats before their period ends.
@@ -129,18 +182,34 @@ impl Client {
         let slot = store.exclusive(product)?;
         let mut record = slot.read()?;
         // Offline, this fails while the seats are still usable.
-        let subject = self.whoami().await?.subject;
-        if subject != record.subject {
-            let why = format!(
-                "{product} was borrowed as {}; return it with that credential",
-                record.subject
-            );
-            return Err(BorrowError::Request { why });
-        }
-        if let Err(error @ BorrowError::Invalid { .. }) = record.check(product, None) {
+        self.require_borrower(product, &record).await?;
+        if let Err(error @ BorrowError::Invalid { .. }) = record.check(product, None, None) {
             return Err(error);
         }
         self.give_back(&slot, record).await
+    }
+
+    async fn require_borrower(&self, product: &str, record: &Record) -> Result<(), BorrowError> {
+        if self.whoami().await?.subject == record.subject {
+            return Ok(());
+        }
+        let why = format!("{product} was borrowed as {}; use that credential", record.subject);
+        Err(BorrowError::Request { why })
+    }
+
+    /// The parts of the content key, if the license lets a borrow keep them.
+    async fn key_parts(
+        &self,
+        record: &Record,
+        terms: &Terms,
+        claim: &Claim,
+    ) -> Result<Vec<Vec<u8>>, CallError> {
+        if !terms.borrow_content() {
+            return Ok(Vec::new());
+        }
+        let recipient = record.recipient().public().to_vec();
+        let request = v2::ContentKeyRequest { request: Some(renewal(claim)), recipient };
+        Ok(self.relay_content_key(request).await?.parts)
     }
 
     async fn take(
@@ -165,10 +234,7 @@ impl Client {
     async fn give_back(&self, slot: &Slot, mut record: Record) -> Result<(), BorrowError> {
         record.proof.clear();
         slot.write(&record)?;
-        let (lease, release_key) = (record.lease.to_vec(), record.key().to_vec());
-        let outcome =
-            self.relay(Call::Unlock(v2::ReleaseRequest { lease, token: None, release_key })).await;
-        match outcome {
+        match self.relay(record.release()).await {
             // A refusal is final: the lease has ended, or belongs to another machine.
             Ok(_) | Err(CallError::Refused(_)) => slot.remove(),
             Err(error) if matches!(error.reason(), Reason::LevelTooLow | Reason::UnknownCall) => {
@@ -177,4 +243,21 @@ impl Client {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+fn renewal(claim: &Claim) -> v1::RenewRequest {
+    v1::RenewRequest { lease: claim.lease.to_vec(), token: claim.token, hold_ended: false }
+}
+
+/// A node or agent of release 0.1.1 takes an extension for a plain renewal.
+fn require_extended(claim: &Claim, period: Duration) -> Result<(), CallError> {
+    /// The date in a proof is read a little later than the deadline is set.
+    const SLACK_MS: u64 = 60_000;
+    let license_ms = claim.checkout.end.map_or(u64::MAX, |end| end.0.abs_diff(claim.date.0));
+    let due_ms = millis(period).min(license_ms.saturating_sub(SLACK_MS));
+    if claim.deadline_ms.saturating_sub(claim.stamp_ms) >= due_ms {
+        return Ok(());
+    }
+    let message = "the server cannot extend a borrow; upgrade the nodes and any agent, then run `trine cluster upgrade`";
+    Err(Failure::new(Outcome::NotDone, Reason::LevelTooLow, message).into())
 }

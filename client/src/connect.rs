@@ -15,7 +15,17 @@ use tokio_rustls::TlsConnector;
 use crate::endpoints::Endpoint;
 use crate::identity::Files;
 
+mod deferred;
 pub(crate) mod local;
+mod proxy;
+
+#[doc(hidden)]
+pub use proxy::Proxy;
+
+/// A setting that the user must correct before any server can be reached.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Misconfigured(String);
 
 /// A byte stream to a node.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -44,6 +54,12 @@ pub trait Connector: Send + Sync + 'static {
     fn is_in_handshake(&self) -> bool {
         false
     }
+
+    /// The same connector behind a proxy, if it can use one.
+    #[doc(hidden)]
+    fn through(self: Arc<Self>, _proxy: Proxy) -> Option<Arc<dyn Connector>> {
+        None
+    }
 }
 
 /// TLS over TCP. The server must show the cluster's name, whatever address was dialed.
@@ -51,7 +67,8 @@ pub struct Tls {
     config: TlsConnector,
     name: ServerName<'static>,
     /// What the configuration shows and believes, where that is in files.
-    files: Option<Files>,
+    files: Option<Arc<Files>>,
+    proxy: Option<Proxy>,
     resolver: dial::Resolver,
     source: Option<IpAddr>,
     is_in_handshake: AtomicBool,
@@ -60,11 +77,12 @@ pub struct Tls {
 impl Tls {
     /// Dials with this configuration, which says whom to trust and who we are.
     pub fn new(config: Arc<rustls::ClientConfig>) -> Self {
-        let (files, resolver, source, is_in_handshake) = Default::default();
+        let (files, proxy, resolver, source, is_in_handshake) = Default::default();
         Self {
             config: config.into(),
             name: pki::server_name(),
             files,
+            proxy,
             resolver,
             source,
             is_in_handshake,
@@ -79,21 +97,31 @@ impl Tls {
     /// Dials with what these files hold at that moment.
     pub(crate) fn from_files(files: Files) -> Result<Self, pki::CredentialError> {
         let config = pki::client_config(&files.trust, files.shown.as_ref())?;
-        Ok(Self { files: Some(files), ..Self::new(config) })
+        Ok(Self { files: Some(Arc::new(files)), ..Self::new(config) })
+    }
+
+    async fn dial(&self, endpoint: &Endpoint) -> io::Result<tokio::net::TcpStream> {
+        let addresses = self.resolver.addresses(endpoint.host(), endpoint.port()).await?;
+        dial::first(addresses, |to| dial::connect_from(self.source, to)).await
     }
 
     async fn open(&self, endpoint: &Endpoint, node: Option<u64>) -> io::Result<Box<dyn Stream>> {
         self.is_in_handshake.store(false, Ordering::Relaxed);
-        self.files.iter().for_each(Files::refresh);
-        let addresses = self.resolver.addresses(endpoint.host(), endpoint.port()).await?;
-        let tcp = dial::first(addresses, |to| dial::connect_from(self.source, to)).await?;
+        self.files.as_deref().into_iter().for_each(Files::refresh);
+        let mut tcp = match &self.proxy {
+            Some(proxy) => self.dial(&proxy.address).await.map_err(|error| proxy.failed(&error))?,
+            None => self.dial(endpoint).await?,
+        };
         self.is_in_handshake.store(true, Ordering::Relaxed);
+        if let Some(proxy) = &self.proxy {
+            proxy.tunnel(&mut tcp, endpoint).await?;
+        }
         let tls = self.config.connect(self.name.clone(), tcp).await?;
         self.is_in_handshake.store(false, Ordering::Relaxed);
         let chain = tls.get_ref().1.peer_certificates();
         let is_foreign = |files: &Files| !files.is_under_cluster_ca(chain.unwrap_or_default());
         if let Some(node) = node
-            && (pki::peer_of(chain) != Ok(node) || self.files.as_ref().is_some_and(is_foreign))
+            && (pki::peer_of(chain) != Ok(node) || self.files.as_deref().is_some_and(is_foreign))
         {
             let problem = format!(
                 "the certificate at {endpoint} is not node-{node}'s from the CA that issued yours"
@@ -116,6 +144,12 @@ impl Connector for Tls {
     fn is_in_handshake(&self) -> bool {
         self.is_in_handshake.load(Ordering::Relaxed)
     }
+
+    fn through(self: Arc<Self>, proxy: Proxy) -> Option<Arc<dyn Connector>> {
+        let (files, source) = (self.files.clone(), self.source);
+        let direct = Self::new(Arc::clone(self.config.config()));
+        Some(Arc::new(Self { files, source, proxy: Some(proxy), ..direct }))
+    }
 }
 
 /// Restricts a connector to one node.
@@ -128,5 +162,9 @@ impl Connector for OnlyNode {
 
     fn carries_credentials(&self) -> bool {
         self.0.carries_credentials()
+    }
+
+    fn through(self: Arc<Self>, proxy: Proxy) -> Option<Arc<dyn Connector>> {
+        Some(Arc::new(Self(Arc::clone(&self.0).through(proxy)?, self.1)))
     }
 }

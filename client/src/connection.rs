@@ -25,8 +25,7 @@ use tonic::body::Body;
 
 pub(crate) use self::pool::Connections;
 use crate::admission::{AtTheDoor, TurnedAway, is_about_identity};
-use crate::connect::Connector;
-use crate::connect::local::NeedsTls;
+use crate::connect::{Connector, Misconfigured};
 use crate::endpoints::Endpoint;
 use crate::error::{Failure, Outcome, Reason, describe, find};
 use crate::session::Session;
@@ -226,7 +225,7 @@ async fn dial(
                 turned_away(*alert)
             }
             Some(verdict) => mistrust(&verdict.to_string()),
-            None if find::<NeedsTls>(&error).is_some() => {
+            None if find::<Misconfigured>(&error).is_some() => {
                 Failure::new(Outcome::NotDone, Reason::Untrusted, error.to_string())
             }
             None => unreachable(&endpoint, &error.to_string()),

@@ -279,6 +279,21 @@ impl Reason {
             )
     }
 
+    /// Whether the seats, or the room to wait for them, are taken for now.
+    pub(crate) fn is_busy(self) -> bool {
+        matches!(
+            self,
+            Self::NoSeatFree
+                | Self::WaitedInVain
+                | Self::SeatsReserved
+                | Self::PolicyMaximum
+                | Self::QueueFull
+                | Self::TooManySeats
+                | Self::StationHolds
+                | Self::LedgerFull
+        )
+    }
+
     /// Whether it is the server's verdict on who asks.
     pub fn is_about_the_caller(self) -> bool {
         matches!(

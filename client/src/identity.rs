@@ -2,7 +2,7 @@
 //! whenever a connection is made anew: what was renewed counts from then on.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use http::HeaderValue;
 use pki::{Ca, Credentials, Pem, Shown, Trust};
@@ -121,25 +121,32 @@ fn parse(
 
 /// The bearer token to show, if any.
 pub(crate) struct Bearer {
-    file: Option<PathBuf>,
+    file: OnceLock<PathBuf>,
     value: Mutex<Option<HeaderValue>>,
 }
 
 impl Bearer {
     /// Shows none.
     pub(crate) fn none() -> Self {
-        Self { file: None, value: Mutex::default() }
+        Self { file: OnceLock::new(), value: Mutex::default() }
     }
 
     /// Shows this one, always.
     pub(crate) fn fixed(token: &str) -> Result<Self, OptionsError> {
-        Ok(Self { file: None, value: Mutex::new(Some(header(token)?)) })
+        Ok(Self { file: OnceLock::new(), value: Mutex::new(Some(header(token)?)) })
     }
 
     /// Shows what the file holds when a connection is made.
     pub(crate) fn in_file(named: &Named) -> Result<Self, OptionsError> {
         let value = header(&String::from_utf8_lossy(&input::to_utf8(&named.read()?)))?;
-        Ok(Self { file: Some(PathBuf::from(&named.path)), value: Mutex::new(Some(value)) })
+        Ok(Self { file: PathBuf::from(&named.path).into(), value: Mutex::new(Some(value)) })
+    }
+
+    /// Shows what the file of `other` holds, if it has one and this has none.
+    pub(crate) fn use_file_of(&self, other: &Self) {
+        if let Some(path) = other.file.get() {
+            self.file.get_or_init(|| path.clone());
+        }
     }
 
     /// Whether the file held another token than `token` when it was last read.
@@ -151,7 +158,7 @@ impl Bearer {
     /// The token for a new connection; the last good one while the file has none.
     pub(crate) fn refreshed(&self) -> Option<HeaderValue> {
         let mut value = self.value.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(path) = &self.file {
+        if let Some(path) = self.file.get() {
             let read = input::read_text(path, FILE_BYTES_MAX).map_err(|error| error.to_string());
             match read.and_then(|text| header(&text).map_err(|error| error.to_string())) {
                 Ok(token) => *value = Some(token),

@@ -12,12 +12,14 @@
 //! # let options = cluster.options();
 //! let client = Client::connect(options).await?;
 //!
-//! let seat = client.acquire("cad-pro").wait(Duration::from_secs(30)).send().await?;
+//! let seat = client.acquire("cad-pro").wait(Duration::from_secs(30)).reacquire().send().await?;
 //! println!("seat {} of license {}", seat.token(), seat.grant().license);
 //!
-//! tokio::select! {
-//!     () = work() => println!("done"),
-//!     standing = seat.must_stop() => println!("stop: {standing:?}"),
+//! while seat.until_usable().await.is_ok() {
+//!     tokio::select! {
+//!         () = work() => break,
+//!         standing = seat.must_stop() => println!("paused: {standing:?}"),
+//!     }
 //! }
 //! seat.release().await?;
 //! # assert_eq!(cluster.seats_held("cad-pro"), 0);

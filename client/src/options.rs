@@ -9,8 +9,10 @@
 //! | `TRINE_CERT`, `TRINE_KEY` | PEM files of our certificate and its key |
 //! | `TRINE_TOKEN_FILE` | or a file with our bearer token |
 //! | `TRINE_USER`, `TRINE_MACHINE` | instead of the login name and the host name |
+//! | `TRINE_PROXY` | an [HTTP proxy](Options::proxy) to connect through |
 //!
-//! The files are read again whenever a connection is made anew.
+//! The files are read again whenever a connection is made anew. While this machine has a valid
+//! [borrowed seat](crate::borrow), they may be missing at the start.
 //!
 //! A local `trine agent` needs only `TRINE_HOST`: `unix:PATH`, or a loopback address with no
 //! CA or credentials set.
@@ -21,7 +23,7 @@ use std::time::Duration;
 
 use crate::borrow::Store;
 use crate::clock::{BootClock, Clock};
-use crate::connect::{Connector, OnlyNode, Tls, local};
+use crate::connect::{Connector, OnlyNode, Proxy, Tls, local};
 use crate::endpoints::{Endpoint, InvalidEndpoint};
 use crate::identity::{Bearer, Files, Named};
 use crate::observe::Observer;
@@ -32,6 +34,17 @@ use crate::random::{Random, Seeded};
 /// whatever happens (L4), be it to say "unknown"; the rest is for the way there
 /// and back, so that its word arrives.
 const ANSWER_WITHIN: Duration = Duration::from_millis(2_500);
+
+/// What [`Options::connection_from_vars`] reads.
+const CONNECTION_VARS: [&str; 7] = [
+    "TRINE_CREDENTIALS",
+    "TRINE_HOST",
+    "CODEMETER_HOST",
+    "TRINE_CA",
+    "TRINE_CERT",
+    "TRINE_KEY",
+    "TRINE_TOKEN_FILE",
+];
 
 /// How a client finds the cluster and behaves.
 #[derive(Clone)]
@@ -180,14 +193,46 @@ impl Options {
     /// # Errors
     /// A variable is missing or does not hold.
     pub fn from_vars(var: impl Fn(&str) -> Option<String>) -> Result<Self, OptionsError> {
-        let [user, machine] = ["TRINE_USER", "TRINE_MACHINE"]
+        let [user, machine, proxy] = ["TRINE_USER", "TRINE_MACHINE", "TRINE_PROXY"]
             .map(|name| var(name).filter(|value| !value.trim().is_empty()));
-        Ok(Self {
-            user,
-            machine,
-            borrowed: Store::from_vars(&var),
-            ..Self::connection_from_vars(var)?
-        })
+        let (borrowed, values) =
+            (Store::from_vars(&var), CONNECTION_VARS.map(|name| (name, var(name))));
+        let load = move || {
+            Self::connection_from_vars(|name| values.iter().find(|it| it.0 == name)?.1.clone())
+        };
+        let options = match load() {
+            Err(
+                OptionsError::NoHost
+                | OptionsError::NoCa
+                | OptionsError::File { .. }
+                | OptionsError::Token
+                | OptionsError::Credential(_),
+            ) if borrowed.as_ref().is_some_and(Store::has_valid_borrow) => {
+                Self::deferred(move || load().map_err(|error| error.to_string()))
+            }
+            options => options?,
+        };
+        proxy
+            .as_deref()
+            .into_iter()
+            .try_fold(Self { user, machine, borrowed, ..options }, Self::proxy)
+    }
+
+    /// Connects through an HTTP proxy with `CONNECT`: `http://HOST:PORT`, or
+    /// `http://USER:PASSWORD@HOST:PORT` for Basic authentication. The proxy resolves the
+    /// servers' names and cannot read the traffic. A local agent is still reached directly.
+    ///
+    /// # Errors
+    /// The URL is not of this form, or the options have a custom [`Connector`].
+    pub fn proxy(self, url: &str) -> Result<Self, OptionsError> {
+        self.through(Proxy::parse(url).map_err(unusable_proxy)?)
+    }
+
+    pub(crate) fn through(self, proxy: Proxy) -> Result<Self, OptionsError> {
+        let connector = self.connector.through(proxy);
+        let connector =
+            connector.ok_or_else(|| unusable_proxy("a custom connector cannot use one"))?;
+        Ok(Self { connector, ..self })
     }
 
     fn connection_from_vars(var: impl Fn(&str) -> Option<String>) -> Result<Self, OptionsError> {
@@ -303,6 +348,12 @@ impl Options {
             None => Ok(Arc::new(Seeded::from_system().map_err(OptionsError::Randomness)?)),
         }
     }
+}
+
+/// `OptionsError` is exhaustive, so this has no variant of its own.
+fn unusable_proxy(why: &'static str) -> OptionsError {
+    let source = std::io::Error::new(std::io::ErrorKind::InvalidInput, why);
+    OptionsError::File { variable: "TRINE_PROXY", path: "the proxy address".to_owned(), source }
 }
 
 impl fmt::Debug for Options {

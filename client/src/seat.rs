@@ -1,6 +1,7 @@
 //! A seat: renews itself, says how it stands, and is given back when dropped.
 
 mod borrowed;
+mod combined;
 mod keeper;
 mod state;
 
@@ -50,7 +51,8 @@ pub enum Standing {
     },
     /// Stop using it now: the counted hold ran out. The cluster may still keep
     /// the seat (its clock stands still in an outage), so renewals go on; after
-    /// one succeeds it is [`Held`](Self::Held) again.
+    /// one succeeds it is [`Held`](Self::Held) again. A seat that is
+    /// [waiting for a new lease](crate::Acquire::reacquire) is overdue too.
     Overdue {
         /// What the last renewal met, if any was answered.
         why: Option<Failure>,
@@ -100,7 +102,7 @@ impl Ticket {
     pub(crate) fn to_renewal(self, hold_ended: bool) -> Call {
         let request =
             v1::RenewRequest { lease: self.lease.to_wire(), token: self.token, hold_ended };
-        Call::Renew(v2::RenewRequest { request: Some(request), nonce: Vec::new() })
+        Call::Renew(request.into())
     }
 
     fn to_release(self) -> v1::ReleaseRequest {
@@ -113,14 +115,13 @@ impl Ticket {
 #[must_use = "a seat is released when it is dropped"]
 pub struct Seat {
     core: Arc<Core>,
-    grant: Grant,
+    grant: Arc<Grant>,
     standing: watch::Receiver<Standing>,
-    state: watch::Receiver<State>,
+    state: watch::Sender<State>,
     keeper: Option<AbortOnDropHandle<()>>,
     /// Whether dropping it gives it back.
     owed: bool,
-    /// Keeps a borrowed seat from being returned while it is in use.
-    borrowed: Option<Arc<crate::borrow::Slot>>,
+    part: Option<Box<combined::Part>>,
 }
 
 impl Seat {
@@ -132,11 +133,16 @@ impl Seat {
         details: Option<v2::Details>,
         proof: Option<Arc<Verified>>,
     ) -> Self {
-        let (tell, standing) = watch::channel(Standing::Held { until: hold.until() });
-        let (publish, state) = watch::channel(State::new(&source, &grant, hold, details, proof));
-        let keeper = Keeper { core: Arc::clone(&core), source, state: publish, tell };
+        let state = State::new(&source, grant, hold, details, proof);
+        Self::start(core, source, state)
+    }
+
+    fn start(core: Arc<Core>, source: Source, state: State) -> Self {
+        let (tell, standing) = watch::channel(Standing::Held { until: state.hold.until() });
+        let (grant, state) = (Arc::clone(&state.grant), watch::Sender::new(state));
+        let keeper = Keeper { core: Arc::clone(&core), source, state: state.clone(), tell };
         let keeper = Some(core.spawn(keeper.keep()));
-        Self { core, grant, standing, state, keeper, owed: true, borrowed: None }
+        Self { core, grant, standing, state, keeper, owed: true, part: None }
     }
 
     /// Returns at once if the hold is good. An answer that took longer than the
@@ -149,13 +155,13 @@ impl Seat {
     ) -> Result<Vec<Self>, CallError> {
         seats.iter_mut().for_each(|seat| seat.owed = is_minted);
         for seat in &mut seats {
-            seat.until_usable(end).await?;
+            seat.until_held(end).await?;
         }
         seats.iter_mut().for_each(|seat| seat.owed = true);
         Ok(seats)
     }
 
-    async fn until_usable(&mut self, end: Moment) -> Result<(), CallError> {
+    async fn until_held(&mut self, end: Moment) -> Result<(), CallError> {
         while !self.standing().is_usable() {
             if let Standing::Lost(Loss::Ended(failure) | Loss::Revoked(failure)) = self.standing() {
                 return Err(CallError::Refused(failure));
@@ -170,14 +176,24 @@ impl Seat {
         Ok(())
     }
 
-    /// The grant: token, license and what the license switches on.
+    /// The first grant: token, license and what the license switches on.
     pub fn grant(&self) -> &Grant {
         &self.grant
     }
 
+    /// The grant of the latest lease. A seat gets a new lease, possibly of another license,
+    /// when it is [reacquired](crate::Acquire::reacquire) and when its borrow ends.
+    pub fn current_grant(&self) -> Grant {
+        Grant::clone(&self.state.borrow().grant)
+    }
+
     /// The count and the license's state, as of the grant or the latest renewal.
     pub fn details(&self) -> Details {
-        self.state.borrow().details.clone()
+        let mut details = self.state.borrow().details.clone();
+        details.count += self.part.as_ref().map_or(0, |part| part.count);
+        // It says whether a renewal can extend `hold`.
+        details.borrowed = self.first_to_end().state.borrow().details.borrowed;
+        details
     }
 
     /// How long past its [hold](Self::hold) the seat stays usable: the license's outage
@@ -187,7 +203,7 @@ impl Seat {
     /// back, or is lost. [`lease`](Self::lease) and [`token`](Self::token) then change, and
     /// [`grant`](Self::grant) still describes the first lease.
     pub fn outage_tolerance(&self) -> Duration {
-        self.state.borrow().tolerance()
+        self.first_to_end().state.borrow().tolerance()
     }
 
     /// Whether the seat is usable only because of the outage tolerance.
@@ -201,21 +217,34 @@ impl Seat {
         self.state.borrow().proof.clone()
     }
 
-    /// Fetches the key of the product's [protected files](crate::content) from two nodes.
+    /// Fetches the key of the product's [protected files](crate::content) from two nodes. A
+    /// borrowed seat has the key offline if its license allows that.
     ///
     /// # Errors
     /// The lease has ended, the license carries no key, or two nodes do not respond.
     pub async fn content_key(&self) -> Result<ContentKey, CallError> {
+        let offline = self.state.borrow().offline.clone();
+        let slot =
+            offline.as_ref().filter(|_| self.standing().is_usable()).and_then(|it| it.slot());
+        if let Some(key) = slot.and_then(|slot| slot.content_key()) {
+            return Ok(key);
+        }
         let recipient = Recipient::from_seed(&self.core.nonce());
         let request = || {
             let Ticket { lease, token } = self.ticket();
-            let hold_ended = !self.hold().is_safe(self.core.now());
+            let hold_ended = !self.state.borrow().hold.is_safe(self.core.now());
             v2::ContentKeyRequest {
                 request: Some(v1::RenewRequest { lease: lease.to_wire(), token, hold_ended }),
                 recipient: recipient.public().to_vec(),
             }
         };
-        let reply = content_key(&self.core, request).await?;
+        let mut reply = content_key(&self.core, request).await;
+        if let (Some(_), Err(CallError::NotDone(why) | CallError::Unknown(why))) =
+            (offline, &mut reply)
+        {
+            why.message += "; to open protected files offline, borrow from a license issued with --borrow-content";
+        }
+        let reply = reply?;
         let key = recipient.join(&reply.parts);
         key.ok_or_else(|| Failure::bad_answer("the parts do not form a content key").into())
     }
@@ -233,19 +262,14 @@ impl Seat {
     /// The time covered by the grant or the latest renewal, for planning a shutdown.
     /// [`standing`](Self::standing) says whether the seat may be used.
     pub fn hold(&self) -> Hold {
-        self.state.borrow().hold
+        self.first_to_end().state.borrow().hold
     }
 
     /// How the seat stands at this moment.
     pub fn standing(&self) -> Standing {
-        if let lost @ Standing::Lost(_) = &*self.standing.borrow() {
-            return lost.clone();
-        }
         // Exact even right after a suspend, when the keeper still sleeps.
-        match self.state.borrow().standing(self.core.now()) {
-            Standing::Overdue { .. } if self.borrowed.is_some() => borrowed::ended(),
-            standing => standing,
-        }
+        let own = self.state.borrow().standing(self.core.now());
+        self.part.iter().map(|part| part.seat.standing()).fold(own, combined::worse)
     }
 
     /// Every change of standing, for an application that wants to follow it.
@@ -259,6 +283,19 @@ impl Seat {
     /// [`standing`](Self::standing) says so at once.
     pub async fn must_stop(&self) -> Standing {
         self.until(|standing| !standing.is_usable()).await
+    }
+
+    /// Resolves when the seat may be used, which is at once unless it is overdue.
+    ///
+    /// # Errors
+    /// The seat is gone for good.
+    pub async fn until_usable(&self) -> Result<(), Loss> {
+        match self.until(|standing| !matches!(standing, Standing::Overdue { .. })).await {
+            Standing::Held { .. } | Standing::AtRisk { .. } => Ok(()),
+            Standing::Lost(loss) => Err(loss),
+            // The runtime is shutting down.
+            Standing::Overdue { .. } => Err(Loss::Released),
+        }
     }
 
     /// Resolves when the seat is gone for good.
@@ -296,8 +333,13 @@ impl Seat {
     /// It is not known to be back within the client's patience. Giving it back
     /// goes on in the background; failing that, its TTL ends it.
     pub async fn release(mut self) -> Result<(), CallError> {
-        self.keeper = None;
-        if self.borrowed.is_some() {
+        let Some(mut part) = self.part.take() else { return self.release_lease().await };
+        let (own, other) = tokio::join!(self.release_lease(), part.seat.release_lease());
+        own.and(other)
+    }
+
+    async fn release_lease(&mut self) -> Result<(), CallError> {
+        if !self.close().is_releasable() {
             return Ok(());
         }
         let outcome = release(&self.core, self.ticket(), self.core.patiently()).await;
@@ -309,22 +351,31 @@ impl Seat {
     /// Lets the seat live on without this process: it is neither renewed nor
     /// released any more, and ends by its TTL unless somebody does.
     pub fn detach(mut self) -> Ticket {
-        self.keeper = None;
         self.owed = false;
-        self.ticket()
+        self.close().ticket()
+    }
+
+    /// Stops the keeper, and returns the last state. The keeper may still run on another thread.
+    fn close(&mut self) -> State {
+        self.keeper = None;
+        self.state.send_modify(|state| state.is_closed = true);
+        let state = self.state.borrow().clone();
+        if let Some(offline) = &state.offline {
+            offline.unlock();
+        }
+        state
     }
 
     fn ticket(&self) -> Ticket {
-        self.state.borrow().ticket
+        self.state.borrow().ticket()
     }
 }
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        let is_gone =
-            matches!(*self.standing.borrow(), Standing::Lost(Loss::Ended(_) | Loss::Released));
-        if self.owed && !is_gone {
-            self.core.courtesy(Call::Release(self.ticket().to_release()), self.grant.ttl());
+        let state = self.close();
+        if self.owed && state.is_releasable() && !matches!(state.lost, Some(Loss::Ended(_))) {
+            self.core.courtesy(Call::Release(state.ticket().to_release()), state.grant.ttl());
         }
     }
 }

@@ -88,7 +88,7 @@ impl Leases {
     ) -> Result<Held, Failure> {
         let request =
             v1::RenewRequest { lease: id_bytes(grant.id), token: grant.token, hold_ended };
-        let call = Call::Renew(v2::RenewRequest { request: Some(request), nonce: or_empty(nonce) });
+        let call = Call::Renew(v2::RenewRequest { nonce: or_empty(nonce), ..request.into() });
         let sent = uptime_ms();
         let Answer::Renew(v2::RenewReply { reply: Some(reply), proof, details }) =
             self.relay(call).await?

@@ -28,6 +28,7 @@ use super::proof::Pinned;
 Examples:
   trine borrow cad-pro --for 3d
   trine borrow solver --for 12h --count 4
+  trine borrow cad-pro --for 5d --extend
   trine borrow                          # lists what this machine has borrowed")]
 pub struct Borrow {
     /// The product
@@ -36,6 +37,9 @@ pub struct Borrow {
     /// For how long: 8h, 3d
     #[arg(long = "for", value_name = "PERIOD", requires = "product", value_parser = parse_duration)]
     period: Option<Duration>,
+    /// Make what is already borrowed last this long from now; needs no free seat
+    #[arg(long, requires = "product", conflicts_with_all = ["count", "version"])]
+    extend: bool,
     /// How many seats
     #[arg(long, value_name = "N", default_value_t = 1)]
     count: u32,
@@ -107,7 +111,11 @@ impl Borrow {
         let request = request.version(&self.version.unwrap_or_default());
         let shown = Shown::from(connection::runtime()?.block_on(async {
             let connection = self.pinned.connect(call, None).await?;
-            let borrowed = connection.client.borrow(&request, &store).await;
+            let borrowed = if self.extend {
+                connection.client.extend_borrowed(&product, period, &store).await
+            } else {
+                connection.client.borrow(&request, &store).await
+            };
             borrowed.map_err(|error| failed(&connection, &error))
         })?);
         call.console.result(&shown, |page| page.line(shown.in_words()))?;

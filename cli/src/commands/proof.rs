@@ -188,13 +188,17 @@ impl Pinned {
             .await
     }
 
+    pub(super) fn roots(&self) -> Result<Vec<VendorRoot>, Failure> {
+        read_roots(&self.vendor_root)
+    }
+
     /// The same with the options that `configure` sets.
     pub(super) async fn configured(
         &self,
         call: &Call,
         configure: impl FnOnce(Options) -> Options,
     ) -> Result<Connection, Failure> {
-        let roots = read_roots(&self.vendor_root)?;
+        let roots = self.roots()?;
         Connection::configured(Target::resolve(&call.global, Purpose::Application)?, |options| {
             configure(roots.into_iter().fold(options, Options::vendor_root))
         })

@@ -4,6 +4,7 @@
 //! and receives signals. Its child, the supervisor, starts the program and tracks the
 //! job: the program and all its descendants. Each kills the job if the other dies.
 
+mod connect;
 mod lease;
 mod protected;
 
@@ -49,7 +50,8 @@ const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 ///
 /// Signals are forwarded to the program. Ctrl-C, Ctrl-Z and nohup work as usual.
 /// A job that was stopped for longer than the TTL continues once it has a seat
-/// again.
+/// again. Borrowed seats are used first, and move to an ordinary lease when the
+/// borrow ends.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -74,6 +76,9 @@ pub struct Run {
     /// What to do with the job when its seat is lost
     #[arg(long, value_enum, default_value_t = OnLoss::Terminate, value_name = "ACTION")]
     on_loss: OnLoss,
+    /// Pause the job while it has no seat, and take a new one: short for --on-loss suspend
+    #[arg(long, conflicts_with = "on_loss")]
+    reacquire: bool,
     /// Hold the seat until all descendants of the program have ended
     #[arg(long)]
     wait_descendants: bool,
@@ -98,11 +103,12 @@ enum OnLoss {
 }
 
 impl Run {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+    pub(super) fn run(mut self, call: &Call) -> Result<Exit, Failure> {
+        if self.reacquire {
+            self.on_loss = OnLoss::Suspend;
+        }
         connection::runtime()?.block_on(async {
-            let store = trine_client::borrow::Store::from_env().ok();
-            let connection =
-                self.wish.pinned.configured(call, |options| options.borrowed_seats(store)).await?;
+            let connection = connect::connect(call, &self.wish).await?;
             let signals = Signals::block()?;
             let result = self.with_seat(&connection, &signals, call.console).await;
             // A shell leaves a loop or script only if its child died by SIGINT.

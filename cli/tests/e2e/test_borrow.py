@@ -2,7 +2,10 @@
 
 import json
 import os
+import shutil
+import signal
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -30,6 +33,27 @@ def refusal(cluster, *args):
     return done.stdout + done.stderr
 
 
+def job(cluster, *args, **options):
+    """Starts `trine run` with a program that runs until `finish`."""
+    pipes = {"stdin": subprocess.PIPE, "stderr": subprocess.PIPE}
+    process = cluster.start("run", *args, "--", "cat", **pipes, **options)
+    process.stdin.write("started\n")
+    process.stdin.flush()
+    assert process.stdout.readline() == "started\n", process.stderr.read()
+    return process
+
+
+def finish(process):
+    output, errors = process.communicate("still running\n", timeout=60)
+    assert (process.returncode, output) == (0, "still running\n"), errors
+    return errors
+
+
+def leases(cluster, product):
+    """Whether each lease is borrowed, oldest first."""
+    return [seat["borrowed"] for seat in cluster.json("seats", product)["seats"]]
+
+
 @pytest.fixture(autouse=True)
 def store(cluster, tmp_path):
     cluster.env["TRINE_BORROW_DIR"] = str(tmp_path / "borrowed")
@@ -51,8 +75,7 @@ def test_a_seat_borrowed_with_one_node_down_works_offline_and_survives_failover(
         program = ["--", "printenv", "TRINE_FEATURE_TEXT"]
         done = through(cluster, OFFLINE, "run", "laptop:2", *flags, *program)
         assert (done.returncode, done.stdout) == (0, "gold\n"), done.stderr
-    for uncovered in [["--count", 3], ["--version", 4]]:
-        assert "does not cover" in refusal(cluster, "run", "laptop", *uncovered, "--", "true")
+    assert "does not cover" in refusal(cluster, "run", "laptop", "--version", 4, "--", "true")
 
     cluster.kill_leader()
     cluster.leader()
@@ -66,13 +89,180 @@ def test_a_seat_borrowed_with_one_node_down_works_offline_and_survives_failover(
     assert cluster.json("acquire", "laptop:3", *pin)["proof"]["checkout"]["count"] == 3
 
 
-def test_the_period_ends_the_program_and_returns_the_seat(cluster):
+def test_offline_the_period_ends_the_program_and_returns_the_seat(cluster):
     cluster.license("short", "--seats", 1, "--borrow", "1h")
     cluster.run("borrow", "short", "--for", "6s")
-    assert "period is over" in refusal(cluster, "run", "short", "--", "sleep", 100)
+    done = through(cluster, OFFLINE, "run", "short", "--", "sleep", "100")
+    assert done.returncode == 3 and "period is over" in done.stderr
     eventually(lambda: problem(cluster) == "BORROW_EXPIRED")
+    assert "BORROW_EXPIRED" in refusal(cluster, "borrow", "short", "--for", "1h", "--extend")
     cluster.run("run", "short", "--wait", "1m", "--", "true")
     assert cluster.json("borrow", "short", "--for", "1h")["count"] == 1
+
+
+@pytest.mark.parametrize(
+    ("product", "terms"),
+    [
+        ("spare", ["--seats", 2]),
+        ("last", ["--seats", 1]),
+        ("exclusive", ["--seats", 2, "--counting", "exclusive-per-machine"]),
+    ],
+)
+def test_a_running_program_moves_to_an_ordinary_lease(cluster, product, terms):
+    cluster.license(product, *terms, "--borrow", "1h")
+    cluster.run("borrow", product, "--for", "8s")
+    process = job(cluster, product, "--vendor-root", cluster.vendor_root)
+    eventually(lambda: leases(cluster, product) == [False])
+    cluster.run("return", product)
+    assert finish(process) == ""
+    assert leases(cluster, product) == []
+
+
+def test_a_program_that_slept_past_the_end_goes_on(cluster):
+    cluster.license("asleep", "--seats", 1, "--borrow", "1h")
+    cluster.run("borrow", "asleep", "--for", "12s")
+    process = job(cluster, "asleep")
+    process.send_signal(signal.SIGSTOP)
+    eventually(lambda: leases(cluster, "asleep") == [])
+    process.send_signal(signal.SIGCONT)
+    eventually(lambda: leases(cluster, "asleep") == [False])
+    finish(process)
+
+
+def test_an_earlier_waiter_gets_the_seat_when_the_borrow_ends(cluster):
+    cluster.license("fair", "--seats", 1, "--borrow", "1h")
+    cluster.run("borrow", "fair", "--for", "12s")
+    waiter = cluster.start("acquire", "fair", "--wait", "1m", stderr=subprocess.PIPE)
+    assert "place 1" in waiter.stderr.readline()
+    assert "period is over" in refusal(cluster, "run", "fair", "--", "sleep", 100)
+    assert waiter.wait(60) == 0
+
+
+def test_a_running_program_falls_back_on_a_later_borrow(cluster):
+    cluster.license("leaving", "--seats", 2, "--borrow", "1h")
+    process = job(cluster, "leaving", "--ttl", "6s", "--reacquire")
+    cluster.run("borrow", "leaving", "--for", "1h")
+    with cluster.frozen("node-1", "node-2", "node-3"):
+        locks = f"FLOCK  ADVISORY  READ {process.pid} "
+        eventually(lambda: locks in Path("/proc/locks").read_text())
+        finish(process)
+    eventually(lambda: cluster.run("return", "leaving", code=None).returncode == 0)
+
+
+def test_the_last_seat_is_extended_under_a_running_program(cluster, store):
+    cluster.license("longer", "--seats", 1, "--borrow", "7d")
+    assert "NOT_BORROWED" in refusal(cluster, "borrow", "longer", "--for", "1d", "--extend")
+    pin = ["--vendor-root", cluster.vendor_root]
+    cluster.run("borrow", "longer", "--for", "20s")
+    process = job(cluster, "longer", *pin, "--host", "127.0.0.1:1")
+    assert "BORROW_REFUSED" in refusal(cluster, "borrow", "longer", "--for", "8d", "--extend")
+    for period in ["3d", "1h"]:
+        seat = cluster.json("borrow", "longer", "--for", period, "--extend", *pin)
+        assert round(seat["remaining_seconds"] / 3600) == 72
+    with pytest.raises(subprocess.TimeoutExpired):
+        process.wait(21)
+    assert finish(process) == ""
+    assert leases(cluster, "longer") == [True]
+    assert problem(cluster, at("+2d")) is None
+
+    # An extension belongs to one borrow.
+    extension = (store / "longer.supplement").read_bytes()
+    cluster.run("return", "longer")
+    cluster.run("borrow", "longer", "--for", "1h")
+    (store / "longer.supplement").write_bytes(extension)
+    assert problem(cluster, at("+2d")) == "BORROW_EXPIRED"
+
+
+def test_borrowed_and_online_seats_combine(cluster):
+    cluster.license("own", "--seats", 1, "--borrow", "1h")
+    cluster.license("cores", "--seats", 3, "--borrow", "1h")
+    cluster.run("borrow", "own", "--for", "1h")
+    cluster.run("borrow", "cores", "--for", "1h", "--count", 2)
+    names = ["TRINE_PRODUCT", "TRINE_PRODUCT_2", "TRINE_PRODUCT_3", "TRINE_COUNT_3"]
+    for first, second in [("own", "demo"), ("demo", "own")]:
+        done = cluster.run("run", first, second, "cores:3", "--", "printenv", *names)
+        assert done.stdout.split() == [first, second, "cores", "3"]
+    assert "NO_SEAT_FREE" in refusal(cluster, "run", "demo", "cores:4", "--", "true")
+    assert (leases(cluster, "demo"), leases(cluster, "cores")) == ([], [True])
+
+
+def test_a_count_needs_both_of_its_parts(cluster):
+    cluster.license("halves", "--seats", 2, "--borrow", "1h")
+    cluster.run("borrow", "halves", "--for", "8s")
+    process = job(cluster, "halves:2", "--ttl", "9s")
+    eventually(lambda: leases(cluster, "halves") == [False, False])
+    cluster.run("seats", "revoke", cluster.json("seats", "halves")["seats"][1]["seat"])
+    assert process.wait(60) == 3
+    eventually(lambda: leases(cluster, "halves") == [])
+
+
+def test_seats_with_other_features_do_not_combine(cluster):
+    cluster.license("tiers", "--seats", 1, "--borrow", "1h", "--text", "basic")
+    cluster.run("borrow", "tiers", "--for", "1h")
+    cluster.license("tiers", "--seats", 1, "--tmr-id", 2, "--text", "gold")
+    refusal(cluster, "run", "tiers:2", "--", "true")
+    assert leases(cluster, "tiers") == [True]
+
+
+def test_the_leases_of_one_machine_do_not_add_up(cluster):
+    cluster.license("station", "--seats", 4, "--counting", "per-machine", "--borrow", "1h")
+    cluster.run("borrow", "station", "--for", "1h", "--count", 3)
+    cluster.run("run", "station:4", "--", "true")
+    assert "COUNT_TOO_HIGH" in refusal(cluster, "run", "station:6", "--", "true")
+
+
+def test_a_program_does_not_move_to_a_lease_with_other_features(cluster):
+    cluster.license("plans", "--seats", 1, "--text", "basic")
+    cluster.license("plans", "--seats", 1, "--tmr-id", 2, "--text", "gold", "--borrow", "1h")
+    cluster.run("borrow", "plans", "--for", "8s")
+    assert "period is over" in refusal(cluster, "run", "plans", "--", "sleep", 100)
+    eventually(lambda: leases(cluster, "plans") == [])
+
+
+def test_a_clock_that_stepped_back_does_not_keep_an_ended_borrow(cluster):
+    cluster.license("stepped", "--seats", 1, "--borrow", "1h")
+    assert through(cluster, at("+4m"), "borrow", "stepped", "--for", "4s").returncode == 0
+    wish = ["stepped", "--reacquire", "--wait", "1s"]
+    assert "period is over" in through(cluster, OFFLINE, "run", *wish, "--", "sleep", "100").stderr
+    assert problem(cluster) == "BORROW_EXPIRED"
+
+
+def test_credentials_are_needed_only_when_the_borrow_ends(cluster, tmp_path):
+    cluster.license("roaming", "--seats", 1, "--borrow", "1h")
+    file = tmp_path / "credentials"
+    env = cluster.env | {"TRINE_CREDENTIALS": str(file)}
+    cluster.run("run", "roaming", "--", "true", env=env, code=2)
+    cluster.run("borrow", "roaming", "--for", "10s")
+    cluster.run("run", "roaming", "demo", "--", "true", env=env, code=2)
+    process = job(cluster, "roaming", env=env)
+    parts = [Path(path).read_text() for path in [*cluster.application, cluster.ca]]
+    file.write_text(f"Trine-Hosts: {','.join(cluster.hosts)}\n{''.join(parts)}")
+    eventually(lambda: leases(cluster, "roaming") == [False])
+    finish(process)
+
+
+def test_protected_content_opens_offline_if_the_vendor_allows_it(cluster, store, tmp_path):
+    def offline():
+        return through(
+            cluster, OFFLINE, "run", "secret", "--protected", "--", f"{echo}.protected", "hi"
+        )
+
+    echo = shutil.copy("/bin/echo", tmp_path)
+    cluster.run("vendor", "protect", echo, "--dir", cluster.dir / "vendor", "--product", "secret")
+    cluster.license("secret", "--seats", 1, "--borrow", "7d")
+    cluster.run("borrow", "secret", "--for", "1d")
+    assert "--borrow-content" in offline().stderr
+
+    cluster.license("secret", "--borrow-content", "yes")
+    cluster.run("borrow", "secret", "--for", "2d", "--extend")
+    assert offline().stdout == "hi\n"
+    cluster.run("return", "secret")
+    assert [path.name for path in store.iterdir()] == ["secret.lock"]
+
+    # An update keeps the term.
+    cluster.license("secret", "--seats", 2)
+    cluster.run("borrow", "secret", "--for", "1d")
+    assert offline().stdout == "hi\n"
 
 
 def test_the_license_limits_borrowing(cluster):

@@ -16,7 +16,7 @@ pub enum BorrowError {
     #[error("{product} is not borrowed on this machine")]
     NotBorrowed { product: String },
     #[error(
-        "{product} is already borrowed on this machine; return it first to change the period or count"
+        "{product} is already borrowed on this machine; extend it with `trine borrow --extend`, or return it first"
     )]
     AlreadyBorrowed { product: String },
     #[error("another program is using the borrowed seat of {product}; close it first")]

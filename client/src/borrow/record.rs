@@ -3,16 +3,19 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use license::content::Recipient;
 use license::proof::read_unverified;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use wire::v2;
 
 use super::{BorrowError, Borrowed};
 use crate::lease::LeaseId;
 use crate::proof::{Claim, Terms, Verified, Verifier};
+use crate::protocol::Call;
 use crate::time::millis;
 
-const MAGIC: &[u8] = b"TRINEW\x01\x00";
 /// How far time synchronization may step the clock back.
 const SET_BACK_MS_MAX: u64 = 5 * 60 * 1_000;
 /// How far the clock may differ from the cluster's date at the borrow. Without a limit,
@@ -33,6 +36,32 @@ pub(super) struct Record {
     pub(super) proof: Vec<u8>,
 }
 
+/// What a borrow keeps beside its record, which programs built with release 0.1.1 read and
+/// rewrite. It is of no use without that record.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Supplement {
+    pub(super) extension: Option<Extension>,
+    /// The parts of the content key, encrypted to [`Record::recipient`].
+    pub(super) key_parts: Vec<Vec<u8>>,
+}
+
+/// The latest extension. Its proof has the [nonce](Record::nonce) of its start.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Extension {
+    /// Read before the request was sent.
+    pub(super) start_ms: u64,
+    pub(super) proof: Vec<u8>,
+}
+
+/// A proof that allows offline use on this machine, and from when to when.
+pub(super) struct Period {
+    pub(super) terms: Terms,
+    pub(super) claim: Claim,
+    proof: Option<Verified>,
+    start_ms: u64,
+    end_ms: u64,
+}
+
 /// A borrow that is valid now.
 pub(crate) struct Checked {
     pub(crate) borrowed: Borrowed,
@@ -50,29 +79,62 @@ impl Record {
 
     /// The release key. A lease has one lock for life, so deriving the key from machine and
     /// start binds every proof of that lease to both.
-    pub(super) fn key(&self) -> [u8; 32] {
-        let id = machine_uid::get().ok().filter(|id| !id.is_empty());
-        let machine = id.or_else(|| whoami::hostname().ok()).unwrap_or_default();
-        let hash = Sha256::new_with_prefix(b"trine borrow key v1\0").chain_update(self.salt);
-        hash.chain_update(self.start_ms.to_be_bytes()).chain_update(machine).finalize().into()
+    fn key(&self) -> [u8; 32] {
+        self.derive(b"trine borrow key v1\0", self.start_ms)
     }
 
     pub(super) fn lock(&self) -> [u8; 32] {
         Sha256::digest(self.key()).into()
     }
 
+    /// The call that reveals the key and frees the seats.
+    pub(super) fn release(&self) -> Call {
+        let (lease, release_key) = (self.lease.to_vec(), self.key().to_vec());
+        Call::Unlock(v2::ReleaseRequest { lease, token: None, release_key })
+    }
+
+    /// The nonce of an extension that starts at `start_ms`.
+    pub(super) fn nonce(&self, start_ms: u64) -> [u8; 32] {
+        self.derive(b"trine borrow extension v1\0", start_ms)
+    }
+
+    /// Opens the saved parts of the content key, on this machine only.
+    pub(super) fn recipient(&self) -> Recipient {
+        Recipient::from_seed(&self.derive(b"trine borrow content v1\0", self.start_ms))
+    }
+
+    fn derive(&self, purpose: &[u8], start_ms: u64) -> [u8; 32] {
+        let id = machine_uid::get().ok().filter(|id| !id.is_empty());
+        let machine = id.or_else(|| whoami::hostname().ok()).unwrap_or_default();
+        let hash = Sha256::new_with_prefix(purpose).chain_update(self.salt);
+        hash.chain_update(start_ms.to_be_bytes()).chain_update(machine).finalize().into()
+    }
+
     /// Whether another machine borrowed it, for a period that has not ended.
-    pub(super) fn is_live_elsewhere(&self) -> bool {
-        read_unverified(&self.proof).is_ok_and(|(_, claim)| {
-            let period = claim.deadline_ms.saturating_sub(claim.stamp_ms);
-            claim.release_lock != self.lock() && now_ms() < self.start_ms.saturating_add(period)
-        })
+    pub(super) fn is_live_elsewhere(&self, supplement: &Supplement) -> bool {
+        let is_live = |proof: &[u8], start_ms: u64| {
+            read_unverified(proof).is_ok_and(|(_, claim)| {
+                let period = claim.deadline_ms.saturating_sub(claim.stamp_ms);
+                claim.lease == self.lease
+                    && claim.release_lock != self.lock()
+                    && now_ms() < start_ms.saturating_add(period)
+            })
+        };
+        is_live(&self.proof, self.start_ms)
+            || supplement.extension.as_ref().is_some_and(|it| is_live(&it.proof, it.start_ms))
+    }
+
+    /// Notes that `time` has come.
+    pub(super) fn has_seen(&mut self, time: SystemTime) {
+        let time_ms = millis(time.duration_since(UNIX_EPOCH).unwrap_or_default());
+        self.seen_ms = self.seen_ms.max(time_ms);
     }
 
     /// Checks the proof and the clock, and notes the clock's reading.
     pub(super) fn check(
         &mut self,
         product: &str,
+        extension: Option<&Extension>,
         verifier: Option<&Mutex<Verifier>>,
     ) -> Result<Checked, BorrowError> {
         let product = product.to_owned();
@@ -80,15 +142,13 @@ impl Record {
             return Err(BorrowError::Interrupted { product });
         }
         let invalid = |why: String| BorrowError::Invalid { product: product.clone(), why };
-        let verifier = verifier.map(|it| it.lock().unwrap_or_else(PoisonError::into_inner));
-        let proof = verifier.map(|mut verifier| verifier.verify(&self.proof)).transpose();
-        let proof = proof.map_err(|why| invalid(why.to_string()))?;
-        let (terms, claim) =
-            read_unverified(&self.proof).map_err(|why| invalid(why.to_string()))?;
-        let end_ms =
-            self.end_ms(&product, &terms, &claim).map_err(|why| invalid(why.to_owned()))?;
+        // An extension that is not valid is left over from an earlier borrow.
+        let extended = extension.and_then(|it| self.extended(&product, it, verifier).ok());
+        let first = || self.period(&product, &self.proof, self.start_ms, verifier);
+        let Period { terms, claim, proof, start_ms, end_ms } =
+            extended.map_or_else(first, Ok).map_err(invalid)?;
         let now_ms = now_ms();
-        self.seen_ms = self.seen_ms.max(self.start_ms).max(now_ms);
+        self.seen_ms = self.seen_ms.max(start_ms).max(now_ms);
         if self.seen_ms >= end_ms {
             return Err(BorrowError::Expired { product });
         }
@@ -107,36 +167,77 @@ impl Record {
         Ok(Checked { borrowed, terms, claim, proof })
     }
 
-    /// When the borrow ends, if the claim is for this product, machine and start.
-    fn end_ms(&self, product: &str, terms: &Terms, claim: &Claim) -> Result<u64, &'static str> {
-        let period = claim.deadline_ms.saturating_sub(claim.stamp_ms);
-        if !terms.name.as_str().eq_ignore_ascii_case(product) {
-            Err("its proof is for another product")
-        } else if claim.release_lock != self.lock() {
-            Err("it was borrowed on another machine")
-        } else if !claim.checkout.borrowed || Some(period) > terms.model().borrow_max_ms {
-            Err("its proof does not allow offline use")
-        } else if self.start_ms.abs_diff(claim.date.0.unsigned_abs()) > SKEW_MS_MAX {
-            Err(
-                "this machine's clock and the cluster's date differ by more than a day; correct the wrong one",
-            )
-        } else {
-            Ok(self.start_ms.saturating_add(period))
+    /// The period of an extension of this borrow.
+    pub(super) fn extended(
+        &self,
+        product: &str,
+        extension: &Extension,
+        verifier: Option<&Mutex<Verifier>>,
+    ) -> Result<Period, String> {
+        let period = self.period(product, &extension.proof, extension.start_ms, verifier)?;
+        if period.claim.nonce != self.nonce(extension.start_ms) {
+            return Err("its proof is for another extension".to_owned());
         }
+        Ok(period)
     }
 
-    pub(super) fn encode(&self) -> Vec<u8> {
-        let file = postcard::to_extend(self, MAGIC.to_vec()).expect("a record is plain data");
-        [&file[..], &Sha256::digest(&file)].concat()
-    }
-
-    pub(super) fn decode(file: &[u8]) -> Option<Self> {
-        let record: Self = postcard::from_bytes(file.strip_prefix(MAGIC)?).ok()?;
-        (record.encode() == file).then_some(record)
+    /// Checks that a proof is for this product, machine and start.
+    fn period(
+        &self,
+        product: &str,
+        bytes: &[u8],
+        start_ms: u64,
+        verifier: Option<&Mutex<Verifier>>,
+    ) -> Result<Period, String> {
+        let verifier = verifier.map(|it| it.lock().unwrap_or_else(PoisonError::into_inner));
+        let proof = verifier.map(|mut verifier| verifier.verify(bytes)).transpose();
+        let proof = proof.map_err(|why| why.to_string())?;
+        let (terms, claim) = read_unverified(bytes).map_err(|why| why.to_string())?;
+        let period = claim.deadline_ms.saturating_sub(claim.stamp_ms);
+        let why = if !terms.name.as_str().eq_ignore_ascii_case(product) {
+            "its proof is for another product"
+        } else if claim.release_lock != self.lock() {
+            "it was borrowed on another machine"
+        } else if !claim.checkout.borrowed || Some(period) > terms.model().borrow_max_ms {
+            "its proof does not allow offline use"
+        } else if start_ms.abs_diff(claim.date.0.unsigned_abs()) > SKEW_MS_MAX {
+            "this machine's clock and the cluster's date differ by more than a day; correct the wrong one"
+        } else {
+            let end_ms = start_ms.saturating_add(period);
+            return Ok(Period { terms, claim, proof, start_ms, end_ms });
+        };
+        Err(why.to_owned())
     }
 }
 
+/// The contents of a file: magic, value and checksum.
+pub(super) trait Stored: Serialize + DeserializeOwned {
+    const MAGIC: &[u8];
+    /// Follows the product's name.
+    const SUFFIX: &str;
+
+    fn encode(&self) -> Vec<u8> {
+        let file = postcard::to_extend(self, Self::MAGIC.to_vec()).expect("it is plain data");
+        [&file[..], &Sha256::digest(&file)].concat()
+    }
+
+    fn decode(file: &[u8]) -> Option<Self> {
+        let value: Self = postcard::from_bytes(file.strip_prefix(Self::MAGIC)?).ok()?;
+        (value.encode() == file).then_some(value)
+    }
+}
+
+impl Stored for Record {
+    const MAGIC: &[u8] = b"TRINEW\x01\x00";
+    const SUFFIX: &str = ".borrowed";
+}
+
+impl Stored for Supplement {
+    const MAGIC: &[u8] = b"TRINEV\x01\x00";
+    const SUFFIX: &str = ".supplement";
+}
+
 #[expect(clippy::disallowed_methods, reason = "only the wall clock outlasts a reboot")]
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

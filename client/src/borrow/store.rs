@@ -1,17 +1,22 @@
-//! The directory of borrowed seats: a record and a lock file for each product.
+//! The directory of borrowed seats: a record, its supplement and a lock file for each product.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
+use std::time::{Duration, SystemTime};
 
-use super::record::{Checked, Record};
+use license::content::ContentKey;
+
+use super::record::{Checked, Record, Stored, Supplement};
 use super::{BorrowError, Borrowed};
 use crate::acquire::request::validate_product;
 use crate::proof::{VendorRoot, Verifier};
+use crate::protocol::Call;
 
-const SUFFIX: &str = ".borrowed";
 const RECORD_BYTES_MAX: u64 = 128 * 1_024;
+/// On Windows, how often a file is replaced again while another process has it open.
+const RENAME_RETRIES: usize = if cfg!(windows) { 8 } else { 0 };
 
 /// Where borrowed seats are saved.
 #[derive(Debug, Clone)]
@@ -69,17 +74,22 @@ impl Store {
             entries => entries.map_err(|error| self.failed(error))?,
         };
         let product = |entry: fs::DirEntry| {
-            Some(entry.file_name().to_str()?.strip_suffix(SUFFIX)?.to_owned())
+            Some(entry.file_name().to_str()?.strip_suffix(Record::SUFFIX)?.to_owned())
         };
         let mut products: Vec<String> = entries.flatten().filter_map(product).collect();
         products.sort();
         Ok(products)
     }
 
+    /// Whether any product can be used offline now.
+    pub(crate) fn has_valid_borrow(&self) -> bool {
+        self.products().is_ok_and(|all| all.iter().any(|product| self.status(product).is_ok()))
+    }
+
     /// Locks a product for use, which prevents its return.
     pub(crate) fn shared(&self, product: &str) -> Result<Slot, BorrowError> {
         let product = normalized(product)?;
-        if !self.record(&product).exists() {
+        if !self.path::<Record>(&product).exists() {
             return Err(BorrowError::NotBorrowed { product });
         }
         self.lock(product, File::try_lock_shared)
@@ -109,8 +119,8 @@ impl Store {
         }
     }
 
-    fn record(&self, product: &str) -> PathBuf {
-        self.dir.join([product, SUFFIX].concat())
+    fn path<T: Stored>(&self, product: &str) -> PathBuf {
+        self.dir.join([product, T::SUFFIX].concat())
     }
 
     fn failed(&self, source: io::Error) -> BorrowError {
@@ -137,15 +147,39 @@ impl Slot {
     /// go unnoticed.
     pub(crate) fn check(&self, verifier: Option<&Mutex<Verifier>>) -> Result<Checked, BorrowError> {
         let mut record = self.read()?;
-        let checked = record.check(&self.product, verifier);
+        let checked = record.check(&self.product, self.supplement()?.extension.as_ref(), verifier);
         if matches!(checked, Ok(_) | Err(BorrowError::Expired { .. })) {
             self.write(&record)?;
         }
         checked
     }
 
+    /// The content key, if the license allowed the borrow to save it.
+    pub(crate) fn content_key(&self) -> Option<ContentKey> {
+        self.read().ok()?.recipient().join(&self.supplement().ok()?.key_parts)
+    }
+
+    /// Ends the borrow for good, whatever the wall clock says, unless it was extended beyond
+    /// `end`. Returns the call that frees its seats.
+    pub(crate) fn expire(&self, end: SystemTime) -> Option<Call> {
+        let (mut record, supplement) = (self.read().ok()?, self.supplement().ok()?);
+        record.has_seen(end);
+        let checked = record.check(&self.product, supplement.extension.as_ref(), None);
+        let is_over = matches!(checked, Err(BorrowError::Expired { .. }));
+        (is_over && self.write(&record).is_ok()).then(|| record.release())
+    }
+
+    /// Empty if it is missing or damaged: the record is valid by itself.
+    pub(super) fn supplement(&self) -> Result<Supplement, BorrowError> {
+        match input::read(&self.store.path::<Supplement>(&self.product), RECORD_BYTES_MAX) {
+            Ok(file) => Ok(Supplement::decode(&file).unwrap_or_default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Supplement::default()),
+            Err(error) => Err(self.store.failed(error)),
+        }
+    }
+
     pub(super) fn read(&self) -> Result<Record, BorrowError> {
-        let (path, product) = (self.store.record(&self.product), self.product.clone());
+        let (path, product) = (self.store.path::<Record>(&self.product), self.product.clone());
         if !path.exists() {
             return Err(BorrowError::NotBorrowed { product });
         }
@@ -157,12 +191,15 @@ impl Slot {
         })
     }
 
-    pub(super) fn write(&self, record: &Record) -> Result<(), BorrowError> {
+    pub(super) fn write<T: Stored>(&self, value: &T) -> Result<(), BorrowError> {
         let replace = || {
             let mut file = tempfile::NamedTempFile::new_in(&self.store.dir)?;
-            file.write_all(&record.encode())?;
+            file.write_all(&value.encode())?;
             file.as_file().sync_all()?;
-            file.persist(self.store.record(&self.product))?;
+            // `persist` cannot replace a file that is open on Windows.
+            let written = file.into_temp_path().keep()?;
+            rename(&written, &self.store.path::<T>(&self.product))
+                .inspect_err(|_| _ = fs::remove_file(&written))?;
             #[cfg(unix)]
             File::open(&self.store.dir)?.sync_all()?;
             Ok(())
@@ -171,6 +208,19 @@ impl Slot {
     }
 
     pub(super) fn remove(&self) -> Result<(), BorrowError> {
-        fs::remove_file(self.store.record(&self.product)).map_err(|error| self.store.failed(error))
+        // If it stays, it is useless without the record.
+        let _ = fs::remove_file(self.store.path::<Supplement>(&self.product));
+        let record = self.store.path::<Record>(&self.product);
+        fs::remove_file(record).map_err(|error| self.store.failed(error))
+    }
+}
+
+/// Windows 10 replaces a file that another Trine program is reading. A virus scanner or an
+/// older file system still prevents it, for a moment.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    let mut pauses = (0..).map(|retry| Duration::from_millis(1 << retry)).take(RENAME_RETRIES);
+    loop {
+        let Err(error) = fs::rename(from, to) else { return Ok(()) };
+        std::thread::sleep(pauses.next().ok_or(error)?);
     }
 }

@@ -3,11 +3,12 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::{Connecting, Connector, Stream};
+use super::{Connecting, Connector, Misconfigured, Proxy, Stream};
 use crate::endpoints::Endpoint;
 
 const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -25,12 +26,12 @@ pub(crate) fn is_agent(endpoints: &[Endpoint], is_set: impl Fn(&'static str) -> 
 /// Dials Unix sockets and loopback addresses only, even if a leader hint names another.
 pub(crate) struct Local;
 
-#[derive(Debug, thiserror::Error)]
-#[error(
-    "{0} is not a local agent and needs TLS: set TRINE_CA, and TRINE_CERT with TRINE_KEY or \
-     TRINE_TOKEN_FILE"
-)]
-pub(crate) struct NeedsTls(Endpoint);
+fn needs_tls(endpoint: &Endpoint) -> io::Error {
+    io::Error::other(Misconfigured(format!(
+        "{endpoint} is not a local agent and needs TLS: set TRINE_CA, and TRINE_CERT with \
+         TRINE_KEY or TRINE_TOKEN_FILE"
+    )))
+}
 
 impl Connector for Local {
     fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
@@ -43,6 +44,11 @@ impl Connector for Local {
     fn carries_credentials(&self) -> bool {
         false
     }
+
+    /// Plaintext never leaves this machine.
+    fn through(self: Arc<Self>, _: Proxy) -> Option<Arc<dyn Connector>> {
+        Some(self)
+    }
 }
 
 async fn loopback(endpoint: &Endpoint) -> io::Result<Box<dyn Stream>> {
@@ -50,7 +56,7 @@ async fn loopback(endpoint: &Endpoint) -> io::Result<Box<dyn Stream>> {
     for ip in endpoint.loopback() {
         let address = SocketAddr::new(ip, endpoint.port());
         match speaks_tls(address).await {
-            Ok(true) => return Err(io::Error::other(NeedsTls(endpoint.clone()))),
+            Ok(true) => return Err(needs_tls(endpoint)),
             Ok(false) => {
                 let stream = TcpStream::connect(address).await?;
                 stream.set_nodelay(true)?;
@@ -59,7 +65,7 @@ async fn loopback(endpoint: &Endpoint) -> io::Result<Box<dyn Stream>> {
             Err(error) => failure = failure.or(Some(error)),
         }
     }
-    Err(failure.unwrap_or_else(|| io::Error::other(NeedsTls(endpoint.clone()))))
+    Err(failure.unwrap_or_else(|| needs_tls(endpoint)))
 }
 
 /// Recognizes a node, so that a forgotten `TRINE_CA` is not reported as a lost connection.

@@ -1,4 +1,4 @@
-//! The task that renews one seat until it is lost.
+//! The task that renews one seat, and replaces its lease if need be, until it is lost.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -9,11 +9,11 @@ use wire::seats::SeatRequest;
 use wire::v2;
 
 use super::state::State;
-use super::{Loss, NAP_MAX, Standing};
+use super::{Loss, NAP_MAX, Seat, Standing};
 use crate::acquire::Acquire;
 use crate::clock::Moment;
 use crate::core::Core;
-use crate::error::{Failure, Reason};
+use crate::error::{AcquireError, Failure, Outcome, Reason};
 use crate::hold::Hold;
 use crate::patience::Patience;
 use crate::proof::{covers, exchange};
@@ -21,12 +21,20 @@ use crate::protocol::Answer;
 use crate::retry;
 
 /// The pause between renewals that failed, once the usual retries have.
-const RETRY_EVERY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_EVERY: Duration = Duration::from_secs(1);
+/// How long one request for a new lease stays queued. The protocol allows under a day.
+pub(super) const QUEUE_MAX: Duration = Duration::from_hours(23);
+/// The longest pause between requests for a new lease that were not queued.
+const REACQUIRE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The request that a seat came from, and its position among that request's products.
 pub(crate) struct Source {
     pub(crate) request: Arc<SeatRequest>,
     pub(crate) position: usize,
+    /// Whether a lease that has ended is replaced.
+    pub(crate) reacquire: bool,
+    /// Whether the seat may fall back on this machine's borrowed seats.
+    pub(crate) may_use_borrowed: bool,
 }
 
 pub(super) struct Keeper {
@@ -41,6 +49,15 @@ impl Keeper {
         let mut due = self.hold().renew_at(self.core.bits());
         let mut failures = 0;
         loop {
+            if self.state.borrow().offline.is_some() {
+                if let Err(over) = Box::pin(self.leave_borrow()).await
+                    && self.is_lost(over).await
+                {
+                    return;
+                }
+                due = self.hold().renew_at(self.core.bits());
+                continue;
+            }
             self.sleep_until(due).await;
             let renewed = tokio::select! {
                 biased;
@@ -50,7 +67,7 @@ impl Keeper {
             };
             match renewed {
                 Ok(state) => {
-                    self.state.send_replace(state);
+                    self.publish(state);
                     failures = 0;
                     due = self.hold().renew_at(self.core.bits());
                 }
@@ -66,7 +83,18 @@ impl Keeper {
         }
     }
 
-    fn hold(&self) -> Hold {
+    /// False if the application has given the seat up meanwhile.
+    pub(super) fn publish(&self, state: State) -> bool {
+        self.state.send_if_modified(|current| {
+            let is_open = !current.is_closed;
+            if is_open {
+                *current = state;
+            }
+            is_open
+        })
+    }
+
+    pub(super) fn hold(&self) -> Hold {
         self.state.borrow().hold
     }
 
@@ -75,7 +103,7 @@ impl Keeper {
     }
 
     /// Naps until `due`, telling the standing as time goes by.
-    async fn sleep_until(&self, due: Moment) {
+    pub(super) async fn sleep_until(&self, due: Moment) {
         loop {
             self.tell_standing();
             let now = self.core.now();
@@ -100,7 +128,7 @@ impl Keeper {
     }
 
     /// Sleeps so long at most, and not past the end of the hold or of the outage tolerance.
-    async fn nap(&self, most: Duration) {
+    pub(super) async fn nap(&self, most: Duration) {
         let now = self.core.now();
         let next = [self.hold().until(), self.usable_until()].into_iter().find(|end| now < *end);
         let nap = next.map_or(most, |end| most.min(end.since(now)));
@@ -116,15 +144,8 @@ impl Keeper {
         if !(self.hold().until()..self.usable_until()).contains(&self.core.now()) {
             return Err(ended);
         }
-        let mut request = SeatRequest::clone(&self.source.request);
-        request.items = vec![request.items.swap_remove(self.source.position)];
-        match Box::pin(Acquire::new(Arc::clone(&self.core), request).ask_cluster()).await {
-            Ok(mut seats) => {
-                let seat = seats.swap_remove(0);
-                let state = seat.state.borrow().clone();
-                seat.detach();
-                Ok(state)
-            }
+        match Box::pin(self.replace(self.replacement())).await {
+            Ok(()) => Ok(self.state.borrow().clone()),
             Err(error) => match error.failure() {
                 Some(failure) if failure.reason.is_outage() => Err(failure.clone()),
                 _ => {
@@ -132,6 +153,66 @@ impl Keeper {
                     Err(ended)
                 }
             },
+        }
+    }
+
+    /// The request for this seat's next lease.
+    pub(super) fn replacement(&self) -> Acquire {
+        let mut request = SeatRequest::clone(&self.source.request);
+        request.items = vec![request.items.swap_remove(self.source.position)];
+        Acquire::new(Arc::clone(&self.core), request)
+    }
+
+    /// The same, queued for up to `wait`.
+    pub(super) fn queued_replacement(&self, wait: Duration) -> Acquire {
+        let state = self.state.clone();
+        self.replacement()
+            .wait(wait)
+            .on_place(move |place| state.send_modify(|it| it.queued(place)))
+    }
+
+    /// Makes the lease that `request` brings this seat's.
+    pub(super) async fn replace(&self, request: Acquire) -> Result<(), AcquireError> {
+        let seat: Seat = request.ask_cluster().await?.swap_remove(0);
+        let state = seat.state.borrow().clone();
+        if !self.suits(&state) {
+            let why = "the free seats have other features";
+            let failure = Failure::new(Outcome::Refused, Reason::NoSeatFree, why);
+            return Err(AcquireError::Refused(failure));
+        }
+        if self.publish(state) {
+            seat.detach();
+        }
+        Ok(())
+    }
+
+    /// Asks for a new lease until one is granted, or is refused for a reason that lasts.
+    async fn reacquire(&self, mut why: Failure) -> Result<(), Failure> {
+        let mut pause = RETRY_EVERY;
+        loop {
+            self.state.send_modify(|state| {
+                state.is_vacant = true;
+                state.failed(why.clone());
+            });
+            self.tell_standing();
+            let replaced = tokio::select! {
+                biased;
+                replaced = self.replace(self.queued_replacement(QUEUE_MAX)) => replaced,
+                never = self.tell_on() => match never {},
+            };
+            match replaced {
+                Ok(()) => return Ok(()),
+                Err(AcquireError::Refused(refusal)) if !may_pass(refusal.reason) => {
+                    return Err(refusal);
+                }
+                Err(error) => why = error.failure().cloned().unwrap_or(why),
+            }
+            if self.use_borrowed() {
+                return Ok(());
+            }
+            // Spread out, because the seats of a whole site may have ended together.
+            tokio::time::sleep(pause.mul_f64(0.5 + (self.core.bits() % 500) as f64 / 1e3)).await;
+            pause = REACQUIRE_PAUSE_MAX.min(2 * pause);
         }
     }
 
@@ -145,14 +226,14 @@ impl Keeper {
         let hold_ended = !state.hold.is_safe(now);
         let until = if hold_ended { tries } else { tries.min(state.hold.until()) };
         let patience = Patience::until(until).fail_fast(true);
-        let answered = self.core.ask(&state.ticket.to_renewal(hold_ended), patience).await;
+        let answered = self.core.ask(&state.ticket().to_renewal(hold_ended), patience).await;
         let mut answered = answered.map_err(|error| error.failure().clone())?;
         let Answer::Renew(v2::RenewReply { reply: Some(reply), details, .. }) = answered.reply
         else {
             return Err(Failure::bad_answer("the reply belongs to another call"));
         };
         if let Some(proof) = &mut state.proof {
-            let Source { request, position } = &self.source;
+            let Source { request, position, .. } = &self.source;
             *proof = covers::renewal(request, *position, proof, answered.proofs.pop())
                 .map_err(exchange::refused)?;
         }
@@ -163,24 +244,41 @@ impl Keeper {
 
     /// Notes a failed renewal. True when there is nothing left to keep.
     async fn is_final(&self, failure: Failure) -> bool {
-        let note = || self.state.send_modify(|state| state.failed(failure.clone()));
-        if has_ended(&failure) {
-            self.tell.send_replace(Standing::Lost(Loss::Ended(failure.clone())));
-            note();
-            return true;
+        if (has_ended(&failure) || failure.reason.is_outage()) && self.use_borrowed() {
+            return false;
         }
-        note();
+        if has_ended(&failure) {
+            return self.is_lost(failure).await;
+        }
+        self.state.send_modify(|state| state.failed(failure.clone()));
         if failure.reason == Reason::SeatRevoked {
             self.sleep_until(self.hold().until()).await;
             // Whoever uses it has the last tenth to stop; then it is given back.
-            self.tell.send_replace(Standing::Lost(Loss::Revoked(failure)));
+            self.lose(Loss::Revoked(failure));
             return true;
         }
-        tracing::debug!(seat = self.state.borrow().ticket.token, %failure, "renewal failed");
+        tracing::debug!(seat = self.state.borrow().grant.token, %failure, "renewal failed");
         false
     }
 
-    fn tell_standing(&self) {
+    /// The lease has ended. True unless a new one takes its place.
+    async fn is_lost(&self, ended: Failure) -> bool {
+        let replaced =
+            if self.source.reacquire { Box::pin(self.reacquire(ended)).await } else { Err(ended) };
+        replaced.map_err(|why| self.lose(Loss::Ended(why))).is_err()
+    }
+
+    fn lose(&self, loss: Loss) {
+        self.state.send_modify(|state| {
+            if let Loss::Ended(why) = &loss {
+                state.failed(why.clone());
+            }
+            state.lost = Some(loss);
+        });
+        self.tell_standing();
+    }
+
+    pub(super) fn tell_standing(&self) {
         let standing = self.state.borrow().standing(self.core.now());
         self.tell.send_if_modified(|told| {
             let changed = *told != standing;
@@ -192,4 +290,12 @@ impl Keeper {
 
 fn has_ended(failure: &Failure) -> bool {
     matches!(failure.reason, Reason::LeaseEnded | Reason::NoSuchLease)
+}
+
+/// Whether a later request may be granted although this one was refused.
+fn may_pass(reason: Reason) -> bool {
+    reason.is_outage()
+        || reason.is_busy()
+        || retry::is_wrong_time(reason)
+        || matches!(reason, Reason::Withdrawn | Reason::LeaseEnded | Reason::NoSuchLease)
 }

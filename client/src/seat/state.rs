@@ -5,11 +5,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use wire::v2;
 
-use super::{Source, Standing, Ticket};
+use super::borrowed::{self, Offline};
+use super::{Loss, Source, Standing, Ticket};
 use crate::clock::Moment;
 use crate::error::{Failure, Outcome, Reason};
 use crate::hold::Hold;
-use crate::lease::Grant;
+use crate::lease::{Grant, Place};
 use crate::proof::{Claim, Terms, Verified};
 
 /// A lease and its license. With a pinned vendor root, all of it comes from the proof.
@@ -36,7 +37,7 @@ pub struct Details {
 
 #[derive(Clone)]
 pub(super) struct State {
-    pub(super) ticket: Ticket,
+    pub(super) grant: Arc<Grant>,
     pub(super) hold: Hold,
     pub(super) details: Details,
     pub(super) proof: Option<Arc<Verified>>,
@@ -44,12 +45,19 @@ pub(super) struct State {
     why: Option<Failure>,
     /// Set until a renewal succeeds, so that going offline does not undo a refusal.
     refused: bool,
+    /// Set if the lease comes from this machine's borrowed seats.
+    pub(super) offline: Option<Arc<Offline>>,
+    /// The lease has ended, and a new one is being acquired.
+    pub(super) is_vacant: bool,
+    pub(super) lost: Option<Loss>,
+    /// The application has given the seat up, so it takes no further lease.
+    pub(super) is_closed: bool,
 }
 
 impl State {
     pub(super) fn new(
         source: &Source,
-        grant: &Grant,
+        grant: Grant,
         hold: Hold,
         told: Option<v2::Details>,
         proof: Option<Arc<Verified>>,
@@ -59,10 +67,29 @@ impl State {
             display_name: if told.is_none() { grant.product.clone() } else { String::new() },
             ..Details::default()
         };
-        let ticket = Ticket { lease: grant.lease, token: grant.token };
-        let mut state = Self { ticket, hold, details, proof, why: None, refused: false };
+        let mut state = Self {
+            grant: Arc::new(grant),
+            hold,
+            details,
+            proof,
+            why: None,
+            refused: false,
+            offline: None,
+            is_vacant: false,
+            lost: None,
+            is_closed: false,
+        };
         state.renewed(hold, told);
         state
+    }
+
+    pub(super) fn ticket(&self) -> Ticket {
+        Ticket { lease: self.grant.lease, token: self.grant.token }
+    }
+
+    /// Whether there may be an ordinary lease to release.
+    pub(super) fn is_releasable(&self) -> bool {
+        self.offline.is_none() && !self.is_vacant
     }
 
     /// Call it after accepting the renewal's proof.
@@ -88,6 +115,24 @@ impl State {
         self.why = Some(failure);
     }
 
+    /// Notes the queue position of the request for the next lease.
+    pub(super) fn queued(&mut self, Place { position, length }: Place) {
+        let ended = if self.offline.is_some() { borrowed::OVER } else { "the lease has ended" };
+        let message =
+            format!("{ended}, and no seat is free: place {position} of {length} in the queue");
+        self.why = Some(Failure::new(Outcome::Refused, Reason::NoSeatFree, message));
+        if position <= self.details.count {
+            self.bridge();
+        }
+    }
+
+    /// Keeps a borrowed seat usable while the cluster hands it from the borrow to its user.
+    pub(super) fn bridge(&mut self) {
+        if let Some(offline) = &self.offline {
+            self.hold = offline.bridged;
+        }
+    }
+
     pub(super) fn tolerance(&self) -> Duration {
         if self.refused || self.details.borrowed {
             Duration::ZERO
@@ -102,8 +147,14 @@ impl State {
 
     pub(super) fn standing(&self, now: Moment) -> Standing {
         let until = self.usable_until();
+        if let Some(loss) = &self.lost {
+            return Standing::Lost(loss.clone());
+        }
         match self.why.clone() {
-            why if now >= until => Standing::Overdue { why },
+            why if now >= until || self.is_vacant => Standing::Overdue {
+                why: why.or_else(|| self.offline.as_ref().map(|_| borrowed::over())),
+            },
+            _ if self.offline.is_some() => Standing::Held { until },
             Some(why) => Standing::AtRisk { until, why },
             None if self.hold.is_safe(now) => Standing::Held { until: self.hold.until() },
             None => {
@@ -131,19 +182,32 @@ pub(super) fn signed_details(terms: &Terms, claim: &Claim) -> v2::Details {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lease::LeaseId;
+    use crate::lease::{LeaseId, LogPlace};
 
     #[test]
     fn the_tolerance_is_bounded_and_a_refusal_ends_it_until_the_next_renewal() {
         let at = |seconds| Moment(Duration::from_secs(seconds));
         let failure = |reason| Failure::new(Outcome::NotDone, reason, "");
         let mut state = State {
-            ticket: Ticket { lease: LeaseId(1), token: 1 },
+            grant: Arc::new(Grant {
+                lease: LeaseId(1),
+                token: 1,
+                product: String::new(),
+                license: String::new(),
+                at: LogPlace { epoch: 0, index: 0, position: 0, stamp_ms: 0 },
+                deadline_ms: 0,
+                feature_map: 0,
+                feature_text: String::new(),
+            }),
             hold: Hold::counted(at(0), 0, 10_000),
             details: Details { outage_tolerance: Duration::from_secs(60), ..Details::default() },
             proof: None,
             why: None,
             refused: false,
+            offline: None,
+            is_vacant: false,
+            lost: None,
+            is_closed: false,
         };
         state.failed(failure(Reason::NoQuorum));
         assert!(state.standing(at(68)).is_usable());

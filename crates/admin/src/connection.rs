@@ -217,6 +217,9 @@ impl Connection {
             Reason::UnknownProduct => {
                 failure.next("see `trine license list` for the available products")
             }
+            Reason::LicenseExpired if failure.message().contains("revoked by the vendor") => {
+                failure.next("contact the vendor")
+            }
             Reason::LicenseExpired => failure.next(
                 "validity depends on the cluster's date, shown by `trine cluster status`; if that date is wrong, `trine cluster doctor` shows which clock is at fault",
             ),
@@ -265,7 +268,8 @@ pub(crate) fn translate(
     }
 }
 
-fn options(target: &Target) -> Result<Options, Failure> {
+/// The options of a client of `target`. Reads its credentials.
+pub fn options(target: &Target) -> Result<Options, Failure> {
     let text = |path: &std::path::Path| path.to_string_lossy().into_owned();
     let hosts: Vec<String> = target.hosts.iter().map(ToString::to_string).collect();
     let find = |name: &str| match (name, &target.credential) {
@@ -274,7 +278,7 @@ fn options(target: &Target) -> Result<Options, Failure> {
         ("TRINE_CERT", Credential::Certificate(pair)) => Some(text(&pair.cert)),
         ("TRINE_KEY", Credential::Certificate(pair)) => Some(text(&pair.key)),
         ("TRINE_TOKEN_FILE", Credential::TokenFile(path)) => Some(text(path)),
-        ("TRINE_USER" | "TRINE_MACHINE", _) => {
+        ("TRINE_USER" | "TRINE_MACHINE" | "TRINE_PROXY", _) => {
             environment(name).map(|value| value.to_string_lossy().into_owned())
         }
         _ => None,

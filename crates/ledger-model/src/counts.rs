@@ -1,7 +1,7 @@
 //! Seat counts, borrowing and reservations, for products that count every instance.
 
 use super::pools::above;
-use super::{Ask, Edition, Extras, Fate, Id, Known, Mode, Model, Seat, Subject};
+use super::{Ask, Edition, Extras, Fate, Id, Known, Mode, Model, Said, Seat, Subject};
 
 /// Seats by license.
 pub(super) type Parts = Vec<(u32, u64)>;
@@ -47,6 +47,35 @@ impl Model {
     /// The extras that an id was last asked with.
     pub fn extras(&self, id: Id) -> Extras {
         self.get(id).map(|known| known.extras).unwrap_or_default()
+    }
+
+    /// Renews a lease and, if it is borrowed, makes it last `period` from now.
+    pub fn extend_borrow(&mut self, id: Id, subject: Subject, token: u64, period: u64) -> Said {
+        let renewed = self.renew(id, subject, token);
+        let (Said::Renewed(_), Some(known)) = (&renewed, self.get(id).cloned()) else {
+            return renewed;
+        };
+        let (Fate::Live(mut seat), Some(ask), Some(_)) =
+            (known.fate, known.ask, known.extras.borrow)
+        else {
+            return renewed;
+        };
+        let mut lasts = period;
+        for edition in seat.parts.iter().map(|(license, _)| self.current(*license)) {
+            if Some(period) > self.sold(edition).borrow_max {
+                return Said::Refused("borrow_refused");
+            }
+            if self.taken(edition.id, ask.product) > edition.seats {
+                return Said::Refused("license_gone");
+            }
+            if let Some((until, date)) = edition.until.zip(self.date.at(self.clock)) {
+                lasts = lasts.min((until - date) as u64);
+            }
+        }
+        seat.deadline = seat.deadline.max(self.clock + lasts);
+        let deadline = seat.deadline;
+        self.get_mut(id).unwrap().fate = Fate::Live(seat);
+        Said::Renewed(deadline)
     }
 
     /// A product's licenses in the order in which they are used.

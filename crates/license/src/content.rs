@@ -21,10 +21,12 @@ use crate::package::License;
 use crate::product::ProductName;
 use crate::rand_core::CryptoRng;
 use crate::share::Share;
-use crate::terms::Extension;
+use crate::terms::{Extension, Terms};
 
 /// Tag of the license term with the split key. It is even, so older builds ignore it.
 pub const EXTENSION_TAG: u16 = 2;
+/// Tag of the empty term that lets a borrowed seat keep the key. Ignoring it grants less.
+pub const BORROW_TAG: u16 = 10;
 
 const DELIVERY_INFO: &[u8] = b"trine content delivery v1\0";
 
@@ -90,6 +92,18 @@ impl ContentKey {
         let parts = parts.iter().zip(shares).map(encrypt).collect::<Option<_>>()?;
         let value = codec::body(&SplitKey { public: self.public, parts });
         Some(Extension { tag: EXTENSION_TAG, value })
+    }
+}
+
+impl Terms {
+    /// Whether a borrowed seat may open protected content offline.
+    pub fn borrow_content(&self) -> bool {
+        self.extension(BORROW_TAG).is_some()
+    }
+
+    /// Allows or forbids that.
+    pub fn set_borrow_content(&mut self, allowed: bool) {
+        self.set_extension(BORROW_TAG, allowed.then(Vec::new));
     }
 }
 

@@ -47,6 +47,7 @@ impl Backend for Rest {
         let request = v2::RenewRequest {
             request: Some(request),
             nonce: nonce.map(Vec::from).unwrap_or_default(),
+            ..Default::default()
         };
         let reply = self.seats.renew(self.origin(context)?.caller, request).await;
         let v2::RenewReply { reply, proof, details } = reply.map_err(problem)?;

@@ -7,7 +7,7 @@ mod request;
 use std::sync::Arc;
 
 use ledger::Ledger;
-use ledger::command::{Command, LeaseId, LogId, Outcome, Reply, Token, Unlock};
+use ledger::command::{Command, ExtendBorrow, LeaseId, LogId, Outcome, Reply, Token, Unlock};
 use tonic::Status;
 use wire::{v1, v2};
 
@@ -43,7 +43,8 @@ impl Seats {
         request: v2::RenewRequest,
     ) -> Result<v2::RenewReply, Status> {
         let nonce = self.valid(optional("nonce", &request.nonce))?;
-        let (reply, decided) = self.renewed(caller, request.request.unwrap_or_default()).await?;
+        let renew = request.request.unwrap_or_default();
+        let (reply, decided) = self.renewed(caller, renew, request.borrow_ms).await?;
         let proof = self.prove(decided, nonce).await?;
         let look = || self.service.peek(|ledger| details(ledger, decided.lease));
         Ok(v2::RenewReply {
@@ -107,7 +108,7 @@ impl Seats {
     ) -> Result<v2::ContentKeyReply, Status> {
         let recipient = self.valid(required("recipient", &request.recipient))?;
         // The renewal authorizes the caller and rules out a stale ledger.
-        let (_, decided) = self.renewed(caller, request.request.unwrap_or_default()).await?;
+        let (_, decided) = self.renewed(caller, request.request.unwrap_or_default(), 0).await?;
         let parts = self.prover.content_parts(decided, recipient).await;
         let parts = parts.map_err(|why| self.answers.tell(error::not_proved(&why)))?;
         Ok(v2::ContentKeyReply { parts })
@@ -117,10 +118,15 @@ impl Seats {
         &self,
         caller: Caller,
         request: v1::RenewRequest,
+        borrow_ms: u64,
     ) -> Result<(v1::RenewReply, Decided), Status> {
         let renew = self.valid(convert::renew(&request, caller.subject))?;
         let lease = renew.lease;
-        let reply = self.decide(Command::Renew(renew)).await?;
+        let command = match borrow_ms {
+            0 => Command::Renew(renew),
+            period_ms => Command::ExtendBorrow(ExtendBorrow { renew, period_ms }),
+        };
+        let reply = self.decide(command).await?;
         let Outcome::Renewed { deadline } = reply.outcome else {
             return Err(self.answers.mismatched());
         };

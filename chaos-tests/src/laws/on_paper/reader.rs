@@ -175,6 +175,12 @@ impl Cluster {
                 let said = self.model.renew(asked.lease.0, subject, asked.token.0);
                 (Verb::Renew, asked.lease.0, &asked.subject, said)
             }
+            Command::ExtendBorrow(extend) => {
+                let (asked, period) = (&extend.renew, extend.period_ms);
+                let subject = self.subject(&asked.subject);
+                let said = self.model.extend_borrow(asked.lease.0, subject, asked.token.0, period);
+                (Verb::Renew, asked.lease.0, &asked.subject, said)
+            }
             Command::Release(asked) => {
                 let subject = self.subject(&asked.subject);
                 let said = self.model.release(asked.lease.0, subject, asked.token.0);

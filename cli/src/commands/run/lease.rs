@@ -27,6 +27,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const QUEUE_MAX: Duration = Duration::from_hours(23);
 /// The pause after a suspended job was refused a seat.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Within this time of its end, a borrowed seat may be asking for an ordinary lease.
+const BORROW_ENDING: Duration = Duration::from_secs(15);
 
 /// The job's seats, which are all replaced if the job is suspended and one is lost.
 pub(super) struct Lease<'a> {
@@ -90,20 +92,24 @@ impl<'a> Lease<'a> {
             let (now, hold, standing) = (BootClock.now(), seat.hold(), seat.standing());
             let tolerance = seat.outage_tolerance();
             // After Ctrl-Z, system sleep or a late grant, renewal has not had its usual time.
-            if now.since(checked) > hold.length() / 3 {
+            let is_borrowed = seat.details().borrowed;
+            let gap_max = if is_borrowed { 5 * SLEEP_MAX } else { hold.length() / 3 };
+            if now.since(checked) > gap_max {
                 resumed = Some(now);
             }
             checked = now;
-            let was_paused =
-                resumed.is_some_and(|resumed| hold.start() + hold.length() / 3 < resumed);
+            let was_paused = resumed.is_some_and(|resumed| {
+                if is_borrowed {
+                    hold.until() < resumed + BORROW_ENDING
+                } else {
+                    hold.start() + hold.length() / 3 < resumed
+                }
+            });
             let suspends = self.run.on_loss == OnLoss::Suspend || was_paused;
             let deadlines = Deadlines::of(hold, tolerance, self.run.grace());
             // No renewal extends a borrowed seat, so its grace period follows its end.
-            let stop_at = if suspends || seat.details().borrowed {
-                usable_until(seat)
-            } else {
-                deadlines.terminate
-            };
+            let stop_at =
+                if suspends || is_borrowed { usable_until(seat) } else { deadlines.terminate };
             if now >= stop_at || !standing.is_usable() {
                 let failure = lost(&seat.grant().product, &standing);
                 if suspends {
@@ -212,10 +218,16 @@ impl<'a> Lease<'a> {
 
     /// Releases the seats, or withdraws the request of a suspended job.
     pub(super) async fn release(mut self) {
-        let needs_settling = self.seats.is_empty() || self.seats.iter().any(is_lost);
+        let is_ending = |seat: &Seat| {
+            seat.details().borrowed && usable_until(seat) < BootClock.now() + BORROW_ENDING
+        };
+        let needs_settling =
+            self.seats.is_empty() || self.seats.iter().any(|seat| is_lost(seat) || is_ending(seat));
         let held = self.seats.drain(..).filter(|seat| !is_lost(seat)).collect();
         self.release_all(held).await;
         if needs_settling {
+            // Lets the seats' tasks end, which starts the withdrawal of their requests.
+            tokio::task::yield_now().await;
             self.connection.client.settle(SETTLE_MAX).await;
         }
     }
@@ -258,6 +270,8 @@ fn lost(product: &str, standing: &Standing) -> Failure {
         Standing::Lost(Loss::Revoked(why) | Loss::Ended(why)) => why,
         Standing::AtRisk { why, .. } | Standing::Overdue { why: Some(why) } => match why.reason {
             Reason::SeatRevoked
+            | Reason::LeaseEnded
+            | Reason::NoSeatFree
             | Reason::LicenseExpired
             | Reason::LicenseGone
             | Reason::UsagePeriodOver => why,

@@ -1,0 +1,78 @@
+//! Connects with settings that could not be loaded when the client started.
+//!
+//! A borrowed seat needs no credentials, and they may be on a network drive that returns later.
+
+use std::io;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use super::{Connecting, Connector, Misconfigured, Proxy};
+use crate::endpoints::Endpoint;
+use crate::identity::Bearer;
+use crate::options::Options;
+
+type Load = Box<dyn Fn() -> Result<Options, String> + Send + Sync>;
+
+struct Deferred {
+    load: Load,
+    loaded: OnceLock<Options>,
+    /// The client's, which learns of a token file when the settings are loaded.
+    bearer: Arc<Bearer>,
+    dials: AtomicUsize,
+}
+
+impl Options {
+    /// Options that get their servers and credentials from `load`, which is tried at each
+    /// connection until it succeeds.
+    #[doc(hidden)]
+    pub fn deferred(load: impl Fn() -> Result<Self, String> + Send + Sync + 'static) -> Self {
+        let bearer = Arc::new(Bearer::none());
+        let connector = Deferred::connector(Box::new(load), Arc::clone(&bearer));
+        Self { bearer, ..Self::new(vec![any_server()], connector) }
+    }
+}
+
+/// Stands for each of the servers in turn.
+fn any_server() -> Endpoint {
+    Endpoint::new("cluster", wire::CLIENT_PORT)
+}
+
+impl Deferred {
+    fn connector(load: Load, bearer: Arc<Bearer>) -> Arc<dyn Connector> {
+        Arc::new(Self { load, loaded: OnceLock::new(), bearer, dials: AtomicUsize::new(0) })
+    }
+
+    fn options(&self) -> io::Result<&Options> {
+        if let Some(options) = self.loaded.get() {
+            return Ok(options);
+        }
+        let options = (self.load)().map_err(|why| io::Error::other(Misconfigured(why)))?;
+        self.bearer.use_file_of(&options.bearer);
+        Ok(self.loaded.get_or_init(|| options))
+    }
+}
+
+impl Connector for Deferred {
+    fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
+        Box::pin(async move {
+            let Options { endpoints, connector, .. } = self.options()?;
+            let turn = self.dials.fetch_add(1, Ordering::Relaxed) % endpoints.len().max(1);
+            let server = endpoints.get(turn).filter(|_| *endpoint == any_server());
+            connector.connect(server.unwrap_or(endpoint)).await
+        })
+    }
+
+    fn carries_credentials(&self) -> bool {
+        self.loaded.get().is_none_or(|it| it.connector.carries_credentials())
+    }
+
+    fn is_in_handshake(&self) -> bool {
+        self.loaded.get().is_some_and(|it| it.connector.is_in_handshake())
+    }
+
+    fn through(self: Arc<Self>, proxy: Proxy) -> Option<Arc<dyn Connector>> {
+        let bearer = Arc::clone(&self.bearer);
+        let load = move || (self.load)()?.through(proxy.clone()).map_err(|error| error.to_string());
+        Some(Self::connector(Box::new(load), bearer))
+    }
+}

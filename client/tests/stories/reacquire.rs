@@ -1,0 +1,87 @@
+//! A seat that takes a new lease when its own has ended.
+
+use std::time::Duration;
+
+use tonic::Code;
+use trine_client::testing::{FakeCluster, Fault, NO_QUORUM};
+use trine_client::{Client, Loss, Outcome, Reason, Seat, Standing};
+
+use super::support::{PRODUCT, client, cluster, comes_true};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+async fn take(client: &Client) -> Seat {
+    client.acquire(PRODUCT).ttl(Duration::from_secs(3)).reacquire().send().await.unwrap()
+}
+
+/// The lease expires, another seat takes its place, and `seat` queues behind it.
+async fn displace(cluster: &FakeCluster, client: &Client, seat: &Seat) -> Seat {
+    cluster.skip(MINUTE);
+    let other = client.acquire(PRODUCT).send().await.unwrap();
+    comes_true(|| {
+        matches!(seat.standing(), Standing::Overdue { why: Some(why) } if why.reason == Reason::NoSeatFree)
+    })
+    .await;
+    other
+}
+
+#[tokio::test]
+async fn a_seat_comes_back_with_a_new_token_after_each_long_outage() {
+    let cluster = cluster(1, 1).await;
+    let client = client(&cluster).await;
+    let seat = take(&client).await;
+    for _ in 0..2 {
+        let token = seat.token();
+        cluster.everywhere(Some(NO_QUORUM));
+        assert!(matches!(seat.must_stop().await, Standing::Overdue { .. }));
+        cluster.skip(MINUTE);
+        cluster.everywhere(None);
+        seat.until_usable().await.unwrap();
+        assert!(seat.token() > token);
+        assert_eq!((seat.current_grant().token, cluster.seats_held(PRODUCT)), (seat.token(), 1));
+    }
+    seat.release().await.unwrap();
+    assert_eq!(cluster.seats_held(PRODUCT), 0);
+}
+
+#[tokio::test]
+async fn a_seat_that_another_has_taken_is_not_usable_until_it_is_free() {
+    let cluster = cluster(1, 1).await;
+    let client = client(&cluster).await;
+    let seat = take(&client).await;
+    let other = displace(&cluster, &client, &seat).await;
+    let token = other.token();
+    other.release().await.unwrap();
+    seat.until_usable().await.unwrap();
+    assert!(seat.token() > token);
+    drop(seat);
+    comes_true(|| cluster.seats_held(PRODUCT) == 0).await;
+}
+
+#[tokio::test]
+async fn releasing_a_waiting_seat_leaves_the_queue() {
+    let cluster = cluster(1, 1).await;
+    let client = client(&cluster).await;
+    let seat = take(&client).await;
+    let _other = displace(&cluster, &client, &seat).await;
+    seat.release().await.unwrap();
+    comes_true(|| cluster.waiting(PRODUCT) == 0).await;
+    assert_eq!(cluster.grants(), 2);
+}
+
+#[tokio::test]
+async fn a_revocation_and_an_expired_license_are_final() {
+    let cluster = cluster(1, 1).await;
+    let client = client(&cluster).await;
+    let revoked = take(&client).await;
+    cluster.revoke(revoked.token());
+    assert!(matches!(revoked.lost().await, Loss::Revoked(_)));
+    revoked.release().await.unwrap();
+
+    let seat = take(&client).await;
+    let _other = displace(&cluster, &client, &seat).await;
+    let expired = Fault::Fail(Code::FailedPrecondition, "LICENSE_EXPIRED", Outcome::Refused);
+    cluster.everywhere(Some(expired));
+    let loss = seat.until_usable().await;
+    assert!(matches!(&loss, Err(Loss::Ended(why)) if why.reason == Reason::LicenseExpired), "{loss:?}");
+}
