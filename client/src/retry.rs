@@ -83,7 +83,11 @@ pub(crate) fn verdict(last: Failure, doubt: bool) -> CallError {
     match last.outcome {
         Outcome::Refused if !(doubt && leaves_id_open(last.reason)) => CallError::Refused(last),
         Outcome::NotDone if !doubt => CallError::NotDone(last),
-        _ => CallError::Unknown(last),
+        _ => {
+            // The node spoke only of the last try.
+            let message = last.message.replace("nothing was done", "the outcome is unknown");
+            CallError::Unknown(Failure { message, ..last })
+        }
     }
 }
 
@@ -232,6 +236,8 @@ mod tests {
 
     #[test]
     fn a_refusal_settles_a_doubt_only_if_the_ledger_remembers_it() {
+        let not_done = Failure::new(Outcome::NotDone, Reason::NoQuorum, "nothing was done");
+        assert_eq!(verdict(not_done, true).failure().message, "the outcome is unknown");
         let said = |outcome, reason, doubt| verdict(Failure::new(outcome, reason, ""), doubt);
         for &reason in UNSETTLED {
             let refused = said(Outcome::Refused, reason, false);

@@ -34,7 +34,7 @@ use auth::Gate;
 use axum::{Router, middleware};
 use error::No;
 use json::Calls;
-use ledger::command::{Outcome, Reply};
+use ledger::command::{Outcome, Refusal, Reply};
 use roles::{DEVICE_REQUEST_BYTES, SEAT_REQUEST_BYTES};
 use seats::Seats;
 use tokio::sync::Semaphore;
@@ -107,7 +107,7 @@ pub(crate) fn routes(
         acquaintances,
     } = sources;
     let bytes_max = usize::try_from(limits.request_bytes).unwrap_or(usize::MAX);
-    let answers = Answers { metrics: metrics.clone() };
+    let answers = Answers { metrics: metrics.clone(), service: Some(service.clone()) };
     let catalog = catalog::Catalog { service: service.clone(), answers: answers.clone() };
     let seats = Seats {
         service: service.clone(),
@@ -176,9 +176,17 @@ pub(crate) fn routes(
 }
 
 /// How answers that are not a success are told and counted.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 struct Answers {
     metrics: Arc<Metrics>,
+    /// Tells a revoked license from an expired one. Authorization has no need for it.
+    service: Option<Service>,
+}
+
+impl std::fmt::Debug for Answers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Answers").finish_non_exhaustive()
+    }
 }
 
 impl Answers {
@@ -198,7 +206,19 @@ impl Answers {
     fn granted(&self, answer: Result<Reply, NotAnswered>) -> Result<Reply, Status> {
         match answer {
             Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) => {
-                Err(self.tell(error::refused(&refusal, log_id, stamp)))
+                let is_revoked = |license| {
+                    let found = self.service.as_ref()?.peek(|ledger| ledger.entitlement(license));
+                    Some(found?.terms.is_revocation())
+                };
+                let message = match &refusal {
+                    Refusal::LicenseExpired { product, license, .. }
+                        if is_revoked(*license) == Some(true) =>
+                    {
+                        format!("license {license} of {product} was revoked by the vendor")
+                    }
+                    _ => refusal.to_string(),
+                };
+                Err(self.tell(error::refused_with(&refusal, message, log_id, stamp)))
             }
             Ok(reply) => Ok(reply),
             Err(why) => Err(self.tell(error::not_answered(&why))),

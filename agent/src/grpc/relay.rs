@@ -39,9 +39,10 @@ pub(super) async fn relay(
         Call::Consume(request) => {
             let scoped = format!("{}{}", caller.scope(&leases.machine), id(&request.id)?);
             request.id = digest(&SHA256, scoped.as_bytes()).as_ref()[..16].to_vec();
-            request.requester = Some(
-                caller.requester(request.requester.take().unwrap_or_default(), &leases.machine),
-            );
+            request.requester = Some(caller.requester(
+                request.requester.take().unwrap_or_default(),
+                &leases.current_machine(),
+            ));
         }
     }
     let answer = leases.relay(call).await?;
@@ -65,7 +66,7 @@ async fn acquire(
     caller: &Caller,
     mut request: SeatRequest,
 ) -> Result<Answer, Failure> {
-    request.requester = caller.requester(request.requester, &leases.machine);
+    request.requester = caller.requester(request.requester, &leases.current_machine());
     let retention_ms = request.ttl_ms.max(request.borrow_ms).min(TTL_MS_MAX) + RETENTION_MARGIN_MS;
     let mut ids = vec![id(&request.items[0].lease)?];
     for (position, item) in request.items[1..].iter_mut().enumerate() {

@@ -32,7 +32,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::THREE,
-        "one user under all of a site's spellings, reservations that add up, and corrected queue and linger rules",
+        "one user under all of a site's spellings, reservations that add up, corrected queue and linger rules, and extending a borrow",
     ),
 ];
 

@@ -93,6 +93,10 @@ impl Reader for Tally<'_> {
         self.expire_denials(Some(at.time));
         match (fact, detail) {
             (Some(fact), _) => self.fact(at, fact, detail),
+            (_, Some(Detail::Reduced { seat, since, .. })) => {
+                self.release(at, seat);
+                self.hold(at, &Lease::new(seat.clone(), *since, detail));
+            }
             (_, Some(Detail::EmergencyStarted { license, .. })) => {
                 self.update(license, |it| it.in_emergency = true);
             }

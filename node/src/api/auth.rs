@@ -88,7 +88,7 @@ impl Gate {
             renewals: Room::new(limits),
             calls_per_session: usize::try_from(limits.streams_per_connection).unwrap_or(usize::MAX),
             request_bytes: limits.request_bytes,
-            answers: Answers { metrics: metrics.clone() },
+            answers: Answers { metrics: metrics.clone(), service: None },
             metrics,
         }
     }

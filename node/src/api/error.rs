@@ -127,8 +127,18 @@ pub(super) fn verdict(refusal: &Refusal) -> (Code, &'static str) {
 
 /// The ledger refused.
 pub(super) fn refused(refusal: &Refusal, log_id: LogId, stamp: ClusterTime) -> No {
+    refused_with(refusal, refusal.to_string(), log_id, stamp)
+}
+
+/// The same with a more precise message.
+pub(super) fn refused_with(
+    refusal: &Refusal,
+    message: String,
+    log_id: LogId,
+    stamp: ClusterTime,
+) -> No {
     let place = [("log_id", log_id.to_string()), ("stamp_ms", stamp.0.to_string())];
-    No::new(verdict(refusal), refusal.to_string(), REFUSED, place)
+    No::new(verdict(refusal), message, REFUSED, place)
 }
 
 fn policy_verdict(refusal: &PolicyRefusal) -> (Code, &'static str) {

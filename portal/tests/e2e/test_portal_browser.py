@@ -199,6 +199,7 @@ def test_all_pages_and_commands_agree_on_an_end_and_a_revocation(chromium, clust
         commands[-1] = ("vendor", "inspect", download(tab, "Download license"))
         for command in commands:
             assert "revoked by the vendor" in cluster.run(*command).stdout, command
+        assert "revoked by the vendor" in cluster.run("acquire", name, code=3).stderr
         findings = cluster.json("cluster", "doctor", code=8)["findings"]
         assert [it["code"] for it in findings if name in it["about"]] == ["LICENSE_REVOKED"]
         expect(console.locator(f"#product-{name}")).to_contain_text("Revoked by the vendor")

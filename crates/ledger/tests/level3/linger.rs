@@ -61,7 +61,8 @@ fn a_smaller_request_frees_no_lingering_seat() {
 
 #[test]
 fn lingering_seats_that_cannot_be_shared_give_no_right_to_reserved_ones() {
-    let shared = cad(1, 4, |model| (model.linger_ms, model.station) = (LINGER, Some(Station::User)));
+    let shared =
+        cad(1, 4, |model| (model.linger_ms, model.station) = (LINGER, Some(Station::User)));
     let mut lending = terms("cad", 1, 2, 1, 2);
     lending.set_model(&lingering(1, 2).model());
     let mut cluster = half_lingered([Terms { counting: Counting::PerStation, ..shared }, lending]);

@@ -60,7 +60,7 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new(level: Level, terms: Terms) -> Self {
         let (ledger, mut world, time) = (Ledger::new(), World::new(1), ClusterTime(1));
-        (1..=3).for_each(|node| world.upgrade(node, Level::TWO));
+        (1..=3).for_each(|node| world.upgrade(node, Level::THREE));
         let (pages, requests, minute, pages_read) = Default::default();
         let mut site = Self {
             ledger,
@@ -147,8 +147,8 @@ impl Site {
         let requester = Requester { machine: Name::parse(self.machine).ok(), ..requester(user) };
         let options = vec![AcquireOption::Requester(requester), AcquireOption::Count(count)];
         self.apply(vec![match self.ledger.level() {
-            Level::TWO => Command::AcquireWith(AcquireWith { acquire, options }),
-            _ => Command::Acquire(acquire),
+            Level::LOWEST => Command::Acquire(acquire),
+            _ => Command::AcquireWith(AcquireWith { acquire, options }),
         }]);
         self.requests.len() - 1
     }
