@@ -133,7 +133,7 @@ fn data_directories_licenses_and_vendor_directories_carry_over() {
     old.give_back(&site.held);
     run(new, &format!("license remove {} --yes", word(&installed, "license")));
     run(old, "license install 3.license");
-    if released::level_can_rise() {
+    if released::level() < 2 {
         // The history now has details that the release cannot read.
         old.refused(9, &["usage", "verify"]).says(&["feature level"]);
     } else {
