@@ -143,7 +143,8 @@ fn assert_rollback_is_refused(cluster: &Cluster, load: &Load) {
         cluster.block_on(async { servers.deaths().pop() })
     });
     assert_eq!(death.status.code(), Some(6), "{}", death.last_words);
-    for words in [&format!("feature level {}", HIGHEST.number()), "start the newer build"] {
+    // It stops at the first entry that it cannot read, which may be of an earlier level.
+    for words in ["feature level", "start the newer build"] {
         assert!(death.last_words.contains(words), "{words:?}: {}", death.last_words);
     }
     until_found(cluster.caller(), &[], 8, &[("NODE_DOWN", &format!("node-{number}"))]);
