@@ -44,13 +44,16 @@ pub(crate) struct Leases {
     warned: Mutex<BTreeMap<String, i64>>,
 }
 
+/// A nonce, and the newest format of proof that its sender reads.
+pub(crate) type Challenge = ([u8; 32], u32);
+
 /// An acquire of one or more products.
 #[derive(Default)]
 pub(crate) struct Order {
     /// Not empty. They differ only in product, count, version and lock.
     pub(crate) requests: Vec<Request>,
     pub(crate) wait_ms: u64,
-    pub(crate) nonce: Option<[u8; 32]>,
+    pub(crate) nonce: Option<Challenge>,
     /// The idempotency key, scoped to the owner.
     pub(crate) key: Option<u128>,
 }
@@ -112,8 +115,14 @@ impl Leases {
     }
 
     /// A holder's REST renewal. The cluster decides about a lease that the agent does not keep.
-    pub(crate) async fn renew(&self, owner: &Owner, request: rest::Renew) -> Result<Held, Failure> {
+    pub(crate) async fn renew(
+        &self,
+        owner: &Owner,
+        request: rest::Renew,
+        format: u32,
+    ) -> Result<Held, Failure> {
         let rest::Renew { id, nonce, hold_ended } = request;
+        let nonce = nonce.map(|nonce| (nonce, format));
         if self.find(owner, id)?.is_some() {
             return self.renew_or_tolerate(id.lease, nonce, hold_ended).await;
         }
@@ -207,7 +216,7 @@ impl Leases {
     async fn renew_or_tolerate(
         &self,
         id: u128,
-        nonce: Option<[u8; 32]>,
+        nonce: Option<Challenge>,
         hold_ended: bool,
     ) -> Result<Held, Failure> {
         let began = uptime_ms();
@@ -243,7 +252,7 @@ impl Leases {
     async fn renew_grant(
         &self,
         id: u128,
-        nonce: Option<[u8; 32]>,
+        nonce: Option<Challenge>,
         hold_ended: bool,
     ) -> Result<Held, Failure> {
         let grant = self.table().lease(id)?.live()?.clone();

@@ -37,7 +37,7 @@ impl Backend for RestApi {
         request.requester = caller.requester(request.requester, &self.0.current_machine());
         let order = Order {
             wait_ms: millis(order.wait),
-            nonce: request.nonce.as_slice().try_into().ok(),
+            nonce: request.nonce.as_slice().try_into().ok().zip(Some(request.proof_format)),
             key: order.key.map(|key| key.request_id(&caller.scope(&self.0.machine))),
             requests: Request::split(request, lifetime),
         };
@@ -49,7 +49,8 @@ impl Backend for RestApi {
     }
 
     async fn renew(&self, context: &Extensions, request: Renew) -> Result<Renewal, Problem> {
-        let held = self.0.renew(&Caller::of(context).owner, request).await.map_err(problem)?;
+        let (owner, format) = (&Caller::of(context).owner, rest::ProofFormat::of(context));
+        let held = self.0.renew(owner, request, format).await.map_err(problem)?;
         Ok(Renewal {
             expires_in: Duration::from_millis(held.expires_in_ms),
             trial: Some(held.grant.trial),

@@ -154,6 +154,8 @@ impl Client {
         let call = Call::Renew(v2::RenewRequest {
             request: Some(renewal(&claim)),
             nonce: record.nonce(start_ms).to_vec(),
+            // The record is shared with programs that may know only the first format.
+            proof_format: 1,
             borrow_ms: millis(period),
         });
         let Answer::Renew(v2::RenewReply { proof, .. }) = self.relay(call).await? else {

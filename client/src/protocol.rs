@@ -24,14 +24,6 @@ pub(crate) async fn unary(connection: &Connection, call: Call) -> Result<Answer,
     })
 }
 
-pub(crate) fn wants_proof(call: &Call) -> bool {
-    match call {
-        Call::Acquire(v2::AcquireRequest { nonce, .. })
-        | Call::Renew(v2::RenewRequest { nonce, .. }) => !nonce.is_empty(),
-        _ => false,
-    }
-}
-
 /// How long the server may delay its answer, in milliseconds.
 pub(crate) fn hold_open_ms(call: &Call) -> u32 {
     match call {

@@ -47,7 +47,7 @@ impl Leases {
         attempts: &mut Attempts,
     ) -> Result<Vec<Held>, Failure> {
         let mut request = Request::join(&order.requests, attempt);
-        request.nonce = or_empty(order.nonce);
+        (request.nonce, request.proof_format) = or_empty(order.nonce);
         loop {
             let mut hold_open = Duration::ZERO;
             if attempts.place().is_some() {
@@ -83,12 +83,13 @@ impl Leases {
     pub(super) async fn send_renew(
         &self,
         mut grant: Grant,
-        nonce: Option<[u8; 32]>,
+        nonce: Option<super::Challenge>,
         hold_ended: bool,
     ) -> Result<Held, Failure> {
         let request =
             v1::RenewRequest { lease: id_bytes(grant.id), token: grant.token, hold_ended };
-        let call = Call::Renew(v2::RenewRequest { nonce: or_empty(nonce), ..request.into() });
+        let (nonce, proof_format) = or_empty(nonce);
+        let call = Call::Renew(v2::RenewRequest { nonce, proof_format, ..request.into() });
         let sent = uptime_ms();
         let Answer::Renew(v2::RenewReply { reply: Some(reply), proof, details }) =
             self.relay(call).await?
@@ -152,6 +153,6 @@ fn id_bytes(id: u128) -> Vec<u8> {
     id.to_be_bytes().to_vec()
 }
 
-fn or_empty(bytes: Option<[u8; 32]>) -> Vec<u8> {
-    bytes.map(Vec::from).unwrap_or_default()
+fn or_empty(challenge: Option<super::Challenge>) -> (Vec<u8>, u32) {
+    challenge.map(|(nonce, format)| (nonce.into(), format)).unwrap_or_default()
 }

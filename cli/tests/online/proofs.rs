@@ -140,13 +140,16 @@ fn a_self_issued_license_is_refused_and_its_seat_returned() {
 fn proofs_are_batched_and_continue_through_failover_and_share_loss() {
     let cluster = Cluster::alone();
     let license = cluster.license("cad", 60).license;
+    cluster.license("cam", 60);
     let client = pinned(&cluster, None);
-    let take = || client.acquire("cad").ttl(Duration::from_secs(12)).send();
-    let seats = cluster.block_on(join_all((0..40).map(|_| take())));
+    let take_of = |product| client.acquire(product).ttl(Duration::from_secs(12)).send();
+    let take = || take_of("cad");
+    let seats = cluster.block_on(join_all(["cad", "cam"].repeat(20).into_iter().map(take_of)));
     let mut seats: Vec<Seat> = seats.into_iter().map(Result::unwrap).collect();
-    let signature = |seat: &Seat| *seat.proof().unwrap().as_bytes().last_chunk::<65>().unwrap();
-    let signatures: std::collections::BTreeSet<_> = seats.iter().map(signature).collect();
-    assert!(signatures.len() < seats.len(), "each grant has its own signature");
+    let signature = |seat: &Seat| *seat.proof().unwrap().as_bytes().last_chunk::<64>().unwrap();
+    let [cad, cam] = [0, 1].map(|first| seats.iter().skip(first).step_by(2).map(signature));
+    let cad: Vec<_> = cad.collect();
+    assert!(cam.into_iter().any(|it| cad.contains(&it)), "no batch has both products");
     seats.truncate(1);
 
     let leader = Server::Node(cluster.leader());

@@ -43,6 +43,7 @@ pub(crate) fn until_heard(caller: &Caller) {
 fn a_dead_node_is_replaced_while_the_pool_is_full() {
     let cluster = Cluster::alone();
     let license = cluster.license("press", 3).license;
+    let proved = cluster.license("proved", 1).license;
     let caller = cluster.caller();
     let holders = fill(&cluster, Duration::from_secs(10));
     assert_eq!(caller.refused(3, &["acquire", "press"]).reason, "NO_SEAT_FREE");
@@ -101,6 +102,8 @@ fn a_dead_node_is_replaced_while_the_pool_is_full() {
     assert_eq!(repaired["nodes"][0], 4, "{repaired}");
     let three = [now[0], now[1], now[2]];
     until_live(caller, &license, three);
+    caller.json(&["license", "repair", &proved]);
+    until_live(caller, &proved, three);
     // It is as good as any: one of the old two may go.
     let other = u8::try_from(now[1]).expect("1 to 3");
     {
@@ -114,6 +117,8 @@ fn a_dead_node_is_replaced_while_the_pool_is_full() {
         let silent = license["shares"].as_array()?.iter().any(|share| share["state"] == "silent");
         (silent && license["serving"] == true).then_some(())
     });
+    // The vendor's package does not list the new container, so the share delegates to it.
+    caller.json(&["acquire", "proved", "--vendor-root", "vendor/vendor.root"]);
     assert_eq!(caller.refused(3, &["acquire", "press"]).reason, "NO_SEAT_FREE");
     {
         let mut servers = cluster.servers();

@@ -2,15 +2,14 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tonic::Status;
+use license::proof::NEWEST_FORMAT;
 use wire::seats::{SeatGrant, SeatReply, SeatRequest};
 use wire::{v1, v2};
 
 use super::covers::{self, require};
 use super::{ProofError, ReleaseSecret, VendorRoot, Verified, Verifier};
-use crate::connection::Connection;
 use crate::error::{Failure, Outcome, Reason};
-use crate::protocol::{self, Answer, Call};
+use crate::protocol::{Answer, Call};
 
 /// The state of a client that pins a vendor root or has a release secret.
 pub(crate) struct Proofs {
@@ -33,8 +32,8 @@ impl Proofs {
 }
 
 impl Exchange<'_> {
-    /// The reply, unchecked.
-    pub(crate) async fn send(&self, connection: &Connection) -> Result<Answer, Status> {
+    /// The call to send.
+    pub(crate) fn request(&self) -> Call {
         let secret = self.proofs.secret;
         let is_pinned = self.proofs.verifier.is_some();
         let nonce = if is_pinned { self.nonce.to_vec() } else { Vec::new() };
@@ -45,31 +44,36 @@ impl Exchange<'_> {
                 token,
             })
         };
-        let call = match self.call.clone() {
+        // A borrow record is shared with programs that may know only the first format.
+        let format = |borrow_ms| if borrow_ms == 0 { NEWEST_FORMAT } else { 0 };
+        match self.call.clone() {
             Call::Acquire(call) if is_pinned => {
                 let mut request = SeatRequest::from(call);
                 for item in &mut request.items {
                     item.release_lock = secret.lock(&item.lease).to_vec();
                 }
-                request.nonce = nonce;
+                (request.nonce, request.proof_format) = (nonce, format(request.borrow_ms));
                 Call::Acquire(request.into())
             }
-            Call::Renew(call) => Call::Renew(v2::RenewRequest { nonce, ..call }),
+            Call::Renew(call) => Call::Renew(v2::RenewRequest {
+                nonce,
+                proof_format: format(call.borrow_ms),
+                ..call
+            }),
             Call::Release(call) => unlock(call.lease, Some(call.token)),
             Call::Cancel(call) => unlock(call.lease, None),
             call => call,
-        };
-        Ok(match (self.call, protocol::unary(connection, call).await?) {
-            (Call::Cancel(_), Answer::Release(v1::ReleaseReply { envelope })) => {
-                Answer::Cancel(v1::CancelReply { envelope })
-            }
-            (_, answer) => answer,
-        })
+        }
     }
 
     /// Checks the proofs of a reply that lets the caller use seats, and replaces what the
     /// reply says with the signed values. Empty for other replies.
     pub(crate) fn check(&self, answer: &mut Answer) -> Result<Vec<Arc<Verified>>, ProofError> {
+        if let (Call::Cancel(_), &Answer::Release(v1::ReleaseReply { envelope })) =
+            (self.call, &*answer)
+        {
+            *answer = Answer::Cancel(v1::CancelReply { envelope });
+        }
         match (self.call, answer) {
             _ if self.proofs.verifier.is_none() => Ok(Vec::new()),
             (Call::Acquire(call), Answer::Acquire(answer)) => {

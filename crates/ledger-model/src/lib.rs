@@ -74,6 +74,8 @@ pub struct Model {
     members: [Node; 3],
     /// When each was heard last, and its count then.
     heard: BTreeMap<Node, (u64, u64)>,
+    /// The last term that each has signed for all its shares.
+    signed: BTreeMap<Node, u64>,
     date: Date,
     licenses: Vec<(Edition, Option<Edition>)>,
     known: Vec<Known>,
@@ -103,6 +105,7 @@ impl Model {
             withheld: false,
             members,
             heard: BTreeMap::new(),
+            signed: BTreeMap::new(),
             date: Date::default(),
             licenses: Vec::new(),
             known: Vec::new(),
@@ -436,6 +439,14 @@ impl Model {
             Said::Done if !are_in_service => Said::Refused("signer_not_in_service"),
             Said::Done => self.edit(id, serial, |edition| edition.signed = Some(term)),
             refused => refused,
+        }
+    }
+
+    /// A node signs a term for all its shares.
+    pub fn sign_as_node(&mut self, node: Node, term: u64) {
+        if term == self.term && self.members.contains(&node) {
+            self.signed.insert(node, term);
+            self.promote();
         }
     }
 

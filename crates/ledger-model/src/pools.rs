@@ -103,7 +103,10 @@ impl Model {
         if self.members.iter().filter(is_live).count() < 2 {
             return Err("shares_missing");
         }
-        if edition.signed != Some(self.term) {
+        let has_signed = |node: &&Node| {
+            edition.is_in_service(**node) && self.signed.get(*node) == Some(&self.term)
+        };
+        if edition.signed != Some(self.term) && self.members.iter().filter(has_signed).count() < 2 {
             return Err("term_unsigned");
         }
         Ok(())

@@ -37,6 +37,22 @@ impl Bound {
         }
     }
 
+    /// What to do at `limit`. Only requests make room by themselves.
+    pub(crate) fn remedy(self, limit: u64) -> &'static str {
+        match self {
+            Self::Memories | Self::Leases => "ask again later",
+            Self::Licenses if limit < self.limit() => {
+                "run `trine cluster upgrade`: feature level 3 holds 100,000"
+            }
+            Self::Licenses => "remove unused ones with `trine license remove`",
+            Self::BearerTokens => "revoke unused ones with `trine token revoke`",
+            Self::Departed => {
+                "form a new cluster and ask the vendors to issue their licenses for it"
+            }
+            Self::RevokedCertificates => "rotate the cluster CA to shut out further certificates",
+        }
+    }
+
     /// Whether there is room for one more beside `held`.
     pub(crate) fn check_room(self, held: u64) -> Result<(), Refusal> {
         let limit = self.limit();
@@ -81,6 +97,8 @@ mod tests {
             let full = Refusal::LedgerFull { what: bound, limit };
             assert_eq!(bound.check_room(limit), Err(full.clone()));
             assert!(full.to_string().contains(&format!("limit of {limit} {bound}")), "{full}");
+            let is_passing = matches!(bound, Bound::Memories | Bound::Leases);
+            assert_eq!(full.to_string().contains("later"), is_passing, "{full}");
         }
     }
 }

@@ -16,7 +16,7 @@ use std::fmt;
 pub use devices::{DeviceCommand, DeviceItem, DeviceOrder, DeviceRefusal};
 pub use firm::{FirmRefusal, RemoveLicense, RotateRoot};
 use license::build::Level;
-use license::container::SignedHeartbeat;
+use license::container::{NodeTerm, SignedHeartbeat};
 use license::product::{
     ClusterId, LicenseId, LicenseSerial, NodeId, ProductName, Version, WallTime,
 };
@@ -169,6 +169,8 @@ pub enum Command {
     Device(Box<DeviceCommand>),
     /// Moves the deadline of a borrowed lease.
     ExtendBorrow(ExtendBorrow),
+    /// One node signs the term for all licenses, in place of a [`Command::SignTerm`] for each.
+    SignNodeTerm(NodeTerm),
 }
 
 /// Who forms the cluster, and whom it trusts.

@@ -110,7 +110,7 @@ impl Ledger {
         self.end_due(&mut entry);
         self.forget_due();
         self.close_tallies(&mut entry);
-        self.refresh_service(&mut entry);
+        self.refresh_for_time(&mut entry);
         if !handed_on {
             self.hand_on_again(&mut entry);
         }
@@ -180,6 +180,7 @@ impl Ledger {
             Command::Install(body) => return done(self.install(body, entry)),
             Command::Attest(body) => return done(self.attest(body, entry)),
             Command::SignTerm(body) => return done(self.sign_term(body, entry)),
+            Command::SignNodeTerm(body) => return done(self.sign_node_term(body, entry)),
             Command::WithdrawShare(body) => return done(self.withdraw_share(body, entry)),
             Command::Heartbeat(heartbeat) => return done(self.hear(heartbeat, entry)),
             Command::IssueToken(body) => return done(self.issue_token(body)),

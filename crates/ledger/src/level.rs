@@ -32,7 +32,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::THREE,
-        "one user under all of a site's spellings, reservations that add up, corrected queue and linger rules, and extending a borrow",
+        "100,000 licenses, 256 vendors, 64 products in a request, cheaper proofs, one user under all of a site's spellings, reservations that add up, corrected queue and linger rules, and extending a borrow",
     ),
 ];
 
@@ -73,7 +73,7 @@ impl Command {
             | Self::RaiseLevel(_) => Level::LOWEST,
             Self::PolicyPart(_) | Self::ApplyPolicy(_) => Level::TWO,
             Self::AcquireWith(body) => body.level(),
-            Self::ExtendBorrow(_) => Level::THREE,
+            Self::ExtendBorrow(_) | Self::SignNodeTerm(_) => Level::THREE,
             Self::Unlock(_)
             | Self::RotateRoot(_)
             | Self::RemoveLicense(_)
@@ -217,6 +217,7 @@ impl Ledger {
             self.bind_installed();
         }
         if level < Level::THREE && asked >= Level::THREE {
+            self.refresh_all(entry);
             self.reevaluate_policy(entry);
         }
         Ok(())

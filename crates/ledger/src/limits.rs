@@ -7,18 +7,18 @@
 //! | live and waiting requests of one subject | 100,000 | `TooManySeats` |
 //! | requests waiting for one product | 10,000 | `QueueFull` |
 //! | seats of one lease | 1,000,000 | `OptionsInvalid` |
-//! | products of one request | 8 | `OptionsInvalid` |
+//! | products of one request | 64; 8 below level 3 | `OptionsInvalid` |
 //! | large waiters of one product that hold seats back | the first 64 | the others wait for their turn |
 //! | ids of unit consumptions | 24 h, the latest 1,000,000 | the id may be used again |
 //! | named users removed from a license in 30 days | as many as it has, at least 3 | `TooManyRemovals` |
 //! | denied devices; applications allowed to license devices | 100,000; 10,000 | `TableFull` |
 //! | draws on one device quota | 65,535 | `TableFull` |
 //! | reports of one device quota | the latest 10,000 | `UnknownReport` |
-//! | licenses | 64 | `LedgerFull` |
-//! | removed licenses | 1,024 | `TableFull` |
+//! | licenses | 100,000; 64 below level 3 | `LedgerFull` |
+//! | removed licenses | 100,000; 1,024 below level 3 | `TableFull` |
 //! | pairs of a firm and a vendor root | 4,096 | `TableFull` |
 //! | bearer tokens | 10,000 | `LedgerFull` |
-//! | vendors trusted | 16 | `TrustRefusal` |
+//! | vendors trusted | 256; 16 below level 3 | `TrustRefusal` |
 //! | cluster CAs trusted | 4 of 4,096 bytes | `TrustRefusal` |
 //! | nodes that are gone | 1,000 | `LedgerFull` |
 //! | revoked certificates | 10,000 | one that expired long ago is forgotten; without one `LedgerFull` |
@@ -40,6 +40,27 @@
 //! | bytes of a backup to restore | 4 GiB | `Restore` |
 
 use std::ops::RangeInclusive;
+
+use crate::level::Level;
+
+/// A limit that level 3 raises.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Raised {
+    pub(crate) before: u64,
+    pub(crate) from_three: u64,
+}
+
+impl Raised {
+    pub(crate) fn at(self, level: Level) -> u64 {
+        if level < Level::THREE { self.before } else { self.from_three }
+    }
+}
+
+pub(crate) const PRODUCTS: Raised = Raised { before: 8, from_three: PRODUCTS_MAX as u64 };
+pub(crate) const LICENSES: Raised = Raised { before: 64, from_three: LICENSES_MAX };
+pub(crate) const REMOVED_LICENSES: Raised =
+    Raised { before: 1_024, from_three: REMOVED_LICENSES_MAX };
+pub(crate) const VENDOR_ROOTS: Raised = Raised { before: 16, from_three: VENDOR_ROOTS_MAX as u64 };
 
 /// Bytes of a backed-up ledger: as many as of a snapshot for a peer.
 pub const RESTORE_BYTES_MAX: u64 = 4 << 30;
@@ -63,7 +84,7 @@ pub const QUEUE_MAX: u32 = 10_000;
 /// Seats of one lease.
 pub const COUNT_MAX: u32 = 1_000_000;
 /// Products of one request.
-pub const PRODUCTS_MAX: usize = 8;
+pub const PRODUCTS_MAX: usize = 64;
 /// Waiters for several seats or products, from the head of a queue, that hold free seats back.
 pub const CLAIMANTS_MAX: usize = 64;
 /// Remembered ids of unit consumptions.
@@ -85,13 +106,13 @@ pub const ACTIONS_KEPT: u64 = 1_000;
 /// Live leases up to which each part of the history begins by restating them.
 pub const RESTATED_MAX: u64 = 20_000;
 /// Installed licenses.
-pub const LICENSES_MAX: u64 = 64;
+pub const LICENSES_MAX: u64 = 100_000;
 /// Removed licenses that are remembered, so that installing one again resets nothing.
-pub const REMOVED_LICENSES_MAX: u64 = 1_024;
+pub const REMOVED_LICENSES_MAX: u64 = 100_000;
 /// Pairs of a firm and a vendor root that signs, or once signed, for it.
 pub const FIRM_ROOTS_MAX: u64 = 4_096;
 /// Vendors whose licenses may be installed.
-pub const VENDOR_ROOTS_MAX: u32 = 16;
+pub const VENDOR_ROOTS_MAX: u32 = 256;
 /// CAs of the cluster trusted at once.
 pub const CLUSTER_CAS_MAX: u32 = 4;
 /// Longest certificate of a cluster CA, in bytes of DER.
@@ -140,6 +161,8 @@ pub const DENIALS_OF_USERS_MAX: u32 = 1_024;
 /// Bytes of pages after which a part of the history ends, or a quarter of what
 /// is kept if that is less.
 pub const HISTORY_PART_BYTES: u64 = 16 << 20;
+/// Bytes that a part may take for each license, if that is more: its opening restates them all.
+pub const HISTORY_PART_BYTES_PER_LICENSE: u64 = 512;
 /// Cluster time after which a part of the history ends, in milliseconds.
 pub const HISTORY_PART_MILLIS: u64 = 24 * 60 * 60 * 1_000;
 /// Days that history can be kept.

@@ -1,6 +1,7 @@
 //! Reading the ledger: what the node needs to act, and what operators see.
 
 pub(crate) mod leases;
+mod listing;
 pub(crate) mod products;
 
 use license::container::ContainerSerial;
@@ -9,6 +10,7 @@ use license::product::{Epoch, FirmCode, LicenseId, LicenseSerial, NodeId, Produc
 use crate::cluster::membership::Charter;
 use crate::command::{LeaseId, RestorePlan, ShareState};
 use crate::ledger::Ledger;
+use crate::level::Level;
 use crate::licenses::share::SHARES_NEEDED;
 use crate::name::Subject;
 use crate::seats::counters::Counters;
@@ -290,21 +292,26 @@ impl Ledger {
 
     /// All licenses.
     pub fn licenses(&self) -> Vec<LicenseView> {
-        self.state.licenses.iter().map(|(id, installed)| self.license(*id, installed)).collect()
+        self.state.licenses.iter().filter_map(|(id, _)| self.license(*id)).collect()
     }
 
-    fn license(&self, id: LicenseId, installed: &Installed) -> LicenseView {
+    /// How many licenses are installed.
+    pub fn license_count(&self) -> u64 {
+        self.state.licenses.len()
+    }
+
+    /// One installed license.
+    pub fn license(&self, id: LicenseId) -> Option<LicenseView> {
+        let installed = self.state.licenses.get(&id)?;
         let terms = installed.current.license.terms();
         let charge = self.index.pools.get(&terms.name).map(|pool| pool.charges.get(&id));
-        let standing = self.index.standing.get(&id);
-        let shares = standing.into_iter().flat_map(|standing| &standing.shares);
-        LicenseView {
+        Some(LicenseView {
             terms: terms.clone(),
-            service: standing.map_or(Service::SharesMissing, |standing| standing.service),
-            shares: shares.map(|(node, state)| ShareView { node: *node, state: *state }).collect(),
+            service: self.service(id),
+            shares: self.shares(id).map(|(node, state)| ShareView { node, state }).collect(),
             seats: charge.map_or(0, |charge| charge.seats),
             update: installed.next.as_ref().map(|next| next.license.terms().serial),
-        }
+        })
     }
 
     /// The packages of a license as the vendor wrote them, from which a node
@@ -326,8 +333,12 @@ impl Ledger {
     }
 
     /// Editions that two shares have not yet signed for `term`: the ledger's own,
-    /// or one that has begun and of which it has heard nothing yet.
+    /// or one that has begun and of which it has heard nothing yet. From level 3 there are
+    /// none, because each node signs for all.
     pub fn signature_needs(&self, term: u64) -> Vec<SignatureNeed> {
+        if self.level() >= Level::THREE {
+            return Vec::new();
+        }
         let epoch = Epoch(self.epoch());
         let editions = self.state.licenses.iter().flat_map(|(_, installed)| installed.editions());
         let unsigned = editions.filter(|edition| edition.signed_term != Some(term));
@@ -340,16 +351,23 @@ impl Ledger {
         unsigned.map(|edition| need(edition.license.terms())).collect()
     }
 
+    /// Whether this node is a member that still has to sign `term` (level 3).
+    pub fn lacks_node_term(&self, node: NodeId, term: u64) -> bool {
+        self.level() >= Level::THREE
+            && self.member(node).is_ok()
+            && self.state.tagged.signed_terms.get(&node) != Some(&term)
+    }
+
+    /// The editions of the licenses of which this node has a share to prove or to repair.
+    pub(crate) fn editions_with_work(&self, node: NodeId) -> impl Iterator<Item = &Edition> {
+        let licenses = self.index.watch.work_of(node).filter_map(|id| self.state.licenses.get(&id));
+        licenses.flat_map(Installed::editions)
+    }
+
     /// Editions whose share this node holds and has neither proved nor had withdrawn.
     pub fn attestation_needs(&self, node: NodeId) -> Vec<AttestationNeed> {
-        let editions = self.state.licenses.iter().flat_map(|(_, installed)| installed.editions());
-        let member = self.charter().and_then(|charter| charter.member(node));
-        let missing = editions.filter(|edition| {
-            let container = member.map(|member| member.container.serial());
-            !edition.attested.contains(&node)
-                && self.state.has_share(edition, node)
-                && !container.is_some_and(|container| edition.is_withdrawn(container))
-        });
+        let is_unproved = |it: &&Edition| self.state.share(it, node) == ShareState::Unattested;
+        let missing = self.editions_with_work(node).filter(is_unproved);
         let epoch = Epoch(self.epoch());
         let need = |terms: &license::terms::Terms| AttestationNeed {
             license: terms.license,

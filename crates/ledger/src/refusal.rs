@@ -225,7 +225,7 @@ pub enum Refusal {
         node: NodeId,
     },
     /// A stated bound of the ledger is reached (S26).
-    #[error("the ledger is at its limit of {limit} {what}; ask again later")]
+    #[error("the ledger is at its limit of {limit} {what}; {}", what.remedy(*limit))]
     LedgerFull {
         /// Of what.
         what: Bound,

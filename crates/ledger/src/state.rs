@@ -176,8 +176,7 @@ pub(crate) struct Edition {
 impl Edition {
     /// The vendor root that it is signed under. An installed package always decodes.
     pub(crate) fn root(&self) -> Root {
-        let package = Package::decode(&self.package);
-        package.map(|package| *package.claimed_certificate().issuer()).unwrap_or_default()
+        Package::claimed_root(&self.package).unwrap_or_default()
     }
 
     /// Makes the nodes prove their shares and sign the term again.

@@ -9,8 +9,8 @@ use ledger::command::{
     Refusal, Release, Renew, RevokeCertificate, Token, WithdrawShare,
 };
 use ledger::limits::{
-    BEARER_TOKENS_MAX, DEPARTED_MAX, ENDINGS_PER_ENTRY, LEASES_MAX, LICENSES_MAX, QUEUE_MAX,
-    REQUESTS_MAX, REVOKED_CERTIFICATES_MAX, SUBJECT_SEATS_MAX,
+    BEARER_TOKENS_MAX, DEPARTED_MAX, ENDINGS_PER_ENTRY, LEASES_MAX, QUEUE_MAX, REQUESTS_MAX,
+    REVOKED_CERTIFICATES_MAX, SUBJECT_SEATS_MAX,
 };
 use ledger::name::HolderName;
 use ledger::time::{ClusterTime, Stamp, Ttl};
@@ -150,10 +150,10 @@ fn one_subject_has_a_stated_number_of_seats() {
 #[test]
 fn licenses_and_bearer_tokens_have_a_stated_number() {
     let mut cluster = Cluster::serving(1);
-    for code in 2..=LICENSES_MAX as u32 + 1 {
+    for code in 2..=65 {
         let issued = cluster.world.issue(terms("cam", code, 1, 1, 1));
         let answers = cluster.apply(0, vec![World::install(&issued)]);
-        let fits = u64::from(code) <= LICENSES_MAX;
+        let fits = code <= 64;
         assert_eq!(answers.last() == Some(&Outcome::Done), fits, "license {code}");
     }
     let token = |number: u64| {

@@ -205,6 +205,13 @@ fn level_2_has_the_bytes_it_always_had() {
 }
 
 #[test]
+fn a_term_signed_by_a_node_keeps_its_bytes() {
+    let commands = vec![World::new(1).sign_as_node(2, 1)];
+    let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
+    golden("batch-2-level-3-term.bin", &Batch { stamp, commands }.encode().unwrap());
+}
+
+#[test]
 fn an_extension_of_a_borrow_has_the_bytes_it_always_had() {
     use ledger::command::{ExtendBorrow, Renew};
 

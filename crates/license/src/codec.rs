@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub const LENGTH_MAX: usize = 64 * 1024;
 
 const MAGIC: &[u8; 5] = b"TRINE";
-const HEADER_LENGTH: usize = 8;
+pub(crate) const HEADER_LENGTH: usize = 8;
 
 /// What a file holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

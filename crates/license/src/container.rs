@@ -225,6 +225,13 @@ impl Container {
         SignedHeartbeat { heartbeat, signature }
     }
 
+    /// Signs a term for all shares in this container. Sign only the term that the node is in.
+    #[doc(hidden)]
+    pub fn sign_term(&self, cluster: ClusterId, epoch: Epoch, node: NodeId, term: u64) -> NodeTerm {
+        let body = codec::body(&(cluster, epoch.0, node, term));
+        NodeTerm { node, term, signature: self.sign(Statement::NodeTerm, &body) }
+    }
+
     pub(crate) fn sign(&self, statement: Statement, body: &[u8]) -> Signature {
         Signature::make(&self.secret, statement, body)
     }
@@ -237,6 +244,25 @@ impl Container {
 impl fmt::Debug for Container {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Container").field(&self.identity()).finish()
+    }
+}
+
+/// A container's signature of a Raft term.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct NodeTerm {
+    /// The node that has the container.
+    pub node: NodeId,
+    /// The term.
+    pub term: u64,
+    signature: Signature,
+}
+
+impl NodeTerm {
+    /// Whether this container signed it in this cluster and epoch.
+    pub fn verify(&self, cluster: ClusterId, epoch: Epoch, container: &ContainerIdentity) -> bool {
+        let body = codec::body(&(cluster, epoch.0, self.node, self.term));
+        container.key.verify(Statement::NodeTerm, &body, &self.signature)
     }
 }
 

@@ -6,10 +6,7 @@
 use std::collections::BTreeMap;
 
 use frost_p256::keys::repairable::{Delta, repair_share_part1, repair_share_part2};
-use frost_p256::keys::{
-    IdentifierList, PublicKeyPackage, SigningShare, VerifiableSecretSharingCommitment,
-    VerifyingShare,
-};
+use frost_p256::keys::{IdentifierList, PublicKeyPackage, SigningShare, VerifyingShare};
 use frost_p256::rand_core as old_rand;
 use frost_p256::round1::{NonceCommitment, SigningCommitments};
 use frost_p256::{
@@ -135,10 +132,10 @@ pub(crate) fn verifying_share(
     slope: &PublicKey,
     signer: usize,
 ) -> Option<PublicKey> {
-    let coefficients = [group.to_bytes(), slope.to_bytes()];
-    let commitment = VerifiableSecretSharingCommitment::deserialize(coefficients).ok()?;
-    let share = VerifyingShare::from_commitment(identifier(signer)?, &commitment);
-    point(&share.serialize().ok()?)
+    // The line at the signer's identifier, which is small enough for additions.
+    let slopes = std::iter::repeat_n(slope.to_point().to_projective(), signer.checked_add(1)?);
+    let share = slopes.fold(group.to_point().to_projective(), |sum, slope| sum + slope);
+    Some(PublicKey::from_point(&p256::PublicKey::from_affine(share.to_affine()).ok()?))
 }
 
 /// One signer's key, if `secret` is the share that `verifying` is the public half of.
@@ -214,22 +211,9 @@ pub(crate) fn sign_alone<R: CryptoRng>(
 }
 
 /// Whether `signature` is `key`'s, be it a share's or the group's.
+///
+/// All inputs are public, so it uses the faster variable-time arithmetic of the newer curve crate.
 pub(crate) fn verify(key: &PublicKey, message: &[u8], signature: &Bytes<65>) -> bool {
-    // One form of a point only: its other 33-byte form would be a second encoding.
-    if !matches!(signature.0[0], 2 | 3) {
-        return false;
-    }
-    let (Ok(key), Ok(signature)) =
-        (VerifyingKey::deserialize(&key.to_bytes()), Signature::deserialize(&signature.0))
-    else {
-        return false;
-    };
-    key.verify(message, &signature).is_ok()
-}
-
-/// Like [`verify`], for clients, which check one signature for each grant. All inputs are
-/// public, so it can use the faster variable-time arithmetic of the newer curve crate.
-pub(crate) fn verify_vartime(key: &PublicKey, message: &[u8], signature: &Bytes<65>) -> bool {
     let scalar = |bytes: &[u8]| Scalar::from_repr(bytes.try_into().ok()?).into_option();
     let (commitment, response) = signature.0.split_at(33);
     let challenge = frost_p256::P256Sha256::H2(&[commitment, &key.to_bytes(), message].concat());

@@ -34,6 +34,12 @@ pub(crate) enum Statement {
     Device,
     /// A station returns the rest of its draw.
     DrawClosed,
+    /// A container signs a term for all its shares.
+    NodeTerm,
+    /// A container vouches for a batch of grants.
+    Grants,
+    /// A repaired share names the container that holds it.
+    Delegation,
 }
 
 impl Statement {
@@ -49,6 +55,9 @@ impl Statement {
             Self::DeviceQuota => b"trine device quota v1\0",
             Self::Device => b"trine device station v1\0",
             Self::DrawClosed => b"trine device close v1\0",
+            Self::NodeTerm => b"trine node term v1\0",
+            Self::Grants => b"trine grant batch v1\0",
+            Self::Delegation => b"trine share delegation v1\0",
         }
     }
 

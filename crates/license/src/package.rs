@@ -177,6 +177,17 @@ impl Package {
         Ok(codec::decode(FileKind::Package, file)?)
     }
 
+    /// The digest of the root that a package file names. Not verified. Unlike
+    /// [`Package::decode`], it parses no key, which makes it cheap enough for listings.
+    #[doc(hidden)]
+    pub fn claimed_root(file: &[u8]) -> Option<[u8; 32]> {
+        // The fields of `FirmBody`, with the key as 33 bytes.
+        type Start<'a> = (FirmCode, &'a str, (u8, [u8; 32]), [u8; 32]);
+        let (.., issuer) =
+            postcard::from_bytes::<Start<'_>>(file.get(codec::HEADER_LENGTH..)?).ok()?;
+        Some(issuer)
+    }
+
     /// The package file.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(FileKind::Package, self)
@@ -402,7 +413,9 @@ impl License {
         &self.shares
     }
 
-    pub(crate) fn verifying(&self) -> [PublicKey; SHARES] {
+    /// The public key of each share.
+    #[doc(hidden)]
+    pub fn verifying(&self) -> [PublicKey; SHARES] {
         array::from_fn(|signer| self.shares[signer].verifying)
     }
 }

@@ -3,12 +3,15 @@
 //! ```text
 //! vendor root -> firm key -> package (terms, group key) -> 2-of-3 signature -> claim
 //! ```
-//! One signature covers a [`Batch`] of claims through the root of a Merkle tree.
+//! One signature covers a [`Batch`] of claims through the root of a Merkle tree. That is
+//! format 1; the module `paired` has format 2, and a [`Verifier`] reads both.
 //! `docs/reference/proof-format.md` specifies the bytes.
 
 pub(crate) mod merkle;
+#[doc(hidden)]
+pub mod paired;
 
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -27,11 +30,18 @@ pub const LENGTH_MAX: usize = codec::LENGTH_MAX + 2_048;
 /// Most claims under one signature.
 pub const BATCH_MAX: usize = 1_024;
 
-/// The first bytes of a proof.
+/// The highest format that a [`Verifier`] reads.
+#[doc(hidden)]
+pub const NEWEST_FORMAT: u32 = 2;
+/// SHA-256 of a license file.
+#[doc(hidden)]
+pub type PackageHash = [u8; 32];
+
+/// The first bytes of a proof of format 1.
 pub const MAGIC: &[u8] = b"TRINEG\x01\x00";
 const DOMAIN: &[u8] = b"trine grant proof v1\0";
 /// How many verified packages a [`Verifier`] caches.
-const PACKAGES_CACHED: usize = 16;
+const PACKAGES_CACHED: usize = 4_096;
 
 /// What two nodes state about one lease.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,14 +148,40 @@ struct Proof<'a> {
     signature: Bytes<65>,
 }
 
-impl<'a> Proof<'a> {
+impl Proof<'_> {
     fn encode(&self) -> Vec<u8> {
         [MAGIC, &codec::body(self)].concat()
     }
+}
 
-    fn decode(file: &'a [u8]) -> Option<Self> {
-        let body = file.strip_prefix(MAGIC).filter(|_| file.len() <= LENGTH_MAX)?;
-        postcard::from_bytes(body).ok().filter(|proof: &Self| proof.encode() == file)
+/// A proof of either format.
+enum Decoded<'a> {
+    Shares(Box<Proof<'a>>),
+    Paired(Box<paired::Proof<'a>>),
+}
+
+impl<'a> Decoded<'a> {
+    fn read(file: &'a [u8]) -> Result<Self, ProofError> {
+        fn strict<'a, T: Serialize + Deserialize<'a>>(file: &'a [u8], magic: &[u8]) -> Option<T> {
+            let body = file.strip_prefix(magic).filter(|_| file.len() <= LENGTH_MAX)?;
+            postcard::from_bytes(body).ok().filter(|proof| codec::body(proof) == body)
+        }
+        let paired = strict(file, paired::MAGIC).map(Self::Paired);
+        paired.or_else(|| strict(file, MAGIC).map(Self::Shares)).ok_or(ProofError::Malformed)
+    }
+
+    fn package(&self) -> &'a [u8] {
+        match self {
+            Self::Shares(proof) => proof.package,
+            Self::Paired(proof) => proof.package,
+        }
+    }
+
+    fn into_claim(self) -> Claim {
+        match self {
+            Self::Shares(proof) => proof.claim,
+            Self::Paired(proof) => proof.claim,
+        }
     }
 }
 
@@ -154,9 +190,9 @@ impl<'a> Proof<'a> {
 /// # Errors
 /// The bytes are not a proof.
 pub fn read_unverified(bytes: &[u8]) -> Result<(Terms, Claim), ProofError> {
-    let proof = Proof::decode(bytes).ok_or(ProofError::Malformed)?;
-    let package = Package::decode(proof.package).map_err(ProofError::Package)?;
-    Ok((package.claimed_terms().clone(), proof.claim))
+    let proof = Decoded::read(bytes)?;
+    let package = Package::decode(proof.package()).map_err(ProofError::Package)?;
+    Ok((package.claimed_terms().clone(), proof.into_claim()))
 }
 
 /// Why a proof is not accepted.
@@ -258,14 +294,15 @@ impl Terms {
 #[derive(Debug)]
 pub struct Verifier {
     roots: Vec<VendorRoot>,
-    packages: VecDeque<(Vec<u8>, Package)>,
+    packages: BTreeMap<PackageHash, Box<Package>>,
+    last_paired: [Option<paired::Checked>; 2],
     last_signed: Option<(Vec<u8>, Bytes<65>)>,
 }
 
 impl Verifier {
     /// Accepts licenses under any of `roots`.
     pub fn new(roots: Vec<VendorRoot>) -> Self {
-        Self { roots, packages: VecDeque::new(), last_signed: None }
+        Self { roots, packages: BTreeMap::new(), last_paired: [None; 2], last_signed: None }
     }
 
     /// Verifies the chain from a root to the claim. The caller must still compare the
@@ -274,29 +311,36 @@ impl Verifier {
     /// # Errors
     /// The first link of the chain that is invalid.
     pub fn verify(&mut self, bytes: &[u8]) -> Result<Verified, ProofError> {
-        let Proof { package: file, claim, path, signature } =
-            Proof::decode(bytes).ok_or(ProofError::Malformed)?;
-        let cached = self.cache(file)?;
-        let package = &self.packages[cached].1;
-        let signed = (message(file, merkle::root(&codec::body(&claim), &path)), signature);
-        if self.last_signed.as_ref() != Some(&signed) {
-            if !frost::verify_vartime(&package.statement.group, &signed.0, &signature) {
-                return Err(ProofError::Signature);
+        let proof = Decoded::read(bytes)?;
+        let hash = Sha256::digest(proof.package()).into();
+        self.cache(hash, proof.package())?;
+        let package = &self.packages[&hash];
+        let is_signed = match &proof {
+            Decoded::Paired(proof) => proof.is_signed((package, &hash), &mut self.last_paired),
+            Decoded::Shares(proof) => {
+                let Proof { package: file, claim, path, signature } = &**proof;
+                let signed = (message(file, merkle::root(&codec::body(claim), path)), *signature);
+                let holds = self.last_signed.as_ref() == Some(&signed)
+                    || frost::verify(&package.statement.group, &signed.0, signature);
+                self.last_signed = holds.then_some(signed);
+                holds
             }
-            self.last_signed = Some(signed);
+        };
+        if !is_signed {
+            return Err(ProofError::Signature);
         }
         Ok(Verified {
             bytes: bytes.to_vec(),
             vendor: package.certificate.vendor().to_owned(),
             terms: package.statement.terms.clone(),
-            claim,
+            claim: proof.into_claim(),
         })
     }
 
-    /// Verifies a package unless it is cached, and returns its position in the cache.
-    fn cache(&mut self, file: &[u8]) -> Result<usize, ProofError> {
-        if let Some(position) = self.packages.iter().position(|(known, _)| known == file) {
-            return Ok(position);
+    /// Verifies a package unless it is cached.
+    fn cache(&mut self, hash: PackageHash, file: &[u8]) -> Result<(), ProofError> {
+        if self.packages.contains_key(&hash) {
+            return Ok(());
         }
         let package = Package::decode(file).map_err(ProofError::Package)?;
         package.verify_signatures(&self.roots).map_err(|refusal| match refusal {
@@ -305,8 +349,10 @@ impl Verifier {
             }
             other => ProofError::Package(other),
         })?;
-        self.packages.truncate(PACKAGES_CACHED - 1);
-        self.packages.push_front((file.to_vec(), package));
-        Ok(0)
+        if self.packages.len() >= PACKAGES_CACHED {
+            self.packages.pop_first();
+        }
+        self.packages.insert(hash, Box::new(package));
+        Ok(())
     }
 }

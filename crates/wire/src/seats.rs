@@ -11,6 +11,16 @@ pub use self::reply::{SeatGrant, SeatReply};
 pub use self::request::{SeatRequest, item_lease};
 pub use self::v1::fits_v1;
 pub use crate::v2::Item;
+use crate::v2::session_request::Call;
+
+/// How many proofs a call asks for.
+pub fn proofs(call: &Call) -> usize {
+    match call {
+        Call::Acquire(call) if !call.nonce.is_empty() => 1 + call.more.len(),
+        Call::Renew(call) if !call.nonce.is_empty() => 1,
+        _ => 0,
+    }
+}
 
 /// How far ahead of cluster time a request's `not_after` is set. It is half of what the
 /// ledger allows, so that an estimate of cluster time may err either way. Nodes of different

@@ -47,6 +47,7 @@ impl Backend for Rest {
         let request = v2::RenewRequest {
             request: Some(request),
             nonce: nonce.map(Vec::from).unwrap_or_default(),
+            proof_format: rest::ProofFormat::of(context),
             ..Default::default()
         };
         let reply = self.seats.renew(self.origin(context)?.caller, request).await;
@@ -82,7 +83,7 @@ impl Backend for Rest {
     }
 
     async fn products(&self, _: &Extensions) -> Result<Vec<v2::Product>, Problem> {
-        self.catalog.list().map_err(problem)
+        Ok(self.catalog.list(None).await.map_err(problem)?.products)
     }
 }
 

@@ -11,11 +11,11 @@ use ledger::command::{Command, ExtendBorrow, LeaseId, LogId, Outcome, Reply, Tok
 use tonic::Status;
 use wire::{v1, v2};
 
-use self::request::{optional, required};
+use self::request::required;
 use super::error::{self, No};
 use super::origin::Origin;
 use super::{Answers, convert};
-use crate::licensing::prover::{Decided, Prover};
+use crate::licensing::prover::{Challenge, Decided, Prover};
 use crate::net::identity::Caller;
 use crate::raft::service::Service;
 
@@ -42,7 +42,7 @@ impl Seats {
         caller: Caller,
         request: v2::RenewRequest,
     ) -> Result<v2::RenewReply, Status> {
-        let nonce = self.valid(optional("nonce", &request.nonce))?;
+        let nonce = self.valid(request::challenge(&request.nonce, request.proof_format))?;
         let renew = request.request.unwrap_or_default();
         let (reply, decided) = self.renewed(caller, renew, request.borrow_ms).await?;
         let proof = self.prove(decided, nonce).await?;
@@ -140,7 +140,7 @@ impl Seats {
         self.answers.granted(self.service.submit(command).await)
     }
 
-    async fn prove(&self, decided: Decided, nonce: Option<[u8; 32]>) -> Result<Vec<u8>, Status> {
+    async fn prove(&self, decided: Decided, nonce: Option<Challenge>) -> Result<Vec<u8>, Status> {
         let Some(nonce) = nonce else { return Ok(Vec::new()) };
         let proof = self.prover.prove(decided, nonce).await;
         proof.map_err(|why| self.answers.tell(error::not_proved(&why)))

@@ -1,9 +1,10 @@
 //! Obtains grant proofs, content key parts and device signatures from two nodes.
 //!
-//! Any node can coordinate. It has one signature in progress for each license; claims
-//! that arrive meanwhile form the next batch.
+//! Any node can coordinate. It has one batch in progress for all proofs of format 2, and one
+//! for each license in format 1. Claims that arrive meanwhile form the next batch.
 
 mod pair;
+mod paired;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,11 +12,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ledger::command::{DeviceItem, LeaseId};
+use ledger::level::Level;
 use license::content;
 use license::device::GroupSignature;
 use license::product::LicenseId;
-use license::proof::{BATCH_MAX, Claim};
-use tokio::sync::oneshot;
+use license::proof::{BATCH_MAX, Claim, NEWEST_FORMAT};
+use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 use wire::peer_v2::{CommitDevicesRequest, ContentPartRequest, Scope};
 
@@ -28,6 +30,26 @@ use crate::peer::pool::Peers;
 const PAIR_MAX: Duration = Duration::from_millis(600);
 /// How long a caller waits for its proof.
 const PROOF_MAX: Duration = Duration::from_millis(1_500);
+
+/// Batches of format 1 in progress. Each costs milliseconds of CPU time.
+const SHARE_BATCHES_MAX: usize = 8;
+
+/// A caller's request for a proof.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Challenge {
+    pub(crate) nonce: [u8; 32],
+    /// The newest format that the caller reads.
+    pub(crate) format: u32,
+}
+
+/// The claims that are signed together.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Queue {
+    /// Format 1.
+    Shares(Edition),
+    /// Format 2.
+    Paired,
+}
 
 /// Why two nodes did not vouch for a lease.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -51,6 +73,10 @@ impl NotProved {
         Self::Unavailable("it has ended or is revoked, or its license does not serve".to_owned())
     }
 
+    fn not_counted() -> Self {
+        Self::Unavailable("the lease has ended, or earlier proofs still cover all seats".to_owned())
+    }
+
     fn late() -> Self {
         Self::Unavailable("no response in time".to_owned())
     }
@@ -72,6 +98,7 @@ pub(crate) struct Decided {
 }
 
 struct Pending {
+    opened: Arc<Opened>,
     claim: Claim,
     index: u64,
     reply: oneshot::Sender<Result<Vec<u8>, NotProved>>,
@@ -80,22 +107,29 @@ struct Pending {
 pub(crate) struct Prover {
     witness: Arc<Witness>,
     peers: Peers,
-    /// A license has an entry exactly while a task signs its batches.
-    queues: Mutex<BTreeMap<Edition, Vec<Pending>>>,
+    /// A queue has an entry exactly while a task signs its batches.
+    queues: Mutex<BTreeMap<Queue, Vec<Pending>>>,
+    share_batches: Semaphore,
     /// The node that failed last, which is asked last.
     suspect: AtomicU64,
 }
 
 impl Prover {
     pub(crate) fn new(witness: Arc<Witness>, peers: Peers) -> Self {
-        Self { witness, peers, queues: Mutex::default(), suspect: AtomicU64::default() }
+        Self {
+            witness,
+            peers,
+            queues: Mutex::default(),
+            share_batches: Semaphore::new(SHARE_BATCHES_MAX),
+            suspect: AtomicU64::default(),
+        }
     }
 
     /// The encoded proof of a grant or renewal.
     pub(crate) async fn prove(
         self: &Arc<Self>,
         decided: Decided,
-        nonce: [u8; 32],
+        Challenge { nonce, format }: Challenge,
     ) -> Result<Vec<u8>, NotProved> {
         let Decided { lease, index, stamp_ms, deadline_ms } = decided;
         let opened = self.license_of(decided).await?;
@@ -116,12 +150,15 @@ impl Prover {
             })
         })?;
         let (reply, proof) = oneshot::channel();
-        let edition = opened.edition();
+        let is_paired =
+            format >= NEWEST_FORMAT && self.witness.view.look(|it| it.level()) >= Level::THREE;
+        let queue = if is_paired { Queue::Paired } else { Queue::Shares(opened.edition()) };
         let start = || {
-            tokio::spawn(Arc::clone(self).sign_batches(edition));
+            tokio::spawn(Arc::clone(self).sign_batches(queue));
             Vec::new()
         };
-        lock(&self.queues).entry(edition).or_insert_with(start).push(Pending {
+        lock(&self.queues).entry(queue).or_insert_with(start).push(Pending {
+            opened,
             claim,
             index,
             reply,
@@ -185,41 +222,50 @@ impl Prover {
         Ok(opened)
     }
 
-    async fn sign_batches(self: Arc<Self>, edition: Edition) {
-        while let Some(batch) = self.next_batch(edition) {
-            let mut proofs = self.sign(edition, &batch).await.map(Vec::into_iter);
-            for pending in batch {
-                let proof = match &mut proofs {
-                    Ok(proofs) => proofs.next().flatten().ok_or_else(NotProved::not_live),
-                    Err(why) => Err(why.clone()),
-                };
+    async fn sign_batches(self: Arc<Self>, queue: Queue) {
+        loop {
+            let _turn = match queue {
+                Queue::Shares(_) => self.share_batches.acquire().await.ok(),
+                Queue::Paired => None,
+            };
+            let Some(batch) = self.next_batch(queue) else { return };
+            let proofs = match queue {
+                Queue::Shares(edition) => self.prove_with_shares(edition, &batch).await,
+                Queue::Paired => self.prove_paired(&batch).await,
+            };
+            for (pending, proof) in batch.into_iter().zip(proofs) {
                 // The caller may have given up.
                 let _ = pending.reply.send(proof);
             }
         }
     }
 
-    fn next_batch(&self, edition: Edition) -> Option<Vec<Pending>> {
+    fn next_batch(&self, key: Queue) -> Option<Vec<Pending>> {
         let mut queues = lock(&self.queues);
-        let queue = queues.get_mut(&edition)?;
+        let queue = queues.get_mut(&key)?;
         queue.retain(|pending| !pending.reply.is_closed());
         if queue.is_empty() {
-            queues.remove(&edition);
+            queues.remove(&key);
             return None;
         }
         Some(queue.drain(..queue.len().min(BATCH_MAX)).collect())
     }
 
-    async fn sign(
+    async fn prove_with_shares(
         &self,
         edition: Edition,
         batch: &[Pending],
-    ) -> Result<Vec<Option<Vec<u8>>>, NotProved> {
-        let opened = self.witness.shares.opened(edition);
-        let opened = opened.map_err(|why| NotProved::Unavailable(why.to_string()))?;
+    ) -> Vec<Result<Vec<u8>, NotProved>> {
+        // The last was opened after any repair.
+        let Some(Pending { opened, .. }) = batch.last() else { return Vec::new() };
         let claims: Vec<Claim> = batch.iter().map(|pending| pending.claim.clone()).collect();
         let index = batch.iter().map(|pending| pending.index).max().unwrap_or(0);
-        self.ask_pairs(edition, |pair| pair.prove(&opened, scope(edition, index), &claims)).await
+        let ask =
+            self.ask_pairs(edition, |pair| pair.prove(opened, scope(edition, index), &claims));
+        match ask.await {
+            Ok(proofs) => proofs.into_iter().map(|it| it.ok_or_else(NotProved::not_live)).collect(),
+            Err(why) => batch.iter().map(|_| Err(why.clone())).collect(),
+        }
     }
 
     /// Asks pairs of share holders until one succeeds. Pairs with this node come first.

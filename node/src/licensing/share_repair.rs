@@ -119,10 +119,7 @@ impl Repairs {
     fn ordered(&self, license: &str, serial: u64, node: NodeId) -> Result<RepairNeed, Status> {
         let license = LicenseId::parse(license)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let needs = self.shares.repair_needs(node).into_iter();
-        let mut of_edition =
-            needs.filter(|need| (need.license, need.serial) == (license, LicenseSerial(serial)));
-        of_edition.next().ok_or_else(|| {
+        self.shares.repair_need(node, (license, LicenseSerial(serial))).ok_or_else(|| {
             Status::permission_denied(format!(
                 "no operator requested a repair of {node}'s share of license {license}"
             ))

@@ -5,20 +5,23 @@
 //! signature; nonces live two seconds, in memory, once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use ledger::Ledger;
 use ledger::command::Attest;
 use ledger::view::{AttestationNeed, PackageView, RepairNeed, SignatureNeed};
-use license::container::{Container, ContainerSerial};
+use license::container::{Container, ContainerIdentity, ContainerSerial, NodeTerm};
 use license::device::Chain;
 use license::key::PublicKey;
 use license::package::{License, Package};
 use license::product::{ClusterId, Epoch, LicenseId, LicenseSerial, NodeId};
+use license::proof::PackageHash;
+use license::proof::paired::Delegation;
 use license::repair::{self, Contribution, Half, RepairedShare};
 use license::request::ContainerRequest;
 use license::share::{Commitment, Nonces, Share, ShareProof, ShareRefusal};
 use openraft::async_runtime::WatchReceiver as _;
+use sha2::{Digest, Sha256};
 use tonic::Status;
 use wire::peer::{CommitTermReply, CommitTermRequest, SignTermReply, SignTermRequest};
 
@@ -27,6 +30,9 @@ use crate::base::expiring_map::Outstanding;
 use crate::raft::Raft;
 use crate::store::state_machine::View;
 use enrollment::Enrolled;
+
+/// How many editions stay open after their share was proved. Others are opened on first use.
+const KEPT_OPEN_MAX: usize = 8_192;
 
 /// One edition of one license.
 pub(crate) type Edition = (LicenseId, LicenseSerial);
@@ -54,6 +60,13 @@ pub(crate) struct Opened {
     pub(crate) license: License,
     /// The file that `license` was verified from.
     pub(crate) package: Vec<u8>,
+    pub(crate) hash: PackageHash,
+    /// The containers that the file lists, by position.
+    issued_to: Vec<ContainerSerial>,
+    /// From this node's share, if the file does not list its container.
+    pub(crate) delegation: Option<Delegation>,
+    /// Those that were found valid, by position.
+    delegations: [OnceLock<Delegation>; 3],
     /// The key that signed that file.
     pub(crate) firm_key: PublicKey,
     /// Set if it has a device quota.
@@ -71,6 +84,25 @@ impl Opened {
 
     pub(crate) fn share(&self) -> Result<&Share, ShareRefusal> {
         self.share.as_ref().map_err(Clone::clone)
+    }
+
+    /// The position of a container's share, if a verifier would accept it with `delegation`.
+    pub(crate) fn position_of(
+        &self,
+        container: &ContainerIdentity,
+        delegation: Option<&Delegation>,
+    ) -> Option<u8> {
+        let position = self.license.signer(container.serial())?;
+        let known = &self.delegations[position];
+        let holds = match delegation {
+            None => self.issued_to[position] == container.serial(),
+            Some(delegation) if known.get() == Some(delegation) => true,
+            Some(delegation) => {
+                let holder = delegation.verify(&self.license.verifying()[position], &self.hash);
+                holder == Some(container.key()) && known.get_or_init(|| *delegation) == delegation
+            }
+        };
+        holds.then_some(position as u8)
     }
 }
 
@@ -161,7 +193,21 @@ impl Shares {
         let opened = self.opened((license, serial)).map_err(|unusable| unusable.to_string())?;
         let share = opened.share().map_err(|refusal| Unusable::from(refusal).to_string())?;
         let proof = share.prove(epoch, node, &mut self.rng()).map_err(|e| e.to_string())?;
+        let mut open = self.opened_shares();
+        if open.len() > KEPT_OPEN_MAX {
+            open.remove(&(license, serial));
+        }
         Ok(Attest { license, serial, node, proof })
+    }
+
+    /// This container's signature of the term that its node is in, if the ledger lacks it.
+    pub(crate) fn missing_term(&self) -> Option<NodeTerm> {
+        let Inner { node, container, raft, view, .. } = &*self.inner;
+        let term = raft.server_metrics().borrow_watched().vote.leader_id().term;
+        let cluster = view.look(|ledger| {
+            Some(ledger.charter().filter(|_| ledger.lacks_node_term(*node, term))?.cluster)
+        })?;
+        Some(container.sign_term(cluster, self.epoch(), *node, term))
     }
 
     /// The members whose share of an edition may sign, as this node knows, and
@@ -231,21 +277,38 @@ impl Shares {
 
     /// One edition, verified against the logged vendor roots, and its share opened: once.
     pub(crate) fn opened(&self, edition: Edition) -> Result<Arc<Opened>, Unusable> {
-        let repairs = self.inner.view.look(|ledger| ledger.repairs_made(edition.0, edition.1));
-        let opened = self.opened_shares().get(&edition).cloned();
-        if let Some(opened) = opened.filter(|opened| opened.repairs == repairs) {
+        if let Some(opened) = self.already_opened(edition) {
             return Ok(opened);
         }
         let (license, package, repairs) = self.license(edition)?;
         let share = Share::open(&license, &self.inner.container);
-        let device_chain = Chain::of(&package);
-        let (firm_key, package) = (*package.claimed_certificate().key(), package.encode());
-        let opened = Arc::new(Opened { license, package, firm_key, device_chain, share, repairs });
+        let (file, own) = (package.encode(), self.inner.container.identity());
+        let hash = Sha256::digest(&file).into();
+        let issued_to: Vec<_> = package.claimed_containers().collect();
+        let repaired = share.as_ref().ok().filter(|_| !issued_to.contains(&own.serial()));
+        let opened = Arc::new(Opened {
+            license,
+            package: file,
+            hash,
+            issued_to,
+            delegation: repaired.and_then(|share| Delegation::new(share, &hash, *own.key())),
+            delegations: Default::default(),
+            firm_key: *package.claimed_certificate().key(),
+            device_chain: Chain::of(&package),
+            share,
+            repairs,
+        });
         let mut shares = self.opened_shares();
         // Editions before the one in force are of no more use.
-        shares.retain(|(license, serial), _| *license != edition.0 || serial.0 + 1 >= edition.1.0);
+        let (id, in_force) = (edition.0, LicenseSerial(edition.1.0.saturating_sub(1)));
+        shares.extract_if((id, LicenseSerial(0))..(id, in_force), |_, _| true).for_each(drop);
         shares.insert(edition, opened.clone());
         Ok(opened)
+    }
+
+    pub(crate) fn already_opened(&self, edition: Edition) -> Option<Arc<Opened>> {
+        let repairs = self.inner.view.look(|ledger| ledger.repairs_made(edition.0, edition.1));
+        self.opened_shares().get(&edition).filter(|opened| opened.repairs == repairs).cloned()
     }
 
     /// One edition of a license, verified against the logged vendor roots, with
@@ -285,6 +348,11 @@ impl Shares {
     /// What an operator ordered to be made again for `node`, as this node knows.
     pub(crate) fn repair_needs(&self, node: NodeId) -> Vec<RepairNeed> {
         self.inner.view.look(|ledger| ledger.repair_needs(node))
+    }
+
+    /// The same for one edition.
+    pub(crate) fn repair_need(&self, node: NodeId, edition: Edition) -> Option<RepairNeed> {
+        self.inner.view.look(|ledger| ledger.repair_need(node, edition.0, edition.1))
     }
 
     /// The container of a member.

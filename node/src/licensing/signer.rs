@@ -1,8 +1,9 @@
-//! Has this node's shares proved and, while it leads, every term signed.
+//! Has this node's shares proved, and every term signed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use ledger::command::{Command, Outcome, SignTerm};
 use ledger::view::{AttestationNeed, SignatureNeed};
@@ -23,6 +24,9 @@ const PEER_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Licenses whose terms are being signed at once; fewer than the nonces a peer keeps.
 const SIGNING_MAX: usize = 16;
 
+/// Shares that are proved at once. Their cryptography delays other calls.
+const PROVING_MAX: usize = 8;
+
 /// A term that was not signed by then is the operator's concern.
 const UNSIGNED_MAX: Duration = Duration::from_secs(1);
 
@@ -40,16 +44,42 @@ pub(crate) async fn prove_shares(shares: Shares, service: Service) {
     loop {
         looks.tick().await;
         let needs = shares.attestation_needs();
-        let editions: Vec<_> = needs.iter().map(|need| (need.license, need.serial)).collect();
+        let edition = |need: &AttestationNeed| (need.license, need.serial);
+        let editions: BTreeSet<_> = needs.iter().map(edition).collect();
         refused.retain(|edition, _| editions.contains(edition));
-        for need in needs {
-            let edition = (need.license, need.serial);
-            if refused.get(&edition).is_some_and(|refused| Instant::now() < refused.again) {
-                continue;
+        let now = Instant::now();
+        let is_due = |need: &_| refused.get(&edition(need)).is_none_or(|it| it.again <= now);
+        let due: Vec<_> = needs.into_iter().filter(is_due).collect();
+        for needs in due.chunks(PROVING_MAX) {
+            let proved = join_all(needs.iter().map(|need| prove(&shares, &service, *need))).await;
+            for (need, proved) in needs.iter().zip(proved) {
+                if let Err(reason) = proved {
+                    refused.entry(edition(need)).or_insert_with(Refused::new).count(*need, reason);
+                }
             }
-            if let Err(reason) = prove(&shares, &service, need).await {
-                refused.entry(edition).or_insert_with(Refused::new).count(need, reason);
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+/// Has this node's container sign each term that the node enters (level 3). Runs for ever.
+pub(crate) async fn sign_own_terms(shares: Shares, service: Service) {
+    let mut looks = tokio::time::interval(LOOK_INTERVAL);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut elections = service.elections();
+    loop {
+        if let Some(term) = service.leader().and_then(|_| shares.missing_term()) {
+            // After an election this term is over. Otherwise the next look repeats a failure.
+            tokio::select! {
+                biased;
+                () = elections.next() => continue,
+                _ = service.submit(Command::SignNodeTerm(term)) => looks.reset(),
             }
+        }
+        tokio::select! {
+            biased;
+            () = elections.next() => {}
+            _ = looks.tick() => {}
         }
     }
 }
@@ -91,7 +121,7 @@ async fn prove(shares: &Shares, service: &Service, need: AttestationNeed) -> Res
     }
 }
 
-/// While this node leads, has every license signed for its term: from the moment
+/// Below level 3, while this node leads, has every license signed for its term: from the moment
 /// it was elected, so that the first request of the term finds the signature
 /// under way. Runs for ever.
 pub(crate) async fn sign_terms(shares: Shares, service: Service, peers: Peers) {

@@ -7,33 +7,33 @@ mod confirm;
 mod devices;
 mod vouched;
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use ledger::command::LeaseId;
 use license::content;
+use license::proof::paired::Claims;
 use license::proof::{BATCH_MAX, Batch, Claim};
 use license::share::{Commitment, Nonces};
 use license::terms::Terms;
 use tonic::{Request, Response, Status};
 use wire::peer_v2::{
     CommitDevicesRequest, CommitReply, CommitRequest, ContentPartRequest, PartReply, Scope,
-    SignRequest, witness_server,
+    SignRequest, VouchReply, VouchRequest, witness_server,
 };
 
 use self::confirm::Facts;
 pub(super) use self::confirm::checkout;
 use self::devices::DeviceRound;
 use self::vouched::Vouched;
-use super::shares::{self, Opened, Shares, decode, encode};
+use super::shares::{self, Edition, Opened, Shares, decode, encode};
 use crate::base::clock::Clock;
 use crate::base::expiring_map::Outstanding;
 use crate::store::state_machine::View;
 
 /// How long a node waits to apply the entry that a request refers to.
 const APPLY_WAIT_MAX: Duration = Duration::from_millis(500);
-/// Open signing rounds: enough for every license, three coordinators and their retries.
+/// Open signing rounds: enough for three coordinators and their retries.
 const ROUNDS_MAX: usize = 1_024;
 
 pub(crate) struct Witness {
@@ -86,13 +86,29 @@ impl Witness {
         self.shares.opened(edition).map_err(refuse)
     }
 
-    /// The signed terms of the other licenses that these claims draw seats from, if the
-    /// same firm key signed them for the same product.
-    fn other_terms(&self, signing: &Opened, claims: &[Claim]) -> Vec<Terms> {
-        let revisions: BTreeSet<_> = self.view.look(|ledger| {
-            let large = claims.iter().filter(|claim| claim.checkout.count > 1);
-            let leases = large.map(|claim| LeaseId(u128::from_be_bytes(claim.lease)));
-            let parts = leases.filter_map(|lease| ledger.evidence(lease)).flat_map(|it| it.split);
+    /// The edition, if this node may sign for it.
+    async fn signing(&self, edition: Edition) -> Option<Arc<Opened>> {
+        let opened = match self.shares.already_opened(edition) {
+            Some(opened) => opened,
+            None => {
+                // Opening a batch's many licenses at once would stall this thread.
+                tokio::task::yield_now().await;
+                self.shares.opened(edition).ok()?
+            }
+        };
+        let may_sign = opened.share().is_ok() && self.shares.require_in_service(edition).is_ok();
+        may_sign.then_some(opened)
+    }
+
+    /// The signed terms of the other licenses that a claim draws seats from, if the same
+    /// firm key signed them for the same product.
+    fn other_terms(&self, signing: &Opened, claim: &Claim) -> Vec<Terms> {
+        if claim.checkout.count <= 1 {
+            return Vec::new();
+        }
+        let revisions: Vec<_> = self.view.look(|ledger| {
+            let evidence = ledger.evidence(LeaseId(u128::from_be_bytes(claim.lease)));
+            let parts = evidence.into_iter().flat_map(|it| it.split);
             parts.map(|(terms, _)| (terms.license, terms.serial)).collect()
         });
         let opened = revisions.into_iter().filter_map(|it| self.shares.opened(it).ok());
@@ -103,41 +119,53 @@ impl Witness {
             .collect()
     }
 
-    /// Replaces the claims that this node will not sign with `None`, and counts the rest.
-    fn check(&self, signing: &Opened, claims: Vec<Claim>) -> Vec<Option<Claim>> {
-        let others = &self.other_terms(signing, &claims);
+    /// Whether this node will sign a claim. If so, the claim is counted.
+    fn admit(&self, signing: &Opened, claim: &Claim) -> bool {
+        let others = &self.other_terms(signing, claim);
         // The ledger is held, so no release falls between check and count.
         self.view.look(|ledger| {
             let facts = Facts { ledger, signing, others, wall: self.clock.wall() };
+            let Some(charges) = facts.confirm(claim) else { return false };
+            // A client stops after nine tenths of a lease.
+            let lasts = claim.deadline_ms.saturating_sub(claim.stamp_ms) / 10 * 9;
             let (mut vouched, now) = (lock(&self.vouched), self.clock.boot());
             vouched.expire(now);
-            let mut accepts = |claim: &Claim| {
-                // A client stops after nine tenths of a lease.
-                let lasts = Duration::from_millis(
-                    claim.deadline_ms.saturating_sub(claim.stamp_ms) / 10 * 9,
-                );
-                let charges = facts.confirm(claim);
-                charges
-                    .is_some_and(|charges| vouched.admit(&charges, claim.release_lock, now + lasts))
-            };
-            claims.into_iter().map(|claim| accepts(&claim).then_some(claim)).collect()
+            vouched.admit(&charges, claim.release_lock, now + Duration::from_millis(lasts))
         })
     }
 }
 
 #[tonic::async_trait]
 impl witness_server::Witness for Witness {
+    async fn vouch(&self, request: Request<VouchRequest>) -> Result<Response<VouchReply>, Status> {
+        let VouchRequest { index, claims } = request.into_inner();
+        let claims: Vec<(Edition, Claim)> = decode_batch(&claims)?;
+        self.applied(index).await?;
+        let (mut accepted, mut signed) = (Vec::new(), Vec::new());
+        for (edition, claim) in &claims {
+            let opened = self.signing(*edition).await.filter(|opened| self.admit(opened, claim));
+            accepted.push(opened.is_some());
+            signed.extend(opened.map(|opened| (opened, claim)));
+        }
+        let batch = Claims::new(signed.iter().map(|(opened, claim)| (&opened.hash, *claim)));
+        let signature = batch.map(|batch| batch.sign(self.shares.container()).to_bytes().to_vec());
+        let delegations: Vec<_> = signed.iter().map(|(opened, _)| opened.delegation).collect();
+        Ok(Response::new(VouchReply {
+            accepted,
+            signature: signature.unwrap_or_default(),
+            delegations: encode(&delegations).map_err(Status::internal)?,
+        }))
+    }
+
     async fn commit(
         &self,
         request: Request<CommitRequest>,
     ) -> Result<Response<CommitReply>, Status> {
         let CommitRequest { scope, claims } = request.into_inner();
-        let claims: Vec<Claim> = decode(&claims).map_err(Status::invalid_argument)?;
-        if claims.len() > BATCH_MAX {
-            return Err(Status::invalid_argument(format!("more than {BATCH_MAX} claims")));
-        }
+        let claims: Vec<Claim> = decode_batch(&claims)?;
         let opened = self.open(scope).await?;
-        let claims = self.check(&opened, claims);
+        let admit = |claim| self.admit(&opened, &claim).then_some(claim);
+        let claims: Vec<_> = claims.into_iter().map(admit).collect();
         let accepted = claims.iter().map(Option::is_some).collect();
         let share = opened.share().map_err(refuse)?;
         let (nonces, commitment) = share.commit(&mut self.shares.rng()).map_err(refuse)?;
@@ -204,6 +232,14 @@ impl witness_server::Witness for Witness {
             .ok_or_else(|| refuse("the license's content key or the recipient key is invalid"))?;
         Ok(Response::new(PartReply { part }))
     }
+}
+
+fn decode_batch<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, Status> {
+    let claims: Vec<T> = decode(bytes).map_err(Status::invalid_argument)?;
+    if claims.len() > BATCH_MAX {
+        return Err(Status::invalid_argument(format!("more than {BATCH_MAX} claims")));
+    }
+    Ok(claims)
 }
 
 fn refuse(why: impl ToString) -> Status {

@@ -253,6 +253,9 @@ impl Cluster {
                 let signers = it.signers.map(|node| node.0);
                 self.model.sign(license, it.serial.0, it.term, signers);
             }
+            Command::SignNodeTerm(it) => {
+                self.model.sign_as_node(it.node.0, it.term);
+            }
             Command::Revoke(it) => {
                 self.model.revoke(it.seat.0);
             }

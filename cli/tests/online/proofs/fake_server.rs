@@ -82,7 +82,7 @@ impl Licensing for Fake {
         &self,
         _: Request<Streaming<v2::SessionRequest>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        Err(Status::unimplemented("proved calls are unary"))
+        Err(Status::unimplemented("only unary calls are altered"))
     }
 
     async fn content_key(

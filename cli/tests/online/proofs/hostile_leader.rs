@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use license::content::Recipient;
+use license::product::LicenseId;
 use license::proof::Claim;
 use license::share::Commitment;
 use tonic::Code;
 use trine_client::Ticket;
 use wire::peer_v2::witness_client::WitnessClient;
-use wire::peer_v2::{CommitRequest, ContentPartRequest, Scope, SignRequest};
+use wire::peer_v2::{CommitRequest, ContentPartRequest, Scope, SignRequest, VouchRequest};
 
 use super::{channel, pinned};
 use crate::caller::eventually;
@@ -44,6 +45,16 @@ fn a_node_signs_only_what_its_own_ledger_confirms() {
             (genuine.stamp_ms, genuine.deadline_ms) = (renewal.at.stamp_ms, renewal.deadline_ms);
             let mut claims = vec![genuine; 8];
             claims[1..].iter_mut().zip(forgeries).for_each(|(claim, forge)| forge(claim));
+            let id = LicenseId::parse(license).unwrap();
+            let on_license: Vec<_> = claims.iter().map(|claim| ((id, 1u64), claim)).collect();
+            let on_license = postcard::to_stdvec(&on_license).unwrap();
+            let request = VouchRequest { index: renewal.at.index, claims: on_license };
+            let vouched = second.clone().vouch(request).await.ok()?.into_inner();
+            assert_eq!(vouched.accepted[1..], [false; 7]);
+            if vouched.accepted[0] != (license == installed.license) {
+                assert!(!vouched.accepted[0], "it vouches under another license");
+                return None;
+            }
             let scope =
                 Some(Scope { license: license.to_owned(), serial: 1, index: renewal.at.index });
             let request = CommitRequest { scope, claims: postcard::to_stdvec(&claims).unwrap() };

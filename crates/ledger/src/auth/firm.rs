@@ -123,7 +123,7 @@ impl Ledger {
     }
 
     /// The root of every installed license and pending update.
-    fn installed_roots(&self) -> Vec<(LicenseId, Root)> {
+    pub(super) fn installed_roots(&self) -> Vec<(LicenseId, Root)> {
         let editions = self.state.licenses.iter().flat_map(|(_, installed)| installed.editions());
         editions.map(|edition| (edition.license.terms().license, edition.root())).collect()
     }

@@ -3,14 +3,15 @@
 //! The new one stands beside the old until nothing needs the old any more, so a
 //! rotation interrupts nobody and can stop, go on or go back at any step.
 
+use std::collections::BTreeMap;
+
 use license::product::{LicenseId, NodeId};
 use license::trust::VendorRoot;
 
 use crate::cluster::membership::ca_digest;
 use crate::command::{Anchor, AnchorId, Anchors, Distrust, Refusal, Trust, TrustRefusal};
 use crate::ledger::Ledger;
-use crate::limits::{CA_BYTES_MAX, CLUSTER_CAS_MAX, VENDOR_ROOTS_MAX};
-use crate::state::Edition;
+use crate::limits::{CA_BYTES_MAX, CLUSTER_CAS_MAX, LICENSES, VENDOR_ROOTS};
 use crate::view::{CaView, VendorView};
 
 impl Ledger {
@@ -23,13 +24,14 @@ impl Ledger {
     }
 
     fn trust_vendor(&mut self, root: &VendorRoot) -> Result<(), TrustRefusal> {
+        let limit = VENDOR_ROOTS.at(self.level()) as u32;
         let roots = &mut self.charter_mut().vendor_roots;
         // The same key under another name: the vendor renamed itself.
         if let Some(known) = roots.iter_mut().find(|known| known.key == root.key) {
             known.clone_from(root);
             return Ok(());
         }
-        check_room(Anchors::Vendors, roots.len(), VENDOR_ROOTS_MAX)?;
+        check_room(Anchors::Vendors, roots.len(), limit)?;
         roots.push(root.clone());
         Ok(())
     }
@@ -60,8 +62,9 @@ impl Ledger {
     }
 
     fn distrust_vendor(&mut self, digest: &[u8; 32]) -> Result<(), TrustRefusal> {
-        let licenses = self.licenses_under(digest);
-        if !licenses.is_empty() {
+        if let Some(mut licenses) = self.licenses_by_root().remove(digest) {
+            // The refusal names them.
+            licenses.truncate(LICENSES.before as usize);
             return Err(TrustRefusal::VendorNeeded { licenses });
         }
         self.charter_mut().vendor_roots.retain(|root| root.key.digest() != *digest);
@@ -85,14 +88,16 @@ impl Ledger {
         Ok(())
     }
 
-    /// The licenses that stand on a vendor's root, an update on its way too.
-    fn licenses_under(&self, root: &[u8; 32]) -> Vec<LicenseId> {
-        let stands_on = |edition: &Edition| edition.root() == *root;
-        let licenses = self.state.licenses.iter();
-        licenses
-            .filter(|(_, installed)| installed.editions().any(stands_on))
-            .map(|(id, _)| *id)
-            .collect()
+    /// The licenses that stand on each vendor's root, an update on its way too.
+    fn licenses_by_root(&self) -> BTreeMap<[u8; 32], Vec<LicenseId>> {
+        let mut by_root = BTreeMap::<_, Vec<_>>::new();
+        for (id, root) in self.installed_roots() {
+            let licenses = by_root.entry(root).or_default();
+            if licenses.last() != Some(&id) {
+                licenses.push(id);
+            }
+        }
+        by_root
     }
 
     /// The members whose certificates are under a CA: as each said last, and
@@ -106,10 +111,11 @@ impl Ledger {
     /// The vendors whose licenses may be installed, and the licenses of each.
     pub fn vendors(&self) -> Vec<VendorView> {
         let roots = self.charter().into_iter().flat_map(|charter| &charter.vendor_roots);
+        let mut licenses = self.licenses_by_root();
         roots
             .map(|root| VendorView {
                 root: root.clone(),
-                licenses: self.licenses_under(&root.key.digest()),
+                licenses: licenses.remove(&root.key.digest()).unwrap_or_default(),
             })
             .collect()
     }

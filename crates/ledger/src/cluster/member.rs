@@ -8,7 +8,7 @@ use license::product::{ActId, Epoch, NodeId};
 use crate::cluster::membership::Charter;
 use crate::command::{Genesis, GenesisRefusal, Member, ProofKind, Refusal};
 use crate::ledger::{Entry, Ledger};
-use crate::limits::{CA_BYTES_MAX, TOKENS_PER_EPOCH, VENDOR_ROOTS_MAX};
+use crate::limits::{CA_BYTES_MAX, TOKENS_PER_EPOCH, VENDOR_ROOTS};
 use crate::state::Vitals;
 
 /// The act id of three distinct nodes with three distinct containers that have
@@ -32,7 +32,7 @@ impl Ledger {
         if self.state.scalars.restoring.is_some() {
             return Err(Refusal::Genesis(GenesisRefusal::Restoring));
         }
-        let too_much = genesis.vendor_roots.len() > VENDOR_ROOTS_MAX as usize
+        let too_much = genesis.vendor_roots.len() as u64 > VENDOR_ROOTS.at(genesis.level)
             || genesis.ca.len() > CA_BYTES_MAX;
         if too_much {
             return Err(Refusal::Genesis(GenesisRefusal::TooMuchTrust));
@@ -44,6 +44,7 @@ impl Ledger {
         self.state.scalars.last_token = self.epoch() * TOKENS_PER_EPOCH;
         self.state.scalars.level = genesis.level;
         self.state.scalars.members_since = self.clock();
+        self.index.watch.note_nodes(&self.state);
         Ok(())
     }
 
@@ -85,7 +86,7 @@ impl Ledger {
         let vitals = Vitals { heard, count, wall, boot, applied, checkpoint, build, ca };
         self.state.vitals.insert(said.node, vitals);
         self.raise_walls();
-        self.refresh_service(entry);
+        self.refresh_service(None, entry);
         Ok(())
     }
 }

@@ -92,7 +92,8 @@ impl Ledger {
         self.state.scalars.members_since = self.clock();
         self.state.vitals.remove(&old);
         self.forget_shares_of(old);
-        self.refresh_service(entry);
+        self.state.tagged.signed_terms.remove(&old);
+        self.refresh_all(entry);
         Ok(())
     }
 

@@ -283,6 +283,7 @@ fn join(state: &mut State, plan: RestorePlan) {
 }
 
 fn unprove(state: &mut State) {
+    state.tagged.signed_terms = Default::default();
     let licenses: Vec<_> = state.licenses.iter().map(|(id, _)| *id).collect();
     for id in licenses {
         state.licenses.update(&id, |installed| installed.each_edition(Edition::unprove));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Acquire, LeaseId, Renew, Token};
 use crate::level::Level;
-use crate::limits::{COUNT_MAX, PRODUCTS_MAX};
+use crate::limits::{COUNT_MAX, PRODUCTS, PRODUCTS_MAX};
 use crate::name::{Name, Subject};
 use crate::time::Ttl;
 
@@ -79,6 +79,11 @@ impl AcquireOption {
             Self::ReleaseLock(_) => (0, Level::TWO),
             Self::Requester(_) => (1, Level::TWO),
             Self::Count(_) => (2, Level::TWO),
+            Self::More(items)
+                if (PRODUCTS.before..PRODUCTS.from_three).contains(&(items.len() as u64)) =>
+            {
+                (3, Level::THREE)
+            }
             Self::More(_) => (3, Level::TWO),
             Self::ReleaseDate(_) => (4, Level::TWO),
             Self::Borrow(_) => (5, Level::TWO),

@@ -4,7 +4,7 @@ use license::product::{LicenseId, NodeId};
 use license::trust::VendorRoot;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::CA_BYTES_MAX;
+use crate::limits::{CA_BYTES_MAX, VENDOR_ROOTS};
 use crate::name::Subject;
 
 /// Trusts one more. Trusting what is trusted is a retry.
@@ -50,7 +50,8 @@ pub enum AnchorId {
 pub enum TrustRefusal {
     /// The stated number of vendors or CAs.
     #[error(
-        "the limit of {limit} trusted {what} is reached; remove one that is no longer needed (see `trine trust list`)"
+        "the limit of {limit} trusted {what} is reached; remove one that is no longer needed (see `trine trust list`){}",
+        if u64::from(*limit) == VENDOR_ROOTS.before { ", or run `trine cluster upgrade`" } else { "" }
     )]
     Full {
         /// `vendors` or `cluster CAs`.

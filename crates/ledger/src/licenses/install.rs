@@ -12,7 +12,7 @@ use license::terms::Terms;
 use crate::bound::check_table;
 use crate::command::{Bound, DeviceRefusal, Install, Refusal, RemoveLicense};
 use crate::ledger::{Entry, Ledger};
-use crate::limits::REMOVED_LICENSES_MAX;
+use crate::limits::{LICENSES, REMOVED_LICENSES};
 use crate::state::{Edition, Installed};
 use crate::usage::Fact;
 use crate::view::Service;
@@ -45,7 +45,7 @@ impl Ledger {
             self.add_license(Installed { current: edition.clone(), next: None }, entry)?;
         }
         self.note_issue(&edition);
-        self.refresh_service(entry);
+        self.refresh_service([id], entry);
         Ok(())
     }
 
@@ -57,18 +57,21 @@ impl Ledger {
         let license = body.license;
         let mut known =
             self.known_license(license).ok_or(Refusal::UnknownLicense { license })?.clone();
+        let limit = REMOVED_LICENSES.at(self.level());
         let removed = &mut self.state.tagged.removed;
         // Removing twice is a retry.
         if removed.get(&license).is_some() {
             return Ok(());
         }
-        check_table("removed licenses", removed.len() + 1, REMOVED_LICENSES_MAX)?;
+        check_table("removed licenses", removed.len() + 1, limit)?;
         known.each_edition(Edition::unprove);
         removed.insert(license, known);
         self.mark_freed(license, entry);
         self.state.licenses.remove(&license);
         self.index.standing.remove(&license);
-        self.index.arrange_licenses(&self.state);
+        self.index.arrange_license(&self.state, license);
+        self.index.watch.update(&self.state, license);
+        self.index.watch.schedule(&self.state);
         // The history's nearest status, which readers of level 1 understand too.
         entry.note(Fact::ServiceChanged { license, service: Service::Expired });
         Ok(())
@@ -82,10 +85,10 @@ impl Ledger {
     /// The removed license that has this very package, from that package on: a removal
     /// does not shed a pending update.
     fn removed_with(&self, package: &[u8]) -> Option<Installed> {
-        self.state.tagged.removed.iter().find_map(|(_, removed)| {
-            let mut editions = removed.editions().skip_while(|known| known.package != package);
-            Some(Installed { current: editions.next()?.clone(), next: editions.next().cloned() })
-        })
+        let removed = Some(&self.state.tagged.removed).filter(|removed| removed.len() > 0)?;
+        let removed = removed.get(&Package::decode(package).ok()?.claimed_terms().license)?;
+        let mut editions = removed.editions().skip_while(|known| known.package != package);
+        Some(Installed { current: editions.next()?.clone(), next: editions.next().cloned() })
     }
 
     /// The members are not checked again: one may have been replaced since the issue.
@@ -99,7 +102,7 @@ impl Ledger {
         }
         self.add_license(removed.clone(), entry)?;
         removed.editions().for_each(|edition| self.note_issue(edition));
-        self.refresh_service(entry);
+        self.refresh_service([removed.current.license.terms().license], entry);
         Ok(())
     }
 
@@ -107,7 +110,10 @@ impl Ledger {
         let terms = license.current.license.terms();
         let id = terms.license;
         self.check_name_is_the_firms(id, &terms.name)?;
-        Bound::Licenses.check_room(self.state.licenses.len())?;
+        let limit = LICENSES.at(self.level());
+        if self.state.licenses.len() >= limit {
+            return Err(Refusal::LedgerFull { what: Bound::Licenses, limit });
+        }
         let removed = self.state.tagged.removed.remove(&id);
         let again = removed.is_some_and(|removed| removed.current == license.current);
         self.state.licenses.insert(id, license);
@@ -129,13 +135,10 @@ impl Ledger {
         offered: LicenseId,
         product: &ProductName,
     ) -> Result<(), Refusal> {
-        let mut licenses = self.state.licenses.iter();
-        let anothers = licenses.find(|(id, installed)| {
-            id.firm != offered.firm && installed.current.license.terms().name == *product
-        });
-        match anothers {
+        let licenses = self.index.pools.get(product).into_iter().flat_map(|pool| &pool.licenses);
+        match licenses.filter(|id| id.firm != offered.firm).min() {
             None => Ok(()),
-            Some((installed, _)) => Err(Refusal::Package(PackageRefusal::NameOfAnotherFirm {
+            Some(installed) => Err(Refusal::Package(PackageRefusal::NameOfAnotherFirm {
                 product: product.clone(),
                 installed: *installed,
                 offered,

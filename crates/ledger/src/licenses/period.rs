@@ -77,6 +77,8 @@ impl Ledger {
             && let Some(date) = self.date_of(license.firm)
         {
             self.state.update_used(license, |used| used.first = Some(date));
+            self.index.watch.update(&self.state, license);
+            self.index.watch.schedule(&self.state);
             entry.note_detail(Detail::UsagePeriodStarted { license, end: moved_on(date, period) });
         }
         self.assign_on_use(license, requester, entry);
@@ -130,7 +132,7 @@ impl Ledger {
         });
         entry.note_detail(Detail::EmergencyStarted { license, end, by: body.by.clone() });
         self.mark_freed(license, entry);
-        self.refresh_service(entry);
+        self.refresh_service([license], entry);
         Ok(())
     }
 

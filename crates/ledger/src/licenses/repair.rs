@@ -35,6 +35,7 @@ impl Ledger {
                 edition.repairs.insert(node);
             });
         }
+        self.index.watch.update(&self.state, license);
         Ok(())
     }
 
@@ -76,25 +77,35 @@ impl Ledger {
             edition.repairs.remove(&node);
             edition.attested.insert(node);
         });
-        self.refresh_service(entry);
+        self.refresh_service([license], entry);
         Ok(())
     }
 
     /// Editions whose lost share is to be made again for this node.
     pub fn repair_needs(&self, node: NodeId) -> Vec<RepairNeed> {
-        let editions = self.state.licenses.iter().flat_map(|(_, installed)| installed.editions());
-        let ordered = editions.filter(|edition| edition.repairs.contains(&node));
-        let need = |edition: &Edition| {
-            let terms = edition.license.terms();
-            let (license, serial) = (terms.license, terms.serial);
-            let holder = |container: &ContainerSerial| self.holder(*container);
-            let containers = edition.license.containers();
-            // Two hold their shares and one place of the split is nobody's.
-            let lost = *containers.iter().find(|container| holder(container).is_none())?;
-            let helpers: Vec<_> = containers.iter().filter_map(holder).collect();
-            Some(RepairNeed { license, serial, node, helpers: helpers.try_into().ok()?, lost })
-        };
-        ordered.filter_map(need).collect()
+        self.editions_with_work(node).filter_map(|edition| self.repair_of(edition, node)).collect()
+    }
+
+    /// The same for one edition.
+    pub fn repair_need(
+        &self,
+        node: NodeId,
+        license: LicenseId,
+        serial: LicenseSerial,
+    ) -> Option<RepairNeed> {
+        self.repair_of(self.edition(license, serial).ok()?, node)
+    }
+
+    fn repair_of(&self, edition: &Edition, node: NodeId) -> Option<RepairNeed> {
+        edition.repairs.get(&node)?;
+        let terms = edition.license.terms();
+        let (license, serial) = (terms.license, terms.serial);
+        let holder = |container: &ContainerSerial| self.holder(*container);
+        let containers = edition.license.containers();
+        // Two hold their shares and one place of the split is nobody's.
+        let lost = *containers.iter().find(|container| holder(container).is_none())?;
+        let helpers: Vec<_> = containers.iter().filter_map(holder).collect();
+        Some(RepairNeed { license, serial, node, helpers: helpers.try_into().ok()?, lost })
     }
 
     /// The members that came after an edition of this license was issued.

@@ -1,10 +1,9 @@
-//! Licenses and their shares: proving, signing, withdrawing, and
-//! whether each license serves.
+//! Licenses and their shares: proving, signing and withdrawing.
 //!
 //! An update takes over only when it would serve itself, so it interrupts
 //! nobody: until then the license in force goes on.
 
-use license::container::ContainerIdentity;
+use license::container::{ContainerIdentity, NodeTerm};
 use license::product::{Epoch, LicenseId, LicenseSerial, NodeId};
 
 use crate::command::{
@@ -12,11 +11,9 @@ use crate::command::{
 };
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::SILENCE_MILLIS;
-use crate::state::index::LicenseStanding;
 use crate::state::{Edition, State};
-use crate::usage::Fact;
-use crate::view::Service;
 
 /// Shares that must be live for a license to serve.
 pub(crate) const SHARES_NEEDED: usize = 2;
@@ -39,7 +36,7 @@ impl Ledger {
         self.update_edition(body.license, body.serial, |edition| {
             edition.attested.insert(body.node);
         });
-        self.refresh_service(entry);
+        self.refresh_service([body.license], entry);
         Ok(())
     }
 
@@ -66,7 +63,28 @@ impl Ledger {
         self.update_edition(body.license, body.serial, |edition| {
             edition.signed_term = Some(body.term);
         });
-        self.refresh_service(entry);
+        if self.level() >= Level::THREE {
+            self.mark_freed(body.license, entry);
+        }
+        self.refresh_service([body.license], entry);
+        Ok(())
+    }
+
+    /// One node signs the term for all shares in its container (level 3).
+    pub(crate) fn sign_node_term(
+        &mut self,
+        body: &NodeTerm,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
+        let (cluster, epoch) = (self.chartered()?.cluster, Epoch(self.epoch()));
+        if body.term != self.term() {
+            return Err(Refusal::StaleStamp);
+        }
+        if !body.verify(cluster, epoch, &self.member(body.node)?.container) {
+            return Err(Refusal::ProofInvalid { what: ProofKind::TermSignature, node: body.node });
+        }
+        self.state.tagged.signed_terms.insert(body.node, body.term);
+        self.refresh_service(None, entry);
         Ok(())
     }
 
@@ -108,7 +126,7 @@ impl Ledger {
                 edition.withdrawn.extend(places);
             });
         });
-        self.refresh_service(entry);
+        self.refresh_service([body.license], entry);
         Ok(())
     }
 
@@ -137,63 +155,9 @@ impl Ledger {
         });
     }
 
-    /// Looks at every license anew: after time has passed, and after any
-    /// command that could change how one stands.
-    pub(crate) fn refresh_service(&mut self, entry: &mut Entry) {
-        let ids: Vec<LicenseId> = self.state.licenses.iter().map(|(id, _)| *id).collect();
-        let mut in_force = Vec::new();
-        for id in ids {
-            let is_limited_again = self.end_emergency(id, entry);
-            if self.promote(id, entry) || is_limited_again {
-                in_force.push(id);
-            }
-            let Some(installed) = self.state.licenses.get(&id) else { continue };
-            let standing = self.state.standing(&installed.current);
-            self.note_standing(id, standing, entry);
-        }
-        self.mark_surplus(&in_force);
-    }
-
-    fn note_standing(&mut self, id: LicenseId, standing: LicenseStanding, entry: &mut Entry) {
-        let known = self.index.standing.get(&id);
-        if known == Some(&standing) {
-            return;
-        }
-        let before = known.map_or(&[][..], |known| &known.shares);
-        for (node, state) in standing.shares.iter().filter(|share| !before.contains(share)) {
-            entry.events.push(Event::ShareChanged { license: id, node: *node, state: *state });
-        }
-        let service = standing.service;
-        if known.map(|known| known.service) != Some(service) {
-            entry.events.push(Event::ServiceChanged { license: id, service });
-            entry.note(Fact::ServiceChanged { license: id, service });
-            self.mark_freed(id, entry);
-        }
-        self.index.standing.insert(id, standing);
-    }
-
-    /// A revocation, or an update that could serve, takes over; whether one did.
-    fn promote(&mut self, id: LicenseId, entry: &mut Entry) -> bool {
-        let ready = self.state.licenses.get(&id).and_then(|installed| installed.next.as_ref());
-        let is_revoked = ready.is_some_and(|next| next.license.terms().is_revocation());
-        if !is_revoked
-            && ready.is_none_or(|next| self.state.standing(next).service != Service::Serving)
-        {
-            return false;
-        }
-        self.mark_freed(id, entry);
-        self.state.licenses.update(&id, |installed| {
-            if let Some(next) = installed.next.take() {
-                installed.current = next;
-            }
-        });
-        self.come_into_force(id, false, entry);
-        true
-    }
-
     /// `again` says that the history has recorded this serial before.
     pub(super) fn come_into_force(&mut self, id: LicenseId, again: bool, entry: &mut Entry) {
-        self.index.arrange_licenses(&self.state);
+        self.index.arrange_license(&self.state, id);
         self.mark_freed(id, entry);
         if let Some(terms) = self.terms(id) {
             let (serial, product) = (terms.serial, terms.name.clone());
@@ -214,29 +178,6 @@ impl Ledger {
 }
 
 impl State {
-    /// How an edition stands at the ledger's clock, in its term.
-    pub(crate) fn standing(&self, edition: &Edition) -> LicenseStanding {
-        let members = self.scalars.charter.iter().flat_map(|charter| &charter.members);
-        let shares: Vec<_> =
-            members.map(|member| (member.node, self.share(edition, member.node))).collect();
-        let live = shares.iter().filter(|(_, state)| *state == ShareState::Live).count();
-        let terms = edition.license.terms();
-        let wall = self.wall_of(terms.license.firm);
-        let is_over = wall.is_some_and(|now| self.end_of(terms).is_some_and(|end| now >= end));
-        let service = if is_over {
-            Service::Expired
-        } else if terms.activation.is_some_and(|from| wall.is_none_or(|now| now < from)) {
-            Service::NotYetActive
-        } else if live < SHARES_NEEDED {
-            Service::SharesMissing
-        } else if edition.signed_term != Some(self.scalars.term) {
-            Service::TermUnsigned
-        } else {
-            Service::Serving
-        };
-        LicenseStanding { service, shares }
-    }
-
     pub(crate) fn share(&self, edition: &Edition, node: NodeId) -> ShareState {
         let member = self.scalars.charter.as_ref().and_then(|charter| charter.member(node));
         let container = member.map(|member| member.container.serial());

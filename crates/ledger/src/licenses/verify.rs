@@ -10,7 +10,7 @@ use crate::limits::RESTORE_PART_BYTES;
 use crate::state::codec::{self, CodecError};
 use crate::state::{Edition, State};
 
-/// The licenses of every valid snapshot end within this many parts.
+/// The licenses of every valid snapshot below level 3 end within this many parts.
 const LICENSE_PARTS_MAX: usize = (32 << 20) / RESTORE_PART_BYTES;
 
 impl State {

@@ -104,6 +104,11 @@ impl Ledger {
         self.index.pools.values().filter_map(|pool| self.product(pool)).collect()
     }
 
+    /// One product, if it has an installed license.
+    pub fn product_named(&self, name: &ProductName) -> Option<ProductView> {
+        self.product(self.index.pools.get(name)?)
+    }
+
     fn product(&self, pool: &Pool) -> Option<ProductView> {
         let licenses: Vec<_> =
             pool.licenses.iter().filter_map(|id| self.entitlement(*id)).collect();

@@ -261,11 +261,6 @@ impl Ledger {
         vacant.map(|terms| Highest::from(terms.version_max)).max()
     }
 
-    /// A removed license counts as expired.
-    pub(crate) fn service(&self, id: LicenseId) -> Service {
-        self.index.standing.get(&id).map_or(Service::Expired, |standing| standing.service)
-    }
-
     /// Whether a license serves, or lacks only shares or a signature, as during a failover.
     pub(crate) fn is_current(&self, id: LicenseId) -> bool {
         !matches!(self.service(id), Service::NotYetActive | Service::Expired)
@@ -274,19 +269,19 @@ impl Ledger {
     /// Whether a license serves now; if not, why not.
     pub(crate) fn serves(&self, id: LicenseId, terms: &Terms) -> Result<(), Refusal> {
         let product = || terms.name.clone();
-        let Some(standing) = self.index.standing.get(&id) else {
+        if !self.index.standing.contains_key(&id) {
             return Err(Refusal::UnknownLicense { license: id });
-        };
-        Err(match (standing.service, terms.activation, self.date_of(id.firm)) {
+        }
+        Err(match (self.service(id), terms.activation, self.date_of(id.firm)) {
             (Service::Serving, ..) => return Ok(()),
             (Service::NotYetActive, Some(from), Some(date)) => {
                 Refusal::NotYetActive { product: product(), license: id, from, date }
             }
             (Service::Expired, _, Some(date)) => self.expired(terms, date),
             (Service::SharesMissing, ..) => {
-                let down = |share: &&(_, ShareState)| share.1 != ShareState::Live;
-                let down: Vec<_> = standing.shares.iter().filter(down).copied().collect();
-                let live = (standing.shares.len() - down.len()) as u32;
+                let (live, down): (Vec<_>, _) =
+                    self.shares(id).partition(|(_, share)| *share == ShareState::Live);
+                let live = live.len() as u32;
                 Refusal::SharesMissing { product: product(), license: id, live, down }
             }
             _ => Refusal::TermUnsigned { product: product(), license: id, term: self.term() },

@@ -36,7 +36,7 @@ impl Ledger {
     /// Once seats are handed on again, who waited meanwhile is served.
     pub(crate) fn hand_on_again(&mut self, entry: &mut Entry) {
         if self.hands_on() {
-            self.index.pools.keys().for_each(|product| entry.chances.for_everybody(product));
+            self.index.queued.iter().for_each(|product| entry.chances.for_everybody(product));
         }
     }
 

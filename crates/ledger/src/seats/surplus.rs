@@ -21,7 +21,12 @@ impl Ledger {
     /// Visits only the pools in which somebody has a seat on one of these licenses.
     pub(crate) fn mark_surplus(&mut self, changed: &[LicenseId]) {
         let mut changes: Vec<(LeaseId, bool)> = Vec::new();
-        for pool in self.index.pools.values() {
+        let mut by_product = BTreeMap::<_, Vec<LicenseId>>::new();
+        for terms in changed.iter().filter_map(|id| self.terms(*id)) {
+            by_product.entry(&terms.name).or_default().push(terms.license);
+        }
+        for (product, changed) in by_product {
+            let Some(pool) = self.index.pools.get(product) else { continue };
             let used = changed.iter().filter(|id| pool.charges.get(id).seats > 0);
             let mut kept: BTreeMap<_, _> = used.map(|id| (*id, Charge::default())).collect();
             if kept.is_empty() {

@@ -284,6 +284,11 @@ pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<State, CodecError> {
 /// Reads the start of a snapshot, up to its licenses. Checks neither checksum nor hash.
 pub(crate) fn decode_licenses(start: &[u8]) -> Result<State, CodecError> {
     let (_, body) = SNAPSHOT.level(start)?;
-    let ((scalars, vitals, licenses), _) = SNAPSHOT.take(body)?;
+    let (scalars, body): (super::Scalars, _) = SNAPSHOT.take(body)?;
+    // They may not all be here, and the ledger checks them itself.
+    if scalars.level >= Level::THREE {
+        return Ok(State::default());
+    }
+    let ((vitals, licenses), _) = SNAPSHOT.take(body)?;
     Ok(State { scalars, vitals, licenses, ..State::default() })
 }

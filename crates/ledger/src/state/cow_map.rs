@@ -78,6 +78,7 @@ impl<K: Ord + Clone, V: Clone> Leaves<K, V> {
             Err(LEAF_MAX) => self.begin_leaf(key, value),
             Err(_) if leaf.len() == LEAF_MAX => {
                 let upper = leaf.split_off(LEAF_MAX / 2);
+                leaf.shrink_to_fit();
                 self.leaves.insert(upper[0].0.clone(), Arc::new(upper));
                 self.insert(key, value);
             }
@@ -134,10 +135,10 @@ impl<K: Ord + Clone, V: Clone> Leaves<K, V> {
     }
 }
 
-/// For one more, and never for more than will be there.
+/// Grows a full leaf by a few entries. Doubling would leave a third of a large map unused.
 fn make_room<T>(leaf: &mut Vec<T>) {
     if leaf.len() == leaf.capacity() {
-        leaf.reserve_exact(leaf.len().min(LEAF_MAX - leaf.len()));
+        leaf.reserve_exact(leaf.len().min(LEAF_MAX / 8).min(LEAF_MAX - leaf.len()));
     }
 }
 

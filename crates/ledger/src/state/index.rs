@@ -6,21 +6,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use license::product::{LicenseId, NodeId, ProductName, WallTime};
+use license::product::{LicenseId, ProductName, WallTime};
 use license::terms::Feature;
 
-use crate::command::{LeaseId, ShareState, Token};
+use crate::command::{LeaseId, Token};
 use crate::devices::store::DeviceIndex;
+use crate::licenses::standing::LicenseStanding;
+use crate::licenses::watch::Watch;
 use crate::name::Subject;
 use crate::policy::Compiled;
 use crate::seats::charge::Rules;
 use crate::seats::pool::{LicenseRules, Pool};
 use crate::seats::quota::Quotas;
+use crate::seats::recent_rows::RecentRows;
 use crate::seats::requests::{Due, Request, RequestState};
 use crate::state::State;
 use crate::time::ClusterTime;
 use crate::usage::Denial;
-use crate::view::Service;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Index {
@@ -43,6 +45,9 @@ pub(crate) struct Index {
     pub(crate) denials: BTreeMap<Subject, u32>,
     /// How every license stands at the ledger's clock.
     pub(crate) standing: BTreeMap<LicenseId, LicenseStanding>,
+    pub(crate) watch: Watch,
+    /// Every product with a waiting request.
+    pub(crate) queued: BTreeSet<ProductName>,
     /// The site policy.
     pub(crate) policy: Arc<Compiled>,
     pub(crate) rules: LicenseRules,
@@ -51,20 +56,17 @@ pub(crate) struct Index {
     /// Every remembered unit consumption, under its not-after.
     pub(crate) consumptions: BTreeSet<(ClusterTime, LeaseId)>,
     pub(crate) devices: DeviceIndex,
-}
-
-/// Whether a license serves, and what its three shares are doing.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct LicenseStanding {
-    pub(crate) service: Service,
-    pub(crate) shares: Vec<(NodeId, ShareState)>,
+    pub(crate) recent_rows: RecentRows,
 }
 
 impl Index {
     /// Builds the index of a state.
     pub(crate) fn of(state: &State) -> Self {
         let mut index = Self { policy: state.compile_policy(), ..Self::default() };
-        index.arrange_licenses(state);
+        for (id, _) in state.licenses.iter().chain(state.tagged.removed.iter()) {
+            index.arrange_license(state, *id);
+        }
+        index.watch = Watch::of(state);
         state.licenses.iter().for_each(|(id, installed)| {
             index.standing.insert(*id, state.standing(&installed.current));
         });
@@ -132,6 +134,7 @@ impl Index {
             RequestState::Waiting(waiting) => {
                 let pool = pool_in(&mut self.pools, &self.policy, &waiting.wanted.product);
                 pool.enqueue(lease, waiting, &request.subject);
+                self.queued.insert(waiting.wanted.product.clone());
             }
             _ => return,
         }
@@ -159,6 +162,9 @@ impl Index {
             RequestState::Waiting(waiting) => {
                 let pool = pool_in(&mut self.pools, &self.policy, &waiting.wanted.product);
                 pool.dequeue(waiting, &request.subject);
+                if pool.queue.is_empty() {
+                    self.queued.remove(&waiting.wanted.product);
+                }
                 &waiting.wanted.product
             }
             _ => return,
@@ -187,35 +193,34 @@ impl Index {
         self.ends.insert((to, lease));
     }
 
-    /// Sorts every license into its product's pool: those that cover the fewest versions
-    /// first, so that a seat which only one of them has is not given to who could use any,
-    /// then the soonest to expire.
-    pub(crate) fn arrange_licenses(&mut self, state: &State) {
-        let features = state.licenses.iter().map(|(id, installed)| {
-            (*id, Arc::new(installed.current.license.terms().feature.clone()))
-        });
-        self.features = features.collect();
-        self.pools.values_mut().for_each(|pool| pool.licenses.clear());
-        let mut in_turn: Vec<_> = state
-            .licenses
-            .iter()
-            .map(|(id, installed)| (installed.current.license.terms(), *id))
-            .map(|(terms, id)| {
-                let versions = (terms.version_max.is_none(), terms.version_max);
-                (versions, (terms.expiration.is_none(), terms.expiration), id, &terms.name)
-            })
-            .collect();
-        in_turn.sort();
-        for (_, _, id, product) in in_turn {
-            pool_in(&mut self.pools, &self.policy, product).licenses.push(id);
+    /// Sorts a license into its product's pool, or takes a removed one out. Those that cover
+    /// the fewest versions come first, so that a seat which only one of them has is not given
+    /// to who could use any, then the soonest to expire.
+    pub(crate) fn arrange_license(&mut self, state: &State, id: LicenseId) {
+        let installed = state.licenses.get(&id);
+        let Some(known) = installed.or_else(|| state.tagged.removed.get(&id)) else { return };
+        let terms = known.current.license.terms();
+        let turn = |id: &LicenseId| {
+            let terms = state.licenses.get(id)?.current.license.terms();
+            let versions = (terms.version_max.is_none(), terms.version_max);
+            Some((versions, (terms.expiration.is_none(), terms.expiration), *id))
+        };
+        let pool = pool_in(&mut self.pools, &self.policy, &terms.name);
+        pool.licenses.retain(|other| *other != id);
+        if installed.is_some() {
+            let place = pool.licenses.partition_point(|other| turn(other) < turn(&id));
+            pool.licenses.insert(place, id);
+            self.features.insert(id, Arc::new(terms.feature.clone()));
+        } else {
+            self.features.remove(&id);
+            if pool.is_empty() {
+                self.pools.remove(&terms.name);
+            }
         }
-        self.pools.retain(|_, pool| !pool.is_empty());
-        let known = state.licenses.iter().chain(state.tagged.removed.iter());
-        let rules = known.map(|(id, known)| (*id, Rules::of(known.current.license.terms())));
-        let before = std::mem::replace(&mut self.rules.0, rules.collect());
+        let rules = Rules::of(terms);
         let counting = |rules: &Rules| (rules.counting, rules.model.station);
-        if before.iter().any(|(id, old)| self.rules.0.get(id).map(counting) != Some(counting(old)))
-        {
+        let new = counting(&rules);
+        if self.rules.0.insert(id, rules).is_some_and(|old| counting(&old) != new) {
             self.recount(state);
         }
     }

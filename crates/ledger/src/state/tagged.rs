@@ -8,7 +8,7 @@ use std::iter;
 use std::sync::Arc;
 
 use license::device::{Chain, DeviceId};
-use license::product::{FirmCode, LicenseId, ProductName, WallTime};
+use license::product::{FirmCode, LicenseId, NodeId, ProductName, WallTime};
 use license::report::Statement;
 
 use crate::auth::firm::{Binding, Root};
@@ -119,6 +119,8 @@ tables! {
     25, Level::TWO, device_lines: (ProductName, Subject) => ();
     /// How each live or queued request is counted, if its options do not say it all.
     30, Level::THREE, accounting: LeaseId => Arc<Accounting>;
+    /// The last term that each member has signed.
+    31, Level::THREE, signed_terms: NodeId => u64;
 }
 
 #[cfg(test)]

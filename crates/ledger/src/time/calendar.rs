@@ -119,7 +119,7 @@ impl Ledger {
         let clock = self.clock();
         self.state.scalars.calendar.reset(firm, &reset, clock);
         self.state.reset_periods(firm, reset.to);
-        self.refresh_service(entry);
+        self.refresh_all(entry);
         Ok(())
     }
 

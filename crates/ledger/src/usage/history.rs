@@ -11,7 +11,9 @@ use crate::command::{SetRetention, Token};
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
-use crate::limits::{DENIAL_WINDOW_MILLIS, HISTORY_PART_MILLIS, RESTATED_MAX};
+use crate::limits::{
+    DENIAL_WINDOW_MILLIS, HISTORY_PART_BYTES_PER_LICENSE, HISTORY_PART_MILLIS, RESTATED_MAX,
+};
 use crate::name::Subject;
 use crate::reason::Reason;
 use crate::seats::charge::Sharing;
@@ -264,7 +266,9 @@ impl Ledger {
         let Some((page, part)) = self.state.history_parts.iter().next_back() else { return false };
         let tells = history.pages > *page + u64::from(*page > 0);
         let is_day_over = self.clock().millis_since(part.time) > HISTORY_PART_MILLIS;
-        let is_large = history.bytes - part.bytes > history.retention.part_bytes();
+        let for_licenses = self.state.licenses.len() * HISTORY_PART_BYTES_PER_LICENSE;
+        let is_large =
+            history.bytes - part.bytes > history.retention.part_bytes().max(for_licenses);
         tells && (is_day_over || is_large || history.set_back)
     }
 

@@ -52,11 +52,11 @@ fn a_retry_may_come_from_another_address_but_not_change_its_count() {
 fn invalid_options_take_nothing() {
     let mut cluster = cad_and_sim(4, 4);
     let base = || ask(1, "ann");
-    let nine = (2..10).fold(base(), |ask, id| ask.and(id, &format!("p{id}"), 1));
+    let long = (2..66).fold(base(), |ask, id| ask.and(id, &format!("p{id}"), 1));
     let unlocked = base().and(2, "sim", 1).borrow(1_000);
     let counts = [base().count(0), base().count(1_000_001), base().and(2, "sim", 0)];
     for wrong in
-        [base().and(2, "cad", 1), base().and(1, "sim", 1), base().borrow(999), nine, unlocked]
+        [base().and(2, "cad", 1), base().and(1, "sim", 1), base().borrow(999), long, unlocked]
             .into_iter()
             .chain(counts)
     {

@@ -6,6 +6,7 @@ mod cluster;
 #[path = "../level2/counts.rs"]
 mod counts;
 mod linger;
+mod many_licenses;
 #[path = "../level2/models.rs"]
 mod models;
 #[path = "../level2/quotas.rs"]

@@ -408,6 +408,12 @@ impl World {
         SignTerm { license, serial, term, signers, signature }
     }
 
+    /// A node signs a term for all its shares.
+    pub(crate) fn sign_as_node(&self, node: u64, term: u64) -> Command {
+        let container = &self.containers[&node];
+        Command::SignNodeTerm(container.sign_term(CLUSTER, self.epoch, NodeId(node), term))
+    }
+
     /// A heartbeat with a count above all before it.
     pub(crate) fn beat(
         &mut self,

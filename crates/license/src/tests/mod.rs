@@ -5,6 +5,7 @@ mod devices;
 mod files;
 mod hostseal;
 mod packages;
+mod paired;
 mod proofs;
 mod repair;
 mod reports;

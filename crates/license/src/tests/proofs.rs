@@ -11,7 +11,7 @@ use crate::share::{Share, SignRefusal};
 use crate::trust::VendorRoot;
 use crate::{codec, frost};
 
-fn claim(number: u8) -> Claim {
+pub(super) fn claim(number: u8) -> Claim {
     Claim {
         lease: [number; 16],
         token: number.into(),
@@ -31,10 +31,10 @@ fn claim(number: u8) -> Claim {
 }
 
 /// A package as a cluster installed it.
-struct Installed {
-    package: Package,
+pub(super) struct Installed {
+    pub(super) package: Package,
     license: License,
-    shares: [Share; 3],
+    pub(super) shares: [Share; 3],
 }
 
 impl Installed {
@@ -53,7 +53,7 @@ impl Installed {
     }
 
     /// The genuine sealed shares with more seats, signed under the customer's own root.
-    fn resigned(&self, world: &World) -> Self {
+    pub(super) fn resigned(&self, world: &World) -> Self {
         let customer = World::new(2);
         let mut statement = self.package.statement.clone();
         statement.terms.seats = 100;
@@ -78,7 +78,7 @@ impl Installed {
     }
 }
 
-fn setup() -> (World, Installed, Verifier) {
+pub(super) fn setup() -> (World, Installed, Verifier) {
     let mut world = World::new(1);
     let installed = Installed::genuine(&mut world);
     let verifier = Verifier::new(vec![world.root.root().clone()]);

@@ -30,6 +30,8 @@ pub struct SeatRequest {
     pub hold_open_ms: u32,
     /// Asks for proofs, unless empty. A retry may change it.
     pub nonce: Vec<u8>,
+    /// The newest format of proof that the caller reads.
+    pub proof_format: u32,
 }
 
 impl SeatRequest {
@@ -67,6 +69,7 @@ impl From<SeatRequest> for v2::AcquireRequest {
             wait_until_ms,
             hold_open_ms,
             nonce,
+            proof_format,
         } = request;
         let mut items = items.into_iter();
         let Item { product, count, version, lease, release_lock } =
@@ -84,6 +87,7 @@ impl From<SeatRequest> for v2::AcquireRequest {
             }),
             release_lock,
             nonce,
+            proof_format,
             requester: Some(requester),
             count,
             more: items.collect(),
@@ -99,6 +103,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             request,
             release_lock,
             nonce,
+            proof_format,
             requester,
             count,
             more,
@@ -127,6 +132,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             wait_until_ms,
             hold_open_ms,
             nonce,
+            proof_format,
         }
     }
 }
@@ -138,6 +144,7 @@ pub(super) fn fits_v1(message: &v2::AcquireRequest) -> bool {
         request: _,
         requester: _,
         release_date_ms: _,
+        proof_format: _,
         release_lock,
         nonce,
         count,
@@ -173,11 +180,12 @@ mod tests {
             wait_until_ms: 7,
             hold_open_ms: 8,
             nonce: vec![9],
+            proof_format: 2,
         };
         let bytes = [
             &b"\x0a\x14\x0a\x01\xa1\x12\x01a\x1a\x01h\x22\x011\x28\x03\x30\x06\x38\x07\x40\x08"[..],
             b"\x12\x01\xb1\x1a\x01\x09\x22\x08\x0a\x01u\x12\x01m\x18\x01\x28\x01",
-            b"\x32\x0e\x0a\x01b\x10\x02\x1a\x012\x22\x01\xa2\x2a\x01\xb2\x38\x05\x40\x04",
+            b"\x32\x0e\x0a\x01b\x10\x02\x1a\x012\x22\x01\xa2\x2a\x01\xb2\x38\x05\x40\x04\x48\x02",
         ]
         .concat();
         assert_eq!(v2::AcquireRequest::from(request.clone()).encode_to_vec(), bytes);

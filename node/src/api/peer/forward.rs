@@ -24,6 +24,7 @@ pub(super) fn may_be_forwarded(command: &Command) -> bool {
         // only before the cluster is formed.
         Command::Attest(_)
         | Command::Heartbeat(_)
+        | Command::SignNodeTerm(_)
         | Command::Genesis(_)
         | Command::RepairShare(_)
         | Command::Restore(Restore::Begin(_)) => true,

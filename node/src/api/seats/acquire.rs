@@ -22,7 +22,7 @@ use crate::api::concurrency::Place;
 use crate::api::origin::Origin;
 use crate::api::{convert, error};
 use crate::base::outcome::NotAnswered;
-use crate::licensing::prover::Decided;
+use crate::licensing::prover::{Challenge, Decided};
 
 impl Seats {
     pub(in crate::api) async fn acquire(
@@ -120,7 +120,7 @@ impl Seats {
         &self,
         (log_id, stamp): (LogId, ClusterTime),
         lease: LeaseId,
-        nonce: Option<[u8; 32]>,
+        nonce: Option<Challenge>,
     ) -> Result<SeatGrant, Status> {
         let (grant, details) =
             self.read(log_id, |ledger| (ledger.grant(lease), details(ledger, lease))).await?;
@@ -138,7 +138,7 @@ impl Seats {
         (log_id, stamp): (LogId, ClusterTime),
         lease: LeaseId,
         standing: Standing,
-        nonce: Option<[u8; 32]>,
+        nonce: Option<Challenge>,
     ) -> Result<Vec<u8>, Status> {
         let Standing::Live { deadline } = standing else { return Ok(Vec::new()) };
         let (index, stamp_ms) = (log_id.index, stamp.0);

@@ -14,12 +14,13 @@ use wire::v2;
 use crate::api::convert;
 use crate::api::error::{No, invalid};
 use crate::api::origin::Origin;
+use crate::licensing::prover::Challenge;
 
 pub(super) struct Parsed {
     pub(super) acquire: Acquire,
     pub(super) options: Vec<AcquireOption>,
     pub(super) hold_open: Duration,
-    pub(super) nonce: Option<[u8; 32]>,
+    pub(super) nonce: Option<Challenge>,
     pub(super) count: u32,
     /// The leases of the further products.
     pub(super) more: Vec<LeaseId>,
@@ -27,7 +28,7 @@ pub(super) struct Parsed {
 
 pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, No> {
     let (first, more) = request.items.split_first().ok_or_else(|| invalid("name a product"))?;
-    let nonce = optional("nonce", &request.nonce)?;
+    let nonce = challenge(&request.nonce, request.proof_format)?;
     let lock = lock(&first.release_lock, nonce.is_some() || request.borrow_ms > 0)?;
     if request.hold_open_ms > HOLD_OPEN_MS_MAX {
         return Err(invalid(format!(
@@ -64,6 +65,10 @@ pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, N
     let options = options.into_iter().flatten().collect();
     let hold_open = Duration::from_millis(request.hold_open_ms.into());
     Ok(Parsed { acquire, options, hold_open, nonce, count, more })
+}
+
+pub(super) fn challenge(nonce: &[u8], format: u32) -> Result<Option<Challenge>, No> {
+    Ok(optional("nonce", nonce)?.map(|nonce| Challenge { nonce, format }))
 }
 
 /// Feature level 1 has no rule that depends on these options.

@@ -18,8 +18,8 @@ use crate::licensing::shares::{Opened, decode, encode};
 
 /// Calls a method of the witness on `node`, directly or over the network.
 macro_rules! call {
-    ($pair:ident, $node:expr, $method:ident, $request:expr) => {{
-        let (prover, node, request) = ($pair.prover, $node, Request::new($request));
+    ($prover:expr, $node:expr, $method:ident, $request:expr) => {{
+        let (prover, node, request) = ($prover, $node, Request::new($request));
         async move {
             let reply = if node == prover.witness.shares.node() {
                 // Lets the request to the other node go out before this one computes.
@@ -36,6 +36,7 @@ macro_rules! call {
         }
     }};
 }
+pub(super) use call;
 
 pub(super) struct Pair<'a> {
     pub(super) prover: &'a Prover,
@@ -56,8 +57,8 @@ impl Pair<'_> {
             claims: encode(&claims).map_err(Status::internal)?,
         };
         let (first, second) = try_join(
-            call!(self, one, commit, request.clone()),
-            call!(self, other, commit, request),
+            call!(self.prover, one, commit, request.clone()),
+            call!(self.prover, other, commit, request),
         )
         .await?;
         let included: Vec<bool> =
@@ -76,9 +77,11 @@ impl Pair<'_> {
             included: included.clone(),
         };
         // Both calls complete even if one fails, so that both nodes drop their nonces.
-        let (first, second) =
-            join(call!(self, one, sign, request(first)), call!(self, other, sign, request(second)))
-                .await;
+        let (first, second) = join(
+            call!(self.prover, one, sign, request(first)),
+            call!(self.prover, other, sign, request(second)),
+        )
+        .await;
         let parts: [SignatureShare; 2] = decode_both(&first?.part, &second?.part)?;
 
         let signed = claims.iter().zip(&included).filter(|(_, included)| **included);
@@ -96,13 +99,13 @@ impl Pair<'_> {
         document: &Document,
     ) -> Result<GroupSignature, Status> {
         let [one, other] = self.nodes;
-        let commit = |node: NodeId| call!(self, node, commit_devices, request.clone());
+        let commit = |node: NodeId| call!(self.prover, node, commit_devices, request.clone());
         let (first, second) = try_join(commit(one), commit(other)).await?;
         let commitments: [Commitment; 2] = decode_both(&first.commitment, &second.commitment)?;
         let encoded = encode(&commitments.as_slice()).map_err(Status::internal)?;
         let sign = |node: NodeId, round| {
             let request = SignRequest { round, commitments: encoded.clone(), included: Vec::new() };
-            call!(self, node, sign_devices, request)
+            call!(self.prover, node, sign_devices, request)
         };
         let (first, second) = join(sign(one, first.round), sign(other, second.round)).await;
         let parts: [SignatureShare; 2] = decode_both(&first?.part, &second?.part)?;
@@ -114,7 +117,8 @@ impl Pair<'_> {
         self,
         request: &ContentPartRequest,
     ) -> Result<Vec<Vec<u8>>, Status> {
-        let [one, other] = self.nodes.map(|node| call!(self, node, content_part, request.clone()));
+        let [one, other] =
+            self.nodes.map(|node| call!(self.prover, node, content_part, request.clone()));
         let (one, other) = try_join(one, other).await?;
         Ok(vec![one.part, other.part])
     }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use license::product::LicenseId;
+use license::product::{FirmCode, LicenseId, ProductCode, TmrId};
 use sha2::{Digest, Sha256};
 
 /// A license, and the digest of the firm key that signed it.
@@ -15,8 +15,14 @@ pub(super) type Account = (LicenseId, [u8; 32]);
 /// A release lock, which identifies a seat.
 type Lock = [u8; 32];
 
+/// Invariant: `proofs` and `by_end` hold the same entries, and `totals` sums their seats.
 #[derive(Debug, Default)]
-pub(super) struct Vouched(BTreeMap<Account, Seats>);
+pub(super) struct Vouched {
+    /// The latest end of a lock's proofs on a license, and the most seats that one took.
+    proofs: BTreeMap<(Lock, Account), (Duration, u64)>,
+    by_end: BTreeSet<(Duration, (Lock, Account))>,
+    totals: BTreeMap<Account, u64>,
+}
 
 /// The seats that one proof takes from one license.
 pub(super) struct Charge {
@@ -26,32 +32,24 @@ pub(super) struct Charge {
     pub(super) limit: u64,
 }
 
-/// Invariant: both collections hold the same locks and ends, and `total` sums their seats.
-#[derive(Debug, Default)]
-struct Seats {
-    proofs: BTreeMap<Lock, (Duration, u64)>,
-    by_end: BTreeSet<(Duration, Lock)>,
-    total: u64,
-}
-
 impl Vouched {
     /// Counts all charges until `end`, or none if one would add seats beyond its limit.
     pub(super) fn admit(&mut self, charges: &[Charge], lock: Lock, end: Duration) -> bool {
         let fits = charges.iter().all(|charge| {
-            let seats = self.0.entry(charge.account).or_default();
-            let counted = seats.proofs.get(&lock).map_or(0, |(_, count)| *count);
-            charge.seats <= counted || seats.total - counted + charge.seats <= charge.limit
+            let total = self.totals.get(&charge.account).copied().unwrap_or(0);
+            let counted = self.proofs.get(&(lock, charge.account)).map_or(0, |(_, count)| *count);
+            charge.seats <= counted || total - counted + charge.seats <= charge.limit
         });
         if !fits {
             return false;
         }
         for charge in charges {
-            let seats = self.0.entry(charge.account).or_default();
-            let (earlier_end, earlier_count) = seats.remove(lock).unwrap_or_default();
+            let key = (lock, charge.account);
+            let (earlier_end, earlier_count) = self.remove(key).unwrap_or_default();
             let (end, count) = (earlier_end.max(end), earlier_count.max(charge.seats));
-            seats.proofs.insert(lock, (end, count));
-            seats.by_end.insert((end, lock));
-            seats.total += count;
+            self.proofs.insert(key, (end, count));
+            self.by_end.insert((end, key));
+            *self.totals.entry(charge.account).or_default() += count;
         }
         true
     }
@@ -59,27 +57,25 @@ impl Vouched {
     /// Frees the seat whose holder revealed this key.
     pub(super) fn release(&mut self, key: &[u8; 32]) {
         let lock = Sha256::digest(key).into();
-        for seats in self.0.values_mut() {
-            seats.remove(lock);
+        let lowest = LicenseId { firm: FirmCode(0), product: ProductCode(0), tmr: TmrId(0) };
+        while let Some((&key, _)) =
+            self.proofs.range((lock, (lowest, [0; 32]))..).next().filter(|(key, _)| key.0 == lock)
+        {
+            self.remove(key);
         }
     }
 
     /// Frees the seats whose proofs have ended.
     pub(super) fn expire(&mut self, now: Duration) {
-        self.0.retain(|_, seats| {
-            while let Some(&(_, lock)) = seats.by_end.first().filter(|(end, _)| *end <= now) {
-                seats.remove(lock);
-            }
-            !seats.proofs.is_empty()
-        });
+        while let Some(&(_, key)) = self.by_end.first().filter(|(end, _)| *end <= now) {
+            self.remove(key);
+        }
     }
-}
 
-impl Seats {
-    fn remove(&mut self, lock: Lock) -> Option<(Duration, u64)> {
-        let (end, count) = self.proofs.remove(&lock)?;
-        self.total -= count;
-        self.by_end.remove(&(end, lock));
+    fn remove(&mut self, key: (Lock, Account)) -> Option<(Duration, u64)> {
+        let (end, count) = self.proofs.remove(&key)?;
+        self.by_end.remove(&(end, key));
+        *self.totals.entry(key.1).or_default() -= count;
         Some((end, count))
     }
 }

@@ -1,7 +1,7 @@
 //! The laws of seats: what was granted, what has ended, and that no grant made
 //! more than were licensed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use license::product::{LicenseId, ProductName, WallTime};
 
@@ -52,6 +52,7 @@ pub struct Peak {
 pub(super) struct Seats {
     last_token: Token,
     licenses: BTreeMap<LicenseId, LicenseUse>,
+    by_product: BTreeMap<ProductName, BTreeSet<LicenseId>>,
     details: BTreeMap<Token, SeatDetail>,
     pub(super) live: BTreeMap<Token, Charged>,
     pub(super) report: Report,
@@ -63,6 +64,7 @@ impl Seats {
         Self {
             last_token: opening.keys().next_back().copied().unwrap_or(Token(0)),
             licenses: BTreeMap::new(),
+            by_product: BTreeMap::new(),
             details: BTreeMap::new(),
             live: opening,
             report: Report::default(),
@@ -122,6 +124,7 @@ impl Seats {
                 counted.change(holder, count, 1);
             }
         }
+        self.by_product.entry(counted.terms.product.clone()).or_default().insert(license);
         self.licenses.insert(license, counted);
         Ok(())
     }
@@ -289,7 +292,7 @@ impl Seats {
     }
 
     fn of(&self, product: &ProductName) -> impl Iterator<Item = &LicenseUse> {
-        self.licenses.values().filter(move |known| known.terms.product == *product)
+        self.by_product.get(product).into_iter().flatten().filter_map(|id| self.licenses.get(id))
     }
 
     fn taken(&self, product: &ProductName) -> u64 {

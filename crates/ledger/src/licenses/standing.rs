@@ -1,0 +1,191 @@
+//! Whether each license serves, and when a pending update takes over.
+//!
+//! Below level 3, every entry visits every license. From level 3, the index and the history
+//! hold how a license would stand if every node were heard and had signed the term. Queries
+//! add the nodes' actual state, so neither an entry nor a failover visits all licenses.
+
+use std::collections::BTreeSet;
+
+use license::product::{LicenseId, NodeId};
+
+use crate::command::ShareState;
+use crate::event::Event;
+use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
+use crate::licenses::share::SHARES_NEEDED;
+use crate::state::{Edition, State};
+use crate::usage::Fact;
+use crate::view::Service;
+
+/// Whether a license serves, and what its three shares are doing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct LicenseStanding {
+    pub(crate) service: Service,
+    pub(crate) shares: Vec<(NodeId, ShareState)>,
+}
+
+impl Ledger {
+    /// A removed license counts as expired.
+    pub(crate) fn service(&self, id: LicenseId) -> Service {
+        let Some(indexed) = self.index.standing.get(&id) else { return Service::Expired };
+        let signed_term = || self.state.licenses.get(&id)?.current.signed_term;
+        self.state.actual_service(indexed, signed_term)
+    }
+
+    /// Each member's share of a license.
+    pub(crate) fn shares(&self, id: LicenseId) -> impl Iterator<Item = (NodeId, ShareState)> {
+        let shares = self.index.standing.get(&id).into_iter().flat_map(|it| &it.shares);
+        shares.map(|&(node, share)| match share {
+            ShareState::Live if self.level() >= Level::THREE && !self.state.is_heard(node) => {
+                (node, ShareState::Silent)
+            }
+            _ => (node, share),
+        })
+    }
+
+    /// Takes account of the time that has passed, and of a new term.
+    pub(crate) fn refresh_for_time(&mut self, entry: &mut Entry) {
+        if self.level() < Level::THREE || self.index.watch.is_outdated(&self.state) {
+            self.refresh_service(None, entry);
+        }
+    }
+
+    /// After a command that may have changed any license.
+    pub(crate) fn refresh_all(&mut self, entry: &mut Entry) {
+        let all: Vec<_> = self.state.licenses.iter().map(|(id, _)| *id).collect();
+        self.refresh_service(all, entry);
+    }
+
+    /// After a command that changed these licenses, the nodes' state or a date.
+    pub(crate) fn refresh_service(
+        &mut self,
+        changed: impl IntoIterator<Item = LicenseId>,
+        entry: &mut Entry,
+    ) {
+        let mut ids: BTreeSet<LicenseId> = changed.into_iter().collect();
+        let nodes_changed = self.index.watch.note_nodes(&self.state);
+        if self.level() < Level::THREE {
+            ids.extend(self.state.licenses.iter().map(|(id, _)| *id));
+        } else {
+            ids.extend(self.index.watch.due(&self.state));
+            if nodes_changed {
+                ids.extend(self.index.watch.ready_updates());
+                self.index.queued.iter().for_each(|product| entry.chances.for_everybody(product));
+            }
+        }
+        let mut in_force = Vec::new();
+        for id in ids {
+            let is_limited_again = self.end_emergency(id, entry);
+            if self.promote(id, entry) || is_limited_again {
+                in_force.push(id);
+            }
+            let Some(installed) = self.state.licenses.get(&id) else { continue };
+            let standing = self.state.standing(&installed.current);
+            self.note_standing(id, standing, entry);
+            self.index.watch.update(&self.state, id);
+        }
+        self.index.watch.schedule(&self.state);
+        self.mark_surplus(&in_force);
+    }
+
+    fn note_standing(&mut self, id: LicenseId, standing: LicenseStanding, entry: &mut Entry) {
+        let known = self.index.standing.get(&id);
+        if known == Some(&standing) {
+            return;
+        }
+        let before = known.map_or(&[][..], |known| &known.shares);
+        for (node, state) in standing.shares.iter().filter(|share| !before.contains(share)) {
+            entry.events.push(Event::ShareChanged { license: id, node: *node, state: *state });
+        }
+        let service = standing.service;
+        let is_new = known.map(|known| known.service) != Some(service);
+        if is_new {
+            entry.events.push(Event::ServiceChanged { license: id, service });
+            entry.note(Fact::ServiceChanged { license: id, service });
+        }
+        // From level 3, another share can change the actual service alone.
+        if is_new || self.level() >= Level::THREE {
+            self.mark_freed(id, entry);
+        }
+        self.index.standing.insert(id, standing);
+    }
+
+    /// A revocation, or an update that could serve, takes over; whether one did.
+    fn promote(&mut self, id: LicenseId, entry: &mut Entry) -> bool {
+        let Some(next) = self.state.licenses.get(&id).and_then(|it| it.next.as_ref()) else {
+            return false;
+        };
+        let service = self.state.actual_service(&self.state.standing(next), || next.signed_term);
+        if service != Service::Serving && !next.license.terms().is_revocation() {
+            return false;
+        }
+        self.mark_freed(id, entry);
+        self.state.licenses.update(&id, |installed| {
+            if let Some(next) = installed.next.take() {
+                installed.current = next;
+            }
+        });
+        self.come_into_force(id, false, entry);
+        true
+    }
+}
+
+impl State {
+    /// How an edition stands at the ledger's clock, as the index holds it.
+    pub(crate) fn standing(&self, edition: &Edition) -> LicenseStanding {
+        let assumes_nodes = self.scalars.level >= Level::THREE;
+        let share = |node| match self.share(edition, node) {
+            ShareState::Silent if assumes_nodes => (node, ShareState::Live),
+            share => (node, share),
+        };
+        let shares: Vec<_> = self.nodes().map(share).collect();
+        let live = shares.iter().filter(|(_, state)| *state == ShareState::Live).count();
+        let terms = edition.license.terms();
+        let wall = self.wall_of(terms.license.firm);
+        let is_over = wall.is_some_and(|now| self.end_of(terms).is_some_and(|end| now >= end));
+        let service = if is_over {
+            Service::Expired
+        } else if terms.activation.is_some_and(|from| wall.is_none_or(|now| now < from)) {
+            Service::NotYetActive
+        } else {
+            by_shares(live, assumes_nodes || edition.signed_term == Some(self.scalars.term))
+        };
+        LicenseStanding { service, shares }
+    }
+
+    /// Adds the nodes' state to an indexed standing.
+    fn actual_service(
+        &self,
+        indexed: &LicenseStanding,
+        signed_term: impl FnOnce() -> Option<u64>,
+    ) -> Service {
+        if self.scalars.level < Level::THREE || indexed.service != Service::Serving {
+            return indexed.service;
+        }
+        let holders = indexed.shares.iter().filter(|(_, share)| *share == ShareState::Live);
+        let holders = holders.map(|(node, _)| *node);
+        let signers = holders.clone().filter(|node| self.has_signed_term(*node)).count();
+        // The shares' own signature covers the moment at which the level is raised.
+        let is_signed = signers >= SHARES_NEEDED || signed_term() == Some(self.scalars.term);
+        by_shares(holders.filter(|node| self.is_heard(*node)).count(), is_signed)
+    }
+
+    /// The members.
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.scalars.charter.iter().flat_map(|charter| &charter.members).map(|member| member.node)
+    }
+
+    pub(crate) fn has_signed_term(&self, node: NodeId) -> bool {
+        self.tagged.signed_terms.get(&node) == Some(&self.scalars.term)
+    }
+}
+
+fn by_shares(live: usize, is_signed: bool) -> Service {
+    if live < SHARES_NEEDED {
+        Service::SharesMissing
+    } else if is_signed {
+        Service::Serving
+    } else {
+        Service::TermUnsigned
+    }
+}

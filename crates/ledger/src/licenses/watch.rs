@@ -1,0 +1,125 @@
+//! An index of the licenses that wait for a date or for a node, so that nothing has to
+//! visit the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use license::product::{FirmCode, LicenseId, NodeId, WallTime};
+
+use crate::command::ShareState;
+use crate::state::{Edition, State};
+use crate::time::ClusterTime;
+use crate::view::Service;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Watch {
+    /// The next date at which each license starts or ends, by firm and by license.
+    dates: BTreeMap<FirmCode, BTreeSet<(WallTime, LicenseId)>>,
+    date_of: BTreeMap<LicenseId, WallTime>,
+    /// When the first of those dates comes, unless a firm's date jumps.
+    next_date: Option<ClusterTime>,
+    /// Licenses whose update waits only for nodes to be heard or to sign the term.
+    ready_updates: BTreeSet<LicenseId>,
+    /// Licenses of which a member has a share to prove or to repair.
+    work: BTreeMap<NodeId, BTreeSet<LicenseId>>,
+    term: u64,
+    /// Each member, whether it is heard, and whether it has signed the term.
+    nodes: Vec<(NodeId, bool, bool)>,
+}
+
+impl Watch {
+    pub(crate) fn of(state: &State) -> Self {
+        let mut watch = Self::default();
+        state.licenses.iter().for_each(|(id, _)| watch.update(state, *id));
+        watch.schedule(state);
+        watch.note_nodes(state);
+        watch
+    }
+
+    /// Whether a date has come, or the nodes' state has changed.
+    pub(crate) fn is_outdated(&self, state: &State) -> bool {
+        self.next_date.is_some_and(|next| next <= state.scalars.clock)
+            || self.term != state.scalars.term
+            || !self.nodes.iter().copied().eq(nodes(state))
+    }
+
+    /// Returns whether the nodes' state has changed.
+    pub(crate) fn note_nodes(&mut self, state: &State) -> bool {
+        let term = std::mem::replace(&mut self.term, state.scalars.term);
+        let before = std::mem::replace(&mut self.nodes, nodes(state).collect());
+        term != self.term || before != self.nodes
+    }
+
+    /// The licenses whose date has come.
+    pub(crate) fn due(&self, state: &State) -> impl Iterator<Item = LicenseId> {
+        self.dates.iter().flat_map(|(firm, dates)| {
+            let now = state.wall_of(*firm);
+            dates.iter().take_while(move |(date, _)| Some(*date) <= now).map(|(_, id)| *id)
+        })
+    }
+
+    pub(crate) fn ready_updates(&self) -> impl Iterator<Item = LicenseId> {
+        self.ready_updates.iter().copied()
+    }
+
+    pub(crate) fn work_of(&self, node: NodeId) -> impl Iterator<Item = LicenseId> {
+        self.work.get(&node).into_iter().flatten().copied()
+    }
+
+    /// Indexes one license anew, or forgets a removed one. [`Watch::schedule`] must follow.
+    pub(crate) fn update(&mut self, state: &State, id: LicenseId) {
+        let installed = state.licenses.get(&id);
+        let editions = || installed.into_iter().flat_map(|installed| installed.editions());
+
+        let now = state.wall_of(id.firm);
+        let terms = editions().map(|edition| edition.license.terms());
+        let dates = terms.flat_map(|terms| [terms.activation, state.end_of(terms)]);
+        // Emergency mode must be ended even if a restore has skipped its date.
+        let emergency_end = installed.and_then(|_| state.emergency_end(id));
+        let date = dates.filter(|date| *date > now).flatten().chain(emergency_end).min();
+        if let Some(old) = self.date_of.remove(&id) {
+            set(&mut self.dates, id.firm, (old, id), false);
+        }
+        if let Some(date) = date {
+            self.date_of.insert(id, date);
+            set(&mut self.dates, id.firm, (date, id), true);
+        }
+
+        let next = installed.and_then(|installed| installed.next.as_ref());
+        if next.is_some_and(|next| state.standing(next).service == Service::Serving) {
+            self.ready_updates.insert(id);
+        } else {
+            self.ready_updates.remove(&id);
+        }
+
+        let known: Vec<NodeId> = self.work.keys().copied().chain(state.nodes()).collect();
+        for node in known {
+            let has_work = |edition: &Edition| {
+                state.share(edition, node) == ShareState::Unattested
+                    || edition.repairs.contains(&node)
+            };
+            set(&mut self.work, node, id, editions().any(has_work));
+        }
+    }
+
+    /// Finds when the next date comes. Visits every firm that has one.
+    pub(crate) fn schedule(&mut self, state: &State) {
+        let times = self.dates.iter().filter_map(|(firm, dates)| {
+            let left = dates.first()?.0.0.saturating_sub(state.wall_of(*firm)?.0);
+            Some(state.scalars.clock.plus_millis(left.try_into().unwrap_or(0)))
+        });
+        self.next_date = times.min();
+    }
+}
+
+fn nodes(state: &State) -> impl Iterator<Item = (NodeId, bool, bool)> {
+    state.nodes().map(|node| (node, state.is_heard(node), state.has_signed_term(node)))
+}
+
+/// Adds or removes a member of one of several sets, none of which is left empty.
+fn set<K: Ord, V: Ord>(sets: &mut BTreeMap<K, BTreeSet<V>>, key: K, value: V, is_member: bool) {
+    if is_member {
+        sets.entry(key).or_default().insert(value);
+    } else if sets.get_mut(&key).is_some_and(|set| set.remove(&value) && set.is_empty()) {
+        sets.remove(&key);
+    }
+}

@@ -1,0 +1,62 @@
+//! Reading licenses and products one at a time, so that a listing can be paged.
+
+use std::ops::Bound;
+
+use license::product::{LicenseId, ProductName};
+use license::terms::Terms;
+
+use crate::command::ShareState;
+use crate::ledger::Ledger;
+use crate::licenses::share::SHARES_NEEDED;
+use crate::state::{Edition, Installed};
+
+#[doc(hidden)]
+impl Ledger {
+    /// The ids of the installed licenses above `after`, in order.
+    pub fn license_ids(&self, after: Option<LicenseId>) -> impl Iterator<Item = LicenseId> + '_ {
+        let licenses = &self.state.licenses;
+        let all = after.is_none().then(|| licenses.iter()).into_iter().flatten();
+        all.chain(after.into_iter().flat_map(|after| licenses.after(after))).map(|(id, _)| *id)
+    }
+
+    /// The names above `after` that have a license, a lease or a waiting request, in order.
+    pub fn product_names(&self, after: Option<ProductName>) -> impl Iterator<Item = &ProductName> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.index.pools.range((start, Bound::Unbounded)).map(|(name, _)| name)
+    }
+
+    /// The installed licenses of a product.
+    pub fn licenses_of(&self, product: &ProductName) -> &[LicenseId] {
+        self.index.pools.get(product).map_or(&[], |pool| &pool.licenses)
+    }
+
+    /// A product's seats in force (`None` if unlimited), seats taken and waiting requests.
+    pub fn occupancy(&self, product: &ProductName) -> Option<(Option<u64>, u64, u64)> {
+        let pool = self.index.pools.get(product)?;
+        Some((self.room(pool).capacity, pool.taken(), pool.queue.len() as u64))
+    }
+
+    /// The vendor's name in the revision in force.
+    pub fn vendor_of(&self, id: LicenseId) -> Option<&str> {
+        self.state.licenses.get(&id).map(|installed| installed.current.license.vendor())
+    }
+
+    /// The terms of a license's installed update that has not taken effect.
+    pub fn pending_terms(&self, id: LicenseId) -> Option<&Terms> {
+        Some(self.state.licenses.get(&id)?.next.as_ref()?.license.terms())
+    }
+
+    /// Whether the present Raft term is signed for a license's revision in force.
+    pub fn signed_for_term(&self, id: LicenseId) -> bool {
+        let by_shares = self.state.licenses.get(&id).and_then(|it| it.current.signed_term);
+        let holders =
+            self.shares(id).filter(|it| matches!(it.1, ShareState::Live | ShareState::Silent));
+        let by_nodes = holders.filter(|(node, _)| self.state.has_signed_term(*node)).count();
+        by_shares == Some(self.term()) || by_nodes >= SHARES_NEEDED
+    }
+
+    /// The vendor roots of a license's revision in force and of its pending update.
+    pub fn roots_of(&self, id: LicenseId) -> impl Iterator<Item = [u8; 32]> + '_ {
+        self.state.licenses.get(&id).into_iter().flat_map(Installed::editions).map(Edition::root)
+    }
+}

@@ -1,0 +1,150 @@
+//! Proofs of format 2: two containers each sign a batch of claims on any licenses.
+//!
+//! ```text
+//! package -> container key ----------------------> ECDSA signature -> H(package), claim
+//!         -> share's public key -> delegation ---^
+//! ```
+//! The vendor's package lists the containers that can open its shares, so their signatures
+//! show as much as the shares' own. A container that got its share by repair is not listed,
+//! and the share delegates to it.
+
+use p256::ecdsa::SigningKey;
+use serde::{Deserialize, Serialize};
+
+use super::merkle::{self, Sibling, Tree};
+use super::{BATCH_MAX, Claim, PackageHash};
+use crate::container::Container;
+use crate::key::{PublicKey, Signature, Statement};
+use crate::package::Package;
+use crate::share::Share;
+use crate::{codec, frost};
+
+pub(super) const MAGIC: &[u8] = b"TRINEG\x02\x00";
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Proof<'a> {
+    pub(super) package: &'a [u8],
+    pub(super) claim: Claim,
+    /// By ascending position.
+    signers: [Signer; 2],
+}
+
+/// One container's signature of one claim.
+#[derive(Serialize, Deserialize)]
+pub struct Signer {
+    /// Its share's position in the package.
+    position: u8,
+    delegation: Option<Delegation>,
+    path: Vec<Sibling>,
+    signature: Signature,
+}
+
+/// A share's statement that a container holds it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delegation {
+    container: PublicKey,
+    signature: Signature,
+}
+
+/// The claims that one container signs together.
+#[derive(Debug)]
+pub struct Claims(Tree);
+
+/// A signature that a verifier has checked: its key, root and bytes.
+pub(super) type Checked = (PublicKey, [u8; 32], Signature);
+
+impl Claims {
+    /// `None` unless there are 1 to [`BATCH_MAX`] claims.
+    pub fn new<'a>(claims: impl Iterator<Item = (&'a PackageHash, &'a Claim)>) -> Option<Self> {
+        let leaves: Vec<_> =
+            claims.take(BATCH_MAX + 1).map(|(of, claim)| leaf(of, claim)).collect();
+        (leaves.len() <= BATCH_MAX).then(|| Tree::new(leaves.into_iter()))?.map(Self)
+    }
+
+    /// The caller must have checked every claim against its own ledger, and must hold a share
+    /// of its license that is in service.
+    pub fn sign(&self, container: &Container) -> Signature {
+        container.sign(Statement::Grants, &self.0.root())
+    }
+
+    /// Whether this is `container`'s signature of the claims.
+    pub fn is_signed_by(&self, container: &PublicKey, signature: &Signature) -> bool {
+        container.verify(Statement::Grants, &self.0.root(), signature)
+    }
+
+    /// The part of a proof for the claim at `index`.
+    pub fn signer(
+        &self,
+        index: usize,
+        signature: Signature,
+        position: u8,
+        delegation: Option<Delegation>,
+    ) -> Signer {
+        Signer { position, delegation, path: self.0.path(index), signature }
+    }
+}
+
+impl Delegation {
+    /// Delegates from `share`, which was opened from the package with this hash.
+    pub fn new(share: &Share, package: &PackageHash, container: PublicKey) -> Option<Self> {
+        let key = SigningKey::from_slice(&*frost::secret_of(share.key().signing_share())?).ok()?;
+        let signature = Signature::make(&key, Statement::Delegation, &body(package, &container));
+        Some(Self { container, signature })
+    }
+
+    /// The container, if the share with the public key `share` made this for that package.
+    pub fn verify(&self, share: &PublicKey, package: &PackageHash) -> Option<&PublicKey> {
+        let body = body(package, &self.container);
+        share.verify(Statement::Delegation, &body, &self.signature).then_some(&self.container)
+    }
+}
+
+fn body(package: &PackageHash, container: &PublicKey) -> Vec<u8> {
+    [&package[..], &container.to_bytes()].concat()
+}
+
+/// It covers the whole package, because anyone can list genuine containers in a package with
+/// other terms and sign that under a root of their own.
+fn leaf(package: &PackageHash, claim: &Claim) -> Vec<u8> {
+    [&package[..], &codec::body(claim)].concat()
+}
+
+/// The encoded proof of a claim under the license file `package`.
+pub fn encode(package: &[u8], claim: Claim, mut signers: [Signer; 2]) -> Vec<u8> {
+    signers.sort_by_key(|signer| signer.position);
+    [MAGIC, &codec::body(&Proof { package, claim, signers })].concat()
+}
+
+impl Proof<'_> {
+    /// Whether the holders of two different shares of `package` signed the claim. `checked` has
+    /// the signatures of the last proof, which the next one of its batch repeats.
+    pub(super) fn is_signed(
+        &self,
+        (package, hash): (&Package, &PackageHash),
+        checked: &mut [Option<Checked>; 2],
+    ) -> bool {
+        let [first, second] = &self.signers;
+        let key = |signer: &Signer| {
+            let share = package.statement.shares.get(usize::from(signer.position))?;
+            match &signer.delegation {
+                Some(delegation) => delegation.verify(&share.verifying, hash).copied(),
+                None => Some(share.recipient),
+            }
+        };
+        let (Some(one), Some(other)) = (key(first), key(second)) else { return false };
+        if first.position >= second.position || one == other {
+            return false;
+        }
+        let leaf = leaf(hash, &self.claim);
+        [(first, one), (second, other)].into_iter().zip(checked).all(|((signer, key), checked)| {
+            let root = merkle::root(&leaf, &signer.path);
+            let signed = Some((key, root, signer.signature));
+            let holds =
+                *checked == signed || key.verify(Statement::Grants, &root, &signer.signature);
+            if holds {
+                *checked = signed;
+            }
+            holds
+        })
+    }
+}

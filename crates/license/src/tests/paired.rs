@@ -1,0 +1,122 @@
+//! Proofs of format 2, including forgeries.
+
+use sha2::{Digest, Sha256};
+
+use super::World;
+use super::proofs::{Installed, claim, setup};
+use crate::container::Container;
+use crate::proof::paired::{self, Claims, Delegation};
+use crate::proof::{self, ProofError, Verifier};
+use crate::trust::VendorRoot;
+
+/// A container that signs for the share at a position.
+type Holder<'a> = (&'a Container, u8, Option<Delegation>);
+
+fn hash(installed: &Installed) -> [u8; 32] {
+    Sha256::digest(installed.package.encode()).into()
+}
+
+/// The proof of claim 3 under `shown`. The first holder signs it under `signed` among five claims,
+/// and the second alone.
+fn prove(signed: &Installed, shown: &Installed, holders: [Holder<'_>; 2]) -> Vec<u8> {
+    let (hash, other) = (hash(signed), [7; 32]);
+    let claims: Vec<_> = (1..=5).map(claim).collect();
+    let batch = claims.iter().map(|it| (if it.token == 3 { &hash } else { &other }, it));
+    let batches = [(Claims::new(batch), 2), (Claims::new([(&hash, &claims[2])].into_iter()), 0)];
+    let signers = [0, 1].map(|at| {
+        let (container, position, delegation) = holders[at];
+        let (batch, index) = (batches[at].0.as_ref().unwrap(), batches[at].1);
+        batch.signer(index, batch.sign(container), position, delegation)
+    });
+    paired::encode(&shown.package.encode(), claim(3), signers)
+}
+
+fn listed(world: &World, position: u8) -> Holder<'_> {
+    (&world.containers[usize::from(position)], position, None)
+}
+
+/// The share at `position` of `installed` delegates to `container`.
+fn delegated<'a>(installed: &Installed, position: u8, container: &'a Container) -> Holder<'a> {
+    let share = &installed.shares[usize::from(position)];
+    (container, position, Delegation::new(share, &hash(installed), *container.identity().key()))
+}
+
+#[test]
+fn any_two_containers_prove_a_claim() {
+    let (world, installed, mut verifier) = setup();
+    for pair in [[0, 1], [2, 0], [1, 2]] {
+        let proof = prove(&installed, &installed, pair.map(|at| listed(&world, at)));
+        assert_eq!(verifier.verify(&proof).unwrap().claim(), &claim(3));
+        assert_eq!(proof::read_unverified(&proof).unwrap().1, claim(3));
+    }
+}
+
+#[test]
+fn every_changed_byte_is_refused_even_with_a_warm_cache() {
+    let (world, installed, mut verifier) = setup();
+    let newcomer = &World::new(3).containers[0];
+    let proof =
+        prove(&installed, &installed, [listed(&world, 0), delegated(&installed, 2, newcomer)]);
+    for position in 0..proof.len() {
+        verifier.verify(&proof).unwrap();
+        let mut changed = proof.clone();
+        changed[position] ^= 1;
+        assert!(verifier.verify(&changed).is_err(), "byte {position}");
+        assert_eq!(verifier.verify(&proof[..position]), Err(ProofError::Malformed));
+    }
+    assert_eq!(verifier.verify(&[&proof[..], &[0]].concat()), Err(ProofError::Malformed));
+}
+
+#[test]
+fn one_node_cannot_sign_twice() {
+    let (world, installed, mut verifier) = setup();
+    let (own, second_key) = (listed(&world, 0), &World::new(3).containers[0]);
+    let by_own_share = delegated(&installed, 0, second_key);
+    let others = [
+        own,
+        by_own_share,
+        (own.0, 1, None),
+        (own.0, 3, None),
+        (second_key, 1, None),
+        (second_key, 1, by_own_share.2),
+        delegated(&installed, 1, own.0),
+    ];
+    for other in others {
+        let proof = prove(&installed, &installed, [own, other]);
+        assert_eq!(verifier.verify(&proof), Err(ProofError::Signature), "position {}", other.1);
+    }
+}
+
+#[test]
+fn signatures_under_a_self_signed_package_prove_nothing() {
+    let (world, genuine, mut verifier) = setup();
+    let (forged, pair) = (genuine.resigned(&world), [listed(&world, 0), listed(&world, 1)]);
+    let refusal = verifier.verify(&prove(&forged, &forged, pair));
+    assert!(matches!(refusal, Err(ProofError::OtherRoot { .. })));
+    assert_eq!(verifier.verify(&prove(&forged, &genuine, pair)), Err(ProofError::Signature));
+
+    // Nor does a delegation that a genuine share made under it.
+    let newcomer = &World::new(3).containers[0];
+    let proof = prove(&genuine, &genuine, [pair[0], delegated(&forged, 1, newcomer)]);
+    assert_eq!(verifier.verify(&proof), Err(ProofError::Signature));
+}
+
+#[test]
+fn the_published_vectors_give_the_documented_results() {
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors");
+    let (world, installed, _) = setup();
+    let (own, newcomer) = (listed(&world, 0), &World::new(3).containers[0]);
+    let root = VendorRoot::decode(&std::fs::read(folder.join("vendor.root")).unwrap()).unwrap();
+    for (name, other, result) in [
+        ("paired.proof", listed(&world, 1), Ok(claim(3))),
+        ("delegated.proof", delegated(&installed, 2, newcomer), Ok(claim(3))),
+        ("one-share.proof", delegated(&installed, 0, newcomer), Err(ProofError::Signature)),
+    ] {
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(folder.join(name), prove(&installed, &installed, [own, other])).unwrap();
+        }
+        let proof = std::fs::read(folder.join(name)).unwrap();
+        let verified = Verifier::new(vec![root.clone()]).verify(&proof);
+        assert_eq!(verified.map(|it| it.claim().clone()), result, "{name}");
+    }
+}
