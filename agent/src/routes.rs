@@ -4,14 +4,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::Request;
 use axum::http::header::HOST;
 use axum::http::uri::Authority;
 use axum::http::{Uri, Version};
-use axum::middleware::map_request;
+use axum::middleware::{Next, from_fn, map_request};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use rest::Problem;
+use rest::{Problem, SharedBody};
 
 use crate::leases::Leases;
 use crate::rest_api::RestApi;
@@ -29,11 +30,26 @@ pub(crate) fn build(leases: &Arc<Leases>, ctrlx: ctrlx::Manager) -> Routes {
         .merge(grpc::router(Arc::clone(leases)))
         // The command line recognizes an agent by this text.
         .route("/healthz", get(async || "trine agent\n"));
-    Routes {
-        socket: local.clone().merge(ctrlx.clone()).fallback(not_found),
-        loopback: local.fallback(not_found).layer(map_request(refuse_web_pages)),
-        https: ctrlx.fallback(ctrlx::not_found),
+    let [socket, loopback, https] = [
+        local.clone().merge(ctrlx.clone()).fallback(not_found),
+        local.fallback(not_found).layer(map_request(refuse_web_pages)),
+        ctrlx.fallback(ctrlx::not_found),
+    ]
+    .map(|router| router.layer(from_fn(read_whole_request)));
+    Routes { socket, loopback, https }
+}
+
+/// Holds an HTTP/1 response back until its request has been sent.
+async fn read_whole_request(request: Request, next: Next) -> Response {
+    if request.version() == Version::HTTP_2 {
+        return next.run(request).await;
     }
+    let (head, body) = request.into_parts();
+    let body = SharedBody::new(body);
+    let request = Request::from_parts(head, Body::from_stream(body.clone().chunks()));
+    let response = next.run(request).await;
+    body.discard().await;
+    response
 }
 
 async fn not_found(version: Version, uri: Uri) -> Response {

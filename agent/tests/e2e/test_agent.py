@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from agent_support import NOBODY, Agent, receive, seats, send, tokens
+from agent_support import NOBODY, Agent, UnixConnection, receive, seats, send, tokens
 
 from conftest import eventually
 
@@ -104,6 +104,16 @@ def test_operator_calls_do_not_pass(cluster):
     agent.call(404, "POST", "/trine.v1.Cluster/Status", {})
     agent.call(403, "PUT", "/license-manager/api/v1/settings", {})
     assert "no operator commands" in cluster.run("seats", env=agent.env(), code=2).stderr
+
+
+def test_a_refusal_reaches_a_caller_that_sends_its_body_late(agent):
+    def late_body():
+        time.sleep(0.2)
+        yield b"{}"
+
+    connection = UnixConnection(agent.socket)
+    connection.request("POST", "/nothing", late_body(), {"Content-Length": "2"})
+    assert connection.getresponse().status == 404
 
 
 def test_proofs_and_content_keys_pass_through(cluster, agent):

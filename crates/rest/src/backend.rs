@@ -94,6 +94,18 @@ pub struct Renew {
     pub hold_ended: bool,
 }
 
+/// The newest format of proof that the caller of a [`Renew`] reads, in that call's context.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+pub struct ProofFormat(pub(crate) u32);
+
+impl ProofFormat {
+    /// 0 if the caller named none.
+    pub fn of(context: &Extensions) -> u32 {
+        context.get::<Self>().map_or(0, |format| format.0)
+    }
+}
+
 /// A request to release a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release {

@@ -10,7 +10,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::Problem;
 
-const BODY_BYTES_MAX: usize = 4_096;
+const BODY_BYTES_MAX: usize = 32_768;
 const BODY_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Refuses a request that a web page made. A browser would attach its user's client
@@ -36,7 +36,7 @@ pub(crate) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'
     value.map_err(|_| Problem::invalid(name, "use printable ASCII characters"))
 }
 
-/// Reads a JSON object of at most 4,096 bytes. An empty body counts as `{}`.
+/// Reads a JSON object of at most 32,768 bytes. An empty body counts as `{}`.
 pub async fn read_json<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -> Result<T, Problem> {
     let bytes = tokio::time::timeout(BODY_TIME_MAX, read(body)).await.map_err(|_| {
         Problem::invalid("body", format!("it did not arrive within {BODY_TIME_MAX:?}"))

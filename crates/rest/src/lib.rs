@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod backend;
+mod body;
 mod extract;
 mod id;
 mod legacy;
@@ -16,8 +17,10 @@ mod request;
 mod routes;
 
 pub use backend::{
-    Backend, Consume, DEFAULT_RELEASE_KEY, Lease, Release, Renew, Renewal, SeatOrder,
+    Backend, Consume, DEFAULT_RELEASE_KEY, Lease, ProofFormat, Release, Renew, Renewal, SeatOrder,
 };
+#[doc(hidden)]
+pub use body::SharedBody;
 pub use extract::{check_same_site, read_json};
 pub use id::{IdempotencyKey, LeaseRef};
 pub use legacy::{Acquire, Item};

@@ -26,7 +26,7 @@ const COMMON_ERRORS: &[(&str, &str)] = &[
 
 const BODY_ERRORS: &[(&str, &str)] = &[
     ("408", "The body did not arrive within 10 seconds."),
-    ("413", "The body is longer than 4,096 bytes."),
+    ("413", "The body is longer than 32,768 bytes."),
     ("415", "The content type is not application/json."),
 ];
 

@@ -14,10 +14,12 @@ use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 use wire::seats::{Item, SeatRequest};
 
-use crate::{Consume, DEFAULT_RELEASE_KEY, IdempotencyKey, LeaseRef, Problem, Renew, SeatOrder};
+use crate::{
+    Consume, DEFAULT_RELEASE_KEY, IdempotencyKey, LeaseRef, Problem, ProofFormat, Renew, SeatOrder,
+};
 
 const DAY: u64 = 86_400;
-const ALSO_MAX: usize = 7;
+const ALSO_MAX: usize = 63;
 const COUNT_MAX: u32 = 1_000_000;
 /// The largest integer that every JSON library reads exactly.
 const UNITS_MAX: u64 = (1 << 53) - 1;
@@ -38,7 +40,7 @@ pub(crate) struct LeaseRequest {
     #[schema(pattern = r"^[0-9]{1,9}(\.[0-9]{1,9})?$")]
     version: Option<String>,
     /// Other products, granted with the first or not at all. Each gets its own lease.
-    #[schema(max_items = 7)]
+    #[schema(max_items = 63)]
     also: Option<Vec<ItemRequest>>,
     /// Seconds that the lease lasts without renewal.
     #[schema(minimum = 1, maximum = 86400, default = 60)]
@@ -68,6 +70,11 @@ pub(crate) struct LeaseRequest {
     /// 32 fresh random bytes in hexadecimal. Asks for a proof.
     #[schema(pattern = "^[0-9a-fA-F]{64}$")]
     nonce: Option<String>,
+    /// The newest format of proof that the caller reads. Format 2 needs only ECDSA, and costs
+    /// the cluster far less.
+    #[schema(minimum = 1, maximum = 255, default = 1)]
+    #[serde(default, deserialize_with = "integer")]
+    proof_format: Option<u32>,
     /// SHA-256 of a secret 32-byte key, in hexadecimal. Releasing the lease then needs that key.
     #[schema(pattern = "^[0-9a-fA-F]{64}$")]
     release_lock: Option<String>,
@@ -103,6 +110,11 @@ pub(crate) struct RenewRequest {
     /// 32 fresh random bytes in hexadecimal. Asks for a proof, if the lease was granted with one.
     #[schema(pattern = "^[0-9a-fA-F]{64}$")]
     nonce: Option<String>,
+    /// The newest format of proof that the caller reads. Format 2 needs only ECDSA, and costs
+    /// the cluster far less.
+    #[schema(minimum = 1, maximum = 255, default = 1)]
+    #[serde(default, deserialize_with = "integer")]
+    proof_format: Option<u32>,
     /// Set this if the program stopped using the seat because it could not renew in time.
     hold_ended: Option<bool>,
 }
@@ -157,6 +169,7 @@ impl LeaseRequest {
         request.release_date_ms = release_date.map(|date| date.0);
         request.borrow_ms = borrow.unwrap_or(0) * 1_000;
         request.nonce = nonce.map(Vec::from).unwrap_or_default();
+        request.proof_format = within("proof_format", self.proof_format, 1..=255)?.unwrap_or(0);
         let pid = within("pid", self.pid, 0..=i32::MAX.unsigned_abs())?;
         Ok(SeatOrder { key, request, wait, pid })
     }
@@ -198,9 +211,10 @@ impl ItemRequest {
 }
 
 impl RenewRequest {
-    pub(crate) fn validate(self, id: LeaseRef) -> Result<Renew, Problem> {
+    pub(crate) fn validate(self, id: LeaseRef) -> Result<(Renew, ProofFormat), Problem> {
         let nonce = bytes("nonce", self.nonce.as_deref())?;
-        Ok(Renew { id, nonce, hold_ended: self.hold_ended.unwrap_or(false) })
+        let format = within("proof_format", self.proof_format, 1..=255)?.unwrap_or(0);
+        Ok((Renew { id, nonce, hold_ended: self.hold_ended.unwrap_or(false) }, ProofFormat(format)))
     }
 }
 

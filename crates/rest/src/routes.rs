@@ -89,7 +89,9 @@ async fn renew<B: Backend>(
     let (mut head, body) = request.into_parts();
     let body: RenewRequest = read_json(&head.headers, body).await?;
     let id = path_parameter(&mut head).await.parse()?;
-    let renewal = backend.renew(&head.extensions, body.validate(id)?).await?;
+    let (renew, format) = body.validate(id)?;
+    head.extensions.insert(format);
+    let renewal = backend.renew(&head.extensions, renew).await?;
     Ok(Json(Renewal::new(id, &renewal)))
 }
 

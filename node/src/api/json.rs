@@ -6,8 +6,6 @@
 //! reason. It becomes that very call before the gate, so that who may make it, what
 //! it means and what became of it are the same.
 
-mod body;
-
 use std::sync::{Arc, OnceLock};
 
 use axum::body::{Body, Bytes};
@@ -28,10 +26,10 @@ use serde_json::{Map, Value};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use self::body::SharedBody;
 use super::roles::Call;
 use super::{error, rest};
 use crate::api::auth::code_name;
+use ::rest::SharedBody;
 
 /// In front of each message of gRPC: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;

@@ -202,6 +202,35 @@ def test_proofs_verify_and_a_lock_needs_its_key(cluster, api, tmp_path):
     api("DELETE", lease, 204, headers={"Release-Key": key.hex()})
 
 
+def test_a_proof_of_format_2_verifies_with_standard_cryptography(cluster, api, tmp_path):
+    crate = Path(__file__).parents[3] / "license"
+
+    def verify(root, proof):
+        script = crate / "examples/verify-proof.mjs"
+        ran = subprocess.run(["node", script, root, proof], capture_output=True, text=True)
+        return ran.stderr if ran.returncode else json.loads(ran.stdout)
+
+    def proved(path, status, body):
+        nonce, file = os.urandom(32).hex(), tmp_path / "seat.proof"
+        unasked = api("POST", path, status, body | {"nonce": nonce})
+        assert base64.b64decode(unasked["proof"]).startswith(b"TRINEG\x01")
+        reply = api("POST", path, status, body | {"nonce": nonce, "proof_format": 2})
+        file.write_bytes(base64.b64decode(reply["proof"]))
+        proof = verify(cluster.vendor_root, file)
+        assert (proof["terms"]["product"], proof["claim"]["nonce"]) == ("demo", nonce)
+        return [f"leases/{it['id']}" for it in (unasked, reply)]
+
+    leases = proved("leases", 201, {"product": "demo"})
+    proved(f"{leases[0]}/renew", 200, {})
+    for lease in leases:
+        api("DELETE", lease, 204)
+
+    vectors = crate / "tests/vectors"
+    assert verify(vectors / "vendor.root", vectors / "delegated.proof")["claim"]["token"] == 3
+    assert "one share" in verify(vectors / "vendor.root", vectors / "one-share.proof")
+    assert "bad firm" in verify(cluster.vendor_root, vectors / "paired.proof")
+
+
 def test_bench_drives_rest_and_unary_grpc(cluster):
     options = ("--alone", "--yes", "--clients", 2, "--secs", 1, "--closed-loop")
     runs = cluster.json("bench", "pair", "rest", *options)["runs"]

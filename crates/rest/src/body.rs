@@ -15,22 +15,23 @@ const DISCARD_MAX: Duration = Duration::from_secs(1);
 
 /// A request body. Its clones share one read position.
 #[derive(Clone)]
-pub(super) struct SharedBody(Arc<Mutex<Fuse<BodyDataStream>>>);
+pub struct SharedBody(Arc<Mutex<Fuse<BodyDataStream>>>);
 
 impl SharedBody {
-    pub(super) fn new(body: Body) -> Self {
+    /// Takes over a body.
+    pub fn new(body: Body) -> Self {
         Self(Arc::new(Mutex::new(body.into_data_stream().fuse())))
     }
 
     /// The unread part.
-    pub(super) fn chunks(self) -> impl Stream<Item = Result<Bytes, axum::Error>> + Unpin {
+    pub fn chunks(self) -> impl Stream<Item = Result<Bytes, axum::Error>> + Unpin {
         stream::poll_fn(move |context| {
             self.0.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(context)
         })
     }
 
     /// The whole body, unless it is longer than `bytes_max`.
-    pub(super) async fn collect(self, bytes_max: usize) -> Result<Vec<u8>, String> {
+    pub async fn collect(self, bytes_max: usize) -> Result<Vec<u8>, String> {
         let mut pieces = self.chunks();
         let (mut collected, mut length) = (Vec::new(), 0);
         while length <= bytes_max.saturating_add(DISCARD_BYTES_MAX)
@@ -51,9 +52,10 @@ impl SharedBody {
 
     /// Reads an unread body to its end and keeps none of it.
     ///
+    /// An HTTP/1 client that is still sending gets a broken pipe instead of an early response.
     /// An HTTP/2 response that ends before its request is followed by `RST_STREAM`, and
     /// curl 7.88 then reports error 92 instead of the response.
-    pub(super) async fn discard(self) {
+    pub async fn discard(self) {
         drop(tokio::time::timeout(DISCARD_MAX, self.collect(0)).await);
     }
 }
