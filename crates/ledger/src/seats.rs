@@ -18,6 +18,7 @@ pub(crate) mod placement;
 pub(crate) mod pool;
 pub(crate) mod queue;
 pub(crate) mod quota;
+pub(crate) mod recent_rows;
 pub(crate) mod requests;
 pub(crate) mod serve;
 mod surplus;

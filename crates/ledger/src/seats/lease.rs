@@ -360,10 +360,11 @@ impl Ledger {
     }
 
     /// Puts a request in the place of what was known of its id.
-    pub(crate) fn put(&mut self, id: LeaseId, request: Request) {
+    pub(crate) fn put(&mut self, id: LeaseId, mut request: Request) {
         self.take(id);
         self.index.link(id, &request);
-        if let Some(row) = request.row() {
+        if let Some(row) = request.wanted_mut().and_then(|wanted| wanted.row.as_mut()) {
+            self.index.recent_rows.share(row);
             self.state.tagged.checkouts.insert(id, row.clone());
         }
         if let Some(row) = request.accounting() {
