@@ -8,7 +8,7 @@ use ledger::policy::{
 use toml::Spanned;
 use toml::de::DeTable;
 
-use crate::reader::{Problem, Reader, Value, items, quoted, suggest};
+use crate::reader::{MISPLACED_DOMAINS, Problem, Reader, Value, items, quoted, suggest};
 use crate::subnet;
 
 pub(crate) const SEATS_MAX: i64 = 1_000_000;
@@ -113,6 +113,10 @@ fn groups(reader: &mut Reader, value: &Value<'_>) -> Vec<Group> {
     {
         if let Err(message) = name(key.get_ref()) {
             reader.report(key, message);
+            continue;
+        }
+        if key.get_ref() == "user_domains" && value.get_ref().as_table().is_none() {
+            reader.report(key, MISPLACED_DOMAINS);
             continue;
         }
         if let Some(table) = reader.expect(value, value.get_ref().as_table(), form) {

@@ -10,6 +10,10 @@ use toml::de::{DeTable, DeValue};
 /// Problems reported for one file.
 const PROBLEMS_MAX: usize = 50;
 
+/// In TOML, a key below a heading belongs to that table.
+pub(crate) const MISPLACED_DOMAINS: &str =
+    "`user_domains` is inside a table; move it to the top of the file, above the first [heading]";
+
 pub(crate) type Value<'a> = Spanned<DeValue<'a>>;
 
 /// An error or warning about a policy file.
@@ -65,7 +69,12 @@ impl Reader {
     pub(crate) fn check_keys(&mut self, table: &DeTable<'_>, known: &[&str]) {
         for key in table.keys() {
             let name = key.get_ref().as_ref();
-            if !known.contains(&name) && !self.is_full() {
+            if known.contains(&name) || self.is_full() {
+                continue;
+            }
+            if name == "user_domains" {
+                self.report(key, MISPLACED_DOMAINS);
+            } else {
                 let remedy =
                     suggest(name, known).unwrap_or_else(|| format!("use {}", known.join(", ")));
                 self.report(key, format!("unknown key {}; {remedy}", quoted(name)));

@@ -113,13 +113,13 @@ impl SyncGroups {
             Err(error @ ldap::Error::Settings(_)) => return Err(Failure::usage(error)),
             Err(error) => (ldap::Answer::default(), Some(unread(error))),
         };
-        let deny_lists = deny_lists(&policy);
+        let restricted = restricted_groups(&policy);
         let (mut changes, mut updates, mut failures) = (Vec::new(), Vec::new(), Vec::new());
         for ldap in names {
             let stored = policy.directory.get(ldap);
             let before: BTreeSet<String> = stored.into_iter().flatten().cloned().collect();
             let counts = |user: &String| {
-                deny_lists.contains(ldap) || !answer.disabled.contains(&user.to_lowercase())
+                restricted.contains(ldap) || !answer.disabled.contains(&user.to_lowercase())
             };
             let (Membership { mut users, mut skipped, .. }, mut failure) =
                 match answer.groups.remove(ldap).transpose() {
@@ -186,15 +186,20 @@ impl SyncGroups {
     }
 }
 
-/// The LDAP groups that a deny rule names and no allow rule does. They keep their disabled
-/// accounts, because disabling an account must not lift a ban on its name.
-fn deny_lists(policy: &Policy) -> BTreeSet<&str> {
-    let named_by = |effects: [Effect; 2]| -> BTreeSet<&str> {
-        let rules = policy.rules.iter().filter(|rule| effects.contains(&rule.effect));
-        let groups = rules.flat_map(|rule| &rule.groups);
-        groups.filter_map(|group| policy.groups[*group as usize].ldap.as_deref()).collect()
-    };
-    &named_by([Effect::Deny, Effect::DenyBorrow]) - &named_by([Effect::Allow, Effect::AllowBorrow])
+/// The LDAP groups that a rule bans or limits. They keep their disabled accounts, because
+/// disabling an account must not give its name more access.
+fn restricted_groups(policy: &Policy) -> BTreeSet<&str> {
+    let rules = policy.rules.iter().filter(|rule| match rule.effect {
+        Effect::Allow | Effect::AllowBorrow | Effect::Reserve(_) => false,
+        Effect::Priority(level) => level < 0,
+        Effect::Deny
+        | Effect::DenyBorrow
+        | Effect::Maximum(..)
+        | Effect::MaximumBorrow(_)
+        | Effect::Require { .. } => true,
+    });
+    let groups = rules.flat_map(|rule| &rule.groups);
+    groups.filter_map(|group| policy.groups[*group as usize].ldap.as_deref()).collect()
 }
 
 fn unread(error: ldap::Error) -> Failure {

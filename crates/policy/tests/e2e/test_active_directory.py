@@ -99,3 +99,24 @@ def test_disabled_accounts_lose_access_but_stay_denied(cluster, samba_tool):
     samba_tool("user disable di")
     samba_tool("user enable bob")
     assert synced(cluster, code=4) == {"cad": ["ann"], "solo": ["bob"], "banned": ["eve"]}
+
+
+def test_a_group_that_is_allowed_and_restricted_keeps_its_disabled_accounts(cluster, samba_tool):
+    samba_tool(f"user create fay {PASSWORD}")
+    for name in ["interns", "limited"]:
+        samba_tool(f"group add {name}")
+        samba_tool(f"group addmembers {name} fay,trine")
+    samba_tool("user disable fay")
+    by_dn = "cn=limited,cn=users,dc=corp,dc=test"
+    (cluster.home / "policy.toml").write_text(f"""
+        groups.interns.ldap = 'interns'
+        groups.allowed.ldap = 'limited'
+        groups.limited.ldap = '{by_dn}'
+        allow = {{ groups = ['interns', 'allowed', 'limited'], products = 'viewer' }}
+        deny = {{ groups = 'interns', products = 'demo' }}
+        max = {{ groups = 'limited', seats = 1 }}
+    """)
+    cluster.run("policy", "apply", "policy.toml")
+    both = ["fay", "trine"]
+    assert synced(cluster) == {"interns": both, by_dn: both, "limited": ["trine"]}
+    cluster.run("acquire", "demo", "--user", "fay", code=3)

@@ -94,3 +94,13 @@ fn a_rule_names_a_user_of_the_sites_domains_in_any_spelling() {
         assert!(policy::parse(&format!("user_domains = [{wrong}]")).is_err(), "{wrong}");
     }
 }
+
+#[test]
+fn user_domains_below_a_heading_is_refused_with_the_remedy() {
+    for table in ["[groups]\n", "[groups.staff]\nusers = 'ann'", "[[allow]]\nusers = 'ann'"] {
+        let problems = policy::parse(&format!("{table}\nuser_domains = ['corp.test']"));
+        let problems = problems.expect_err("refused");
+        assert_eq!((problems.len(), problems[0].line), (1, 3), "{problems:?}");
+        assert!(problems[0].message.contains("move it to the top of the file"), "{problems:?}");
+    }
+}
