@@ -1,5 +1,7 @@
 //! The calls of `trine.v2.Devices` and `trine.v2.DeviceAdmin`. All are safe to repeat.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use license::device::{BATCH_MAX, Delegation, DeviceId, StationKey};
 use license::key::PublicKey;
 use wire::v2::{self, device_admin_client::DeviceAdminClient, devices_client::DevicesClient};
@@ -33,8 +35,32 @@ impl Operator {
         development: bool,
         ids: &[DeviceId],
     ) -> Result<v2::IssueDevicesReply, CallError> {
-        let request = v2::DevicesRequest { product: product.into(), development, ids: texts(ids) };
-        let reply = call!(self, DevicesClient::issue_devices, request)?;
+        self.issue_devices_with(product, development, ids, &AtomicU32::new(0)).await
+    }
+
+    /// Like [`Self::issue_devices`]. Adds the attempts whose outcome is unknown to `unsettled`,
+    /// also if the call is cancelled. After such an attempt, a new id may be reported as known.
+    #[doc(hidden)]
+    pub async fn issue_devices_with(
+        &self,
+        product: &str,
+        development: bool,
+        ids: &[DeviceId],
+        unsettled: &AtomicU32,
+    ) -> Result<v2::IssueDevicesReply, CallError> {
+        let request = &v2::DevicesRequest { product: product.into(), development, ids: texts(ids) };
+        let attempt = |connection| async move {
+            let mut client = DevicesClient::with_origin(connection, origin())
+                .max_decoding_message_size(REPLY_BYTES_MAX);
+            unsettled.fetch_add(1, Ordering::Relaxed);
+            let reply = client.issue_devices(request.clone()).await;
+            let failure = reply.as_ref().err().map(Failure::from_status);
+            if failure.is_none_or(|failure| failure.outcome != Outcome::Unknown) {
+                unsettled.fetch_sub(1, Ordering::Relaxed);
+            }
+            reply
+        };
+        let reply = self.ask_over(self.core.patiently(), attempt).await?;
         if reply.licenses.len() != ids.len() {
             return Err(bad_answer("the reply does not have one license for each device"));
         }

@@ -1,5 +1,6 @@
 //! Obtaining licenses from the cluster, a station, or the cluster with a station as fallback.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -58,6 +59,19 @@ pub struct Issued {
     pub offline: bool,
     /// Whether it is a development license.
     pub development: bool,
+}
+
+/// One batch's attempts at the cluster.
+struct Attempts {
+    new_only: bool,
+    /// How many of them may have counted the batch without a reply.
+    unsettled: AtomicU32,
+}
+
+impl Attempts {
+    fn may_have_counted(&self) -> bool {
+        self.unsettled.load(Ordering::Relaxed) > 0
+    }
 }
 
 /// What issuing would do, with one flag for each id.
@@ -129,11 +143,12 @@ impl Issuer {
         ids: &[DeviceId],
     ) -> Result<Vec<Issued>, Failure> {
         let stock = &self.stock(product)?;
+        let attempts = &Attempts { new_only: self.new_only, unsettled: AtomicU32::new(0) };
         let issued = match &self.source {
-            Source::Cluster(cluster) => issue_online(cluster, stock, ids).await,
+            Source::Cluster(cluster) => issue_online(cluster, stock, ids, attempts).await,
             Source::Station(station) => station.issue(stock, ids).await,
             Source::Both(cluster, station) => {
-                let online = || issue_unless_at_station(cluster, station, stock, ids);
+                let online = || issue_unless_at_station(cluster, station, stock, ids, attempts);
                 self.with_fallback(online, station.issue(stock, ids)).await
             }
         }?;
@@ -225,6 +240,7 @@ async fn issue_unless_at_station(
     station: &Station,
     stock: &Stock,
     ids: &[DeviceId],
+    attempts: &Attempts,
 ) -> Result<Vec<Issued>, Failure> {
     let mut licenses = station.find(stock, ids).await?;
     if licenses.iter().any(Option::is_some) {
@@ -235,7 +251,7 @@ async fn issue_unless_at_station(
     }
     let missing = ids.iter().zip(&licenses).filter(|(_, license)| license.is_none());
     let missing: Vec<_> = missing.map(|(id, _)| *id).collect();
-    let mut online = issue_online(cluster, stock, &missing).await?.into_iter();
+    let mut online = issue_online(cluster, stock, &missing, attempts).await?.into_iter();
     Ok(licenses.into_iter().filter_map(|license| license.or_else(|| online.next())).collect())
 }
 
@@ -243,19 +259,34 @@ async fn issue_online(
     cluster: &Connection,
     stock: &Stock,
     ids: &[DeviceId],
+    attempts: &Attempts,
 ) -> Result<Vec<Issued>, Failure> {
     if ids.is_empty() {
         return Ok(Vec::new());
     }
-    let reply = cluster.operator().issue_devices(&stock.product, stock.development, ids).await;
-    let reply = reply.map_err(|error| count_failed(cluster, &error))?;
+    // After a lost reply the retry finds every id known, so only this check tells which were new.
+    if attempts.new_only && !attempts.may_have_counted() {
+        let Check { known, .. } = check_online(cluster, stock, ids).await?;
+        if let Some((id, _)) = ids.iter().zip(known).find(|(_, known)| *known) {
+            return Err(already_counted(id));
+        }
+    }
+    let (operator, Stock { product, development }) = (cluster.operator(), stock);
+    let reply = operator.issue_devices_with(product, *development, ids, &attempts.unsettled).await;
+    let is_own_count = attempts.new_only && attempts.may_have_counted();
+    let reply = reply.map_err(|error| match count_failed(cluster, &error) {
+        failure if is_own_count && failure.exit() == Exit::Unreachable => {
+            failure.next("repeat it for the same devices without --new-only")
+        }
+        failure => failure,
+    })?;
     let licensed = reply.licenses.iter().map(|it| Some(read_unverified(&it.license).ok()?.id));
     if !licensed.eq(ids.iter().copied().map(Some)) {
         return Err(Failure::failed("the server's licenses do not match the requested ids"));
     }
     let issued = reply.licenses.into_iter().map(|it| Issued {
         license: it.license,
-        new: !it.known,
+        new: !it.known || is_own_count,
         remaining: reply.remaining.into(),
         offline: false,
         development: reply.development,

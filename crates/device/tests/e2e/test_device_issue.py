@@ -1,6 +1,8 @@
 """Licenses as files, from a real cluster."""
 
 import base64
+import select
+import socket
 import struct
 import subprocess
 import zlib
@@ -125,6 +127,31 @@ def test_new_only_licenses_one_of_the_boards_that_share_an_id(cluster):
     line.run("device", "station", "draw", "twins", "--count", 2, "--station", "station")
     for code in (0, 3):
         line.issue("b2", "--new-only", "--station", "station", "--offline", code=code)
+
+
+def relay(listener, host, cut):
+    """Relays one connection, and closes it in place of a reply once `cut()` holds."""
+    address, port = host.rsplit(":", 1)
+    with listener.accept()[0] as client, socket.create_connection((address, int(port))) as server:
+        while True:
+            source = select.select([client, server], [], [])[0][0]
+            data = source.recv(65536)
+            if not data or (source is server and cut()):
+                return bool(data)
+            (client if source is server else server).sendall(data)
+
+
+def test_new_only_accepts_a_board_whose_reply_was_lost(cluster):
+    line = Line(cluster, "lost", 5)
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
+        listener.settimeout(60)
+        lost = pool.submit(relay, listener, cluster.hosts[0], lambda: line.counts()[0] == 1)
+        pool.submit(relay, listener, cluster.hosts[0], lambda: False)
+        line.issue(ID, "--new-only", "--host", f"127.0.0.1:{listener.getsockname()[1]}")
+        assert lost.result()
+    line.verify("out", ID)
+    assert "already counted" in line.issue(ID, "--new-only", code=3)
+    assert line.counts() == (1, 0, 4)
 
 
 def test_a_line_needs_permission_and_obeys_the_deny_list(cluster):
