@@ -8,6 +8,7 @@ pub mod entry;
 pub mod frame;
 pub mod history;
 pub(crate) mod history_reader;
+mod journal;
 pub mod keys;
 pub mod log;
 pub mod peer_watermarks;
@@ -26,6 +27,8 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::{fmt, io};
+
+use serde::{Deserialize, Serialize};
 
 pub use self::directory::{OpenError, open};
 pub use crate::base::engine::EngineKind;
@@ -80,6 +83,10 @@ pub trait Disk: Send + Sync + 'static {
             self.sync().await
         })
     }
+
+    /// Lets the engine use a journal from now on. Builds below level 3 cannot read it.
+    #[doc(hidden)]
+    fn allow_journal(&self) {}
 }
 
 /// Where a scan stops. The first pair is always returned, however large.
@@ -110,8 +117,8 @@ impl Limit {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Writes(Vec<Write>);
 
-/// One change.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// One change. Its encoding is part of the journal's format.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Write {
     /// Puts a value under a key, replacing what was there.
     Put(Key, Vec<u8>),

@@ -216,6 +216,10 @@ impl Test {
             }
             Some(death) => {
                 stopped_in_order(&death, FAILED)?;
+                if death.last_words.contains("the journal has sync") {
+                    // redb may have discarded its damaged commit before the gap was found.
+                    self.rig.tamper(node, |disk| disk.restore(&whole))?;
+                }
                 format!("{node} found {rot} turned over: {}", why(&death))
             }
         };

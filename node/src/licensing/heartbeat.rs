@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use ledger::Ledger;
 use ledger::command::Command;
+use ledger::time::ClusterTime;
 use license::container::Heartbeat;
 use license::product::{Epoch, NodeId};
+use tokio::time::Instant;
 
 use crate::base::clock::Clock;
 use crate::licensing::shares::Shares;
@@ -21,6 +23,9 @@ const INTERVAL: Duration = Duration::from_millis(900);
 /// One that was not logged is followed so soon: while nobody led, shares were silent for
 /// long already, and a license must not miss them when somebody does.
 const AGAIN: Duration = Duration::from_millis(100);
+
+/// The longest time between two heartbeats, while a node falls in step with the others.
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Signs and submits heartbeats. Runs for ever.
 pub(crate) async fn run(
@@ -37,6 +42,7 @@ pub(crate) async fn run(
     let build = crate::base::build::ours();
     loop {
         beats.tick().await;
+        let began = Instant::now();
         let Some((cluster, epoch, logged, checkpoint)) = service.peek(|ledger| {
             let charter = ledger.charter()?;
             // A node on its way in says nothing yet, and one that is gone nothing more.
@@ -57,12 +63,22 @@ pub(crate) async fn run(
         // A leader that is gone is not waited for.
         let logged = service.submit_lazily(Command::Heartbeat(signed));
         match tokio::time::timeout(INTERVAL, logged).await {
-            Ok(Ok(_)) => continue,
+            Ok(Ok(reply)) => {
+                let next = Instant::now() + until_next(reply.stamp);
+                beats.reset_at(next.min(began + INTERVAL_MAX));
+                continue;
+            }
             Ok(Err(reason)) => tracing::debug!(%reason, "heartbeat not logged"),
             Err(_) => tracing::debug!("heartbeat not answered"),
         }
         beats.reset_after(AGAIN);
     }
+}
+
+/// All nodes beat at multiples of the interval in cluster time, so one entry carries all three.
+fn until_next(logged: ClusterTime) -> Duration {
+    let past = Duration::from_millis(logged.0 % INTERVAL.as_millis() as u64);
+    (INTERVAL - past).max(AGAIN)
 }
 
 /// The count of this node's last heartbeat in its own ledger.
@@ -81,6 +97,14 @@ fn next_count(logged: u64, sent: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn heartbeats_that_were_logged_apart_are_next_sent_together() {
+        for logged in [9_000, 9_120, 9_790] {
+            assert_eq!(logged + until_next(ClusterTime(logged)).as_millis() as u64, 9_900);
+        }
+        assert_eq!(until_next(ClusterTime(9_899)), AGAIN);
+    }
 
     #[test]
     fn a_count_is_above_what_was_sent_and_what_is_logged() {

@@ -157,7 +157,8 @@ impl Service {
         command: Command,
         within: Duration,
     ) -> Result<Reply, NotAnswered> {
-        self.enqueue(command, false, Instant::now() + within.min(ANSWER_MAX)).await
+        let lazy = matches!(command, Command::Heartbeat(_));
+        self.enqueue(command, lazy, Instant::now() + within.min(ANSWER_MAX)).await
     }
 
     /// A command that may share the next sync but asks for none of its own.

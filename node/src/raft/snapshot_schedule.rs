@@ -3,10 +3,20 @@
 //! A million leases take a node most of a second of a processor, and the disk as long.
 //! Raft has a node write once it has applied so many entries since its last snapshot: all
 //! of them at the same entry, and no quorum is quick meanwhile. So each asks for its
-//! snapshot at entries of its own. Raft's rule stays, for a node that was busy then.
+//! snapshot at entries of its own. A node skips its turn if the snapshot is large and little
+//! has happened. Raft's rule stays as an upper bound.
 
 use super::{LogId, Raft};
 use crate::store::state_machine::{Applied, View};
+
+/// Raft writes a snapshot by itself after this many turns without one.
+pub(crate) const TURNS_MAX: u64 = 10;
+
+/// A smaller snapshot is written at every turn.
+const LARGE_BYTES: u64 = 16 << 20;
+
+/// A larger one waits until it costs at most this much for each command since the last.
+const BYTES_PER_COMMAND: u64 = 1 << 10;
 
 /// Has node `own` write a snapshot whenever its turn has come, once in `every` entries.
 /// Never ends.
@@ -21,11 +31,16 @@ pub(crate) async fn run(own: u64, every: u32, raft: Raft, view: View) {
         turn = next(turn.max(index(view.covered())), every, place);
         drop(progress.wait_for(|applied| index(*applied) >= turn).await);
         // Raft may have been a moment quicker, or the node was given one that reaches further.
-        if index(view.covered()) + every / 10 < turn {
+        let (bytes, commands) = view.snapshot_bytes_and_commands();
+        if index(view.covered()) + every / 10 < turn && is_worth_writing(bytes, commands) {
             // Refused while it writes another, and when it has ended and the node with it.
             drop(raft.trigger().snapshot().await);
         }
     }
+}
+
+fn is_worth_writing(bytes: u64, commands: u64) -> bool {
+    bytes < LARGE_BYTES || commands >= bytes / BYTES_PER_COMMAND
 }
 
 fn index(id: Option<LogId>) -> u64 {
@@ -59,6 +74,15 @@ mod tests {
             [turns(0), turns(1), turns(2)],
             [[300, 600, 900], [100, 400, 700], [200, 500, 800]]
         );
+    }
+
+    #[test]
+    fn only_a_large_ledger_with_few_commands_skips_a_turn() {
+        // An idle cluster logs three heartbeats in each of a turn's 20,000 entries.
+        let idle = [1, 2, 3].map(|turns| is_worth_writing(170_000_000, turns * 60_000));
+        assert_eq!(idle, [false, false, true]);
+        assert!(is_worth_writing(170_000_000, 20_000 * 10));
+        assert!(is_worth_writing(1_000_000, 100));
     }
 
     #[test]

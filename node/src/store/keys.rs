@@ -6,6 +6,7 @@
 //! | `02`                         | last log id known to be committed       | with the next entry  |
 //! | `03`                         | last log id purged                      | with the next entry  |
 //! | `04` node (u64)              | what that node was seen to promise      | with the next entry  |
+//! | `05`                         | the number of the latest sync, if there is a journal | with every sync |
 //! | `10` index (u64)             | one log entry                           | before it is answered |
 //! | `20` snapshot (u64)          | what the snapshot covers, chunks, bytes | after its chunks     |
 //! | `21` snapshot (u64) # (u32)  | one chunk of the snapshot               | before its header    |
@@ -27,6 +28,8 @@ pub const COMMITTED: u8 = 0x02;
 pub const PURGED: u8 = 0x03;
 /// First byte of the keys of what other nodes promised.
 pub const MEMORY: u8 = 0x04;
+/// First byte of the key of the latest sync's number.
+const SYNCED: u8 = 0x05;
 /// First byte of the log entries' keys.
 pub const ENTRY: u8 = 0x10;
 /// First byte of the snapshots' headers' keys.
@@ -51,6 +54,11 @@ pub fn committed() -> Key {
 /// The last log id purged.
 pub fn purged() -> Key {
     vec![PURGED]
+}
+
+/// The number of the embedded engine's latest sync.
+pub(super) fn synced() -> Key {
+    vec![SYNCED]
 }
 
 /// What `node` was seen to promise.
@@ -147,6 +155,7 @@ pub fn describe(key: &[u8]) -> String {
         ([VOTE], ..) => "the vote".to_owned(),
         ([COMMITTED], ..) => "the committed log id".to_owned(),
         ([PURGED], ..) => "the purged log id".to_owned(),
+        ([SYNCED], ..) => "the number of the latest sync".to_owned(),
         ([MISSING], ..) => "the missing-history marker".to_owned(),
         ([PAGE, number @ ..], ..) if number.len() == 8 => {
             format!("page {} of the history", number_of(number).unwrap_or_default())

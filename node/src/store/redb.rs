@@ -14,19 +14,25 @@
 //! After a clean end redb does not look at the tree, and a key that rotted since
 //! is one that is not there. The log and the snapshots miss their own; a lost vote
 //! the peers do; a lost note of what another node promised nobody does.
+//!
+//! From level 3, small syncs go to a [`super::journal`], which also loses at most the last.
 
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use redb::{Database, Durability, ReadableDatabase, TableDefinition, TableError};
 
+use super::journal::Journal;
 use super::thread::Engine;
-use super::{DiskError, Key, Limit, Operation, Pair, Write, Writes};
+use super::{DiskError, Key, Limit, Operation, Pair, Write, Writes, entry, keys};
 
 const TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("trine");
 /// Bytes of pages kept in memory. The log has its own window; this is for the rest.
 const CACHE: usize = 8 << 20;
+const JOURNAL: &str = "trine.journal";
 
 /// Makes an empty database, whole or not at all: a disk that was full at the
 /// first start leaves nothing that the second takes for a damaged one.
@@ -60,6 +66,8 @@ fn forget_cached(path: &Path) -> io::Result<()> {
 pub(super) struct Embedded {
     path: PathBuf,
     database: Database,
+    journal: Mutex<Option<Journal>>,
+    is_journal_allowed: AtomicBool,
 }
 
 impl Embedded {
@@ -73,7 +81,54 @@ impl Embedded {
         let opened = Database::builder().set_cache_size(CACHE).open(&path);
         let database =
             opened.map_err(|error| failure(Operation::Open, &path, redb::Error::from(error)))?;
-        Ok(Self { path, database })
+        let (journal, is_journal_allowed) = Default::default();
+        let mut this = Self { path, database, journal, is_journal_allowed };
+        if this.path.with_file_name(JOURNAL).exists() || this.get(&keys::synced())?.is_some() {
+            let journal = this.open_journal().map_err(this.journal_failed(Operation::Open))?;
+            this.journal = Mutex::new(Some(journal));
+        }
+        Ok(this)
+    }
+
+    /// Replays the journal. The next sync is a durable commit.
+    fn open_journal(&self) -> io::Result<Journal> {
+        let (path, key) = (self.path.with_file_name(JOURNAL), keys::synced());
+        if !path.exists() {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the journal is missing"));
+        }
+        let committed = self.get(&key)?.map(|value| entry::decode_record(&key, &value));
+        forget_cached(&path)?;
+        let (journal, mut writes) = Journal::open(&path, committed.transpose()?.unwrap_or(0))?;
+        // Read-ahead caches many pages as one unit, which one write would dirty as a whole.
+        forget_cached(&path)?;
+        if !writes.is_empty() {
+            put_number(&mut writes, &journal);
+            self.try_write(writes, false).map_err(self.failed(Operation::Write))?;
+        }
+        Ok(journal)
+    }
+
+    /// Passes `writes` through the journal. Returns whether redb must still sync them.
+    fn write_ahead(&self, writes: &mut Writes, sync: bool) -> io::Result<bool> {
+        let mut journal = self.journal.lock().unwrap_or_else(PoisonError::into_inner);
+        if journal.is_none() && self.is_journal_allowed.load(Ordering::Relaxed) {
+            Journal::create(&self.path.with_file_name(JOURNAL))?;
+            *journal = Some(self.open_journal()?);
+        }
+        let Some(journal) = journal.as_mut() else { return Ok(sync) };
+        journal.add(writes);
+        if !sync {
+            return Ok(false);
+        }
+        let is_synced = journal.sync()?;
+        put_number(writes, journal);
+        Ok(!is_synced)
+    }
+
+    fn journal_failed(&self, operation: Operation) -> impl Fn(io::Error) -> DiskError + '_ {
+        move |error| {
+            DiskError::new(operation, &self.path.with_file_name(JOURNAL), error.kind(), error)
+        }
     }
 
     fn failed(&self, operation: Operation) -> impl Fn(redb::Error) -> DiskError + '_ {
@@ -146,10 +201,21 @@ impl Engine for Embedded {
         self.try_scan(range, limit).map_err(self.failed(Operation::Read))
     }
 
-    fn write(&self, writes: Writes, sync: bool) -> Result<(), DiskError> {
+    fn write(&self, mut writes: Writes, sync: bool) -> Result<(), DiskError> {
         let operation = if sync { Operation::Sync } else { Operation::Write };
+        let sync = self.write_ahead(&mut writes, sync).map_err(self.journal_failed(operation))?;
         self.try_write(writes, sync).map_err(self.failed(operation))
     }
+
+    fn allow_journal(&self) {
+        self.is_journal_allowed.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Records that `writes` bring the database up to the journal's latest sync.
+fn put_number(writes: &mut Writes, journal: &Journal) {
+    let value = entry::encode_record(&keys::synced(), &journal.last());
+    writes.put(keys::synced(), value.expect("a number encodes"));
 }
 
 fn failure(operation: Operation, path: &Path, error: redb::Error) -> DiskError {

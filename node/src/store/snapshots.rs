@@ -15,7 +15,8 @@ use super::{Disk, Limit, Writes, entry, keys};
 use crate::base::raft_types::{LogId, SnapshotMeta};
 use crate::store::state_machine::Snapshot;
 
-const CHUNK_BYTES: usize = 256 << 10;
+/// With its key and frame a chunk fits in 256 KiB. redb rounds a page up to a power of two.
+const CHUNK_BYTES: usize = 255 << 10;
 /// Chunks in one write, so that the log's own writes get their turn in between.
 const CHUNKS_PER_WRITE: usize = 4;
 /// The one in use, and its predecessor for whoever has to find out what happened.
@@ -78,6 +79,11 @@ impl Snapshots {
     /// The last entry that the latest snapshot covers.
     pub(super) fn covered(&self) -> Option<LogId> {
         locked(&self.shelf).last().and_then(|(_, header)| header.meta.last_log_id)
+    }
+
+    /// The size of the latest snapshot; 0 if there is none.
+    pub(super) fn bytes(&self) -> u64 {
+        locked(&self.shelf).last().map_or(0, |(_, header)| header.bytes)
     }
 
     /// The latest snapshot, checked chunk by chunk.

@@ -5,10 +5,12 @@
 //! [`View`] and hears of what happened through its events.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use futures_util::{Stream, StreamExt};
 use ledger::command::Command;
+use ledger::level::Level;
 use ledger::{CodecError, Event, Ledger, Still};
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -56,6 +58,8 @@ pub struct View(Arc<Shared>);
 
 struct Shared {
     snapshots: Snapshots,
+    /// Commands applied since the latest snapshot. An empty batch counts as one.
+    commands_uncovered: AtomicU64,
     applied: RwLock<Applied>,
     progress: watch::Sender<Option<LogId>>,
     events: broadcast::Sender<Happened>,
@@ -86,6 +90,11 @@ impl View {
         self.0.snapshots.covered()
     }
 
+    /// The size of the latest snapshot, and the number of commands applied since.
+    pub(crate) fn snapshot_bytes_and_commands(&self) -> (u64, u64) {
+        (self.0.snapshots.bytes(), self.0.commands_uncovered.load(Ordering::Relaxed))
+    }
+
     /// The usage records of all that was applied.
     pub fn history(&self) -> &History {
         &self.0.history
@@ -111,6 +120,7 @@ impl View {
 /// The machine that openraft drives.
 pub struct Machine {
     view: View,
+    disk: Arc<dyn Disk>,
 }
 
 /// A snapshot that cannot be restored from.
@@ -151,16 +161,17 @@ impl Machine {
             Some(Snapshot { meta, snapshot }) => restore(&meta, &snapshot)?,
             None => Applied::default(),
         };
-        let history = History::open(disk, &applied.ledger.history()).await?;
+        let history = History::open(Arc::clone(&disk), &applied.ledger.history()).await?;
         let view = View(Arc::new(Shared {
             snapshots,
+            commands_uncovered: AtomicU64::new(0),
             history,
             on_release_key: OnceLock::new(),
             progress: watch::Sender::new(applied.last),
             events: broadcast::Sender::new(EVENTS_KEPT),
             applied: RwLock::new(applied),
         }));
-        Ok(Self { view })
+        Ok(Self { view, disk })
     }
 
     /// A window on its ledger.
@@ -182,6 +193,11 @@ impl Machine {
                 EntryPayload::Normal(proposal) => {
                     let LogId { leader_id, index } = entry.log_id;
                     let outcome = applied.ledger.apply(index, leader_id.term, proposal.batch());
+                    let commands = proposal.batch().commands.len().max(1) as u64;
+                    shared.commands_uncovered.fetch_add(commands, Ordering::Relaxed);
+                    if applied.ledger.level() >= Level::THREE {
+                        self.disk.allow_journal();
+                    }
                     for command in &proposal.batch().commands {
                         if let Command::Unlock(unlock) = command
                             && let Some(listener) = shared.on_release_key.get()
@@ -236,6 +252,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     /// Takes the ledger as it is now; writing it is the builder's work, beside further
     /// entries.
     async fn get_snapshot_builder(&mut self) -> Builder {
+        self.view.0.commands_uncovered.store(0, Ordering::Relaxed);
         self.view.read(|applied| Builder {
             view: self.view.clone(),
             pages: applied.ledger.history().pages,
@@ -258,6 +275,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         // On disk before in memory: the log before it may be purged next.
         self.view.0.snapshots.save(meta, &snapshot).await?;
         *self.view.0.applied.write().unwrap_or_else(PoisonError::into_inner) = restored;
+        self.view.0.commands_uncovered.store(0, Ordering::Relaxed);
         self.view.0.progress.send_replace(meta.last_log_id);
         Ok(())
     }

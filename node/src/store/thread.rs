@@ -24,6 +24,8 @@ pub(crate) trait Engine: Send + Sync + 'static {
     /// Makes `writes` readable, all or none; with `sync` also durable, and all
     /// earlier writes with them.
     fn write(&self, writes: Writes, sync: bool) -> Result<(), DiskError>;
+    /// See [`Disk::allow_journal`]. Does not block.
+    fn allow_journal(&self) {}
 }
 
 /// An engine with its writer thread. Dropping it writes out what was asked
@@ -122,6 +124,12 @@ impl<E: Engine> Disk for Threaded<E> {
 
     fn commit(&self, writes: Writes) -> DiskFuture<'_, ()> {
         self.ask(writes, true)
+    }
+
+    fn allow_journal(&self) {
+        if let Some(engine) = &self.engine {
+            engine.allow_journal();
+        }
     }
 }
 

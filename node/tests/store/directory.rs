@@ -16,7 +16,7 @@ const ENGINES: &[EngineKind] = if cfg!(feature = "rocksdb") {
     &[EngineKind::Embedded]
 };
 
-fn refused(dir: &Path, engine: EngineKind) -> OpenError {
+pub(crate) fn refused(dir: &Path, engine: EngineKind) -> OpenError {
     open(dir, engine).err().expect("refused")
 }
 
@@ -223,7 +223,7 @@ async fn reopened(dir: &Path, engine: EngineKind) -> std::sync::Arc<dyn node::st
     }
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     for entry in fs::read_dir(from).expect("a listing") {
         let entry = entry.expect("an entry");
         let target = to.join(entry.file_name());

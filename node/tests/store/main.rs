@@ -4,6 +4,7 @@ mod bench;
 mod crash;
 mod directory;
 mod history;
+mod journal;
 mod promise;
 mod suite;
 mod usage;
