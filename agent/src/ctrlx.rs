@@ -37,7 +37,7 @@ pub(crate) const BASE: &str = "/license-manager/api/v1";
 const IDENTITY_BASE: &str = "/identity-manager/api";
 
 const BODY_BYTES_MAX: usize = 65_536;
-/// For operators: 64 licenses of the largest size, in the text form.
+/// For operators: about 5,000 licenses in the text form.
 const UPLOAD_BYTES_MAX: usize = 8 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -120,11 +120,11 @@ async fn authorize(State(manager): Shared, request: Request) -> Result<Request, 
     match body {
         Ok(Ok(bytes)) => Ok(Request::from_parts(head, Body::from(bytes))),
         _ => {
-            let problem = Problem::invalid(format!(
-                "body: send at most {limit} bytes, within {BODY_TIMEOUT:?}"
-            ));
-            let is_upload = head.uri.path().ends_with("/capabilities");
-            Err(if is_upload { problem.of_upload() } else { problem })
+            let rule = format!("body: send at most {limit} bytes, within {BODY_TIMEOUT:?}");
+            if !head.uri.path().ends_with("/capabilities") {
+                return Err(Problem::invalid(rule));
+            }
+            Err(Problem::invalid(format!("{rule}, or use `trine license install`")).of_upload())
         }
     }
 }

@@ -21,16 +21,16 @@ use crate::connection::Connection;
 use crate::core::{Core, origin};
 use crate::endpoints::Endpoint;
 use crate::error::CallError;
+use crate::paging::REPLY_BYTES_MAX;
 use crate::patience::Patience;
-
-/// Long listings: a hundred thousand seats are some ten megabytes.
-const REPLY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A client in the operator's role.
 #[derive(Clone)]
 pub struct Operator {
     core: Arc<Core>,
     person: Option<http::HeaderValue>,
+    /// The license or product that listings are limited to; empty for all.
+    only: String,
 }
 
 /// An operator's calls to one node, whoever leads.
@@ -44,20 +44,20 @@ type Cluster = ClusterClient<Connection>;
 
 impl Operator {
     pub(crate) fn new(core: Arc<Core>) -> Self {
-        Self { core, person: None }
+        Self { core, person: None, only: String::new() }
+    }
+
+    /// An operator whose status and lists of terms, validity and roots cover only this license
+    /// id or product. A leader of release 0.1.1 still sends all licenses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only(&self, name: &str) -> Self {
+        Self { only: name.to_owned(), ..self.clone() }
     }
 
     /// Calls that one node answers itself.
     pub fn at(&self, endpoint: Endpoint) -> AtNode {
         AtNode { core: Arc::clone(&self.core), endpoint }
-    }
-
-    /// The cluster as the leader sees it, linearizable.
-    ///
-    /// # Errors
-    /// No answer within the client's patience, or not allowed.
-    pub async fn status(&self) -> Result<v1::StatusReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.status(v1::StatusRequest {}).await }).await
     }
 
     /// Raises the feature level to `level`, or to the highest that any node's

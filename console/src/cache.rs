@@ -40,8 +40,15 @@ impl Pace {
     };
 }
 
+/// How much longer a result that lists this many licenses is reused, to spare the leader.
+pub(crate) fn pause_for(licenses: usize) -> Duration {
+    Duration::from_millis(licenses as u64 / 2)
+}
+
 pub(crate) struct Cache<T> {
     pace: Pace,
+    /// Added to the pace for a large result.
+    pause: fn(&T) -> Duration,
     slots: Mutex<BTreeMap<String, watch::Sender<Slot<T>>>>,
 }
 
@@ -87,7 +94,11 @@ impl Freshness {
 
 impl<T: Send + Sync + 'static> Cache<T> {
     pub(crate) fn new(pace: Pace) -> Self {
-        Self { pace, slots: Mutex::default() }
+        Self { pace, pause: |_| Duration::ZERO, slots: Mutex::default() }
+    }
+
+    pub(crate) fn with_pause(self, pause: fn(&T) -> Duration) -> Self {
+        Self { pause, ..self }
     }
 
     pub(crate) fn live() -> Self {
@@ -109,13 +120,14 @@ impl<T: Send + Sync + 'static> Cache<T> {
             slot.asked = now;
             if slot.running.is_none() && slot.due <= now {
                 (slot.running, slot.percent) = (Some(now), Arc::default());
-                tokio::spawn(refresh(shared.clone(), self.pace, read(slot.percent.clone())));
+                let read = read(slot.percent.clone());
+                tokio::spawn(refresh(shared.clone(), self.pace, self.pause, read));
             }
         });
         let deadline = shared.borrow().running.unwrap_or(now) + self.pace.wait;
         let mut changes = shared.subscribe();
         drop(timeout_at(deadline, changes.wait_for(|slot| slot.running.is_none())).await);
-        shared.borrow().loaded(self.pace)
+        shared.borrow().loaded(self.pace, self.pause)
     }
 
     /// Makes every result due, and discards reads that began before now.
@@ -156,14 +168,16 @@ impl<T> Slot<T> {
         })
     }
 
-    fn loaded(&self, pace: Pace) -> Loaded<T> {
+    fn loaded(&self, pace: Pace, pause: fn(&T) -> Duration) -> Loaded<T> {
+        let pause = self.value.as_ref().map_or(Duration::ZERO, |(value, _)| pause(value));
         let age = self.value.as_ref().map(|(_, at)| at.elapsed());
         let pending = self.running.is_some();
         let freshness = Freshness {
             age_ms: age.map(|age| age.as_secs() * 1_000),
             error: self.error.clone(),
-            stale: age
-                .is_some_and(|age| self.error.is_some() || (pending && age > pace.stale_after)),
+            stale: age.is_some_and(|age| {
+                self.error.is_some() || (pending && age > pace.stale_after + pause * 2)
+            }),
             pending,
             percent: self.percent.load(Ordering::Relaxed),
         };
@@ -174,6 +188,7 @@ impl<T> Slot<T> {
 async fn refresh<T>(
     shared: watch::Sender<Slot<T>>,
     pace: Pace,
+    pause: fn(&T) -> Duration,
     read: impl Future<Output = Result<T, Failure>>,
 ) {
     let began = Instant::now();
@@ -191,8 +206,8 @@ async fn refresh<T>(
         slot.running = None;
         match result {
             Some(Ok(value)) => {
+                slot.due = now + (pace.reuse)(now - began) + pause(&value);
                 (slot.value, slot.error) = (Some((Arc::new(value), now)), None);
-                slot.due = now + (pace.reuse)(now - began);
             }
             Some(Err(error)) => (slot.error, slot.due) = (Some(error), now + TICK),
             None => {}

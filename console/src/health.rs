@@ -17,7 +17,7 @@ use trine_client::Endpoint;
 use wire::v1;
 
 use crate::App;
-use crate::cache::{Cache, Loaded, Pace};
+use crate::cache::{Cache, Loaded, Pace, pause_for};
 use crate::show::{Count, Label, Text};
 
 /// The default of `trine cluster doctor`.
@@ -39,6 +39,7 @@ pub(crate) struct Health {
     /// Licenses that end soon, have ended or were revoked. They do not affect the verdict.
     pub(crate) notices: Vec<(Label, Finding)>,
     pub(crate) has_balancers: bool,
+    licenses: usize,
 }
 
 pub(crate) struct Server {
@@ -56,7 +57,8 @@ struct Pairing {
 
 impl Monitor {
     pub(crate) fn new(balancers: Vec<Endpoint>) -> Self {
-        let cache = Cache::new(Pace { stale_after: STALE_AFTER, ..Pace::LIVE });
+        let cache = Cache::<Health>::new(Pace { stale_after: STALE_AFTER, ..Pace::LIVE });
+        let cache = cache.with_pause(|health| pause_for(health.licenses));
         Self { balancers, members: Mutex::default(), cache }
     }
 }
@@ -110,7 +112,8 @@ impl Health {
         };
         let [findings, notices] = [findings, notices]
             .map(|all| all.into_iter().map(|it| (severity(it.severity), it)).collect::<Vec<_>>());
-        Ok(Self { verdict, servers, findings, notices, has_balancers: !balancers.is_empty() })
+        let (has_balancers, licenses) = (!balancers.is_empty(), seen.validity.len());
+        Ok(Self { verdict, servers, findings, notices, has_balancers, licenses })
     }
 }
 

@@ -1,5 +1,6 @@
 //! The cluster's products and licenses. Reading them does not touch individual leases.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use admin::validity;
@@ -10,7 +11,10 @@ use crate::App;
 use crate::cache::Loaded;
 use crate::show::{self, Label, REVOKED, Text};
 
+const MENU_MAX: usize = 1_000;
+
 pub(crate) struct Inventory {
+    /// Without its licenses.
     pub(crate) status: v1::StatusReply,
     pub(crate) products: Vec<v2::Product>,
     /// By product and id.
@@ -43,31 +47,46 @@ impl Inventory {
 
     pub(crate) async fn read(app: Arc<App>) -> Result<Self, Failure> {
         let operator = app.connection.operator();
-        let (status, mut products, terms, validity) = tokio::try_join!(
+        let (mut status, products, terms, validity) = tokio::try_join!(
             operator.status(),
             app.connection.client.products(),
             operator.list_terms(),
             operator.list_validity(),
         )
         .map_err(|error| app.connection.unread(&error))?;
-        let join = |status: &v1::License| {
-            let terms = terms.licenses.iter().find(|it| it.license == status.id)?.clone();
-            let validity = validity.licenses.iter().find(|it| it.license == status.id)?.clone();
-            Some(License { status: status.clone(), terms, validity })
+        let mut terms: BTreeMap<_, _> =
+            terms.licenses.into_iter().map(|it| (it.license.clone(), it)).collect();
+        let mut validity: BTreeMap<_, _> =
+            validity.licenses.into_iter().map(|it| (it.license.clone(), it)).collect();
+        let join = |status: v1::License| {
+            let (terms, validity) = (terms.remove(&status.id)?, validity.remove(&status.id)?);
+            Some(License { status, terms, validity })
         };
-        let mut licenses: Vec<_> = status.licenses.iter().filter_map(join).collect();
-        licenses.sort_by_key(|it| (it.status.product.clone(), it.status.id.clone()));
-        // A renewal that starts without a gap postpones the product's end.
-        for product in &mut products {
-            let renewed = licenses.iter().filter(|it| it.validity.pending.is_some());
-            for license in renewed.filter(|it| it.status.product == product.name) {
-                if license.end_ms() == product.ends_ms {
+        let mut licenses: Vec<_> = status.licenses.drain(..).filter_map(join).collect();
+        licenses.sort_by_cached_key(|it| (it.status.product.clone(), it.status.id.clone()));
+        let now_ms = status.wall_floor_ms.unwrap_or_else(|| app.now_ms());
+        let mut inventory = Self { status, products: Vec::new(), licenses, now_ms };
+        for mut product in products {
+            // A renewal that starts without a gap postpones the product's end.
+            for license in inventory.licenses_of(&product.name) {
+                if license.validity.pending.is_some() && license.end_ms() == product.ends_ms {
                     product.ends_ms = license.validity.end_ms;
                 }
             }
+            inventory.products.push(product);
         }
-        let now_ms = status.wall_floor_ms.unwrap_or_else(|| app.now_ms());
-        Ok(Self { status, products, licenses, now_ms })
+        Ok(inventory)
+    }
+
+    pub(crate) fn licenses_of(&self, product: &str) -> &[License] {
+        let start = self.licenses.partition_point(|it| it.status.product.as_str() < product);
+        let end = self.licenses.partition_point(|it| it.status.product.as_str() <= product);
+        &self.licenses[start..end]
+    }
+
+    /// Whether a form offers the products in a menu instead of a text field.
+    pub(crate) fn fits_a_menu(&self) -> bool {
+        self.products.len() <= MENU_MAX
     }
 
     pub(crate) fn state(&self, product: &v2::Product) -> Label {
@@ -89,7 +108,7 @@ impl Inventory {
 
     /// Whether the product's last license ended with a revocation.
     fn is_revoked(&self, product: &v2::Product) -> bool {
-        let own = self.licenses.iter().filter(|it| it.status.product == product.name);
+        let own = self.licenses_of(&product.name).iter();
         own.max_by_key(|it| it.end_ms()).is_some_and(License::is_revoked)
     }
 

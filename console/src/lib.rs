@@ -79,7 +79,8 @@ pub async fn build(
         pki: config.pki,
         monitor: health::Monitor::new(config.balancers),
         history: history::History::new(),
-        inventory: Cache::live(),
+        inventory: Cache::<inventory::Inventory>::live()
+            .with_pause(|it| cache::pause_for(it.licenses.len())),
         seats: Cache::live(),
         policy: Cache::live(),
         access: Cache::live(),

@@ -8,6 +8,7 @@ mod overview;
 mod policy;
 pub(crate) mod product;
 mod reports;
+mod search;
 
 use std::sync::Arc;
 

@@ -83,7 +83,8 @@ impl Preview {
     pub(crate) fn new(package: &Package, inventory: &Inventory) -> Self {
         let terms = package.claimed_terms();
         let id = terms.license.to_string();
-        let current = inventory.licenses.iter().find(|license| license.status.id == id);
+        let current =
+            inventory.licenses_of(terms.name.as_str()).iter().find(|it| it.status.id == id);
         let newest = current.map(|it| it.validity.pending.map_or(it.status.serial, |it| it.serial));
         let (installable, kind) = match newest {
             _ if terms.cluster.to_string() != inventory.status.cluster_id => {

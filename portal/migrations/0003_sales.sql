@@ -47,3 +47,8 @@ ALTER TABLE reports ADD COLUMN royalty BIGINT;
 ALTER TABLE reports ADD COLUMN currency TEXT;
 UPDATE reports SET royalty = p.royalty, currency = p.currency
 FROM tickets t JOIN products p ON p.id = t.product_id WHERE t.id = reports.ticket_id;
+
+-- For clusters with thousands of licenses.
+CREATE INDEX revisions_by_license ON revisions (license);
+CREATE INDEX products_by_cluster_spelling ON products (LOWER(REPLACE(name, '*', '.')));
+CREATE INDEX tickets_by_cluster_and_product ON tickets (cluster, product_id);

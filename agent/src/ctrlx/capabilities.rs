@@ -78,6 +78,19 @@ impl Capability {
 }
 
 impl Manager {
+    /// Reads one product again, if the cluster answers.
+    pub(super) async fn refresh(&self, name: &str) {
+        if lock(&self.products).is_empty() {
+            // All are listed during a later outage.
+            return drop(self.products().await);
+        }
+        let Ok(found) = self.leases.client.products_named(name).await else { return };
+        let mut known = lock(&self.products);
+        let start = known.partition_point(|product| product.name.as_str() < name);
+        let end = known.partition_point(|product| product.name.as_str() <= name);
+        known.splice(start..end, found);
+    }
+
     /// The current products, or the last known ones while an outage is tolerated.
     pub(super) async fn products(&self) -> Result<Vec<Product>, Problem> {
         let answer = self.leases.client.products().await;

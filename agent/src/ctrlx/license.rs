@@ -73,7 +73,7 @@ pub(super) async fn acquire(
         Some(held) => held,
         None => {
             // For the dates. Nothing may wait after the grant, or its id could be lost.
-            drop(manager.products().await);
+            manager.refresh(&product).await;
             let order = Order { requests: vec![request], ..Order::default() };
             leases.acquire(&caller.owner, &order).await.map_err(Problem::not_acquired)?.remove(0)
         }

@@ -1,5 +1,7 @@
 //! `PUT /capabilities`: installing a license file as the calling operator.
 
+use std::collections::BTreeSet;
+
 use admin::connection::{Connection, SERVING_MAX};
 use axum::body::Bytes;
 use axum::extract::multipart::MultipartRejection;
@@ -96,16 +98,15 @@ async fn install(cluster: &Connection, packages: &[Package], now_ms: i64) -> Res
 
 /// The capabilities that `others` lacks, or has with different terms.
 fn difference(products: &[Product], others: &[Product], now_ms: i64) -> Vec<Capability> {
-    fn terms(product: &Product) -> impl PartialEq {
+    fn terms(product: &Product) -> impl Ord {
         let Product { name, total, starts_ms, ends_ms, version, feature_text, trial, .. } = product;
         (name, total, starts_ms, ends_ms, version, feature_text, trial)
     }
+    let others: BTreeSet<_> = others.iter().filter(is_listed).map(terms).collect();
     products
         .iter()
         .filter(is_listed)
-        .filter(|product| {
-            !others.iter().filter(is_listed).any(|other| terms(other) == terms(product))
-        })
+        .filter(|product| !others.contains(&terms(product)))
         .map(|product| Capability::of(product, now_ms))
         .collect()
 }

@@ -71,7 +71,7 @@ pub(super) struct Name {
 /// How a seat is wanted; `trine run` takes the same flags.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Wish {
-    /// Up to 8 products, each as NAME[@VERSION][:COUNT]
+    /// Up to 64 products, each as NAME[@VERSION][:COUNT]
     #[arg(required = true, value_name = "PRODUCT")]
     pub(super) products: Vec<Product>,
     /// Seats of each product that has no :COUNT

@@ -5,7 +5,6 @@ mod format;
 mod ids;
 mod issue;
 mod list;
-mod progress;
 mod provision;
 mod report;
 mod serve;

@@ -3,6 +3,7 @@
 mod layout;
 mod servers;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin::connection::{Connection, runtime};
@@ -10,8 +11,8 @@ use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use serde_json::json;
-use trine_client::{CallError, Client, Operator, Reason};
-use wire::{v1, v2};
+use trine_client::{CallError, Operator, Reason};
+use wire::v2;
 
 use self::layout::Layout;
 use super::Call;
@@ -95,21 +96,38 @@ impl Lmstat {
         let timeout = Duration::from_secs(self.timeout);
         let connection = Connection::configured(target, |it| it.patience(timeout)).await?;
         let unread = |error| connection.unread(&error);
-        let (nodes, products) = overview(&connection.client).await.map_err(unread)?;
-        let is_operator = nodes.is_some();
+        let (client, operator) = (&connection.client, connection.operator());
+        let nodes = match operator.status_without_licenses().await {
+            Err(error) if error.failure().reason == Reason::WrongRole => None,
+            status => Some(status.map_err(unread)?.nodes),
+        };
+        let shows_usage =
+            self.all || self.active || self.vendor.is_some() || self.feature.is_some();
+        let feature = self.feature.as_deref().unwrap_or_default();
+        // Without a listing, this only shows that an application reaches the cluster.
+        let products = match (shows_usage, self.inventory.as_deref()) {
+            (false, None) => client.product_page(Default::default()).await.map(|it| it.products),
+            (true, None) => client.products_named(feature).await,
+            (false, Some(feature)) => client.products_named(feature).await,
+            (true, Some(_)) => client.products().await,
+        };
+        let (products, is_operator) = (products.map_err(unread)?, nodes.is_some());
         let mut layout = Layout::new(&connection.target.hosts[0], call.world.wall_time());
         layout.status(&match nodes {
             Some(nodes) => servers::of_nodes(nodes),
             None => servers::probe(&connection.target).await,
         });
-        if self.all || self.active || self.vendor.is_some() || self.feature.is_some() {
+        if shows_usage {
             layout.usage_heading();
-            for product in select(&products, self.feature.as_deref().unwrap_or_default())? {
-                let is_active = product.used + product.reserved > 0 || product.queue > 0;
-                if is_active && is_operator && !self.no_user_info {
-                    let users = users(&connection.operator(), &product.name).await;
-                    layout.usage(product, &users.map_err(unread)?);
-                } else if is_active || !self.active {
+            let selected = select(&products, feature)?;
+            let mut users = match is_operator && !self.no_user_info {
+                true => users(&operator, &feature.to_ascii_lowercase()).await.map_err(unread)?,
+                false => BTreeMap::new(),
+            };
+            for product in selected {
+                if product.used + product.reserved > 0 || product.queue > 0 {
+                    layout.usage(product, &users.remove(&product.name).unwrap_or_default());
+                } else if !self.active {
                     layout.usage(product, &Users::default());
                 }
             }
@@ -119,15 +137,6 @@ impl Lmstat {
         }
         Ok(layout.lines)
     }
-}
-
-/// The nodes, if the caller is an operator, and the products.
-async fn overview(client: &Client) -> Result<(Option<Vec<v1::Node>>, Vec<v2::Product>), CallError> {
-    let nodes = match client.operator().status().await {
-        Err(error) if error.failure().reason == Reason::WrongRole => None,
-        status => Some(status?.nodes),
-    };
-    Ok((nodes, client.products().await?))
 }
 
 /// The named product, or all if `feature` is empty.
@@ -142,27 +151,37 @@ fn select<'a>(products: &'a [v2::Product], feature: &str) -> Result<Vec<&'a v2::
     }
 }
 
-async fn users(operator: &Operator, product: &str) -> Result<Users, CallError> {
+/// The users of `product`, or of all products if it is empty, by product.
+async fn users(operator: &Operator, product: &str) -> Result<BTreeMap<String, Users>, CallError> {
     let page = |cursor| v2::ListSeatsRequest {
         product: product.to_owned(),
         limit: 1_000,
         cursor,
         ..Default::default()
     };
-    let reservations = operator.list_reservations(product).await?;
-    let mut users = Users { reservations, ..Users::default() };
+    let mut all = BTreeMap::<String, Users>::new();
+    for reservation in operator.list_reservations(product).await? {
+        all.entry(reservation.product.clone()).or_default().reservations.push(reservation);
+    }
     let mut next = Some(0);
     while let Some(cursor) = next {
         let reply = operator.list_holders(&page(cursor)).await?;
-        users.as_of_ms = reply.as_of.unwrap_or_default().stamp_ms;
-        users.holders.extend(reply.holders);
+        for holder in reply.holders {
+            let product = holder.seat.as_ref().map(|seat| seat.product.clone());
+            let users = all.entry(product.unwrap_or_default()).or_default();
+            users.as_of_ms = reply.as_of.unwrap_or_default().stamp_ms;
+            users.holders.push(holder);
+        }
         next = reply.next;
     }
     next = Some(0);
     while let Some(cursor) = next {
         let reply = operator.list_waiters(&page(cursor)).await?;
-        users.waiters.extend(reply.waiters);
+        for queued in reply.waiters {
+            let product = queued.waiter.as_ref().map(|waiter| waiter.product.clone());
+            all.entry(product.unwrap_or_default()).or_default().waiters.push(queued);
+        }
         next = reply.next;
     }
-    Ok(users)
+    Ok(all)
 }

@@ -30,17 +30,16 @@ pub struct Products {
 
 impl Products {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        let mut products = connection::runtime()?.block_on(async {
+        let products = connection::runtime()?.block_on(async {
             let connection = Connection::find(&call.global, Purpose::Application).await?;
-            connection.client.products().await.map_err(|error| connection.unread(&error))
+            let listed =
+                connection.client.products_named(self.product.as_deref().unwrap_or("")).await;
+            listed.map_err(|error| connection.unread(&error))
         })?;
-        if let Some(name) = self.product {
-            products.retain(|product| product.name == name);
-            if products.is_empty() {
-                let unknown =
-                    Failure::refused("UNKNOWN_PRODUCT", format!("there is no product {name:?}"));
-                return Err(unknown.next("`trine products` lists them all"));
-            }
+        if let Some(name) = self.product.filter(|_| products.is_empty()) {
+            let unknown =
+                Failure::refused("UNKNOWN_PRODUCT", format!("there is no product {name:?}"));
+            return Err(unknown.next("`trine products` lists them all"));
         }
         // The JSON dates are rounded to seconds.
         let ends: Vec<_> = products.iter().map(|it| it.ends_ms.map(WallTime)).collect();

@@ -132,7 +132,7 @@ async fn list(
 /// Tells a misspelled product from an idle one.
 async fn require_licensed(connection: &Connection, product: &str) -> Result<(), Failure> {
     // Unlike the license list, the status includes licenses that lack shares.
-    let listed = connection.operator().status().await;
+    let listed = connection.operator().only(product).status().await;
     let licenses = listed.map_err(|error| connection.unread(&error))?.licenses;
     if licenses.iter().any(|license| license.product.eq_ignore_ascii_case(product)) {
         return Ok(());

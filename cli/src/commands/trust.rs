@@ -389,7 +389,7 @@ impl Anchor {
     fn needed_by(&self) -> Option<String> {
         let nodes = self.nodes.iter().map(|node| format!("node-{node}"));
         let needed: Vec<String> = nodes.chain(self.licenses.iter().cloned()).collect();
-        (!needed.is_empty()).then(|| needed.join(", "))
+        (!needed.is_empty()).then(|| admin::summary::some_of(&needed))
     }
 
     fn is(&self, named: &str) -> bool {
@@ -436,7 +436,7 @@ fn confirm_age(
 /// A node that is down while the others get certificates of a new CA believes neither when
 /// it comes back, and they do not believe it.
 async fn confirm_silence(call: &Call, connection: &Connection) -> Result<(), Failure> {
-    let status = connection.operator().status().await;
+    let status = connection.operator().status_without_licenses().await;
     let status = status.map_err(|error| connection.unread(&error))?;
     let silent = status.nodes.iter().filter(|node| !node.alive);
     let silent: Vec<_> = silent.map(|node| format!("node-{}", node.id)).collect();

@@ -10,14 +10,14 @@ use super::cluster::{Cluster, word};
 use super::findings::until_found;
 
 /// The development vendor, with the cluster's request.
-struct Vendor {
-    caller: Caller,
-    ca: String,
+pub(crate) struct Vendor {
+    pub(crate) caller: Caller,
+    pub(crate) ca: String,
     dir: TempDir,
 }
 
 impl Vendor {
-    fn of(cluster: &Cluster) -> Self {
+    pub(crate) fn of(cluster: &Cluster) -> Self {
         let (dir, home) = (tempfile::tempdir().unwrap(), cluster.caller().dir());
         std::os::unix::fs::symlink(home.join("vendor"), dir.path().join("vendor")).unwrap();
         let caller = Caller::new(dir.path())

@@ -8,6 +8,7 @@ mod amnesia;
 mod backup;
 mod bench;
 mod caller;
+mod catalog;
 mod certificates;
 mod checkout;
 mod clock;

@@ -6,6 +6,7 @@ use super::{Operator, REPLY_BYTES_MAX};
 use crate::connection::Connection;
 use crate::core::origin;
 use crate::error::CallError;
+use crate::paging;
 
 impl Operator {
     /// One page of live leases.
@@ -41,8 +42,11 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_terms(&self) -> Result<v2::ListTermsReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            service(connection).list_terms(v2::ListTermsRequest {}).await
+        paging::all(&self.only, |page| {
+            self.ask_over(self.core.patiently(), move |connection| {
+                let request = v2::ListTermsRequest { page: Some(page.clone()) };
+                async move { service(connection).list_terms(request).await }
+            })
         })
         .await
     }

@@ -1,20 +1,53 @@
 //! The calls of `trine.v2.Cluster`. Release 0.1.0 answers them with `UNKNOWN_CALL`.
 
+use wire::v1;
 use wire::v2::{self, cluster_client::ClusterClient};
 
 use super::Operator;
 use crate::connection::Connection;
 use crate::core::origin;
-use crate::error::CallError;
+use crate::error::{CallError, Reason};
+use crate::paging;
 
 impl Operator {
+    /// The cluster as the leader sees it, linearizable. Licenses beyond the first thousand
+    /// are read by further calls.
+    ///
+    /// # Errors
+    /// No answer within the client's patience, or not allowed.
+    pub async fn status(&self) -> Result<v1::StatusReply, CallError> {
+        let reply = paging::all(&self.only, |page| self.status_page(Some(page))).await?;
+        Ok(reply.status.unwrap_or_default())
+    }
+
+    /// [`Operator::status`] for callers that do not need the licenses.
+    #[doc(hidden)]
+    pub async fn status_without_licenses(&self) -> Result<v1::StatusReply, CallError> {
+        Ok(self.status_page(None).await?.status.unwrap_or_default())
+    }
+
+    async fn status_page(&self, page: Option<v2::Page>) -> Result<v2::StatusReply, CallError> {
+        let request = &v2::StatusRequest { page };
+        let ask = |connection| async move { cluster(connection).status(request.clone()).await };
+        match self.ask_over(self.core.patiently(), ask).await {
+            Err(error) if error.reason() == Reason::UnknownCall => {
+                let old = self.ask(|mut old| async move { old.status(v1::StatusRequest {}).await });
+                Ok(v2::StatusReply { status: Some(old.await?), next: String::new() })
+            }
+            reply => reply,
+        }
+    }
+
     /// The vendor root that each installed license is signed under.
     ///
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_license_roots(&self) -> Result<v2::ListLicenseRootsReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            cluster(connection).list_license_roots(v2::ListLicenseRootsRequest {}).await
+        paging::all(&self.only, |page| {
+            self.ask_over(self.core.patiently(), move |connection| {
+                let request = v2::ListLicenseRootsRequest { page: Some(page.clone()) };
+                async move { cluster(connection).list_license_roots(request).await }
+            })
         })
         .await
     }
@@ -24,8 +57,11 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_validity(&self) -> Result<v2::ListValidityReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            cluster(connection).list_validity(v2::ListValidityRequest {}).await
+        paging::all(&self.only, |page| {
+            self.ask_over(self.core.patiently(), move |connection| {
+                let request = v2::ListValidityRequest { page: Some(page.clone()) };
+                async move { cluster(connection).list_validity(request).await }
+            })
         })
         .await
     }

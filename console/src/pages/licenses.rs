@@ -2,29 +2,36 @@
 
 use std::sync::Arc;
 
+use admin::summary::some_of;
 use askama::Template;
 use axum::Extension;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::response::{Redirect, Response};
+use common::exit::Exit;
 use license::package::Package;
 use license::request::ClusterRequest;
+use trine_client::Operator;
 use web::{Form, Page, Problem, Prose, Visitor};
 
-use super::require_operator;
+use super::search::{Found, Search};
+use super::{ROWS_MAX, require_operator};
 use crate::cache::{Loaded, TICK};
-use crate::inventory::Inventory;
+use crate::inventory::{Inventory, License};
 use crate::show::{Count, Date};
 use crate::terms::Preview;
 use crate::{App, problem};
 
 const PATH: &str = "/licenses";
-const FILE_BYTES_MAX: usize = 1 << 20;
+/// The preview sends the file back in hexadecimal, in a form of at most 8 MiB.
+const FILE_BYTES_MAX: usize = 3 << 20;
+const LICENSES_MAX: usize = 2_000;
 
 #[derive(Template)]
 #[template(path = "licenses.html")]
-struct Licenses {
+struct Licenses<'a> {
     visitor: Visitor,
-    inventory: Loaded<Inventory>,
+    inventory: &'a Loaded<Inventory>,
+    found: Found<'a, License>,
 }
 
 #[derive(Template)]
@@ -46,9 +53,15 @@ struct Review {
 pub(super) async fn show(
     State(app): State<Arc<App>>,
     Extension(visitor): Extension<Visitor>,
+    Query(search): Query<Search>,
 ) -> Page {
     let inventory = Inventory::load(&app).await;
-    Page::new("Licenses", &Licenses { visitor, inventory }).section(PATH).refresh(TICK * 2)
+    let licenses = inventory.value.as_ref().map_or(&[][..], |it| &it.licenses);
+    let found =
+        search.apply(licenses, |it| [&it.terms.display_name, &it.status.id, &it.status.vendor]);
+    Page::new("Licenses", &Licenses { visitor, inventory: &inventory, found })
+        .section(PATH)
+        .refresh(TICK * 2)
 }
 
 pub(super) async fn request(
@@ -83,17 +96,26 @@ pub(super) async fn preview(
     Extension(form): Extension<Form>,
 ) -> Result<Page, Problem> {
     let file = form.bytes("file");
-    if file.is_empty() || file.len() > FILE_BYTES_MAX {
-        return Err(Problem::invalid("Choose the vendor's license file, of at most 1 MiB."));
+    if file.is_empty() {
+        return Err(Problem::invalid("Choose the vendor's license file."));
     }
     let file = input::to_binary(file).map_err(Problem::invalid)?;
+    let packages = license::bundle::split(&file).map_err(Problem::invalid)?;
+    if file.len() > FILE_BYTES_MAX || packages.len() > LICENSES_MAX {
+        return Err(Problem::invalid(
+            "The console takes up to 2,000 licenses in 3 MiB. Install this file with `trine license install`.",
+        ));
+    }
     let inventory = Inventory::read(app).await.map_err(problem)?;
     let mut review = Review { visitor, previews: Vec::new(), packages: Vec::new() };
-    for package in license::bundle::split(&file).map_err(Problem::invalid)? {
+    for package in packages {
         let preview =
             Preview::new(&Package::decode(package).map_err(Problem::invalid)?, &inventory);
         review.packages.extend(preview.installable.then(|| hex::encode(package)));
         review.previews.push(preview);
+    }
+    if review.previews.len() > ROWS_MAX {
+        review.previews.sort_by_key(|it| (it.warnings.is_empty(), it.kind.tone != "bad"));
     }
     Ok(Page::new("Review the license file", &review).section(PATH))
 }
@@ -104,17 +126,34 @@ pub(super) async fn install(
     Extension(form): Extension<Form>,
 ) -> Result<Redirect, Problem> {
     let packages: Result<Vec<_>, _> =
-        form.text("packages").splitn(license::bundle::PACKAGES_MAX, ',').map(hex::decode).collect();
-    let mut installed = Vec::new();
-    for package in packages.map_err(|_| Problem::invalid("Upload the license file again."))? {
-        match app.change(&visitor, |it| async move { it.install_license(package).await }).await {
-            Ok(reply) => installed.push(format!("{} (serial {})", reply.license, reply.serial)),
-            Err(failure) if installed.is_empty() => return Err(problem(failure)),
-            Err(failure) => {
-                let done = format!("Installed {}, but not the rest", installed.join(", "));
-                return Err(problem(failure.during(&done)));
+        form.text("packages").splitn(LICENSES_MAX, ',').map(hex::decode).collect();
+    let packages = packages.map_err(|_| Problem::invalid("Upload the license file again."))?;
+    let (mut installed, mut left_out, mut first_failure) = (Vec::new(), Vec::new(), None);
+    let mut is_stopped = false;
+    for package in &packages {
+        if !is_stopped {
+            let install = |it: Operator| async move { it.install_license(package.clone()).await };
+            match app.change(&visitor, install).await {
+                Ok(reply) => {
+                    installed.push(format!("{} (serial {})", reply.license, reply.serial));
+                    continue;
+                }
+                Err(failure) => {
+                    // Only the refusal of one license lets the others go on.
+                    is_stopped =
+                        failure.exit() != Exit::Refused || failure.reason() == "LEDGER_FULL";
+                    first_failure.get_or_insert(failure);
+                }
             }
         }
+        left_out.extend(Package::decode(package).map(|it| it.claimed_terms().display_name()));
     }
-    Ok(visitor.done(PATH, format!("Installed {}.", installed.join(", "))))
+    let done = format!("Installed {}", some_of(&installed));
+    match first_failure {
+        None => Ok(visitor.done(PATH, format!("{done}."))),
+        Some(failure) if installed.is_empty() => Err(problem(failure)),
+        Some(failure) => {
+            Err(problem(failure.during(&format!("{done}, but not {}", some_of(&left_out)))))
+        }
+    }
 }

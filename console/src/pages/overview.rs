@@ -3,9 +3,11 @@
 use std::sync::Arc;
 
 use askama::Template;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use web::{Page, Prose};
+use wire::v2;
 
+use super::search::{Found, Search};
 use crate::App;
 use crate::cache::{Loaded, TICK};
 use crate::health::Health;
@@ -14,12 +16,16 @@ use crate::show::{Count, Date};
 
 #[derive(Template)]
 #[template(path = "overview.html")]
-struct Overview {
-    inventory: Loaded<Inventory>,
+struct Overview<'a> {
+    inventory: &'a Loaded<Inventory>,
     health: Loaded<Health>,
+    found: Found<'a, v2::Product>,
 }
 
-pub(super) async fn show(State(app): State<Arc<App>>) -> Page {
+pub(super) async fn show(State(app): State<Arc<App>>, Query(search): Query<Search>) -> Page {
     let (inventory, health) = tokio::join!(Inventory::load(&app), Health::load(&app));
-    Page::new("Overview", &Overview { inventory, health }).section("/").refresh(TICK)
+    let products = inventory.value.as_ref().map_or(&[][..], |it| &it.products);
+    let found = search.apply(products, |product| [&product.display_name, &product.name]);
+    let page = Overview { inventory: &inventory, health, found };
+    Page::new("Overview", &page).section("/").refresh(TICK)
 }

@@ -22,7 +22,8 @@ struct Reports<'a> {
     selection: &'a Selection,
     query: String,
     zone: &'a str,
-    products: Vec<&'a str>,
+    /// `None` if they are too many for a menu.
+    products: Option<Vec<&'a str>>,
     loaded: &'a Result<Loaded<Report>, String>,
     /// Of the selected product, or else the most used one.
     charts: Option<(Timeline, HeatMap<'a>)>,
@@ -48,7 +49,8 @@ pub(super) async fn show(State(app): State<Arc<App>>, Query(selection): Query<Se
         selection: &selection,
         query: selection.with_product(&selection.product),
         zone: zone.iana_name().unwrap_or("UTC"),
-        products,
+        products: Some(products)
+            .filter(|_| inventory.value.as_ref().is_none_or(|it| it.fits_a_menu())),
         loaded: &loaded,
         charts,
     };
@@ -88,6 +90,16 @@ fn with_period(selection: Selection) -> Selection {
 }
 
 impl Reports<'_> {
+    /// All products by name or, if they are many, the most used ones.
+    fn busiest(report: &Report) -> Vec<&reports::Product> {
+        let mut products: Vec<_> = report.products.iter().collect();
+        if products.len() > ROWS_MAX {
+            products.sort_by(|a, b| b.seat_hours.total_cmp(&a.seat_hours));
+            products.truncate(ROWS_MAX);
+        }
+        products
+    }
+
     /// The capacity, compared with 99% of demand.
     fn margin(product: &reports::Product) -> Label {
         let needed = product.seats_p99;

@@ -9,9 +9,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use url::{Host, Url};
 
-use crate::{Activate, Activated, Contact, Offers, Uploaded};
+use crate::{Activate, Activated, Contact, OfferPage, Offers, Uploaded};
 
 const REPLY_BYTES_MAX: usize = 12 << 20;
+/// Twice what a cluster can hold, because removed licenses are offered too.
+const OFFERS_MAX: usize = 200_000;
+const PAGES_MAX: usize = 1_000;
 const CONNECT_WITHIN: Duration = Duration::from_secs(10);
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 
@@ -71,7 +74,19 @@ impl Portal {
 
     /// Fetches the cluster's current licenses.
     pub async fn sync(&self, contact: &Contact) -> Result<Offers, Failure> {
-        self.call(self.post("sync").json(contact)).await
+        let (mut licenses, mut after) = (Vec::new(), String::new());
+        // A portal of release 0.1.1 ignores `after` and sends all.
+        for _ in 0..PAGES_MAX {
+            let route = format!("sync?after={after}");
+            let page: OfferPage = self.call(self.post(&route).json(contact)).await?;
+            licenses.extend(page.licenses);
+            match page.next {
+                Some(next) if licenses.len() <= OFFERS_MAX => after = next,
+                Some(_) => break,
+                None => return Ok(Offers { licenses }),
+            }
+        }
+        Err(self.invalid_reply("its list of licenses does not end"))
     }
 
     /// Sends receipts or reports.

@@ -65,6 +65,18 @@ pub struct Offers {
     pub licenses: Vec<Offer>,
 }
 
+/// The reply to a [`Contact`] as it is sent. With the query `after`, the portal sends one page.
+#[doc(hidden)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OfferPage {
+    /// All tickets of a product are on the same page.
+    pub licenses: Vec<Offer>,
+    /// The `after` of the next page; absent on the last.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
 /// What the portal has of one license.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Offer {

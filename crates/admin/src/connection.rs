@@ -125,7 +125,8 @@ impl Connection {
     ) -> Result<Option<String>, Failure> {
         let deadline = tokio::time::Instant::now() + patience;
         loop {
-            let status = self.operator().status().await.map_err(|error| self.unread(&error))?;
+            let status = self.operator().only(license).status().await;
+            let status = status.map_err(|error| self.unread(&error))?;
             let reason = match status.licenses.into_iter().find(|found| found.id == license) {
                 Some(found) if found.serving && found.serial == serial => return Ok(None),
                 Some(found) if found.serial != serial => {

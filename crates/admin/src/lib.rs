@@ -25,4 +25,6 @@ pub mod call;
 #[doc(hidden)]
 pub mod roots;
 #[doc(hidden)]
+pub mod summary;
+#[doc(hidden)]
 pub mod world;

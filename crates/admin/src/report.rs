@@ -5,10 +5,10 @@ use common::terms::end_in_words;
 use license::product::WallTime;
 use serde::Serialize;
 use wire::v1;
-use wire::v2::Validity;
+use wire::v2::{Revision, Validity};
 
 use crate::terminal::{Cell, Page, Tone};
-use crate::validity;
+use crate::{summary, validity};
 
 /// A license, as `trine license list|show` and `trine cluster status` print it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -158,10 +158,9 @@ impl License {
     }
 
     /// Only the validity knows of a usage period or a revocation.
-    fn until(&self, all: &[Validity]) -> String {
+    fn until(&self, current: Option<&Revision>) -> String {
         let expiration = self.expiration.as_deref().and_then(|it| parse_date(it).ok());
-        validity::current(all, &self.id)
-            .map_or_else(|| end_in_words(expiration, None), validity::until)
+        current.map_or_else(|| end_in_words(expiration, None), validity::until)
     }
 
     /// All of it, one fact a line.
@@ -186,7 +185,7 @@ impl License {
             ("shares", page.tone(self.shares_tone(), &self.shares_in_words())),
             ("signed for this term", if self.signed { "yes" } else { "no" }.to_owned()),
             ("from", otherwise(&self.activation, "at once")),
-            ("until", self.until(validity)),
+            ("until", self.until(validity::current(validity, &self.id))),
             ("highest version", otherwise(&self.version_max, "any")),
             ("features", format!("{:#010x}", self.feature_map)),
             ("text", self.feature_text.clone()),
@@ -224,7 +223,9 @@ pub fn license_table_with(
     withheld: bool,
     page: &mut Page,
 ) {
+    let validity = validity::by_license(validity);
     let rows = licenses.iter().map(|license| {
+        let current = validity.get(license.id.as_str()).and_then(|it| it.current.as_ref());
         let serving = match license.serving {
             true if withheld => Cell::toned(Tone::Bad, "withheld"),
             true => Cell::toned(Tone::Good, "yes"),
@@ -236,7 +237,7 @@ pub fn license_table_with(
             license.serial.to_string().into(),
             license.seats_in_words().into(),
             license.waiting.to_string().into(),
-            license.until(validity).into(),
+            license.until(current).into(),
             Cell::toned(license.shares_tone(), license.shares_in_words()),
             serving,
         ]
@@ -246,14 +247,47 @@ pub fn license_table_with(
         rows,
     );
     // Below the table, whose rows they would make too long to read.
-    for license in licenses {
-        if let Some(reason) = license.reason.as_ref().filter(|_| !license.serving) {
-            let line = format!("{} ({}): {reason}", license.product, license.id);
-            let line = page.tone(Tone::Bad, &line);
+    show_problems(licenses, page);
+}
+
+/// [`license_table_with`] for a few licenses. For many, their counts and what is wrong.
+#[doc(hidden)]
+pub fn license_summary(
+    licenses: &[License],
+    validity: &[Validity],
+    withheld: bool,
+    page: &mut Page,
+) {
+    if licenses.len() <= summary::ROWS_MAX {
+        return license_table_with(licenses, validity, withheld, page);
+    }
+    let serving = licenses.iter().filter(|license| license.serving && !withheld).count();
+    let shares =
+        summary::groups(licenses.iter().map(|license| (license.shares_in_words(), license)));
+    let mut facts = vec![(
+        "licenses",
+        format!("{} installed, {serving} serving; see `trine license list`", licenses.len()),
+    )];
+    facts.extend(shares.iter().map(|(words, group)| {
+        (
+            "shares by node",
+            page.tone(group[0].shares_tone(), &format!("{} with {words}", group.len())),
+        )
+    }));
+    page.facts(&facts);
+    show_problems(licenses, page);
+}
+
+fn show_problems(licenses: &[License], page: &mut Page) {
+    let mut show = |tone, problem: fn(&License) -> Option<String>| {
+        let named = |it: &License| Some((problem(it)?, format!("{} ({})", it.product, it.id)));
+        for line in summary::lines(licenses.iter().filter_map(named)) {
+            let line = page.tone(tone, &line);
             page.line(line);
         }
-        license.show_withdrawn(page);
-    }
+    };
+    show(Tone::Bad, |license| license.reason.clone().filter(|_| !license.serving));
+    show(Tone::Warning, License::withdrawn_in_words);
 }
 
 /// So many seats, in words.

@@ -1,27 +1,41 @@
 //! License dates and pending updates, as operator commands report them.
 
+use std::collections::BTreeMap;
+
 use common::dates::{show_date, show_end};
 use common::terms::end_in_words;
 use license::product::WallTime;
 use serde::Serialize;
-use trine_client::{CallError, Reason};
+use trine_client::{CallError, Operator, Reason};
 use wire::v2::revision::Phase;
 use wire::v2::{Revision, Validity};
 
 use crate::connection::Connection;
-use crate::report;
 use crate::terminal::Page;
+use crate::{report, summary};
 
 /// How every tool names a revocation.
 pub const REVOKED: &str = "revoked by the vendor";
 
 /// The validity of each license. Empty if the leader's build does not report it.
 pub async fn fetch(connection: &Connection) -> Result<Vec<Validity>, CallError> {
-    match connection.operator().list_validity().await {
+    fetch_as(&connection.operator()).await
+}
+
+/// [`fetch`] through an operator that may be limited to one license.
+#[doc(hidden)]
+pub async fn fetch_as(operator: &Operator) -> Result<Vec<Validity>, CallError> {
+    match operator.list_validity().await {
         Ok(reply) => Ok(reply.licenses),
         Err(error) if error.failure().reason == Reason::UnknownCall => Ok(Vec::new()),
         Err(error) => Err(error),
     }
+}
+
+/// The validities by license id.
+#[doc(hidden)]
+pub fn by_license(all: &[Validity]) -> BTreeMap<&str, &Validity> {
+    all.iter().map(|it| (it.license.as_str(), it)).collect()
 }
 
 /// The revision in force of the license with this id.
@@ -112,6 +126,20 @@ impl PendingUpdate {
             reason: why_inactive(&update)
                 .unwrap_or_else(|| "is waiting for two shares to sign".to_owned()),
         })
+    }
+
+    /// Writes one line about each, or one about many that wait for the same reason.
+    #[doc(hidden)]
+    pub fn show_all(all: &[Self], page: &mut Page) {
+        for (reason, updates) in summary::groups(all.iter().map(|it| (&it.reason, it))) {
+            if updates.len() > summary::ROWS_MAX {
+                let products: Vec<_> = updates.iter().map(|it| &it.product).collect();
+                let products = summary::some_of(&products);
+                page.line(format_args!("{products}: the installed update {reason}"));
+            } else {
+                updates.iter().for_each(|update| update.show(page));
+            }
+        }
     }
 
     /// Writes one line about it.

@@ -59,9 +59,14 @@ pub struct Reader<'a> {
     pub accept_unusual: bool,
 }
 
-struct Row {
-    line: usize,
-    cells: Vec<String>,
+/// A row of a CSV file.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Row {
+    /// Its first line, from 1.
+    pub line: usize,
+    /// Its cells, trimmed.
+    pub cells: Vec<String>,
 }
 
 /// Where the ids are.
@@ -275,7 +280,8 @@ impl Row {
 }
 
 /// The rows that are neither empty nor comments.
-fn rows(text: &str, delimiter: u8) -> impl Iterator<Item = Row> {
+#[doc(hidden)]
+pub fn rows(text: &str, delimiter: u8) -> impl Iterator<Item = Row> {
     let mut reader = csv::ReaderBuilder::new();
     reader.delimiter(delimiter).has_headers(false).flexible(true);
     reader.from_reader(text.as_bytes()).into_records().filter_map(move |record| {

@@ -5,7 +5,10 @@ use crate::codec;
 /// The first bytes of a bundle.
 pub const MAGIC: &[u8] = b"TRINEM\x01\x00";
 /// The most packages in one file.
-pub const PACKAGES_MAX: usize = 64;
+pub const PACKAGES_MAX: usize = 100_000;
+/// The largest license file that tools read or write, in either form.
+#[doc(hidden)]
+pub const BYTES_MAX: u64 = 256 << 20;
 
 /// Why a bundle cannot be read or written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +40,11 @@ pub fn join(packages: &[&[u8]]) -> Result<Vec<u8>, BundleError> {
 /// The bundle is damaged.
 pub fn split(file: &[u8]) -> Result<Vec<&[u8]>, BundleError> {
     let Some(body) = file.strip_prefix(MAGIC) else { return Ok(vec![file]) };
+    // Checked first, because it decides how much memory the list takes.
+    let (count, _) = postcard::take_from_bytes::<usize>(body).map_err(|_| BundleError::Damaged)?;
+    if count > PACKAGES_MAX {
+        return Err(BundleError::Count(count));
+    }
     let packages: Vec<&[u8]> = postcard::from_bytes(body).map_err(|_| BundleError::Damaged)?;
     if join(&packages)? == file { Ok(packages) } else { Err(BundleError::Damaged) }
 }
@@ -54,6 +62,15 @@ mod tests {
         assert_eq!(split(&file[..file.len() - 1]), Err(BundleError::Damaged));
         assert_eq!(split(&[&file[..], b"x"].concat()), Err(BundleError::Damaged));
         assert_eq!(split(b"TRINEM\x01\x00\x00"), Err(BundleError::Count(0)));
-        assert_eq!(join(&[packages[0]; 65]), Err(BundleError::Count(65)));
+    }
+
+    #[test]
+    fn the_number_of_packages_is_limited() {
+        let mut packages: Vec<&[u8]> = vec![b"one"; PACKAGES_MAX];
+        assert_eq!(split(&join(&packages).unwrap()).unwrap().len(), PACKAGES_MAX);
+        packages.push(b"more");
+        let too_many = BundleError::Count(PACKAGES_MAX + 1);
+        assert_eq!(join(&packages), Err(too_many));
+        assert_eq!(split(&[MAGIC, &codec::body(&packages)].concat()), Err(too_many));
     }
 }

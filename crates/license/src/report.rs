@@ -26,7 +26,7 @@ use crate::{codec, frost};
 /// The first bytes of a report.
 pub const MAGIC: &[u8] = b"TRINEU\x01\x00";
 /// Most reports in one file.
-pub const REPORTS_MAX: usize = 64;
+pub const REPORTS_MAX: usize = 5_000;
 /// Longest file, in bytes.
 pub const LENGTH_MAX: usize = 8 << 20;
 
@@ -181,7 +181,7 @@ pub fn verify(file: &[u8], roots: &[VendorRoot]) -> Result<Vec<Report>, ReportEr
             other => ReportError::Package(other),
         })?;
         let message = envelope.statement.message(envelope.package);
-        let valid = frost::verify_vartime(&package.statement.group, &message, &envelope.signature);
+        let valid = frost::verify(&package.statement.group, &message, &envelope.signature);
         valid.then_some(()).ok_or(ReportError::Signature)
     })
 }

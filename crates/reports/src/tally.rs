@@ -45,6 +45,9 @@ pub async fn report(
     Ok(tally.into_report(&coverage))
 }
 
+/// Beyond this many products, a product's chart starts with its first use.
+const CHARTS_MAX: usize = 5_000;
+
 pub(crate) struct Tally<'a> {
     query: Query,
     window_ms: u64,
@@ -54,6 +57,9 @@ pub(crate) struct Tally<'a> {
     calendar: Calendar,
     slot: Option<Slot>,
     pools: BTreeMap<ProductName, Box<Pool>>,
+    /// The product of every license.
+    products: BTreeMap<LicenseId, ProductName>,
+    has_charts: bool,
     accounts: Accounts,
     denials: Denials,
     /// Each live lease that passes the filters, with its accounts.
@@ -128,10 +134,17 @@ impl<'a> Tally<'a> {
             calendar: Calendar::new(query.zone.clone(), query.points),
             slot: None,
             pools: BTreeMap::new(),
+            products: BTreeMap::new(),
+            has_charts: true,
             accounts: Accounts::default(),
             denials: Denials::default(),
             live: BTreeMap::new(),
         }
+    }
+
+    /// For totals, which need no heat map or timeline.
+    pub(crate) fn without_charts(self) -> Self {
+        Self { has_charts: false, ..self }
     }
 
     fn fact(&mut self, at: Moment, fact: &Fact, detail: Option<&Detail>) {
@@ -139,6 +152,7 @@ impl<'a> Tally<'a> {
             Fact::Licensed(licensed) if self.wants(&licensed.product) => {
                 let pool = self.pools.entry(licensed.product.clone()).or_default();
                 pool.license(licensed, detail, self.clock);
+                self.products.insert(licensed.license, licensed.product.clone());
             }
             Fact::ServiceChanged { license, service } => {
                 self.update(license, |it| it.service = *service);
@@ -255,11 +269,11 @@ impl<'a> Tally<'a> {
     }
 
     fn update(&mut self, license: &LicenseId, change: impl Fn(&mut License)) {
-        for pool in self.pools.values_mut() {
-            if let Some(license) = pool.licenses.get_mut(license) {
-                change(license);
-                pool.measure_excess(self.clock);
-            }
+        if let Some(pool) = self.products.get(license).and_then(|it| self.pools.get_mut(it))
+            && let Some(license) = pool.licenses.get_mut(license)
+        {
+            change(license);
+            pool.measure_excess(self.clock);
         }
     }
 
@@ -271,9 +285,10 @@ impl<'a> Tally<'a> {
     }
 
     fn close_slot(&mut self) {
-        let Some(slot) = self.slot.take() else { return };
+        let Some(slot) = self.slot.take().filter(|_| self.has_charts) else { return };
+        let charts_unused = self.pools.len() <= CHARTS_MAX;
         for pool in self.pools.values_mut() {
-            pool.close_slot(&slot, self.calendar.grid, self.clock);
+            pool.close_slot(&slot, self.calendar.grid, self.clock, charts_unused);
         }
     }
 
@@ -320,6 +335,10 @@ impl<'a> Tally<'a> {
         }
         if self.denials.overflowed {
             notes.push("There were too many denials to follow each for the whole window.".into());
+        }
+        if self.pools.len() > CHARTS_MAX {
+            notes
+                .push("Charts start at each product's first use. Select one for all of it.".into());
         }
         if self.accounts.overflowed {
             notes.push(format!("Names beyond {ROWS_MAX} rows are added up as {OTHERS}."));

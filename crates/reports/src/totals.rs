@@ -1,6 +1,7 @@
 //! The figures that nodes sign.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use common::failure::Failure;
@@ -19,7 +20,7 @@ pub struct Totals {
     from: WallTime,
     to: WallTime,
     coverage: Coverage,
-    products: BTreeMap<ProductName, Usage>,
+    products: Arc<BTreeMap<ProductName, Usage>>,
 }
 
 impl Totals {
@@ -31,12 +32,12 @@ impl Totals {
     ) -> Result<Self, Failure> {
         let query = Query { window: Duration::ZERO, points: 2, ..Query::default() };
         let (period, mut tally) =
-            (Period { from: Some(from), to: Some(to) }, Tally::new(&query, None));
+            (Period { from: Some(from), to: Some(to) }, Tally::new(&query, None).without_charts());
         let coverage = scan(history, period, 0, &mut tally).await?;
         if from >= to || coverage.last.date < period.to {
             return Err(Failure::usage("the period is empty or has not ended"));
         }
-        Ok(Self { from, to, coverage, products: tally.into_totals() })
+        Ok(Self { from, to, coverage, products: Arc::new(tally.into_totals()) })
     }
 
     /// The statement about one product.

@@ -2,9 +2,11 @@
 
 use ledger::Ledger;
 use ledger::view::{ProductView, Service as State};
+use license::product::ProductName;
 use tonic::{Request, Response, Status};
 use wire::v2;
 
+use super::listing::Listing;
 use super::{Answers, error};
 use crate::base::outcome::NotAnswered;
 use crate::raft::service::Service;
@@ -17,9 +19,13 @@ pub(super) struct Catalog {
 
 impl Catalog {
     /// Reads this node's ledger, because plain clients do not follow a redirect to the leader.
-    pub(super) fn list(&self) -> Result<Vec<v2::Product>, Status> {
+    pub(super) async fn list(&self, page: Option<v2::Page>) -> Result<v2::ProductsReply, Status> {
         let why = match self.service.node_status().unready {
-            None => return Ok(self.service.peek(Ledger::products).into_iter().map(show).collect()),
+            None => {
+                let listing = Listing::of(page).map_err(|no| self.answers.tell(no))?;
+                let (products, next) = listing.finish(&self.service, show).await;
+                return Ok(v2::ProductsReply { products, next });
+            }
             Some(_) if self.service.is_draining() => NotAnswered::Draining,
             Some(detail) => NotAnswered::NoQuorum { detail: detail.to_owned() },
         };
@@ -31,13 +37,17 @@ impl Catalog {
 impl v2::catalog_server::Catalog for Catalog {
     async fn products(
         &self,
-        _: Request<v2::ProductsRequest>,
+        request: Request<v2::ProductsRequest>,
     ) -> Result<Response<v2::ProductsReply>, Status> {
-        Ok(Response::new(v2::ProductsReply { products: self.list()? }))
+        self.list(request.into_inner().page).await.map(Response::new)
     }
 }
 
-fn show(product: ProductView) -> v2::Product {
+fn show(ledger: &Ledger, name: &ProductName) -> Option<v2::Product> {
+    ledger.product_named(name).map(message)
+}
+
+fn message(product: ProductView) -> v2::Product {
     let state = match product.service {
         State::Serving => "serving",
         State::TermUnsigned => "term-unsigned",

@@ -29,7 +29,9 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 use wire::v1;
 use wire::v1::cluster_server;
+use wire::v2::Page;
 
+use super::listing::Listing;
 use super::{Answers, convert, error};
 use crate::base::certificates::Certificates;
 use crate::cluster::bootstrap::Formation;
@@ -77,6 +79,49 @@ impl Cluster {
             Ok((as_of, seen)) => Ok((convert::as_of(as_of), seen)),
             Err(why) => Err(self.answers.tell(error::not_answered(&why))),
         }
+    }
+
+    /// Lists licenses, which this node must lead for. The last value is the next cursor.
+    async fn list<T>(
+        &self,
+        page: Option<Page>,
+        mut show: impl FnMut(&Ledger, &LicenseId) -> Option<T>,
+    ) -> Result<(Option<v1::Envelope>, Vec<T>, String), Status> {
+        let mut listing = Listing::of(page).map_err(|no| self.answers.tell(no))?;
+        let (as_of, ()) = self.read(|ledger| listing.step(ledger, &mut show)).await?;
+        let (entries, next) = listing.finish(&self.service, show).await;
+        Ok((as_of, entries, next))
+    }
+
+    /// The cluster's status with the licenses of `listing`, and the next cursor.
+    async fn status_with(
+        &self,
+        mut listing: Option<Listing<LicenseId, v1::License>>,
+    ) -> Result<(v1::StatusReply, String), Status> {
+        let node = self.service.node_status();
+        let look = |ledger: &Ledger| {
+            // While it is being formed or restored it has a leader and nothing to show.
+            require_formed(ledger)?;
+            if let Some(listing) = &mut listing {
+                listing.step(ledger, show::license);
+            }
+            Ok(show::status(ledger, &node, &self.formation.roster))
+        };
+        let (as_of, status) = self.read(look).await?;
+        let mut status =
+            status.map_err(|why| self.answers.tell(error::refused_here(&Refusal::Genesis(why))))?;
+        status.as_of = as_of;
+        // One that has ended since the ledger was looked at is none.
+        let under_way = replace::under_way(&self.formation);
+        status.replacement = status.replacement.zip(under_way).map(|(mut pending, progress)| {
+            (pending.stage, pending.detail) = (progress.stage.into(), progress.detail);
+            pending
+        });
+        let mut next = String::new();
+        if let Some(listing) = listing {
+            (status.licenses, next) = listing.finish(&self.service, show::license).await;
+        }
+        Ok((status, next))
     }
 
     fn invalid(&self, message: impl Into<String>) -> Status {
@@ -129,23 +174,7 @@ impl cluster_server::Cluster for Cluster {
         request: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusReply>, Status> {
         self.operator(&request)?;
-        let node = self.service.node_status();
-        let look = |ledger: &Ledger| {
-            // While it is being formed or restored it has a leader and nothing to show.
-            require_formed(ledger)?;
-            Ok(show::status(ledger, &node, &self.formation.roster))
-        };
-        let (as_of, status) = self.read(look).await?;
-        let mut status =
-            status.map_err(|why| self.answers.tell(error::refused_here(&Refusal::Genesis(why))))?;
-        status.as_of = as_of;
-        // One that has ended since the ledger was looked at is none.
-        let under_way = replace::under_way(&self.formation);
-        status.replacement = status.replacement.zip(under_way).map(|(mut pending, progress)| {
-            (pending.stage, pending.detail) = (progress.stage.into(), progress.detail);
-            pending
-        });
-        Ok(Response::new(status))
+        Ok(Response::new(self.status_with(Some(Listing::all())).await?.0))
     }
 
     async fn node_status(
@@ -244,7 +273,7 @@ impl cluster_server::Cluster for Cluster {
         request: Request<v1::ListLicensesRequest>,
     ) -> Result<Response<v1::ListLicensesReply>, Status> {
         self.operator(&request)?;
-        let (as_of, licenses) = self.read(show::listed_licenses).await?;
+        let (as_of, licenses, _) = self.list(None, show::listed_license).await?;
         Ok(Response::new(v1::ListLicensesReply { as_of, licenses }))
     }
 
@@ -479,7 +508,9 @@ impl cluster_server::Cluster for Cluster {
         request: Request<v1::ListTrustRequest>,
     ) -> Result<Response<v1::ListTrustReply>, Status> {
         self.operator(&request)?;
-        let (as_of, anchors) = self.read(trust::list).await?;
+        let roots = |ledger: &Ledger, id: &LicenseId| Some((*id, ledger.roots_of(*id).collect()));
+        let (as_of, licenses, _) = self.list(None, roots).await?;
+        let anchors = trust::list(&self.service, licenses);
         Ok(Response::new(v1::ListTrustReply { as_of, anchors }))
     }
 

@@ -9,6 +9,7 @@
 //!
 //! Nothing here is secret and nothing here changes anything.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +23,10 @@ use http::header::CONTENT_TYPE;
 use ledger::Ledger;
 use ledger::command::ShareState;
 use ledger::view::{Comparison, Service as LicenseService};
-use license::product::NodeId;
+use license::product::{LicenseId, NodeId, ProductName};
 use serde::Serialize;
 
+use super::listing::Listing;
 use super::validity;
 use crate::base::config::Limits;
 use crate::base::telemetry::{Counts, LicenseReading, Metrics, PoolReading, Reading};
@@ -36,6 +38,9 @@ use crate::raft::status::{NodeStatus, RaftRole};
 
 /// What Prometheus is told it gets.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Products whose device quotas have series.
+const DEVICE_PRODUCTS_MAX: usize = 1_000;
 
 /// Requests at once on one connection of the health listener.
 const STREAMS_MAX: u32 = 8;
@@ -119,12 +124,12 @@ async fn figures(State(health): State<Health>) -> Response {
     let disk = health.data.as_deref().and_then(diagnostics::disk);
     let disk = disk.map(|disk| (disk.bytes_free, disk.bytes_total));
     let epochs_differing = health.acquaintances.of_later_epochs().len() as u64;
-    let reading = health.service.peek(|ledger| Reading {
-        epochs_differing,
-        disk,
-        ..reading(ledger, &status)
-    });
-    health.metrics.set(&reading);
+    let (pools, _) = Listing::all().finish(&health.service, pool).await;
+    let mut reader = validity::Reader::default();
+    let show = |ledger: &Ledger, id: &LicenseId| license(ledger, *id, &mut reader);
+    let (licenses, _) = Listing::all().finish(&health.service, show).await;
+    let reading = health.service.peek(|ledger| reading(ledger, &status));
+    health.metrics.set(&Reading { epochs_differing, disk, pools, licenses, ..reading });
     ([(CONTENT_TYPE, OPEN_METRICS)], health.metrics.text()).into_response()
 }
 
@@ -142,34 +147,47 @@ fn leader_of(status: &NodeStatus) -> Leader {
     }
 }
 
+fn pool(ledger: &Ledger, product: &ProductName) -> Option<PoolReading> {
+    let (capacity, held, waiting) = ledger.occupancy(product)?;
+    Some(PoolReading {
+        product: product.to_string(),
+        capacity: capacity.unwrap_or(0),
+        held,
+        waiting,
+    })
+}
+
+fn license(
+    ledger: &Ledger,
+    id: LicenseId,
+    reader: &mut validity::Reader,
+) -> Option<LicenseReading> {
+    let (license, validity) = (ledger.license(id)?, reader.read(ledger, id)?);
+    let dates = validity.end_ms.zip(validity.date_ms);
+    let live = license.shares.iter().filter(|share| share.state == ShareState::Live);
+    Some(LicenseReading {
+        license: validity.license,
+        product: validity.product,
+        required: validity.required,
+        remaining_seconds: dates.map(|(end, date)| end.saturating_sub(date) / 1_000),
+        shares_live: live.count() as u64,
+        serving: license.service == LicenseService::Serving,
+    })
+}
+
+/// Everything but the products and the licenses.
 fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
     let counters = ledger.counters();
     let refused = counters.refused.iter().map(|(reason, total)| (reason.label(), *total));
-    let pools = ledger.pools().into_iter().map(|pool| PoolReading {
-        product: pool.product.to_string(),
-        capacity: pool.capacity.unwrap_or(0),
-        held: pool.seats,
-        waiting: u64::from(pool.waiting),
-    });
-    let licenses = ledger.licenses().into_iter().zip(validity::of_licenses(ledger));
-    let licenses = licenses.map(|(license, validity)| {
-        let dates = validity.end_ms.zip(validity.date_ms);
-        let live = license.shares.iter().filter(|share| share.state == ShareState::Live);
-        LicenseReading {
-            license: validity.license,
-            product: validity.product,
-            required: validity.required,
-            remaining_seconds: dates.map(|(end, date)| end.saturating_sub(date) / 1_000),
-            shares_live: live.count() as u64,
-            serving: license.service == LicenseService::Serving,
-        }
-    });
     let differing = ledger.comparisons(NodeId(status.id));
     let differing = differing.iter().filter(|(_, how)| matches!(how, Comparison::Differs { .. }));
     let quotas = ledger.device_accounts().filter(|(id, _)| ledger.revision(*id).is_some());
-    let devices = quotas.map(|(id, it)| {
-        (it.product.to_string(), ledger.stock_of(id.firm, &it.product, it.development))
-    });
+    let stocks: BTreeSet<_> =
+        quotas.map(|(id, it)| (&it.product, id.firm, it.development)).collect();
+    let devices =
+        stocks.into_iter().take(DEVICE_PRODUCTS_MAX).map(|(product, firm, development)| {
+            (product.to_string(), ledger.stock_of(firm, product, development))
+        });
     Reading {
         devices: devices.collect(),
         counts: Counts {
@@ -181,8 +199,6 @@ fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
             queued: counters.queued,
             refused: refused.collect(),
         },
-        pools: pools.collect(),
-        licenses: licenses.collect(),
         ldap_groups_stale: policy::stale::groups(ledger.policy().policy()).len() as u64,
         cluster_time: Duration::from_millis(ledger.clock().0),
         is_leader: status.role == RaftRole::Leader,
@@ -193,8 +209,7 @@ fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
         applied_index: status.applied_index,
         snapshot_index: status.snapshot_index,
         ledgers_differing: differing.count() as u64,
-        epochs_differing: 0,
-        disk: None,
+        ..Reading::default()
     }
 }
 

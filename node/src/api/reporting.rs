@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use ledger::Ledger;
 use license::product::ProductName;
 use reports::{Access, Outcome, Period};
 use rest::Problem;
@@ -50,18 +49,18 @@ impl Reporting for Usage {
     }
 
     async fn product_usage(&self, filter: UsageFilter) -> Result<ProductUsageReply, Problem> {
-        let (customer, licenses) = (self.cluster()?, self.service.peek(Ledger::licenses));
+        let customer = self.cluster()?;
         let mut sums = BTreeMap::<ProductName, ProductUsage>::new();
         let take = |product, row: LicenseUsage, _| {
             if row.success == 0 {
                 return true;
             }
             let sum = sums.entry(product).or_insert_with_key(|product| {
-                let license = licenses.iter().find(|license| license.terms.name == *product);
+                let licensed = self.service.peek(|ledger| ledger.product_named(product));
                 ProductUsage {
                     customer: customer.clone(),
                     item: product.to_string(),
-                    name: license.map_or(product.to_string(), |it| it.terms.display_name()),
+                    name: licensed.map_or(product.to_string(), |it| it.display_name),
                     user: row.user_identification.clone(),
                     seconds: 0,
                     success: 0,
@@ -93,9 +92,8 @@ impl Usage {
         let _turn = timeout(TURN_MAX, self.turn.acquire()).await.map_err(|_| {
             Problem::new("OVERLOADED", "not-done", "another report is in progress; try again")
         })?;
-        let licenses = self.service.peek(Ledger::licenses);
         let mut take = |mut access: Access| {
-            let installed = || licenses.iter().find(|it| Some(it.terms.license) == access.license);
+            let installed = || self.service.peek(|ledger| ledger.license(access.license?));
             access.feature_map =
                 access.feature_map.or_else(|| Some(installed()?.terms.feature.map));
             let (product, times, row) = (access.product.clone(), access.times, row(access));

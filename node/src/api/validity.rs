@@ -1,57 +1,57 @@
 //! When licenses start and end. The doctor and the metrics both use this, so they agree.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use ledger::Ledger;
 use ledger::view::Entitlement;
-use license::package::Package;
-use license::product::WallTime;
+use license::product::{LicenseId, ProductName, WallTime};
 use license::terms::{Counting, Terms};
 use wire::v2::revision::Phase;
 use wire::v2::{Revision, Validity};
 
-/// One entry for each license, in the order of [`Ledger::licenses`].
-pub(super) fn of_licenses(ledger: &Ledger) -> Vec<Validity> {
-    let firm_dates = ledger.firm_dates();
-    let date_of = |terms: &Terms| {
-        let own = firm_dates.iter().find(|date| date.firm == terms.license.firm);
-        own.map(|own| own.date).or(ledger.wall())
-    };
-    let current = |it: &Entitlement| {
-        revision(&it.terms, it.end, it.usage_period_end.is_some(), date_of(&it.terms))
-    };
-    let licenses = ledger.entitlements();
-    let active_products: BTreeSet<_> = licenses
-        .iter()
-        .filter(|license| current(license).phase() == Phase::Active)
-        .map(|license| &license.terms.name)
-        .collect();
-    let validity = |license: &Entitlement| {
-        let terms = &license.terms;
-        let (date, current) = (date_of(terms), current(license));
-        // The package was verified when it was installed.
-        let pending = ledger.packages(terms.license).get(1).and_then(|update| {
-            let package = Package::decode(update.package).ok()?;
-            let update = package.claimed_terms();
-            let period_end = period_end(license, update);
+/// Reads the validity of the licenses of one listing.
+#[derive(Default)]
+pub(super) struct Reader {
+    /// For products with an expired license: whether another is active.
+    has_active: BTreeMap<ProductName, bool>,
+}
+
+impl Reader {
+    pub(super) fn read(&mut self, ledger: &Ledger, id: LicenseId) -> Option<Validity> {
+        let license = ledger.entitlement(id)?;
+        let (date, current) = (ledger.date_of(id.firm), current(ledger, &license));
+        let pending = ledger.pending_terms(id).map(|update| {
+            let period_end = period_end(&license, update);
             let end = update.expiration.into_iter().chain(period_end).min();
-            Some(revision(update, end, period_end.is_some(), date))
+            revision(update, end, period_end.is_some(), date)
         });
-        Validity {
-            license: terms.license.to_string(),
-            product: terms.name.to_string(),
+        Some(Validity {
+            license: id.to_string(),
+            product: license.terms.name.to_string(),
             date_ms: date.map(|date| date.0),
             end_ms: end_ms(&current, pending.as_ref()),
             required: match current.phase() {
                 Phase::NotYetActive => false,
-                Phase::Expired => !active_products.contains(&terms.name),
+                Phase::Expired => !self.has_active(ledger, &license.terms.name),
                 Phase::Active | Phase::Unspecified => true,
             },
             current: Some(current),
             pending,
-        }
-    };
-    licenses.iter().map(validity).collect()
+        })
+    }
+
+    fn has_active(&mut self, ledger: &Ledger, product: &ProductName) -> bool {
+        *self.has_active.entry(product.clone()).or_insert_with(|| {
+            let mut all =
+                ledger.licenses_of(product).iter().filter_map(|id| ledger.entitlement(*id));
+            all.any(|license| current(ledger, &license).phase() == Phase::Active)
+        })
+    }
+}
+
+fn current(ledger: &Ledger, license: &Entitlement) -> Revision {
+    let date = ledger.date_of(license.terms.license.firm);
+    revision(&license.terms, license.end, license.usage_period_end.is_some(), date)
 }
 
 /// The end of an update's usage period, which counts from the license's first use.

@@ -187,7 +187,8 @@ impl Imported {
     async fn customer(&mut self, tx: &mut Tx, cluster: &str) -> Result<i64> {
         let sql = "SELECT customer_id FROM tickets t JOIN revisions r ON r.ticket_id = t.id \
                    WHERE cluster = $1 AND package IS NULL \
-                   UNION ALL SELECT id FROM customers WHERE reference = $1 AND reseller_id IS NULL";
+                   UNION ALL SELECT id FROM customers WHERE reference = $1 AND reseller_id IS NULL \
+                   LIMIT 1";
         if let Some(id) = tx.number(sql, json!([cluster])).await? {
             return Ok(id);
         }

@@ -60,8 +60,8 @@ impl Tx {
 
     /// The ticket that a cluster has this license from.
     pub(super) async fn ticket_of(&mut self, cluster: &str, license: &str) -> Result<Option<i64>> {
-        let sql = "SELECT t.id FROM tickets t JOIN revisions r ON r.ticket_id = t.id \
-                   WHERE t.cluster = $1 AND r.license = $2 LIMIT 1";
+        let sql = "SELECT ticket_id FROM revisions r WHERE license = $2 \
+                   AND (SELECT cluster FROM tickets WHERE id = r.ticket_id) = $1 LIMIT 1";
         self.number(sql, json!([cluster, license])).await
     }
 

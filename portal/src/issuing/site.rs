@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{Query, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use license::product::WallTime;
 use license::request::ClusterRequest;
+use serde::Deserialize;
 use serde_json::{Value, json};
-use trine_activation::{Activate, Activated, Contact, File, Offer, Offers, Uploaded};
+use trine_activation::{Activate, Activated, Contact, File, Offer, OfferPage, Uploaded};
 
 use super::read_request;
 use super::revisions::needs_request;
@@ -21,6 +22,14 @@ use crate::error::{Error, Result};
 use crate::portal::{Client, Portal};
 
 const REQUEST_BYTES_MAX: usize = 256 << 10;
+/// A page of offers ends with the product that reaches this many tickets.
+const PAGE_TICKETS: usize = 500;
+
+#[derive(Deserialize)]
+struct Paging {
+    /// The last product of the previous page; empty for the first, and absent for all.
+    after: Option<String>,
+}
 
 pub(crate) fn routes() -> Router<Portal> {
     Router::new()
@@ -54,7 +63,12 @@ async fn upload(State(portal): State<Portal>, body: Body) -> Result<Json<Uploade
     portal.upload_signed(&file).await.map(Json)
 }
 
-async fn sync(State(portal): State<Portal>, client: Client, body: Body) -> Result<Json<Offers>> {
+async fn sync(
+    State(portal): State<Portal>,
+    client: Client,
+    Query(paging): Query<Paging>,
+    body: Body,
+) -> Result<Json<OfferPage>> {
     let Contact { cluster, containers, request } = read_json(body, REQUEST_BYTES_MAX).await?;
     if containers.len() > 4 {
         return Err(Error::field("containers", "A cluster has at most four containers."));
@@ -64,10 +78,17 @@ async fn sync(State(portal): State<Portal>, client: Client, body: Body) -> Resul
     let request = request.filter(|request| request.cluster().to_string() == cluster);
     let containers = request.as_ref().map_or(containers, vendor::directory::containers);
     let (site, mut licenses) = (actor(client), Vec::new());
-    let tickets = portal.read(&site).await?.tickets_on(&cluster).await?;
+    let mut tickets = portal.read(&site).await?.tickets_on(&cluster, None).await?;
+    let mut page = OfferPage::default();
+    if let Some(after) = paging.after {
+        tickets.retain(|(_, product)| *product > after);
+        tickets.sort_by(|one, other| one.1.cmp(&other.1));
+        page.next = tickets.get(PAGE_TICKETS - 1).map(|(_, product)| product.clone());
+        tickets.retain(|(_, product)| page.next.as_ref().is_none_or(|last| product <= last));
+    }
     // Usage covers a product, even if its tickets on this cluster have different customers.
     let mut reported = BTreeMap::<String, Option<WallTime>>::new();
-    for id in tickets {
+    for (id, _) in tickets {
         let mut tx = portal.write(&site).await?;
         let Some(offer) = tx.offer(id, &containers, request.as_ref()).await? else { continue };
         let ticket = tx.ticket(id).await?;
@@ -80,17 +101,31 @@ async fn sync(State(portal): State<Portal>, client: Client, body: Body) -> Resul
         usage_from_ms: reported[&product].unwrap_or(offer.usage_from_ms),
         ..offer
     });
-    Ok(Json(Offers { licenses: licenses.collect() }))
+    page.licenses = licenses.collect();
+    Ok(Json(page))
 }
 
 impl Tx {
-    /// The visible tickets that a cluster has activated, newest first.
-    pub(super) async fn tickets_on(&mut self, cluster: &str) -> Result<Vec<i64>> {
+    /// The visible tickets that a cluster has activated, of one product or all, newest first.
+    /// Each comes with its product as clusters spell it.
+    pub(super) async fn tickets_on(
+        &mut self,
+        cluster: &str,
+        product: Option<&str>,
+    ) -> Result<Vec<(i64, String)>> {
         let visible = self.actor.visible_tickets();
-        let sql =
-            format!("SELECT id FROM tickets t WHERE cluster = $1 AND ({visible}) ORDER BY id DESC");
-        let rows: Vec<Value> = self.all(&sql, json!([cluster])).await?;
-        Ok(rows.iter().filter_map(|row| row["id"].as_i64()).collect())
+        let name = "LOWER(REPLACE(p.name, '*', '.'))";
+        let (filter, args) = match product {
+            Some(product) => (format!("AND {name} = $2"), json!([cluster, product])),
+            None => (String::new(), json!([cluster])),
+        };
+        let sql = format!(
+            "SELECT t.id, {name} AS product FROM tickets t JOIN products p ON p.id = t.product_id \
+             WHERE t.cluster = $1 {filter} AND ({visible}) ORDER BY t.id DESC"
+        );
+        let rows: Vec<Value> = self.all(&sql, args).await?;
+        let ticket = |row: &Value| Some((row["id"].as_i64()?, row["product"].as_str()?.to_owned()));
+        Ok(rows.iter().filter_map(ticket).collect())
     }
 
     /// `None` unless one of the containers has had a share: anyone can claim a cluster id.

@@ -16,6 +16,9 @@ use crate::portal::Portal;
 
 /// Keeps figures exact in JSON.
 const FIGURE_MAX: u64 = 10_u64.pow(15);
+/// The most signed reports in one file, and the most receipts among them.
+const REPORTS_MAX: usize = 1_000;
+const RECEIPTS_MAX: usize = 64;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -33,6 +36,17 @@ struct Verified {
 impl Verified {
     fn new(file: &[u8], roots: &[VendorRoot]) -> Result<Self> {
         let file = File(input::to_binary(file).map_err(refuse)?.into());
+        // Anyone may upload, and each receipt keeps a copy of its file.
+        let listed = tokio::task::block_in_place(|| report::read_unverified(&file.0));
+        let listed = listed.map_err(refuse)?;
+        let receipts =
+            listed.iter().filter(|it| (it.statement.from, it.statement.to) == RECEIPT_PERIOD);
+        if listed.len() > REPORTS_MAX || receipts.count() > RECEIPTS_MAX {
+            return Err(refuse(format!(
+                "The portal takes {REPORTS_MAX} reports or {RECEIPTS_MAX} receipts in one file. \
+                 Send several files, or use `trine license sync --send-reports`."
+            )));
+        }
         let reports = tokio::task::block_in_place(|| report::verify(&file.0, roots));
         Ok(Self { reports: reports.map_err(refuse)?, file })
     }
@@ -172,7 +186,8 @@ impl Tx {
     async fn billed_ticket(&mut self, signer: &Ticket, statement: &Statement) -> Result<i64> {
         let mut best = None;
         if matches!(&statement.body, Body::Usage(usage) if usage.units > 0) {
-            for id in self.tickets_on(signer.cluster.as_deref().unwrap_or_default()).await? {
+            let cluster = signer.cluster.as_deref().unwrap_or_default();
+            for (id, _) in self.tickets_on(cluster, Some(&signer.product_name())).await? {
                 let other = self.ticket(id).await?;
                 if other.terms.units.is_some() && usage_series(&other) == usage_series(signer) {
                     let revoked = other.revoked_on.map(|day| day.plus(1).start());

@@ -406,6 +406,31 @@ def test_credited_devices_of_an_imported_license_are_not_billed(site):
     assert [row["devices"] for row in rows if row["ticket_id"] == ticket["id"]] == [-1]
 
 
+def test_many_imported_licenses_are_synced_in_pages(site):
+    cluster, names = site.cluster, [unique("tool") for _ in range(25)]
+    (cluster.home / "tools.csv").write_text("\n".join(["product", *names]))
+    cluster.run("trust", "add", site.vendor / "vendor.root")
+    cluster.run(
+        *("vendor", "issue", "--dir", site.vendor, "--from", "tools.csv", "--seats", 2),
+        *("--request", site.request, "-o", "tools.license", "--force"),
+        *("--ca-fingerprint", cluster.request["ca_fingerprint"]),
+    )
+    ids = [it["license"] for it in cluster.json("license", "install", "tools.license")["licenses"]]
+    site.portal.json("import", site.vendor)
+    for status in ("updated", "current"):
+        page = cluster.run("license", "sync", "--portal", site.portal.url).stdout
+        assert re.search(rf"\d+ {status}: .* and \d+ more\n", page)
+
+    status = cluster.json("cluster", "status")
+    containers = [node["container"] for node in status["nodes"]]
+    contact = {"cluster": status["cluster"]["id"], "containers": containers}
+    url = f"{site.portal.url}/site/v1/sync?after={sorted(names)[19]}"
+    offers = requests.post(url, json=contact, timeout=60).json()["licenses"]
+    by_name = [license for _, license in sorted(zip(names, ids, strict=True))]
+    offered = [(it["license"], it["confirmed"]) for it in offers if it["license"] in ids]
+    assert offered == [(license, 2) for license in by_name[20:]]
+
+
 def test_a_released_vendor_directory_is_imported_and_its_key_protected(cluster, tmp_path):
     vendor, portal = shutil.copytree(RELEASED_VENDOR, tmp_path / "vendor"), Portal(tmp_path)
     (vendor / "root.key").unlink()

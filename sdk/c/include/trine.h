@@ -244,7 +244,8 @@ trine_options *trine_options_new(void);
 // in place of the variable TRINE_HOST, TRINE_CA and so on.
 trine_status trine_options_set(trine_options *options, const char *name, const char *value);
 
-// Sets how long calls retry without a definite answer: up to 24 h, 10 s by default.
+// Sets how long calls retry without a definite answer: up to 24 h. The default is 10 s,
+// and up to 60 s for an acquire while the cluster is overloaded.
 trine_status trine_options_set_timeout_ms(trine_options *options, uint64_t timeout_ms);
 
 // Pins the contents of a vendor.root file. Each grant and renewal then needs a proof under
@@ -331,7 +332,7 @@ void trine_proof_free(trine_proof *proof);
 // Creates a request for one seat of `product`. Never returns NULL.
 trine_request *trine_request_new(const char *product);
 
-// Adds a product, up to 8 in all. `version` may be NULL.
+// Adds a product, up to 64 in all. `version` may be NULL.
 trine_status trine_request_add_product(trine_request *request,
                                        const char *product,
                                        uint32_t count,

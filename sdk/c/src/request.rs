@@ -36,7 +36,7 @@ pub unsafe extern "C" fn trine_request_new(product: *const c_char) -> Box<trine_
     request
 }
 
-/// Adds a product, up to 8 in all. `version` may be NULL.
+/// Adds a product, up to 64 in all. `version` may be NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_request_add_product(
     request: Option<&mut trine_request>,

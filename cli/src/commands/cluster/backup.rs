@@ -172,7 +172,7 @@ impl Backup {
     pub(super) fn check(self, call: &Call) -> Result<Exit, Failure> {
         let read = self.opening.read(&self.file)?;
         let contents = Contents {
-            licenses: read.ledger.licenses().len(),
+            licenses: read.ledger.license_ids(None).count(),
             seats: read.ledger.live(),
             waiting: read.ledger.waiters(None).len(),
             tokens: read.ledger.bearer_tokens().len(),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::doctor::lost_share;
+use admin::summary;
 use admin::terminal::{Page, Tone};
 use clap::Args;
 use common::exit::Exit;
@@ -39,7 +40,7 @@ Examples:
 
 Licenses keep serving with the two remaining shares. To restore the third, have the
 vendor reissue the license (`trine license request`), or rebuild it from the other two
-nodes (--repair-shares, or `trine license repair` later). If the old node's disk may be
+nodes (--repair-shares, or `trine license repair --all` later). If the old node's disk may be
 compromised, have the license reissued: a repaired share is identical to the lost one.")]
 pub(super) struct Replace {
     /// The node to remove
@@ -101,10 +102,9 @@ impl Replace {
         let mut not_repaired = Ok(());
         if self.repair_shares {
             // Nobody but the vendor makes one again that was withdrawn.
-            for share in lost.iter().filter(|share| !share.withdrawn) {
-                let repaired = repair::repair(call, connection, &share.license).await;
-                not_repaired = not_repaired.and(repaired.map(drop));
-            }
+            let repairable = lost.iter().filter(|share| !share.withdrawn);
+            let ids: Vec<_> = repairable.map(|share| share.license.clone()).collect();
+            not_repaired = repair::repair(call, connection, &ids).await.map(drop);
             lost = self.lost_shares(connection).await.map_err(unread)?;
         }
         let without_share = lost.iter().map(|share| share.license.clone()).collect();
@@ -265,22 +265,30 @@ fn lost_shares(status: &v1::StatusReply, new: u64) -> Vec<LostShare> {
 fn next_steps(page: &mut Page, replaced: &Replaced, lost: &[LostShare]) {
     let Replaced { old, new, .. } = replaced;
     page.line("Next:");
-    for LostShare { license, with, withdrawn } in lost {
-        let with = with.unwrap_or(*old);
-        page.line(if *withdrawn {
-            format!(
-                "- license {license} serves with two shares; the share of node-{with} was \
-                 withdrawn and cannot be repaired: run `trine license request` and have the \
-                 vendor reissue the license"
-            )
-        } else {
-            format!(
-                "- license {license} serves with two shares. If the disk of node-{with} is \
-                 secure: `trine license repair {license}`. If it may be compromised: `trine \
-                 license withdraw-share {license} --node {with}`, then `trine license request`, \
-                 and have the vendor reissue the license"
-            )
-        });
+    let keyed = lost.iter().map(|it| ((it.with.unwrap_or(*old), it.withdrawn), &it.license));
+    for ((with, withdrawn), licenses) in summary::groups(keyed) {
+        let subjects = match licenses.len() {
+            ..=summary::ROWS_MAX => {
+                licenses.iter().map(|id| (format!("license {id}"), id.as_str())).collect()
+            }
+            count => vec![(format!("each of {count} licenses"), "--all")],
+        };
+        for (subject, license) in subjects {
+            page.line(if withdrawn {
+                format!(
+                    "- {subject} serves with two shares; the share of node-{with} was \
+                     withdrawn and cannot be repaired: run `trine license request` and have the \
+                     vendor reissue the license"
+                )
+            } else {
+                format!(
+                    "- {subject} serves with two shares. If the disk of node-{with} is \
+                     secure: `trine license repair {license}`. If it may be compromised: `trine \
+                     license withdraw-share {license} --node {with}`, then `trine license request`, \
+                     and have the vendor reissue the license"
+                )
+            });
+        }
     }
     page.line(format_args!(
         "- replace node-{old} with node-{new} in the configurations of the balancers and of the \

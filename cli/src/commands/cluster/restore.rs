@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::context::Target;
+use admin::summary;
 use admin::terminal::Tone;
 use clap::Args;
 use common::dates::{parse_duration, show_date, show_millis};
@@ -154,13 +155,13 @@ impl Restore {
         backup: &Backup,
     ) -> Result<Restored, Failure> {
         let operator = connection.operator();
-        let status = operator.status().await.map_err(|error| connection.unread(&error))?;
+        let status = operator.status_without_licenses().await;
+        let status = status.map_err(|error| connection.unread(&error))?;
         let tokens = operator.list_tokens().await.map_err(|error| connection.unread(&error))?;
         let containers: BTreeSet<String> =
             status.nodes.into_iter().map(|node| node.container).collect();
         let (mut licenses, mut with_two_shares, mut to_reissue) = (vec![], vec![], vec![]);
-        for license in backup.ledger.licenses() {
-            let license = license.terms.license;
+        for license in backup.ledger.license_ids(None) {
             let comes_back = comes_back(&backup.ledger.share_containers(license), &containers);
             let serves = comes_back != ComesBack::Not;
             if serves { &mut licenses } else { &mut to_reissue }.push(license.to_string());
@@ -258,7 +259,7 @@ async fn begin(
 /// put in force what an earlier command had handed over, on terms that this one does not have.
 async fn was_restored(connection: &Connection, refused: &Failure, backup: &Backup) -> bool {
     refused.reason() == Reason::RestoreRefused.as_str()
-        && connection.operator().status().await.is_ok()
+        && connection.operator().status_without_licenses().await.is_ok()
         && connection.operator().finish_restore(backup.header.digest).await.is_ok()
 }
 
@@ -337,11 +338,17 @@ impl Restored {
             ("epoch", self.epoch.to_string()),
             ("seats held", format!("{}, which their holders may renew", self.seats)),
             ("grants", format!("none for {} (cluster time)", show_millis(self.quiet_ms))),
-            ("licenses", self.licenses.join(", ")),
+            ("licenses", summary::some_of(&self.licenses)),
         ]);
-        for license in &self.with_two_shares {
+        let subjects = match &self.with_two_shares[..] {
+            few if few.len() <= summary::ROWS_MAX => {
+                few.iter().map(|id| (format!("License {id}"), id.as_str())).collect()
+            }
+            many => vec![(format!("Each of {} licenses", many.len()), "--all")],
+        };
+        for (subject, license) in subjects {
             let line = format!(
-                "License {license} serves with two shares, because the third is in a container \
+                "{subject} serves with two shares, because the third is in a container \
                  that is lost. Next: trine license repair {license}; or, if that container may \
                  be compromised, trine license withdraw-share {license} --node NODE, and have \
                  the vendor reissue the license"
@@ -353,7 +360,7 @@ impl Restored {
             let line = format!(
                 "These licenses must be reissued, because fewer than two of their shares are \
                  available: {}",
-                self.to_reissue.join(", ")
+                summary::some_of(&self.to_reissue)
             );
             let line = page.tone(Tone::Warning, &line);
             page.line(line);

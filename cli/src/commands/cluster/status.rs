@@ -26,7 +26,7 @@ use super::Call;
 ///
 /// Reads the current status from the leader. Without a quorum, shows each reachable
 /// node's own status and exits with code 4. That requires the node addresses, from
-/// --host or the context.
+/// --host or the context. More than 20 licenses are summarized, except in JSON.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -404,8 +404,8 @@ impl Report {
             node.warn_of_certificates(page, now);
         }
         if !self.licenses.is_empty() {
-            report::license_table_with(&self.licenses, &self.validity, self.withholds(), page);
-            self.pending_updates.iter().for_each(|update| update.show(page));
+            report::license_summary(&self.licenses, &self.validity, self.withholds(), page);
+            PendingUpdate::show_all(&self.pending_updates, page);
         } else if self.quorum {
             page.line(
                 "No licenses are installed. Ask the vendor for one with `trine license request`.",

@@ -15,8 +15,8 @@ use trine_device::output::{Totals, Writer};
 
 use super::format::FormatArgs;
 use super::ids::{CsvArgs, NotationArgs, Sample};
-use super::progress::Progress;
 use super::source::Source;
+use crate::commands::progress::Progress;
 use crate::commands::{Call, product_name};
 
 /// Count a device and write its license

@@ -11,9 +11,9 @@ use serde_json::{Value, json};
 use wire::v2::{DeviceQuota, ListDevicesRequest};
 
 use super::ids::NotationArgs;
-use super::progress::Progress;
 use super::source::connect;
 use super::{kind, signer};
+use crate::commands::progress::Progress;
 use crate::commands::{Call, product_name};
 
 /// Show the stock of each quota, and what stations hold

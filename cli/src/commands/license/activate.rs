@@ -9,8 +9,9 @@ use license::trust::VendorRoot;
 use serde::Serialize;
 use trine_activation::{File, Portal};
 
+use super::install::Installed;
 use super::portal::PortalArgs;
-use super::{Call, Installed, receipt};
+use super::{Call, receipt};
 
 /// Redeem a ticket: request the license from the vendor's portal and install it
 ///
@@ -62,10 +63,12 @@ impl Activate {
         let product = package.claimed_terms().name.to_string();
         let done =
             format!("{product} is activated: license {} serial {}", reply.license, reply.serial);
-        let installed = Installed::await_outcome(connection, reply.license, reply.serial).await;
-        let installed = installed.map_err(|failure| failure.after(&done))?;
+        let installed =
+            Installed::await_all(call, connection, &[(reply.license, reply.serial)]).await;
+        let installed = installed.map_err(|failure| failure.after(&done))?.remove(0);
 
-        let receipt = receipt::sign(connection, &product, &installed.license);
+        let mut signer = receipt::Signer::new(connection);
+        let receipt = signer.receipt(&product, &installed.license);
         let sent = async { portal.upload(receipt.await?).await }.await;
         if let Err(failure) = &sent {
             call.console.progress(format_args!(

@@ -1,5 +1,6 @@
 //! `trine license receipt`: proof for the vendor of which revision is in force.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -44,8 +45,9 @@ impl Receipt {
         let existing = Existing::forced(self.force);
         files::must_be_new("receipt", &self.output, existing)?;
         let (mut file, mut licenses) = (Vec::new(), Vec::new());
+        let mut signer = Signer::new(connection);
         for license in matching(connection, &self.license).await? {
-            file.extend(sign(connection, &license.product, &license.id).await?);
+            file.extend(signer.receipt(&license.product, &license.id).await?);
             licenses.push(json!({ "license": license.id, "serial": license.serial }));
         }
         let file = files::armored_if(self.armor, &file);
@@ -58,40 +60,57 @@ impl Receipt {
     }
 }
 
-/// A receipt for the revision in force.
-pub(super) async fn sign(
-    connection: &Connection,
-    product: &str,
-    license: &str,
-) -> Result<Vec<u8>, Failure> {
-    // A revocation is in force before the nodes have opened their shares of it.
-    for _ in 0..50 {
-        let status =
-            connection.operator().status().await.map_err(|error| connection.unread(&error))?;
-        let shares = status.licenses.iter().filter(|it| it.id == license).flat_map(|it| &it.shares);
-        if shares.filter(|share| share.state == "live").count() >= 2 {
-            break;
-        }
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-    sign_period(connection, product, license, RECEIPT_PERIOD).await
+/// Has the nodes sign receipts and usage reports.
+pub(super) struct Signer<'a> {
+    connection: &'a Connection,
+    /// The nodes read their history once for all products of a job.
+    jobs: BTreeMap<(i64, i64), u64>,
 }
 
-/// The product's usage report for a period, signed with `license`.
-pub(super) async fn sign_period(
-    connection: &Connection,
-    product: &str,
-    license: &str,
-    (from, to): (WallTime, WallTime),
-) -> Result<Vec<u8>, Failure> {
-    let (product, license) = (product.to_owned(), license.to_owned());
-    let mut request = SignReportRequest { product, license, from_ms: from.0, to_ms: to.0, job: 0 };
-    loop {
-        let reply = connection.operator().sign_report(&request).await;
-        let reply = reply.map_err(|error| connection.unread(&error))?;
-        if !reply.report.is_empty() {
-            return Ok(reply.report);
+impl<'a> Signer<'a> {
+    pub(super) fn new(connection: &'a Connection) -> Self {
+        Self { connection, jobs: BTreeMap::new() }
+    }
+
+    /// A receipt for the revision in force.
+    pub(super) async fn receipt(
+        &mut self,
+        product: &str,
+        license: &str,
+    ) -> Result<Vec<u8>, Failure> {
+        // A revocation is in force before the nodes have opened their shares of it.
+        for _ in 0..50 {
+            let status = self.connection.operator().only(license).status().await;
+            let status = status.map_err(|error| self.connection.unread(&error))?;
+            let shares =
+                status.licenses.iter().filter(|it| it.id == license).flat_map(|it| &it.shares);
+            if shares.filter(|share| share.state == "live").count() >= 2 {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
         }
-        request.job = reply.job;
+        self.report(product, license, RECEIPT_PERIOD).await
+    }
+
+    /// The product's usage report for a period, signed with `license`.
+    pub(super) async fn report(
+        &mut self,
+        product: &str,
+        license: &str,
+        (WallTime(from_ms), WallTime(to_ms)): (WallTime, WallTime),
+    ) -> Result<Vec<u8>, Failure> {
+        let (product, license) = (product.to_owned(), license.to_owned());
+        // A job that fails is not used again.
+        let job = self.jobs.remove(&(from_ms, to_ms)).unwrap_or(0);
+        let mut request = SignReportRequest { product, license, from_ms, to_ms, job };
+        loop {
+            let reply = self.connection.operator().sign_report(&request).await;
+            let reply = reply.map_err(|error| self.connection.unread(&error))?;
+            if !reply.report.is_empty() {
+                self.jobs.insert((from_ms, to_ms), reply.job);
+                return Ok(reply.report);
+            }
+            request.job = reply.job;
+        }
     }
 }

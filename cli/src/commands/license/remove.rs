@@ -1,15 +1,16 @@
 //! `trine license remove`: takes a license out of service.
 
 use admin::connection::Connection;
+use admin::summary::some_of;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use license::product::LicenseId;
-use serde::Serialize;
+use serde_json::json;
 
-use super::{Call, parse_license};
+use super::{Call, batch, parse_license};
 
-/// Remove a license
+/// Remove licenses
 ///
 /// The license stops granting at once. Each held seat moves to another license of the
 /// product, or ends at its deadline. Install the same file to bring the license back;
@@ -18,40 +19,39 @@ use super::{Call, parse_license};
 #[command(after_help = "\
 Examples:
   trine license remove 6000010:1:1
-  trine license remove 6000010:1:1 --yes")]
+  trine license remove 6000010:1:1 6000010:2:1 --yes")]
 pub(super) struct Remove {
-    /// License id: FIRM:PRODUCT:TMR
-    #[arg(value_parser = parse_license)]
-    license: LicenseId,
+    /// License ids: FIRM:PRODUCT:TMR
+    #[arg(value_name = "LICENSE", value_parser = parse_license, required = true)]
+    licenses: Vec<LicenseId>,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
 }
 
-/// `trine license remove --json`
-#[derive(Debug, Serialize)]
-struct Removed {
-    /// FIRM:PRODUCT:TMR
-    license: String,
-    /// Always true.
-    removed: bool,
-}
-
 impl Remove {
     pub(super) async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
-        let license = self.license.to_string();
+        let ids: Vec<_> = self.licenses.iter().map(LicenseId::to_string).collect();
+        let which = some_of(&ids);
         if !self.yes {
             let question = format!(
-                "Holders of license {license} lose their seats unless another license has room.\nRemove it?"
+                "Holders of license {which} lose their seats unless another license has room.\nRemove it?"
             );
             call.console.confirm(&question, "add --yes to confirm")?;
         }
-        let reply = connection.operator().remove_license(&license).await;
-        reply.map_err(|error| connection.failed(&error))?;
-        let removed = Removed { license, removed: true };
-        call.console.result(&removed, |page| {
-            page.line(format_args!("License {} is removed", removed.license));
-        })?;
+        let remove = async |id: &String| {
+            let reply = connection.operator().remove_license(id).await;
+            reply.map_err(|error| (connection.failed(&error), id.clone()))
+        };
+        batch::run(call, "Removing", &ids, remove).await.check("removed")?;
+        let (removed, line) = match &ids[..] {
+            [id] => (json!({ "license": id, "removed": true }), format!("License {id} is removed")),
+            _ => (
+                json!({ "licenses": ids, "removed": true }),
+                format!("Licenses {which} are removed"),
+            ),
+        };
+        call.console.result(&removed, |page| page.line(line))?;
         Ok(Exit::Done)
     }
 }

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use admin::connection::Connection;
 use admin::report::License;
 use admin::terminal::Page;
-use admin::{terms, validity};
+use admin::{summary, terms, validity};
 use common::dates::show_date;
-use common::failure::Failure;
 use serde::Serialize;
-use trine_client::Reason;
+use trine_client::{CallError, Operator, Reason};
 use wire::v2::Validity;
 
 /// A license and the root that it is signed under.
@@ -30,21 +28,21 @@ pub(super) struct WithRoot<'a> {
 }
 
 pub(super) async fn fetch<'a>(
-    connection: &Connection,
+    operator: &Operator,
     licenses: &'a [License],
     all: &[Validity],
-) -> Result<Vec<WithRoot<'a>>, Failure> {
-    let roots = match connection.operator().list_license_roots().await {
-        Ok(listed) => listed.roots,
+) -> Result<Vec<WithRoot<'a>>, CallError> {
+    let roots = match operator.list_license_roots().await {
         Err(error) if error.reason() == Reason::UnknownCall => Vec::new(),
-        Err(error) => return Err(connection.unread(&error)),
+        listed => listed?.roots,
     };
-    let all_terms =
-        terms::fetch(&connection.operator()).await.map_err(|error| connection.unread(&error))?;
+    let roots: BTreeMap<_, _> = roots.iter().map(|root| (&root.license, root)).collect();
+    let all_terms = terms::fetch(operator).await?;
+    let all_terms: BTreeMap<_, _> = all_terms.iter().map(|terms| (&terms.license, terms)).collect();
+    let validities = validity::by_license(all);
     let with_root = |license: &'a License| {
-        let root = roots.iter().find(|root| root.license == license.id);
-        let found = all_terms.iter().find(|terms| terms.license == license.id);
-        let current = validity::current(all, &license.id);
+        let (root, found) = (roots.get(&license.id), all_terms.get(&license.id).copied());
+        let current = validities.get(license.id.as_str()).and_then(|it| it.current.as_ref());
         WithRoot {
             license,
             end: current.map_or(license.expiration.clone(), |it| validity::end(it).map(show_date)),
@@ -59,21 +57,14 @@ pub(super) async fn fetch<'a>(
 
 /// Terms and fingerprints are too wide for the table of licenses, so they follow it.
 pub(super) fn show(licenses: &[WithRoot<'_>], page: &mut Page) {
-    let mut by_root = BTreeMap::<&str, Vec<&str>>::new();
-    for WithRoot { license, root_fingerprint, described, .. } in licenses {
-        if !described.is_empty() {
-            page.line(format_args!(
-                "Terms of {} ({}): {}",
-                license.product,
-                license.id,
-                described.join(", ")
-            ));
-        }
-        if let Some(root) = root_fingerprint {
-            by_root.entry(root).or_default().push(&license.id);
-        }
-    }
-    for (root, ids) in by_root {
-        page.line(format_args!("Signed under vendor root {root}: {}", ids.join(", ")));
+    let described = licenses
+        .iter()
+        .filter(|it| !it.described.is_empty())
+        .map(|it| (it.described.join(", "), format!("{} ({})", it.license.product, it.license.id)));
+    summary::lines(described).iter().for_each(|line| page.line(format_args!("Terms of {line}")));
+    let roots =
+        licenses.iter().filter_map(|it| Some((it.root_fingerprint.as_ref()?, &it.license.id)));
+    for (root, ids) in summary::groups(roots) {
+        page.line(format_args!("Signed under vendor root {root}: {}", summary::some_of(&ids)));
     }
 }

@@ -10,7 +10,7 @@ pub(super) async fn license(
     name: &str,
     has_term: fn(&LicenseTerms) -> bool,
 ) -> Result<LicenseTerms, Failure> {
-    let listed = connection.operator().list_terms().await;
+    let listed = connection.operator().only(name).list_terms().await;
     let mut found = listed.map_err(|error| connection.unread(&error))?.licenses;
     found.retain(|terms| terms.license == name || terms.product.eq_ignore_ascii_case(name));
     let ids: Vec<_> =

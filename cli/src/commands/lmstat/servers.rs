@@ -87,7 +87,9 @@ pub(super) fn of_nodes(nodes: Vec<v1::Node>) -> Vec<Server> {
 pub(super) async fn probe(target: &Target) -> Vec<Server> {
     let answers = async |host: &Endpoint| {
         let alone = Target { hosts: vec![host.clone()], ..target.clone() };
-        let ask = async { Connection::to(alone).await.ok()?.client.products().await.ok() };
+        let ask = async {
+            Connection::to(alone).await.ok()?.client.product_page(Default::default()).await.ok()
+        };
         target.hosts.len() == 1 || matches!(tokio::time::timeout(PROBE_MAX, ask).await, Ok(Some(_)))
     };
     let up = join_all(target.hosts.iter().map(answers)).await;

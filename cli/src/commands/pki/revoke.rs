@@ -231,7 +231,7 @@ async fn shown_by(
     fingerprint: Fingerprint,
     connection: &Connection,
 ) -> Result<Option<bool>, Failure> {
-    let status = connection.operator().status().await;
+    let status = connection.operator().status_without_licenses().await;
     let status = status.map_err(|error| connection.unread(&error))?;
     let Some(node) = status.nodes.into_iter().find(|node| Some(node.id) == identity.node_id())
     else {

@@ -11,6 +11,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::{LicenseId, ProductName, WallTime};
+use license::report::REPORTS_MAX;
 use serde::Serialize;
 use wire::v2::SignReportRequest;
 
@@ -72,7 +73,12 @@ impl Report {
         let (from_ms, to_ms) = (self.from.0, self.to.map_or_else(now, |to| to.0));
 
         let (mut file, mut job, progress) = (Vec::new(), 0, Progress::new(call));
-        for product in products {
+        let (total, signed) =
+            (products.len() as u64, crate::commands::progress::Progress::new(call));
+        for (done, product) in (0..).zip(products) {
+            if done > 0 {
+                signed.set("Signing", done, total);
+            }
             loop {
                 let request = SignReportRequest {
                     product: product.into(),
@@ -89,7 +95,7 @@ impl Report {
                 }
             }
         }
-        drop(progress);
+        drop((progress, signed));
         let reports = license::report::read_unverified(&file).map_err(Failure::failed)?;
         let file = files::armored_if(self.armor, &file);
         files::write("report", &self.output, &file, Access::Shared, existing)?;
@@ -129,6 +135,14 @@ impl Report {
             let firms = Vec::from_iter(firms).join(", ");
             return Err(Failure::usage(format!("the products belong to several firms: {firms}"))
                 .next("write one report for each, with --firm or --product"));
+        }
+        if products.len() > REPORTS_MAX {
+            return Err(Failure::usage(format!(
+                "a file holds reports of at most {REPORTS_MAX} products"
+            ))
+            .next(
+                "write several files with --product, or use `trine license sync --send-reports`",
+            ));
         }
         Ok(products)
     }

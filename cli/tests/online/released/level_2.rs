@@ -45,6 +45,21 @@ fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
     assert_agent_releases_its_seats(&user);
     assert_station_reports_its_devices(&user);
     assert_borrow_is_returned(&user);
+    assert_install_stops_at_64_licenses(&user);
+}
+
+fn assert_install_stops_at_64_licenses(user: &Caller) {
+    let user = user.with("TRINE_VENDOR_PASSPHRASE", "development");
+    let rows: String = (0..100).map(|number| format!("tool-{number},1\n")).collect();
+    std::fs::write(user.dir().join("all.csv"), format!("product,seats\n{rows}")).unwrap();
+    run(&user, "vendor init --dir tools --name Tools --firm 7000001");
+    run(&user, "trust add tools/vendor.root");
+    let ca = run(&user, "license request -o all.request")["ca_fingerprint"].clone();
+    let issue = "vendor issue --dir tools --request all.request --from all.csv -o all";
+    run(&user, &format!("{issue} --ca-fingerprint {}", ca.as_str().unwrap()));
+    let refusal = user.refused(3, &["license", "install", "all"]);
+    refusal.says(&["of 100 licenses are installed\n  stopped:", "`trine cluster upgrade`"]);
+    assert_eq!(run(&user, "cluster status")["licenses"].as_array().unwrap().len(), 64);
 }
 
 fn assert_ledger_is_restored(user: &Caller) {

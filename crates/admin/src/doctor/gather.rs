@@ -74,16 +74,17 @@ async fn revoked(connection: &Connection) -> BTreeSet<String> {
 
 async fn status(connection: &Connection) -> Result<(v1::StatusReply, Vec<v2::Validity>), Problem> {
     let operator = connection.operator();
+    let Ok(found) = tokio::time::timeout(CLUSTER_MAX, operator.status_without_licenses()).await
+    else {
+        let message = "no leader answered in time".to_owned();
+        return Err(Problem { reason: Reason::NoQuorum, message });
+    };
+    // Listing many licenses may take longer than finding the leader.
     let both = async {
+        found?;
         Ok::<_, CallError>((operator.status().await?, validity::fetch(connection).await?))
     };
-    match tokio::time::timeout(CLUSTER_MAX, both).await {
-        Ok(status) => status.map_err(|error| Problem::from(&error)),
-        Err(_) => Err(Problem {
-            reason: Reason::NoQuorum,
-            message: "no leader answered in time".to_owned(),
-        }),
-    }
+    both.await.map_err(|error| Problem::from(&error))
 }
 
 type Answers = Vec<(Endpoint, Result<v1::NodeStatusReply, Problem>)>;

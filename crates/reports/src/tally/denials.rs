@@ -17,7 +17,7 @@ use crate::scan::{Moment, is_shortage, label};
 
 /// Denials that are held. Beyond this, the window of the oldest ends early.
 const HELD_MAX: usize = 50_000;
-/// Denials of unknown products add no row beyond this many products.
+/// Denials of unknown products add at most this many rows to those of licensed products.
 const PRODUCTS_MAX: usize = 1_024;
 const FALLBACK_MS_MAX: u64 = 10_000;
 
@@ -65,9 +65,8 @@ impl Tally<'_> {
             Fact::GaveUp { reason, waited_ms, .. } => (*reason, 1, false, Some(*waited_ms)),
             _ => return,
         };
-        let product = fact.product();
-        let product =
-            product.filter(|it| self.pools.len() < PRODUCTS_MAX || self.pools.contains_key(*it));
+        let has_room = self.pools.len() < self.products.len() + PRODUCTS_MAX;
+        let product = fact.product().filter(|it| has_room || self.pools.contains_key(*it));
         let (Some(product), Some(subject), holder) = (product, fact.subject(), fact.holder())
         else {
             return add(&mut self.denials.unattributed, times);

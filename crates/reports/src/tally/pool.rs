@@ -30,7 +30,7 @@ pub(super) struct Pool {
     overdraft: Gauge,
     emergency: Gauge,
     stations: Stations,
-    chart: Chart,
+    chart: Option<Box<Chart>>,
     /// Whether it existed during the period.
     pub(super) is_listed: bool,
 }
@@ -116,10 +116,13 @@ impl Pool {
         self.emergency.set(emergency, now);
     }
 
-    pub(super) fn close_slot(&mut self, slot: &Slot, grid: Grid, now: Clock) {
+    pub(super) fn close_slot(&mut self, slot: &Slot, grid: Grid, now: Clock, charts_unused: bool) {
         (self.is_listed, self.counts.capacity) = (true, capacity(self.licenses.values()));
         if !self.licenses.is_empty() {
-            self.chart.add(slot, grid, self.seats_in_slot.restart(now), self.counts.capacity);
+            let seats = self.seats_in_slot.restart(now);
+            if charts_unused || seats.peak > 0 || self.chart.is_some() {
+                self.chart.get_or_insert_default().add(slot, grid, seats, self.counts.capacity);
+            }
         }
     }
 
@@ -156,7 +159,7 @@ impl Pool {
             emergency_hours: hours(totals.emergency_ms),
             ..self.counts
         };
-        self.chart.fill(&mut product);
+        self.chart.unwrap_or_default().fill(&mut product);
         product
     }
 }

@@ -59,11 +59,9 @@ impl entitlements_server::Entitlements for Cluster {
         request: Request<v2::ListTermsRequest>,
     ) -> Result<Response<v2::ListTermsReply>, Status> {
         self.operator(&request)?;
-        let (as_of, licenses) = self.read(Ledger::entitlements).await?;
-        Ok(Response::new(v2::ListTermsReply {
-            as_of,
-            licenses: licenses.iter().map(terms).collect(),
-        }))
+        let show = |ledger: &Ledger, id: &LicenseId| ledger.entitlement(*id).as_ref().map(terms);
+        let (as_of, licenses, next) = self.list(request.into_inner().page, show).await?;
+        Ok(Response::new(v2::ListTermsReply { as_of, licenses, next }))
     }
 
     async fn start_emergency(

@@ -86,9 +86,8 @@ impl reports_server::Reports for Cluster {
 
 /// The product's license `wanted` or, if that is empty, the one with the most shares.
 fn signer(ledger: &Ledger, product: &ProductName, wanted: &str) -> Option<Edition> {
-    let licenses = ledger.licenses().into_iter().filter(|it| it.terms.name == *product);
-    let licenses =
-        licenses.filter(|it| wanted.is_empty() || it.terms.license.to_string() == wanted);
-    let editions = licenses.map(|it| (it.terms.license, it.terms.serial));
-    editions.max_by_key(|(license, serial)| ledger.signers(*license, *serial).len())
+    let licenses = ledger.licenses_of(product).iter();
+    let licenses = licenses.filter(|id| wanted.is_empty() || id.to_string() == wanted);
+    let editions = licenses.filter_map(|id| Some((*id, ledger.revision(*id)?)));
+    editions.max_by_key(|(license, serial)| (ledger.signers(*license, *serial).len(), *license))
 }

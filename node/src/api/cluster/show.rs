@@ -1,7 +1,5 @@
 //! The ledger as operators see it: never a lease id, never a secret.
 
-use std::collections::BTreeSet;
-
 use ledger::Ledger;
 use ledger::level::HIGHEST;
 use ledger::view::{
@@ -9,7 +7,6 @@ use ledger::view::{
     ShareView, WaiterView,
 };
 use license::container::VirtualSerial;
-use license::package::Package;
 use license::product::{LicenseId, NodeId};
 use license::terms::Counting;
 use wire::v1;
@@ -25,7 +22,7 @@ use crate::raft::status::{NodeStatus, RaftRole};
 /// Shares that must be live for a license to be listed.
 const SHARES_NEEDED: usize = 2;
 
-/// The cluster as its leader, which is `own`, sees it. `as_of` is the reader's to add.
+/// The cluster as its leader, which is `own`, sees it. The caller adds `as_of` and the licenses.
 pub(super) fn status(ledger: &Ledger, own: &NodeStatus, roster: &Roster) -> v1::StatusReply {
     let counters = ledger.counters();
     let members = ledger.members();
@@ -45,7 +42,7 @@ pub(super) fn status(ledger: &Ledger, own: &NodeStatus, roster: &Roster) -> v1::
         firm_dates: ledger.firm_dates().into_iter().map(firm_date).collect(),
         level: ledger.level().number().into(),
         nodes,
-        licenses: licenses(ledger),
+        licenses: Vec::new(),
         state_hash: hex(&ledger.hash()),
         counts: Some(v1::Counts {
             granted: counters.granted,
@@ -159,52 +156,39 @@ pub(super) fn other_origin((node, origin): (NodeId, Origin)) -> v1::OtherOrigin 
     v1::OtherOrigin { node: node.0, epoch, cluster_id: cluster.to_string() }
 }
 
-/// The licenses users have: with fewer than two live shares a license is not
-/// listed, as in any TMR cluster. `Status` shows it still, and why.
-pub(super) fn listed_licenses(ledger: &Ledger) -> Vec<v1::License> {
-    let hidden: BTreeSet<String> = ledger
-        .licenses()
-        .iter()
-        .filter(|license| license.service == Service::SharesMissing)
-        .map(|license| license.terms.license.to_string())
-        .collect();
-    licenses(ledger).into_iter().filter(|license| !hidden.contains(&license.id)).collect()
+/// A license as users have it: with fewer than two live shares it is not listed, as in
+/// any TMR cluster. `Status` shows it still, and why.
+pub(super) fn listed_license(ledger: &Ledger, id: &LicenseId) -> Option<v1::License> {
+    let view = ledger.license(*id).filter(|view| view.service != Service::SharesMissing)?;
+    Some(message(ledger, &view))
 }
 
-/// All licenses.
-fn licenses(ledger: &Ledger) -> Vec<v1::License> {
-    let members = ledger.members();
-    let pools = ledger.pools();
-    let unsigned: BTreeSet<_> = ledger
-        .signature_needs(ledger.term())
-        .into_iter()
-        .map(|need| (need.license, need.serial))
-        .collect();
-    let show = |view: LicenseView| {
-        let terms = &view.terms;
-        let pool = pools.iter().find(|pool| pool.product == terms.name);
-        v1::License {
-            id: terms.license.to_string(),
-            serial: terms.serial.0,
-            product: terms.name.to_string(),
-            seats: u64::from(terms.seats),
-            counting: counting(terms.counting).to_owned(),
-            activation_ms: terms.activation.map(|time| time.0),
-            expiration_ms: terms.expiration.map(|time| time.0),
-            version_max: terms.version_max.map(|version| version.to_string()).unwrap_or_default(),
-            feature_map: terms.feature.map,
-            feature_text: terms.feature.text.clone(),
-            vendor: vendor(ledger, terms.license),
-            seats_held: view.seats,
-            waiting: pool.map_or(0, |pool| u64::from(pool.waiting)),
-            shares: view.shares.iter().map(|share| self::share(share, &members)).collect(),
-            signed: !unsigned.contains(&(terms.license, terms.serial)),
-            serving: view.service == Service::Serving,
-            reason: reason(&view),
-            places: places(ledger, terms.license),
-        }
-    };
-    ledger.licenses().into_iter().map(show).collect()
+pub(super) fn license(ledger: &Ledger, id: &LicenseId) -> Option<v1::License> {
+    Some(message(ledger, &ledger.license(*id)?))
+}
+
+fn message(ledger: &Ledger, view: &LicenseView) -> v1::License {
+    let terms = &view.terms;
+    v1::License {
+        id: terms.license.to_string(),
+        serial: terms.serial.0,
+        product: terms.name.to_string(),
+        seats: u64::from(terms.seats),
+        counting: counting(terms.counting).to_owned(),
+        activation_ms: terms.activation.map(|time| time.0),
+        expiration_ms: terms.expiration.map(|time| time.0),
+        version_max: terms.version_max.map(|version| version.to_string()).unwrap_or_default(),
+        feature_map: terms.feature.map,
+        feature_text: terms.feature.text.clone(),
+        vendor: ledger.vendor_of(terms.license).unwrap_or_default().to_owned(),
+        seats_held: view.seats,
+        waiting: ledger.occupancy(&terms.name).map_or(0, |(.., waiting)| waiting),
+        shares: view.shares.iter().map(|share| self::share(ledger, share)).collect(),
+        signed: ledger.signed_for_term(terms.license),
+        serving: view.service == Service::Serving,
+        reason: reason(view),
+        places: places(ledger, terms.license),
+    }
 }
 
 /// Why a license does not serve; empty when it does.
@@ -235,8 +219,8 @@ fn is_live(share: &ShareView) -> bool {
     share.state == ledger::command::ShareState::Live
 }
 
-fn share(share: &ShareView, members: &[MemberView]) -> v1::Share {
-    let member = members.iter().find(|member| member.node == share.node);
+fn share(ledger: &Ledger, share: &ShareView) -> v1::Share {
+    let member = ledger.charter().and_then(|charter| charter.member(share.node));
     v1::Share {
         node: share.node.0,
         container: member.map(|member| member.container.serial().to_string()).unwrap_or_default(),
@@ -258,13 +242,6 @@ fn places(ledger: &Ledger, license: LicenseId) -> Vec<v1::Place> {
             withdrawn,
         })
         .collect()
-}
-
-/// The vendor's name, from the package in force, which was verified when installed.
-fn vendor(ledger: &Ledger, license: LicenseId) -> String {
-    let package =
-        ledger.packages(license).first().and_then(|edition| Package::decode(edition.package).ok());
-    package.map(|package| package.claimed_certificate().vendor().to_owned()).unwrap_or_default()
 }
 
 /// One seat.

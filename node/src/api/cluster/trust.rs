@@ -1,8 +1,9 @@
 //! Whom the cluster trusts, as operators say and see it.
 
-use ledger::Ledger;
+use std::collections::{BTreeMap, BTreeSet};
+
 use ledger::command::{Anchor, AnchorId};
-use ledger::view::{CaView, VendorView};
+use ledger::view::CaView;
 use license::product::LicenseId;
 use license::trust::VendorRoot;
 use pki::{Ca, Pem};
@@ -10,6 +11,7 @@ use wire::v1;
 
 use crate::api::convert::hex;
 use crate::base::certificates::wall;
+use crate::raft::service::Service;
 
 /// Reads what an operator wants trusted: a vendor's root file, or a CA's PEM.
 pub(super) fn read(file: &[u8]) -> Result<Anchor, String> {
@@ -43,20 +45,27 @@ pub(super) fn named(anchor: &Anchor) -> (&'static str, String) {
     }
 }
 
-/// Everything that is trusted: vendors, then CAs.
-pub(super) fn list(ledger: &Ledger) -> Vec<v1::TrustAnchor> {
-    let vendors = ledger.vendors().into_iter().map(vendor);
-    vendors.chain(ledger.cluster_cas().into_iter().map(ca)).collect()
-}
-
-fn vendor(vendor: VendorView) -> v1::TrustAnchor {
-    v1::TrustAnchor {
-        kind: VENDOR.to_owned(),
-        digest: hex(&vendor.root.key.digest()),
-        name: vendor.root.name,
-        licenses: vendor.licenses.iter().map(LicenseId::to_string).collect(),
-        ..v1::TrustAnchor::default()
+/// Everything that is trusted: vendors, then CAs. Each license comes with its roots.
+pub(super) fn list(
+    service: &Service,
+    licenses: Vec<(LicenseId, BTreeSet<[u8; 32]>)>,
+) -> Vec<v1::TrustAnchor> {
+    let mut by_root = BTreeMap::<_, Vec<String>>::new();
+    for (license, roots) in licenses {
+        for root in roots {
+            by_root.entry(root).or_default().push(license.to_string());
+        }
     }
+    let (roots, cas) = service
+        .peek(|ledger| (ledger.charter().map(|it| it.vendor_roots.clone()), ledger.cluster_cas()));
+    let vendor = |root: VendorRoot| v1::TrustAnchor {
+        kind: VENDOR.to_owned(),
+        digest: hex(&root.key.digest()),
+        licenses: by_root.remove(&root.key.digest()).unwrap_or_default(),
+        name: root.name,
+        ..v1::TrustAnchor::default()
+    };
+    roots.into_iter().flatten().map(vendor).chain(cas.into_iter().map(ca)).collect()
 }
 
 fn ca(ca: CaView) -> v1::TrustAnchor {

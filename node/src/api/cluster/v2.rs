@@ -1,13 +1,15 @@
-//! `trine.v2.Cluster`: license dates and removal, and the vendor roots of firms.
+//! `trine.v2.Cluster`: the paged status, license dates and removal, and the vendor roots of firms.
 
 use ledger::Ledger;
 use ledger::command::{Command, RemoveLicense, RotateRoot};
 use license::key::fingerprint;
+use license::product::LicenseId;
 use tonic::{Request, Response, Status};
 use wire::v2::{self, cluster_server};
 
 use super::trust::unhex;
 use super::{Cluster, envelope};
+use crate::api::listing::Listing;
 use crate::api::validity;
 
 #[tonic::async_trait]
@@ -17,8 +19,8 @@ impl cluster_server::Cluster for Cluster {
         request: Request<v2::ListLicenseRootsRequest>,
     ) -> Result<Response<v2::ListLicenseRootsReply>, Status> {
         self.operator(&request)?;
-        let (as_of, roots) = self.read(license_roots).await?;
-        Ok(Response::new(v2::ListLicenseRootsReply { as_of, roots }))
+        let (as_of, roots, next) = self.list(request.into_inner().page, license_root).await?;
+        Ok(Response::new(v2::ListLicenseRootsReply { as_of, roots, next }))
     }
 
     async fn list_validity(
@@ -26,8 +28,20 @@ impl cluster_server::Cluster for Cluster {
         request: Request<v2::ListValidityRequest>,
     ) -> Result<Response<v2::ListValidityReply>, Status> {
         self.operator(&request)?;
-        let (_, licenses) = self.read(validity::of_licenses).await?;
-        Ok(Response::new(v2::ListValidityReply { licenses }))
+        let mut reader = validity::Reader::default();
+        let show = |ledger: &Ledger, id: &LicenseId| reader.read(ledger, *id);
+        let (_, licenses, next) = self.list(request.into_inner().page, show).await?;
+        Ok(Response::new(v2::ListValidityReply { licenses, next }))
+    }
+
+    async fn status(
+        &self,
+        request: Request<v2::StatusRequest>,
+    ) -> Result<Response<v2::StatusReply>, Status> {
+        self.operator(&request)?;
+        let listing = request.into_inner().page.map(|page| Listing::of(Some(page))).transpose();
+        let (status, next) = self.status_with(listing.map_err(|no| self.answers.tell(no))?).await?;
+        Ok(Response::new(v2::StatusReply { status: Some(status), next }))
     }
 
     async fn remove_license(
@@ -67,11 +81,7 @@ impl cluster_server::Cluster for Cluster {
     }
 }
 
-fn license_roots(ledger: &Ledger) -> Vec<v2::LicenseRoot> {
-    let ids = ledger.licenses().into_iter().map(|license| license.terms.license);
-    ids.filter_map(|id| {
-        let fingerprint = fingerprint(&ledger.license_root(id)?);
-        Some(v2::LicenseRoot { license: id.to_string(), fingerprint })
-    })
-    .collect()
+fn license_root(ledger: &Ledger, id: &LicenseId) -> Option<v2::LicenseRoot> {
+    let fingerprint = fingerprint(&ledger.roots_of(*id).next()?);
+    Some(v2::LicenseRoot { license: id.to_string(), fingerprint })
 }

@@ -1,6 +1,7 @@
 //! What is read from ledger and Raft when Prometheus asks, rather than kept up
 //! to date.
 
+use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -9,6 +10,11 @@ use prometheus_client::metrics::counter::Counter;
 
 use super::Metrics;
 use super::labels::{License, LicenseProduct, Product, Reason};
+
+/// Products that have series. Beyond this, those with waiters and the fullest are shown.
+const PRODUCTS_MAX: usize = 5_000;
+/// Licenses that have series. Beyond this, those that alerts would name are shown.
+const LICENSES_MAX: usize = 1_000;
 
 /// One look at the node.
 #[derive(Debug, Default)]
@@ -66,6 +72,26 @@ pub(crate) struct LicenseReading {
     pub(crate) remaining_seconds: Option<i64>,
 }
 
+impl PoolReading {
+    fn rank(&self) -> Reverse<(bool, u64, u64)> {
+        let percent = self.held.saturating_mul(100).checked_div(self.capacity).unwrap_or(0);
+        Reverse((self.waiting > 0, percent, self.held))
+    }
+}
+
+impl LicenseReading {
+    fn rank(&self) -> (bool, bool, u64, i64) {
+        (!self.required, self.serving, self.shares_live, self.remaining_seconds.unwrap_or(i64::MAX))
+    }
+}
+
+/// The `count` of the lowest rank. Equal ranks keep their order, so the series stay the same.
+fn first<T, R: Ord>(all: &[T], count: usize, rank: fn(&T) -> R) -> impl Iterator<Item = &T> {
+    let mut sorted: Vec<&T> = all.iter().collect();
+    sorted.sort_by_key(|it| rank(it));
+    sorted.into_iter().take(count)
+}
+
 impl Metrics {
     /// Takes over what a scrape reads from the node.
     pub(crate) fn set(&self, reading: &Reading) {
@@ -85,7 +111,8 @@ impl Metrics {
         self.seats_capacity.clear();
         self.seats_held.clear();
         self.waiting.clear();
-        for pool in pools {
+        self.products.set(figure(pools.len() as u64));
+        for pool in first(pools, PRODUCTS_MAX, PoolReading::rank) {
             let label = Product { product: pool.product.clone() };
             self.seats_capacity.get_or_create(&label).set(figure(pool.capacity));
             self.seats_held.get_or_create(&label).set(figure(pool.held));
@@ -95,7 +122,8 @@ impl Metrics {
         self.serving.clear();
         self.required.clear();
         self.remaining.clear();
-        for license in licenses {
+        self.licenses.set(figure(licenses.len() as u64));
+        for license in first(licenses, LICENSES_MAX, LicenseReading::rank) {
             let label = License { license: license.license.clone() };
             self.shares_live.get_or_create(&label).set(figure(license.shares_live));
             self.serving.get_or_create(&label).set(i64::from(license.serving));
@@ -127,4 +155,47 @@ impl Metrics {
 
 fn figure(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn series_are_limited_and_keep_what_alerts_need() {
+        let pool = |n| PoolReading { product: format!("p{n}"), capacity: 9, held: 0, waiting: 0 };
+        let license = |n| LicenseReading {
+            license: format!("1:{n}:1"),
+            shares_live: 3,
+            serving: true,
+            product: format!("p{n}"),
+            required: true,
+            remaining_seconds: None,
+        };
+        let mut reading = Reading {
+            pools: (0..6_000).map(pool).collect(),
+            licenses: (0..6_000).map(license).collect(),
+            ..Reading::default()
+        };
+        reading.pools[5_999].held = 1;
+        reading.licenses[5_999].serving = false;
+        reading.licenses[5_998].shares_live = 2;
+        reading.licenses[5_997].remaining_seconds = Some(60);
+        let metrics = Metrics::new("embedded");
+        metrics.set(&reading);
+        let text = metrics.text();
+        let count = |start: &str| text.lines().filter(|line| line.starts_with(start)).count();
+        assert_eq!(count("trine_seats_held{"), PRODUCTS_MAX);
+        assert_eq!(count("trine_license_serving{"), LICENSES_MAX);
+        for series in [
+            r#"trine_seats_held{product="p5999"} 1"#,
+            r#"trine_license_serving{license="1:5999:1"} 0"#,
+            r#"trine_shares_live{license="1:5998:1"} 2"#,
+            r#"trine_license_remaining_seconds{license="1:5997:1""#,
+            "trine_products 6000",
+            "trine_licenses 6000",
+        ] {
+            assert_eq!(count(series), 1, "{series}");
+        }
+    }
 }

@@ -24,7 +24,7 @@ def seat(
 
 
 def seats(*products: str | Item, **options: Unpack[SeatOptions]) -> Seats:
-    """Acquires up to 8 products, all or none, with the settings in the environment."""
+    """Acquires up to 64 products, all or none, with the settings in the environment."""
     return _default_client().seats(*products, **options)
 
 
@@ -48,7 +48,7 @@ class Client(BaseClient):
         return self.seats(Item(product, count, version), **options)[0]
 
     def seats(self, *products: str | Item, **options: Unpack[SeatOptions]) -> Seats:
-        """Acquires up to 8 products, all or none."""
+        """Acquires up to 64 products, all or none."""
         granted = wait(self._acquire(products, options), options.get("on_queue"))
         return Seats(self._granted(Seat, granted, watch, options.get("on_lost")))
 

@@ -29,7 +29,7 @@ def seat(
 
 
 def seats(*products: str | Item, **options: Unpack[SeatOptions]) -> Acquiring[Seats]:
-    """Acquires up to 8 products, all or none, with the settings in the environment."""
+    """Acquires up to 64 products, all or none, with the settings in the environment."""
     return _default_client().seats(*products, **options)
 
 
@@ -52,7 +52,7 @@ class Client(BaseClient):
         return Acquiring(acquire())
 
     def seats(self, *products: str | Item, **options: Unpack[SeatOptions]) -> Acquiring[Seats]:
-        """Acquires up to 8 products, all or none."""
+        """Acquires up to 64 products, all or none."""
 
         async def acquire() -> Seats:
             granted = await wait(self._acquire(products, options), options.get("on_queue"))

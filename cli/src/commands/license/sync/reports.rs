@@ -7,7 +7,7 @@ use license::product::WallTime;
 use license::terms::{Counting, Terms};
 use trine_activation::{Offer, periods, printable};
 
-use super::{Round, Synced, receipt};
+use super::{Round, Synced};
 
 const DAY_MS: i64 = 86_400_000;
 /// Most reports of one kind for one license in a round. The next round sends more.
@@ -52,13 +52,7 @@ impl Round<'_> {
             && self.reported.insert(synced.product.clone())
         {
             for period in periods(offer.usage_from_ms, self.due_until()).take(REPORTS_MAX) {
-                let report = receipt::sign_period(
-                    &self.connection,
-                    &synced.product,
-                    &synced.license,
-                    period,
-                )
-                .await?;
+                let report = self.signer.report(&synced.product, &synced.license, period).await?;
                 self.upload(report, synced).await?;
             }
         }

@@ -46,7 +46,7 @@ pub(super) struct Node {
 
 /// Asks every member of the cluster.
 pub(super) async fn ask(connection: &Connection) -> Result<Vec<Asked>, Failure> {
-    let status = connection.operator().status().await;
+    let status = connection.operator().status_without_licenses().await;
     let status = status.map_err(|error| connection.unread(&error))?;
     let asked = status.nodes.into_iter().map(|member| async move {
         let (id, address) = (member.id, member.client_address);

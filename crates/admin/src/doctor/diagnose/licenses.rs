@@ -1,5 +1,7 @@
 //! Licenses that do not serve or end soon, and shares that are missing.
 
+use std::collections::BTreeSet;
+
 use common::dates::show_end;
 use license::product::WallTime;
 use wire::v2::revision::Phase;
@@ -9,6 +11,7 @@ use super::super::finding::Finding;
 use super::super::observations::{Observations, name};
 use crate::doctor::lost_share::{WITHOUT_SHARE, lost_place};
 use crate::doctor::settling::{has_new_leader, has_new_members};
+use crate::summary;
 use crate::validity::{self, why_inactive};
 
 /// How long before its end a license gets a warning, as in the alert `TrineLicenseExpiring`.
@@ -19,23 +22,53 @@ const WITHDRAWN: &str = "withdrawn";
 
 pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
     let Ok(status) = &seen.cluster else { return Vec::new() };
-    let is_required = |license: &&v1::License| {
-        let validity = seen.validity.iter().find(|validity| validity.license == license.id);
-        validity.is_none_or(|validity| validity.required)
-    };
-    let required = status.licenses.iter().filter(is_required);
-    required
-        .filter_map(|license| of_license(seen, status, license))
-        .chain(seen.validity.iter().filter_map(expiring))
-        .chain(seen.validity.iter().filter_map(|validity| not_active(seen, validity)))
-        .collect()
+    let validities = validity::by_license(&seen.validity);
+    let faults = status.licenses.iter().filter_map(|license| {
+        let validity = validities.get(license.id.as_str());
+        if validity.is_some_and(|validity| !validity.required) {
+            return None;
+        }
+        let current = validity.and_then(|validity| validity.current.as_ref());
+        Some((&license.id, of_license(seen, status, license, current)?))
+    });
+    let all = || seen.validity.iter();
+    let needed: BTreeSet<_> = all().filter(|it| it.required).map(|it| &it.product).collect();
+    let early = all().filter(|it| !needed.contains(&it.product));
+    summarize(
+        faults
+            .chain(all().filter_map(|it| Some((&it.license, expiring(it)?))))
+            .chain(early.filter_map(|it| Some((&it.license, not_active(it)?)))),
+    )
+}
+
+/// Makes one finding of many that need the same action. Each comes with its license id.
+fn summarize<'a>(findings: impl Iterator<Item = (&'a String, Finding)>) -> Vec<Finding> {
+    let keyed = findings.map(|(id, it)| ((it.code, it.advice.replace(id, "LICENSE")), it));
+    let mut summarized = Vec::new();
+    for ((_, advice), mut group) in summary::groups(keyed) {
+        if group.len() > summary::ROWS_MAX {
+            let (others, is_alike) =
+                (group.len() - 1, group.iter().all(|it| it.what == group[0].what));
+            group.truncate(1);
+            let first = &mut group[0];
+            first.about = format!("{} and {others} more licenses", first.about);
+            if !is_alike {
+                first.what += "; see `trine license list` for the others";
+            }
+            first.advice = advice
+                .replace("repair LICENSE", "repair --all")
+                .replace("withdraw-share LICENSE", "withdraw-share --all");
+        }
+        summarized.extend(group);
+    }
+    summarized
 }
 
 /// Whether a finding is about what the vendor granted, and so no fault of the servers.
 pub fn is_about_terms(seen: &Observations, finding: &Finding) -> bool {
     let has_ended = |it: &v2::Validity| {
-        finding.about == format!("{} ({})", it.product, it.license)
-            && it.current.is_some_and(|current| current.phase() == Phase::Expired)
+        it.current.is_some_and(|current| current.phase() == Phase::Expired)
+            && finding.about.starts_with(&format!("{} ({})", it.product, it.license))
     };
     matches!(finding.code, "LICENSE_EXPIRING" | "LICENSE_NOT_ACTIVE")
         || (finding.code.starts_with("LICENSE_") && seen.validity.iter().any(has_ended))
@@ -56,11 +89,8 @@ fn expiring(validity: &v2::Validity) -> Option<Finding> {
 }
 
 /// A license installed ahead of time, for a product that has no other.
-fn not_active(seen: &Observations, validity: &v2::Validity) -> Option<Finding> {
+fn not_active(validity: &v2::Validity) -> Option<Finding> {
     let current = validity.current.filter(|current| current.phase() == Phase::NotYetActive)?;
-    if seen.validity.iter().any(|other| other.product == validity.product && other.required) {
-        return None;
-    }
     let about = format!("{} ({})", validity.product, validity.license);
     let what = format!("the product is unavailable until this license {}", why_inactive(&current)?);
     let advice = "if that date has passed, check the date in `trine cluster status`";
@@ -71,9 +101,9 @@ fn of_license(
     seen: &Observations,
     status: &v1::StatusReply,
     license: &v1::License,
+    current: Option<&v2::Revision>,
 ) -> Option<Finding> {
     let about = format!("{} ({})", license.product, license.id);
-    let current = validity::current(&seen.validity, &license.id);
     if current.is_some_and(validity::is_revoked) {
         let what = format!("it was {}", validity::REVOKED);
         let advice = format!(

@@ -96,3 +96,19 @@ fn a_lost_share_is_repaired_or_withdrawn_by_the_name_of_who_had_it() {
     assert!(!withdrawn.advice.contains("license repair"), "{withdrawn:?}");
     assert!(withdrawn.advice.contains("license request"), "{withdrawn:?}");
 }
+
+#[test]
+fn many_licenses_with_the_same_fault_are_one_finding() {
+    let mut seen = healthy();
+    let licenses = &mut seen.cluster().licenses;
+    licenses[0].shares[2].state = "without a share".into();
+    let first = licenses[0].clone();
+    licenses.extend(
+        (2..=100).map(|code| v1::License { id: format!("6000010:{code}:1"), ..first.clone() }),
+    );
+    licenses[50].shares[2].state = "withdrawn".into();
+    let [lost, withdrawn] = &findings(&seen)[..] else { panic!("{:?}", findings(&seen)) };
+    assert_eq!(lost.about, "cad (6000010:1:1) and 98 more licenses");
+    assert!(lost.advice.contains("`trine license repair --all`"), "{lost:?}");
+    assert_eq!(withdrawn.about, "cad (6000010:51:1)");
+}

@@ -1,4 +1,4 @@
-//! Progress through many devices: a bar on a terminal, else a line for each thousand or more.
+//! Progress through many items: a bar on a terminal, else a line for each thousand or more.
 
 use admin::terminal::Console;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};

@@ -1,0 +1,109 @@
+//! Applies one change to many licenses, and waits for its effect.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use admin::summary;
+use common::exit::Exit;
+use common::failure::Failure;
+use futures_util::{StreamExt as _, future, stream};
+use tokio::time::{Instant, sleep};
+
+use super::Call;
+use crate::commands::progress::Progress;
+
+/// Nodes apply changes one after the other, so a renewal waits behind at most this many.
+const IN_FLIGHT: usize = 8;
+/// The most refused licenses that an error names.
+const NAMED_MAX: usize = 1_000;
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+
+/// What became of the changes.
+pub(super) struct Batch<T> {
+    pub(super) done: Vec<T>,
+    /// Each with the name of its license.
+    failures: Vec<(Failure, String)>,
+    total: usize,
+}
+
+/// Makes a change for each item. A refusal does not hold up the others, but a failure of the
+/// cluster or a full ledger does.
+pub(super) async fn run<I, T>(
+    call: &Call,
+    step: &'static str,
+    items: &[I],
+    change: impl AsyncFn(&I) -> Result<T, (Failure, String)>,
+) -> Batch<T> {
+    let mut batch = Batch { done: Vec::new(), failures: Vec::new(), total: items.len() };
+    let (is_stopped, progress) = (Cell::new(false), Progress::new(call));
+    let begun = stream::iter(items).take_while(|_| future::ready(!is_stopped.get()));
+    let mut results = begun.map(|item| change(item)).buffered(IN_FLIGHT);
+    while let Some(result) = results.next().await {
+        match result {
+            Ok(done) => batch.done.push(done),
+            Err(failed) => {
+                is_stopped.set(is_stopped.get() || stops_all(&failed.0));
+                batch.failures.push(failed);
+            }
+        }
+        progress.set(step, (batch.done.len() + batch.failures.len()) as u64, items.len() as u64);
+    }
+    batch
+}
+
+fn stops_all(failure: &Failure) -> bool {
+    failure.exit() != Exit::Refused || matches!(failure.reason(), "LEDGER_FULL" | "LEVEL_TOO_LOW")
+}
+
+impl<T> Batch<T> {
+    /// Fails unless all were `done`, which is a word such as "installed".
+    pub(super) fn check(&self, done: &str) -> Result<(), Failure> {
+        let Some((first, _)) = self.failures.first() else { return Ok(()) };
+        if self.total == 1 {
+            return Err(first.clone());
+        }
+        let mut message = format!("{} of {} licenses are {done}", self.done.len(), self.total);
+        let refused = || self.failures.iter().filter(|(failure, _)| !stops_all(failure));
+        let named = refused().take(NAMED_MAX).map(|(why, name)| (why.to_string(), name.as_str()));
+        for (why, names) in summary::groups(named) {
+            message += &format!("\n  {}: {}", names.join(", "), why.replace("\n  ", "; "));
+        }
+        if let more @ 1.. = refused().count().saturating_sub(NAMED_MAX) {
+            message += &format!("\n  and {more} more were refused");
+        }
+        let Some((cause, _)) = self.failures.iter().find(|(failure, _)| stops_all(failure)) else {
+            return Err(Failure::refused(first.reason(), message));
+        };
+        message += &format!("\n  stopped: {cause}");
+        Err(Failure::refused(cause.reason(), message)
+            .with_exit(cause.exit())
+            .next("afterwards, run the same command again; repeating it is safe"))
+    }
+}
+
+/// Repeats `look` until it counts no license that is still waiting, or until that count has
+/// not fallen for `patience`. Returns its last result.
+pub(super) async fn settle<T>(
+    call: &Call,
+    (step, total): (&'static str, usize),
+    patience: Duration,
+    look: impl AsyncFn() -> Result<(T, usize), Failure>,
+) -> Result<(T, usize), Failure> {
+    let (mut fewest, mut deadline) = (total, Instant::now() + patience);
+    let progress = (total > 1).then(|| Progress::new(call));
+    loop {
+        let began = Instant::now();
+        let (seen, waiting) = look().await?;
+        if waiting < fewest {
+            (fewest, deadline) = (waiting, Instant::now() + patience);
+        }
+        if waiting == 0 || began >= deadline {
+            return Ok((seen, waiting));
+        }
+        if let Some(progress) = &progress {
+            progress.set(step, total.saturating_sub(waiting) as u64, total as u64);
+        }
+        // Listing takes the leader's time, so it is left alone twice as long.
+        sleep(PAUSE_MIN.max(began.elapsed() * 2)).await;
+    }
+}
