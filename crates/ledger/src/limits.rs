@@ -8,7 +8,7 @@
 //! | requests waiting for one product | 10,000 | `QueueFull` |
 //! | seats of one lease | 1,000,000 | `OptionsInvalid` |
 //! | products of one request | 64; 8 below level 3 | `OptionsInvalid` |
-//! | large waiters of one product that hold seats back | the first 64 | the others wait for their turn |
+//! | large waiters of one product that hold seats back | the first 64, with 512 products in all | the others wait for their turn |
 //! | ids of unit consumptions | 24 h, the latest 1,000,000 | the id may be used again |
 //! | named users removed from a license in 30 days | as many as it has, at least 3 | `TooManyRemovals` |
 //! | denied devices; applications allowed to license devices | 100,000; 10,000 | `TableFull` |
@@ -87,6 +87,8 @@ pub const COUNT_MAX: u32 = 1_000_000;
 pub const PRODUCTS_MAX: usize = 64;
 /// Waiters for several seats or products, from the head of a queue, that hold free seats back.
 pub const CLAIMANTS_MAX: usize = 64;
+/// Products that those waiters name, together. Never reached below level 3.
+pub const CLAIMED_PRODUCTS_MAX: usize = CLAIMANTS_MAX * PRODUCTS.before as usize;
 /// Remembered ids of unit consumptions.
 pub const CONSUMPTIONS_MAX: u64 = 1_000_000;
 /// How long the id of a unit consumption is remembered, in milliseconds.

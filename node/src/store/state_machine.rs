@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use futures_util::{Stream, StreamExt};
-use ledger::command::Command;
+use ledger::command::{Command, Restore};
 use ledger::level::Level;
 use ledger::{CodecError, Event, Ledger, Still};
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::{broadcast, watch};
+use tokio::task::spawn_blocking;
 
 use super::Disk;
 use super::frame::{self, Damaged};
@@ -28,6 +29,8 @@ pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Snapsho
 
 /// Events that a slow listener may fall behind before it loses the oldest.
 const EVENTS_KEPT: usize = 4_096;
+/// A backup or snapshot above this size is decoded on a thread of its own.
+const LARGE_BYTES: u64 = 4 << 20;
 /// What a snapshot's bytes are framed for, in place of a key.
 const FRAMED_FOR: &[u8] = b"snapshot";
 
@@ -179,7 +182,28 @@ impl Machine {
         self.view.clone()
     }
 
-    fn apply_entry(&self, entry: Entry) -> Replies {
+    /// Applies the end of a large restore to a copy of the ledger. Checking its licenses can
+    /// take half a minute, during which the node must still answer probes.
+    async fn apply_aside(&self, entry: &Entry) -> io::Result<Option<(Ledger, ledger::Applied)>> {
+        let EntryPayload::Normal(proposal) = &entry.payload else { return Ok(None) };
+        let is_finish = |command: &Command| matches!(command, Command::Restore(Restore::Finish(_)));
+        if !proposal.batch().commands.iter().any(is_finish) {
+            return Ok(None);
+        }
+        let is_large =
+            |it: &Ledger| it.restoring().is_some_and(|(plan, _)| plan.bytes > LARGE_BYTES);
+        let Some(mut ledger) = self.view.look(|it| is_large(it).then(|| it.clone())) else {
+            return Ok(None);
+        };
+        let (LogId { leader_id, index }, batch) = (entry.log_id, proposal.batch().clone());
+        let apply = move || {
+            let outcome = ledger.apply(index, leader_id.term, &batch);
+            (ledger, outcome)
+        };
+        Ok(Some(spawn_blocking(apply).await?))
+    }
+
+    fn apply_entry(&self, entry: Entry, aside: Option<(Ledger, ledger::Applied)>) -> Replies {
         let (replies, events) = {
             let shared = &self.view.0;
             let mut applied = shared.applied.write().unwrap_or_else(PoisonError::into_inner);
@@ -192,7 +216,12 @@ impl Machine {
                 }
                 EntryPayload::Normal(proposal) => {
                     let LogId { leader_id, index } = entry.log_id;
-                    let outcome = applied.ledger.apply(index, leader_id.term, proposal.batch());
+                    let outcome = if let Some((ledger, outcome)) = aside {
+                        applied.ledger = ledger;
+                        outcome
+                    } else {
+                        applied.ledger.apply(index, leader_id.term, proposal.batch())
+                    };
                     let commands = proposal.batch().commands.len().max(1) as u64;
                     shared.commands_uncovered.fetch_add(commands, Ordering::Relaxed);
                     if applied.ledger.level() >= Level::THREE {
@@ -237,7 +266,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             self.view.history().room().await?;
-            let replies = self.apply_entry(entry);
+            let aside = self.apply_aside(&entry).await?;
+            let replies = self.apply_entry(entry, aside);
             if !self.view.look(Ledger::is_within_reach) {
                 // What this build knows of the entries behind it is not all of it.
                 return Err(io::Error::other("the feature level is above this build's"));
@@ -269,7 +299,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
         meta: &SnapshotMeta,
         snapshot: SnapshotBytes,
     ) -> io::Result<()> {
-        let restored = restore(meta, &snapshot)?;
+        let restored = if snapshot.0.len() as u64 > LARGE_BYTES {
+            let (meta, snapshot) = (meta.clone(), snapshot.clone());
+            spawn_blocking(move || restore(&meta, &snapshot)).await??
+        } else {
+            restore(meta, &snapshot)?
+        };
         let have = self.view.look(|ledger| ledger.history().pages);
         self.view.history().skip(have, &restored.ledger.history()).await?;
         // On disk before in memory: the log before it may be purged next.

@@ -8,7 +8,7 @@ use license::product::{LicenseId, ProductName};
 
 use crate::command::LeaseId;
 use crate::ledger::{Entry, Ledger};
-use crate::limits::CLAIMANTS_MAX;
+use crate::limits::{CLAIMANTS_MAX, CLAIMED_PRODUCTS_MAX};
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
 use crate::seats::pool::{Pool, Turn};
@@ -43,12 +43,12 @@ impl Ledger {
     /// The seats claimed by the waiters ahead of `turn`.
     pub(crate) fn claims(&self, pool: &Pool, turn: Turn) -> Claims {
         let mut claims = Claims::default();
-        for (_, id) in pool.large.range(..turn).take(CLAIMANTS_MAX) {
+        for id in self.claimants(&pool.large, turn) {
             let free = self.room(pool).less(claims.total()).free();
             if free == 0 {
                 break;
             }
-            let Some(need) = self.claim_of(*id, &pool.quotas) else { continue };
+            let Some(need) = self.claim_of(id, &pool.quotas) else { continue };
             let mut left = need.seats.min(free.saturating_sub(need.reserved));
             for license in need.licenses {
                 let seats = left.min(self.room_on(pool, license).less(claims.on(license)).free());
@@ -57,6 +57,20 @@ impl Ledger {
             }
         }
         claims
+    }
+
+    /// Those of `waiters` ahead of `turn` that may claim seats. Each costs a look at all its
+    /// products, so both are limited.
+    pub(crate) fn claimants(
+        &self,
+        waiters: &BTreeMap<Turn, LeaseId>,
+        turn: Turn,
+    ) -> impl Iterator<Item = LeaseId> {
+        let mut products = 0;
+        waiters.range(..turn).map(|(_, id)| *id).take(CLAIMANTS_MAX).take_while(move |id| {
+            products += self.state.demand(*id).map_or(0, |waiter| waiter.checkout().group.len());
+            products <= CLAIMED_PRODUCTS_MAX
+        })
     }
 
     /// A waiter claims seats only if releases alone can satisfy it, in all its products.
@@ -98,8 +112,13 @@ impl Ledger {
 
     /// A change in one pool can lift the claims that its waiters have on other products.
     pub(crate) fn mark_linked(&self, product: &ProductName, entry: &mut Entry) {
-        let large = self.index.pools.get(product).into_iter().flat_map(|pool| pool.large.values());
-        let waiters = large.take(CLAIMANTS_MAX).filter_map(|id| self.state.demand(*id));
+        let large = self
+            .index
+            .pools
+            .get(product)
+            .into_iter()
+            .flat_map(|pool| self.claimants(&pool.large, Turn::LAST));
+        let waiters = large.filter_map(|id| self.state.demand(id));
         let members = waiters.flat_map(|waiter| &waiter.checkout().group);
         for member in members.filter_map(|id| self.state.demand(*id)) {
             entry.chances.for_the_next(&member.wanted.product);

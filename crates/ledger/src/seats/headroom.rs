@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use crate::command::LeaseId;
 use crate::ledger::Ledger;
 use crate::level::Level;
-use crate::limits::CLAIMANTS_MAX;
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
 use crate::seats::pool::{Pool, Turn};
@@ -29,9 +28,11 @@ impl<'a> Headroom<'a> {
     /// Whether a request would take room that a waiter ahead of `turn` needs.
     pub(crate) fn is_held(&mut self, request: (&Ruling, &Sharing, u32), turn: Turn) -> bool {
         let Self { ledger, pool, waiters } = self;
-        let ahead = [&pool.large, &pool.capped].map(|it| it.range(..turn).take(CLAIMANTS_MAX));
+        let claimants = |waiters: &'a BTreeMap<_, _>| {
+            waiters.range(..turn).take(ledger.claimants(waiters, turn).count())
+        };
         request.0.has_maximum()
-            && ahead.into_iter().flatten().any(|(turn, id)| {
+            && [&pool.large, &pool.capped].into_iter().flat_map(claimants).any(|(turn, id)| {
                 let Some(queued) = pool.queued(*turn) else { return false };
                 let Some(ruling) =
                     queued.ruling.as_deref().filter(|it| it.shares_maximum(request.0))

@@ -11,6 +11,7 @@ use crate::command::{LeaseId, Refusal};
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
+use crate::limits::PRODUCTS;
 use crate::name::Subject;
 use crate::seats::admission::{Blocked, Line};
 use crate::seats::charge::{Rules, Sharing};
@@ -142,6 +143,16 @@ impl Ledger {
     /// Skips waiters that certainly cannot use the free seats, without trying to admit them.
     fn next_suited<'a>(&self, pool: &'a Pool, from: Turn) -> Option<&'a Queued> {
         let highest = self.vacancy(pool)?;
+        // Claims are expensive, and not needed while every waiter lacks another product.
+        let mut short_line = 0;
+        let waiters =
+            pool.queue.range(pool.ahead_of(from)..).filter(|it| highest.covers(it.version));
+        let mut waiters = waiters
+            .filter(|it| {
+                !(pool.large.contains_key(&it.turn) && self.is_short(it.lease, &mut short_line))
+            })
+            .peekable();
+        waiters.peek()?;
         let free = self.room(pool).less(self.claims(pool, from).total()).free();
         if free == 0 {
             return None;
@@ -160,9 +171,7 @@ impl Ledger {
                 && !headroom.is_held((ruling, &Sharing::Alone, count), queued.turn)
         };
         let mut blocked: Option<&Queued> = None;
-        for queued in
-            pool.queue.range(pool.ahead_of(from)..).filter(|it| highest.covers(it.version))
-        {
+        for queued in waiters {
             // A batch of jobs is a run of equal requests.
             let is_same =
                 |last: &Queued| (last.count, &last.ruling) == (queued.count, &queued.ruling);
@@ -174,6 +183,27 @@ impl Ledger {
             blocked = Some(queued);
         }
         None
+    }
+
+    /// Whether a waiter for many products (level 3) certainly lacks seats of one. The search starts
+    /// at `line`, and leaves it at that product: the next waiter is often the same job.
+    fn is_short(&self, id: LeaseId, line: &mut usize) -> bool {
+        let group = self.state.demand(id).map_or(&[][..], |demand| &demand.checkout().group);
+        let lacks_seats = |member: LeaseId| {
+            let demand = self.state.demand(member)?;
+            let pool = self.index.pools.get(&demand.wanted.product)?;
+            let (ruling, count) = (demand.wanted.ruling(), demand.count());
+            let is_short = self.room(pool).free() < count.into()
+                || pool.quotas.exceeded(ruling, &Sharing::Alone, count).is_some();
+            Some(is_short && pool.lingering.is_empty() && !self.counts_stations_in(pool))
+        };
+        if group.len() as u64 <= PRODUCTS.before {
+            return false;
+        }
+        let mut lines = (0..group.len()).map(|step| (*line + step) % group.len());
+        let found = lines.find(|at| lacks_seats(group[*at]) == Some(true));
+        *line = found.unwrap_or(0);
+        found.is_some()
     }
 
     /// Whether a waiter has lingering seats, or may share its station's within its maximums.
@@ -200,6 +230,9 @@ impl Ledger {
         let Some((waiting, request)) = self.waiting(id) else { return };
         if waiting.due() <= self.clock() {
             return self.settle(id, entry);
+        }
+        if self.is_short(id, &mut 0) {
+            return;
         }
         let (turn, waited_ms) = (waiting.turn(), self.clock().millis_since(waiting.since));
         let request = request.with(RequestState::Open);

@@ -1,8 +1,8 @@
 //! Level 3 holds many licenses, and neither time nor a failover visits them all.
 
 use ledger::command::{
-    Acquire, AcquireOption, AcquireWith, Anchor, Batch, Bound, Command, Item, LeaseId, Outcome,
-    Refusal, ShareState, Trust, WithdrawShare,
+    Acquire, AcquireOption, AcquireWith, Anchor, Batch, Bound, Cancel, Command, Item, LeaseId,
+    Outcome, Refusal, ShareState, Trust, WithdrawShare,
 };
 use ledger::level::Level;
 use ledger::time::{ClusterTime, Stamp};
@@ -96,6 +96,29 @@ fn level_3_lifts_the_limits_on_licenses_vendors_and_products() {
     assert_eq!(cluster.apply(for_products(100, 65)), Err(Refusal::OptionsInvalid));
     cluster.apply(for_products(100, 64)).unwrap();
     assert_eq!(cluster.ledger.live(), 64);
+}
+
+#[test]
+fn waiters_for_many_products_are_served_in_order_when_the_scarce_one_is_free() {
+    let mut cluster = Cluster::new();
+    let seats = |code| Terms { seats: if code == 7 { 1 } else { 100 }, ..numbered(code) };
+    install(&mut cluster, (1..=64).map(seats));
+    sign(&mut cluster, &[1, 2]);
+    let waiting = |lease| {
+        let Command::AcquireWith(mut with) = for_products(lease, 64) else { panic!() };
+        with.acquire.wait_until = Some(ClusterTime(60_000));
+        Command::AcquireWith(with)
+    };
+    let leases: Vec<u128> = (1..=12).map(|job| job * 100).collect();
+    apply_all(&mut cluster, leases.iter().copied().map(waiting).collect());
+    for lease in leases {
+        assert!(cluster.ledger.has_seat(LeaseId(lease)), "{lease}");
+        assert_eq!(cluster.ledger.live(), 64);
+        let cancel = |code| {
+            Command::Cancel(Cancel { lease: LeaseId(lease + code), subject: subject("app") })
+        };
+        apply_all(&mut cluster, (0..=64).filter(|code| *code != 1).map(cancel).collect());
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join;
-use ledger::command::Member;
+use ledger::view::MemberView;
 use license::key::Signature;
 use license::proof::paired::{self, Claims, Delegation, Signer};
 use tonic::{Request, Status};
@@ -39,7 +39,8 @@ impl Prover {
         }
         let (lacking, pending): (Vec<_>, Vec<_>) =
             signers.iter_mut().zip(batch).filter(|(signers, _)| signers.len() == 1).unzip();
-        if !pending.is_empty() {
+        // Waiting for a silent node would delay the proofs of all products.
+        if !pending.is_empty() && third.live {
             match self.ask_to_vouch(&third, &pending).await {
                 Ok(signed) => lacking.into_iter().zip(signed).for_each(|(all, it)| all.extend(it)),
                 Err(why) => failure = failure.or(Some(why)),
@@ -53,16 +54,14 @@ impl Prover {
     }
 
     /// This node first; one that is silent or failed last at the end.
-    fn members_in_order(&self) -> Option<[Member; 3]> {
+    fn members_in_order(&self) -> Option<[MemberView; 3]> {
         let (own, suspect) = (self.witness.shares.node(), self.suspect.load(Ordering::Relaxed));
         let mut members = self.witness.view.look(ledger::Ledger::members);
         members.sort_by_key(|it| (!it.live, it.node.0 == suspect, it.node != own));
-        let members =
-            members.into_iter().map(|it| Member { node: it.node, container: it.container });
-        members.collect::<Vec<_>>().try_into().ok()
+        members.try_into().ok()
     }
 
-    async fn ask_to_vouch(&self, member: &Member, batch: &[&Pending]) -> Vouched {
+    async fn ask_to_vouch(&self, member: &MemberView, batch: &[&Pending]) -> Vouched {
         let claims: Vec<_> = batch.iter().map(|it| (it.opened.edition(), &it.claim)).collect();
         let request = VouchRequest {
             index: batch.iter().map(|pending| pending.index).max().unwrap_or(0),
