@@ -1,12 +1,15 @@
-"""Issues and installs many products on a temporary cluster, and times what lists them.
+"""Issues and installs many products on a temporary cluster, and times the work with them.
 
 PRODUCTS=5000 TRINE_BIN=target/release/trine pytest -qs benches/catalog.py
 
-`license sync` is timed too if `trine-portal` is beside the binary.
+PRODUCTS is 21 to 100,000. `license sync` is timed too if `trine-portal` is beside the binary.
+The last column is the slowest renewal of one seat during the step.
 """
 
 import os
 import re
+import shutil
+import signal
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
@@ -15,9 +18,10 @@ from pathlib import Path
 from time import perf_counter, sleep
 
 import requests
+import tomllib
 from portal_fixtures import PORTAL, Portal
 
-from conftest import Cluster, eventually
+from conftest import Cluster, eventually, free_port
 
 PRODUCTS = int(os.environ.get("PRODUCTS", 5_000))
 LAST = f"feature-{PRODUCTS - 1}"
@@ -34,7 +38,7 @@ COMMANDS = [
     "lmstat -a",
     f"lmstat -f {LAST}",
     "usage --by product",
-    "cluster backup -o cluster.backup",
+    "cluster backup cluster.backup",
 ]
 PAGES = ["/", f"/?q={LAST}", "/licenses", f"/products/{LAST}", "/policy", "/reports"]
 
@@ -71,6 +75,46 @@ def renewing(cluster: Cluster) -> Iterator[list[float]]:
 def health_url(cluster: Cluster) -> str:
     config = next(cluster.dir.glob("node-1/*.toml")).read_text()
     return "http://" + re.search(r'^health = "(.+)"', config, re.MULTILINE)[1]
+
+
+def all_shares_live(cluster: Cluster) -> str:
+    while True:
+        page = cluster.run("cluster", "status", code=None).stdout
+        if re.findall(r"with (.*)", page) == ["1 live, 2 live, 3 live"]:
+            return page
+        sleep(1)
+
+
+def lose_all_data(cluster: Cluster) -> None:
+    """Leaves each node its container. `trine up` starts the nodes again."""
+    for number in (1, 2, 3):
+        os.kill(cluster.pid(f"node-{number}"), signal.SIGKILL)
+    sleep(1)
+    for data in cluster.dir.glob("node-?/data"):
+        container = (data / "container").rename(data.with_name("container"))
+        shutil.rmtree(data)
+        data.mkdir()
+        container.rename(data / "container")
+    eventually(lambda: "not formed" in cluster.run("cluster", "status", code=None).stderr)
+    sleep(2)
+
+
+def start_node_4(cluster: Cluster) -> str:
+    """Starts a successor to node 3, and returns its peer address."""
+    config = (cluster.dir / "node-3/node.toml").read_text()
+    for address in tomllib.loads(config)["listen"].values():
+        config = config.replace(address, f"127.0.0.1:{free_port()}")
+    config = re.sub(r"(?m)^act = .*$", "", config).replace("id = 3\n", "id = 4\n")
+    act = cluster.json("cluster", "status")["cluster"]["activation_id"]
+    path, pki = cluster.dir / "node-4/node.toml", ("--dir", cluster.dir / "pki")
+    path.parent.mkdir()
+    path.write_text(f"act = {act}\n" + config.replace("node-3", "node-4"))
+    cluster.run("pki", "issue", "node", 4, "--san", "127.0.0.1", *pki)
+    cluster.run("node", "enroll", "--config", path, "-o", "node-4.enroll")
+    cluster.run("pki", "enroll", "node-4.enroll", *pki)
+    cluster.start("node", "--config", path, stderr=subprocess.DEVNULL)
+    sleep(3)
+    return tomllib.loads(config)["listen"]["peer"]
 
 
 def test_catalog(cluster: Cluster, tmp_path: Path) -> None:
@@ -116,7 +160,7 @@ def test_catalog(cluster: Cluster, tmp_path: Path) -> None:
     with renewing(cluster) as renewals:
         install(2098)
         cluster.run("acquire", LAST, "--ttl", "1h")
-        eventually(lambda: "not proved" not in cluster.run("cluster", "status").stdout, 3_600)
+        all_shares_live(cluster)
         for command in COMMANDS:
             trine(command, *command.split())
         for path in ("/readyz", "/metrics"):
@@ -131,6 +175,15 @@ def test_catalog(cluster: Cluster, tmp_path: Path) -> None:
                 timed("trine-portal import", lambda: output(command, portal.env))
                 for name in ("first license sync, which reissues all", "next license sync"):
                     trine(name, "license", "sync", "--portal", portal.url)
+
+    lose_all_data(cluster)
+    trine("cluster restore", "cluster", "restore", "cluster.backup", "--quiet", "1s", "--yes")
+    timed("then, until all shares are live", lambda: all_shares_live(cluster))
+    peer = start_node_4(cluster)
+    with cluster.frozen("node-3"):
+        eventually(lambda: cluster.leader() != "node-3")
+        trine("cluster replace", "cluster", "replace", 3, 4, "--at", peer)
+        trine("license repair --all", "license", "repair", "--all")
 
 
 def first_page(html: str) -> str:
