@@ -233,7 +233,7 @@ fn with_open_files(dir: &tempfile::TempDir, limit: &str) -> Caller {
 fn a_site_keeps_its_seats_through_the_loss_of_the_leader_and_a_balancer() {
     let dir = tempfile::tempdir().expect("a directory");
     let words = ["--json", "bench", "site", "--clients", "150", "--secs", "1"];
-    let cluster = ["--dir", ".", "--engine", "embedded"];
+    let cluster = ["--dir", ".", "--engine", "embedded", "--proofs", "--products", "5"];
     let output = with_open_files(&dir, "128:").run(&[&words[..], &cluster].concat());
     let report: Value = serde_json::from_slice(&output.stdout).expect("a report");
     let said = format!("{report}\n{}", String::from_utf8_lossy(&output.stderr));
@@ -245,6 +245,9 @@ fn a_site_keeps_its_seats_through_the_loss_of_the_leader_and_a_balancer() {
         "{said}"
     );
     assert_eq!((&report["seats_held"], &report["seats_lost"]), (&json!(150), &json!(0)), "{said}");
+    for phase in &report["phases"].as_array().expect("phases")[..2] {
+        assert!(phase["handshakes_per_client"].as_f64() >= Some(1.0), "{said}");
+    }
     // Other tests can starve these servers, so an election only has to be reported.
     assert_eq!(output.status.success(), report["further_elections"] == 0, "{said}");
 }
@@ -258,6 +261,17 @@ fn a_site_that_cannot_be_played_is_refused_with_the_remedy() {
 }
 
 #[test]
+fn pairs_are_spread_over_many_products() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let caller = Caller::new(dir.path());
+    let bench = ["bench", "--spawn", "--products", "40", "--closed-loop", "--secs", "1"];
+    let report = caller.json(&[&bench[..], &["--clients", "8", "--warmup", "0"]].concat());
+    assert_eq!(report["products"], 40);
+    assert!(report["runs"][0]["per_second"].as_f64() > Some(0.0), "{report}");
+    caller.refused(2, &[&bench[..], &["renew"]].concat()).says(&["--products", "pair"]);
+}
+
+#[test]
 fn failover_is_measured_for_a_killed_and_a_frozen_leader() {
     let dir = tempfile::tempdir().expect("a directory");
     let caller = Caller::new(dir.path());
@@ -268,5 +282,5 @@ fn failover_is_measured_for_a_killed_and_a_frozen_leader() {
         runs.iter().map(|run| run["leader"].clone()).collect::<Vec<_>>()
     };
     assert_eq!(leaders(&[]), ["killed", "frozen"]);
-    assert_eq!(leaders(&["--leader", "frozen", "--direct"]), ["frozen"]);
+    assert_eq!(leaders(&["--leader", "frozen", "--direct", "--products", "3"]), ["frozen"]);
 }

@@ -7,11 +7,13 @@ use admin::connection::{Connection, SERVING_MAX};
 use admin::context::Purpose;
 use common::failure::Failure;
 use common::files::Existing;
-use license::product::{FirmCode, ProductName};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use license::product::{FirmCode, LicenseId, LicenseSerial, ProductCode, ProductName};
 use license::request::ClusterRequest;
 use license::terms::{Counting, Feature, Terms};
 use node::config::Config;
 use node::enrollment;
+use tokio::time::{Instant, sleep};
 use trine_client::{CallError, Endpoint, Reason};
 use vendor::directory::{self, VendorDir};
 use wire::v1;
@@ -20,6 +22,9 @@ use super::{CERTIFICATE_DAYS, DevCluster, FIRM, PASSPHRASE, Server};
 
 /// How long one answer may take while a cluster forms and elects.
 const FORMING_MAX: Duration = Duration::from_secs(15);
+
+/// Licenses that are installed at a time.
+const INSTALLS_AT_ONCE: usize = 32;
 
 /// A license that is in force.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,6 +114,44 @@ impl DevCluster {
         Self::until_serving(&connection, installed).await
     }
 
+    /// Licenses many new products, and waits until all serve.
+    ///
+    /// They are left out of the issuance log, so call this last, on a cluster that is not kept.
+    pub async fn license_products(&self, products: &[String], seats: u32) -> Result<(), Failure> {
+        let connection = &self.operate().await?;
+        let request = Self::request(connection).await?;
+        let dir = VendorDir::new(self.layout().vendor());
+        let (vendor, entries) = (dir.open(PASSPHRASE)?, dir.entries()?);
+        let sign = |(product, number): (&String, u32)| -> Result<_, Failure> {
+            let name = ProductName::parse(product)?;
+            let code = ProductCode(directory::product_code(&entries, &name).0 + number);
+            let license = directory::license_id(FIRM, code, 1);
+            let terms = self.terms(&request, (license, LicenseSerial(1)), name, seats);
+            Ok(directory::sign(&vendor, &request, terms, Vec::new())?.0.encode())
+        };
+        let install = |package| async move {
+            let installed = connection.operator().install_license(package).await;
+            installed.map(drop).map_err(|error| connection.failed(&error))
+        };
+        let packages = stream::iter(products.iter().zip(0..)).map(sign);
+        packages.try_for_each_concurrent(INSTALLS_AT_ONCE, install).await?;
+
+        // Shares are proved in the background, so the wait lasts while that makes progress.
+        let (mut fewest, mut progressed) = (usize::MAX, Instant::now());
+        loop {
+            let status = connection.operator().status().await;
+            let mut waiting = status.map_err(|error| connection.unread(&error))?.licenses;
+            waiting.retain(|license| !license.serving);
+            let Some(first) = waiting.first() else { return Ok(()) };
+            if waiting.len() < fewest {
+                (fewest, progressed) = (waiting.len(), Instant::now());
+            } else if progressed.elapsed() > SERVING_MAX {
+                return Err(not_serving(&first.id, &first.reason));
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+
     /// Does what a dishonest customer would: trusts a root of its own and installs a
     /// license signed under it.
     pub async fn self_issue(&self, product: &str, seats: u32) -> Result<Installed, Failure> {
@@ -134,11 +177,14 @@ impl DevCluster {
         let Installed { license, serial, .. } = &installed;
         match connection.serving(license, *serial, SERVING_MAX).await? {
             None => Ok(installed),
-            Some(reason) => {
-                let what = format!("license {license} does not serve: {reason}");
-                Err(Failure::refused("LICENSE_NOT_SERVING", what))
-            }
+            Some(reason) => Err(not_serving(license, &reason)),
         }
+    }
+
+    async fn request(connection: &Connection) -> Result<ClusterRequest, Failure> {
+        let request = connection.operator().request_license().await;
+        let request = request.map_err(|error| connection.failed(&error))?.request;
+        ClusterRequest::decode(&request).map_err(|error| Failure::refused("REQUEST_REFUSED", error))
     }
 
     async fn issue(
@@ -148,10 +194,7 @@ impl DevCluster {
         product: &str,
         seats: u32,
     ) -> Result<Installed, Failure> {
-        let request = connection.operator().request_license().await;
-        let request = request.map_err(|error| connection.failed(&error))?.request;
-        let request = ClusterRequest::decode(&request)
-            .map_err(|error| Failure::refused("REQUEST_REFUSED", error))?;
+        let request = Self::request(connection).await?;
         let package = self.package(dir, &request, product, seats)?;
         let installed = connection.operator().install_license(package).await;
         let installed = installed.map_err(|error| connection.failed(&error))?;
@@ -177,9 +220,21 @@ impl DevCluster {
             directory::product_code(&entries, &name),
             1,
         );
-        let terms = Terms {
+        let serial = directory::next_serial(&entries, license);
+        let terms = self.terms(request, (license, serial), name, seats);
+        Ok(dir.issue(&vendor, request, terms, Vec::new())?.encode())
+    }
+
+    fn terms(
+        &self,
+        request: &ClusterRequest,
+        (license, serial): (LicenseId, LicenseSerial),
+        name: ProductName,
+        seats: u32,
+    ) -> Terms {
+        Terms {
             license,
-            serial: directory::next_serial(&entries, license),
+            serial,
             act: request.act(),
             cluster: request.cluster(),
             name,
@@ -189,11 +244,14 @@ impl DevCluster {
             expiration: None,
             version_max: None,
             feature: Feature { map: 0, text: String::new() },
-            issued: now,
+            issued: self.world.wall_time(),
             extensions: Vec::new(),
-        };
-        Ok(dir.issue(&vendor, request, terms, Vec::new())?.encode())
+        }
     }
+}
+
+fn not_serving(license: &str, reason: &str) -> Failure {
+    Failure::refused("LICENSE_NOT_SERVING", format!("license {license} does not serve: {reason}"))
 }
 
 impl From<v1::License> for Installed {

@@ -126,6 +126,9 @@ pub struct Bench {
     /// With --spawn: request and verify a proof for each grant and renewal
     #[arg(long, requires = "spawn")]
     proofs: bool,
+    /// With --spawn and `pair`: license this many products; each client keeps to one of them
+    #[arg(long, value_name = "N", requires = "spawn", value_parser = plan::products_parser())]
+    products: Option<u32>,
     /// Do not ask for confirmation; implied by --spawn
     #[arg(long)]
     yes: bool,
@@ -181,6 +184,9 @@ impl Bench {
         }
         if self.modes.contains(&Mode::Rest) && (self.proofs || self.users.is_some()) {
             return Err(Failure::usage("the mode rest supports neither --proofs nor --users"));
+        }
+        if self.products.is_some() && self.modes.iter().any(|mode| *mode != Mode::Pair) {
+            return Err(Failure::usage("--products is for the mode pair"));
         }
         let has_leases = |mode: &Mode| matches!(mode, Mode::Renew | Mode::Expire);
         if self.leases.is_some() && !self.modes.iter().any(has_leases) {
@@ -239,7 +245,7 @@ impl Bench {
         let ports = Ports::free()?;
         let mut cluster = Spawned::prepare(self.dir.as_deref(), ports, self.engine.clone(), call)?;
         let measured = async {
-            let starting = cluster.start(&steps);
+            let starting = cluster.start(&steps, call.console);
             let Some(started) = stop.run_until_cancelled(starting).await else {
                 return Err(Failure::signalled(2, "interrupted before anything was measured"));
             };
@@ -304,7 +310,8 @@ impl Bench {
         let each = |mode: &Mode| {
             let (mode, product) = (*mode, self.product.as_deref().unwrap_or(PRODUCT));
             clients.iter().map(move |clients| {
-                let step = Step::new(mode, *clients, self.leases, product);
+                let products = self.products.unwrap_or(1);
+                let step = Step { products, ..Step::new(mode, *clients, self.leases, product) };
                 if self.spawn { step.with_own_pool() } else { step }
             })
         };
@@ -338,7 +345,8 @@ impl Bench {
             secs: self.secs,
             warmup_secs: self.warmup,
             connections,
-            calls_alone: self.alone || self.proofs,
+            calls_alone: self.alone,
+            products: self.products.unwrap_or(1),
             proofs: self.proofs,
             engine: ground.spawned.map(|cluster| cluster.engine().to_owned()),
             data_in_memory: ground.spawned.is_some_and(Spawned::is_in_memory),

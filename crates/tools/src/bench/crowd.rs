@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use trine_client::proof::VendorRoot;
 use trine_client::{AcquireError, CallError, Client, Options, Reason, Ticket};
 
-use super::plan::{Need, Step};
+use super::plan::{Need, Step, product_name};
 use super::rest::RestClient;
 use super::worker::{Users, Worker};
 use super::workstations::Workstations;
@@ -199,7 +199,7 @@ impl Crowd {
                 users: Arc::clone(&self.users),
                 rest: self.rest.get(number % self.connections.len()).cloned(),
                 mode: step.mode,
-                product: step.product.clone(),
+                product: product_name(&step.product, number as u32 % step.products),
                 held: Default::default(),
                 renewals: 0,
             })

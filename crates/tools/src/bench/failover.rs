@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
+use super::plan::product_name;
 use super::spawned::{ClusterArgs, START_MAX, Spawned};
 
 /// Lets the balancers find the leader before the client connects.
@@ -53,6 +54,7 @@ enum Fault {
 
 #[derive(Serialize)]
 struct Report {
+    products: u32,
     runs: Vec<Run>,
 }
 
@@ -71,7 +73,8 @@ impl Failover {
             let measure = async |spawned: &mut Spawned| self.measure(spawned, *fault).await;
             runtime.block_on(self.cluster.measure(call, 2, measure))
         });
-        let report = Report { runs: runs.collect::<Result<_, _>>()? };
+        let report =
+            Report { products: self.cluster.products, runs: runs.collect::<Result<_, _>>()? };
         call.console.result(&report, |page| {
             let rows = report.runs.iter().map(|run| {
                 vec![
@@ -94,8 +97,9 @@ impl Failover {
             target.hosts.sort_by_key(|node| node.port() != cluster.ports().client(leader));
         }
         let connection = Connection::to(target).await?;
+        let product = product_name(PRODUCT, self.cluster.products - 1);
         let acquire = async || {
-            let granted = connection.client.acquire(PRODUCT).send().await;
+            let granted = connection.client.acquire(&product).send().await;
             granted.map(|seat| seat.detach()).map_err(|error| connection.not_acquired(&error))
         };
         acquire().await?;

@@ -4,6 +4,7 @@ use std::fmt;
 
 use admin::report::seats;
 use clap::ValueEnum;
+use clap::builder::RangedI64ValueParser;
 
 /// What the clients do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -47,6 +48,17 @@ pub(super) struct Step {
     /// Leases that are renewed or abandoned, beside those that clients take.
     pub(super) leases: u32,
     pub(super) product: String,
+    /// How many products the clients are spread over, beginning with `product`.
+    pub(super) products: u32,
+}
+
+/// The name of product `number`, counted from 0.
+pub(super) fn product_name(first: &str, number: u32) -> String {
+    if number == 0 { first.to_owned() } else { format!("{first}.{number}") }
+}
+
+pub(super) fn products_parser() -> RangedI64ValueParser<u32> {
+    clap::value_parser!(u32).range(1..=100_000)
 }
 
 /// How many free seats a step needs.
@@ -65,7 +77,7 @@ impl Step {
             Mode::Expire => leases.unwrap_or(ABANDONED),
             Mode::Pair | Mode::Contended | Mode::Mixed | Mode::Rest => 0,
         };
-        Self { mode, clients, leases, product: product.to_owned() }
+        Self { mode, clients, leases, product: product.to_owned(), products: 1 }
     }
 
     /// A pool that must not be larger than half the clients cannot be shared with

@@ -27,6 +27,8 @@ pub(super) struct Report {
     pub(super) connections: u32,
     /// Each call was made alone, and not over a stream for all of a connection's.
     pub(super) calls_alone: bool,
+    /// How many products were licensed for the clients.
+    pub(super) products: u32,
     /// Each grant and renewal came with a proof that its client verified.
     pub(super) proofs: bool,
     /// The storage engine of the bench's own cluster; null of another.

@@ -1,5 +1,6 @@
 //! `trine bench site`: thousands of connected clients keep their seats through two failures.
 
+mod handshakes;
 mod report;
 
 use std::sync::Arc;
@@ -11,19 +12,21 @@ use admin::context::Purpose;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use devcluster::{PRODUCT, Server};
+use devcluster::{DevCluster, PRODUCT, Server};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use trine_client::clock::{BootClock, Clock};
-use trine_client::{Client, Seat};
+use trine_client::{Client, Options, Seat, Standing};
 
+use self::handshakes::Handshakes;
 use self::report::{Phase, Report, Usage};
 use super::cost::Reading;
+use super::plan::product_name;
 use super::spawned::{ClusterArgs, START_MAX, Spawned};
 use super::workstations::{Workstations, require_open_files};
 
-/// The longest phase. All other client settings are the library's defaults.
-const PATIENCE: Duration = Duration::from_secs(50);
+/// How long a renewal is waited for.
+const PHASE_MAX: Duration = Duration::from_secs(50);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The first host of every client.
 const BALANCER: Server = Server::Balancer(1);
@@ -32,7 +35,7 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
 
 /// Simulate a large site through a leader failure and a balancer failure
 ///
-/// Starts a temporary cluster with default settings. Each client has its own loopback
+/// Starts a temporary cluster. Servers and clients have default settings. Each client has its own loopback
 /// address and TLS connection, and holds one seat with the default TTL. All clients
 /// arrive at once. Then the leader is killed. Then a balancer is killed, and restarted
 /// a second later. After each failure, every client must reconnect and renew in time.
@@ -40,6 +43,7 @@ const RESTART_AFTER: Duration = Duration::from_secs(1);
 #[command(after_help = "\
 Examples:
   trine bench site
+  trine bench site --proofs --products 1000
   trine --json bench site --clients 2000 --secs 5
 
 Exits with code 1 if a call failed, a seat was lost, or the load caused an election; the
@@ -51,6 +55,9 @@ pub(super) struct Site {
     /// How long the seats are held before the first failure, to measure what they cost
     #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=3_600))]
     secs: u32,
+    /// Request and verify a proof for each grant and renewal
+    #[arg(long)]
+    proofs: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -69,15 +76,23 @@ impl Site {
         let say = |what: &str| call.console.progress(what);
         let tellers = spawned.tellers();
         let workstations = Workstations::new(&spawned.target(Purpose::Application))?;
+        let root = self.proofs.then(|| spawned.vendor_root()).transpose()?;
         let mut clients = Vec::new();
         for number in 0..self.clients {
             let options = workstations.options(number);
-            clients.push(Client::connect(options).await.map_err(Failure::failed)?);
+            let options = root.clone().into_iter().fold(options, Options::vendor_root);
+            let client = Client::connect(options).await.map_err(Failure::failed)?;
+            clients.push((client, product_name(PRODUCT, number % self.cluster.products)));
         }
         // The balancers learn of the leader at their next probe.
         sleep(RESTART_AFTER).await;
         let (_, first_term) = spawned.cluster.leader(START_MAX).await?;
         let empty = Reading::of(&tellers).await;
+        let mut counted = Handshakes::read(&spawned.cluster).await?;
+        let mut count = async |phase: Phase, cluster: &DevCluster| -> Result<_, Failure> {
+            let earlier = std::mem::replace(&mut counted, Handshakes::read(cluster).await?);
+            Ok(phase.with_handshakes(counted.per_client(&earlier, self.clients)))
+        };
 
         say(&format!("{} clients arrive", self.clients));
         let lost = Arc::new(AtomicUsize::new(0));
@@ -90,12 +105,14 @@ impl Site {
         let usage = Usage::of(&empty, cost, began.elapsed());
 
         let cluster = &mut spawned.cluster;
+        let arrival = count(arrival, cluster).await?;
         let (leader, term) = cluster.leader(START_MAX).await?;
         say(&format!("The leader, {leader}, is killed"));
         cluster.kill(leader).await?;
         let (failover, next) =
             tokio::join!(until_renewed("leader-killed", &seats), cluster.leader(START_MAX));
         let (_, next_term) = next?;
+        let failover = count(failover, cluster).await?;
 
         say(&format!("{BALANCER} is killed"));
         cluster.kill(BALANCER).await?;
@@ -106,15 +123,20 @@ impl Site {
         let (reconnect, restarted) =
             tokio::join!(until_renewed("balancer-killed", &seats), restart);
         restarted?;
+        let reconnect = count(reconnect, cluster).await?;
 
         let (_, last_term) = cluster.leader(START_MAX).await?;
         let operator = cluster.operate().await?;
-        let seats_held = super::expiry::seats_held(&operator, PRODUCT).await?;
+        let listed = operator.operator().list_licenses().await;
+        let licenses = listed.map_err(|error| operator.unread(&error))?.licenses;
+        let seats_held = licenses.iter().map(|license| license.seats_held).sum();
         let seats_lost = lost.load(Ordering::Relaxed);
         // The cluster is about to be removed, so nothing is released.
         seats.into_iter().for_each(|seat| _ = seat.detach());
         Ok(Report {
             clients: self.clients,
+            products: self.cluster.products,
+            proofs: self.proofs,
             engine: spawned.engine().to_owned(),
             phases: [arrival, failover, reconnect],
             usage,
@@ -126,12 +148,12 @@ impl Site {
 }
 
 /// Lets all clients acquire a seat at once. Counts in `lost` each that is ever told to stop.
-async fn arrive(clients: Vec<Client>, lost: &Arc<AtomicUsize>) -> (Phase, Vec<Seat>) {
+async fn arrive(clients: Vec<(Client, String)>, lost: &Arc<AtomicUsize>) -> (Phase, Vec<Seat>) {
     let began = Instant::now();
-    let acquire = |client: Client| {
+    let acquire = |(client, product): (Client, String)| {
         let lost = Arc::clone(lost);
         async move {
-            let seat = client.acquire(PRODUCT).patience(PATIENCE).send().await;
+            let seat = client.acquire(&product).send().await;
             if let Ok(mut standing) = seat.as_ref().map(Seat::watch) {
                 tokio::spawn(async move {
                     drop(standing.wait_for(|it| !it.is_usable()).await);
@@ -156,7 +178,8 @@ async fn arrive(clients: Vec<Client>, lost: &Arc<AtomicUsize>) -> (Phase, Vec<Se
 async fn until_renewed(name: &'static str, seats: &[Seat]) -> Phase {
     let began = BootClock.now();
     let (mut waiting, mut times) = (Vec::from_iter(seats), Vec::new());
-    while !waiting.is_empty() && BootClock.now().since(began) < PATIENCE {
+    let may_renew = |seat: &&Seat| !matches!(seat.standing(), Standing::Lost(_));
+    while waiting.iter().any(may_renew) && BootClock.now().since(began) < PHASE_MAX {
         sleep(LOOK_EVERY).await;
         waiting.retain(|seat| seat.hold().start() < began);
         times.resize(seats.len() - waiting.len(), BootClock.now().since(began));

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use trine_client::Endpoint;
 
 use super::cost::Teller;
-use super::plan::Step;
+use super::plan::{Step, product_name, products_parser};
 
 /// How long the cluster may take to come up.
 pub(super) const START_MAX: Duration = Duration::from_secs(60);
@@ -30,6 +30,9 @@ pub(super) struct ClusterArgs {
     /// The storage engine: embedded, or rocksdb in builds that have it
     #[arg(long, value_parser = devcluster::engine)]
     engine: Option<String>,
+    /// License this many products, and spread the clients over them
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = products_parser())]
+    pub(super) products: u32,
 }
 
 impl ClusterArgs {
@@ -45,6 +48,7 @@ impl ClusterArgs {
         let measuring = async {
             spawned.cluster.bring_up(START_MAX).await?;
             spawned.cluster.ensure_license(PRODUCT, Some(seats), seats).await?;
+            spawned.add_products(self.products, seats, call.console).await?;
             measure(&mut spawned).await
         };
         let measured = tokio::select! {
@@ -94,7 +98,7 @@ impl Spawned {
     }
 
     /// Starts it, and licenses what the steps need.
-    pub(super) async fn start(&mut self, steps: &[Step]) -> Result<(), Failure> {
+    pub(super) async fn start(&mut self, steps: &[Step], console: Console) -> Result<(), Failure> {
         self.cluster.bring_up(START_MAX).await?;
         let mut licensed = Vec::new();
         for Step { product, .. } in steps {
@@ -106,7 +110,18 @@ impl Spawned {
             self.cluster.ensure_license(product, Some(seats), seats).await?;
             licensed.push(product);
         }
-        Ok(())
+        let Some(largest) = steps.iter().max_by_key(|step| step.clients) else { return Ok(()) };
+        self.add_products(largest.products, largest.clients, console).await
+    }
+
+    /// Licenses the products after the first, up to `count`.
+    async fn add_products(&self, count: u32, seats: u32, console: Console) -> Result<(), Failure> {
+        if count == 1 {
+            return Ok(());
+        }
+        console.progress(format_args!("Licensing {count} products"));
+        let products: Vec<_> = (1..count).map(|number| product_name(PRODUCT, number)).collect();
+        self.cluster.license_products(&products, seats).await
     }
 
     pub(super) fn target(&self, purpose: Purpose) -> Target {

@@ -12,6 +12,8 @@ use crate::bench::cost::{Cost, Reading};
 #[derive(Serialize)]
 pub(super) struct Report {
     pub(super) clients: u32,
+    pub(super) products: u32,
+    pub(super) proofs: bool,
     pub(super) engine: String,
     pub(super) phases: [Phase; 3],
     /// While the seats were only held. Empty if a server did not report.
@@ -33,6 +35,10 @@ pub(super) struct Phase {
     all_ms: u128,
     failed: usize,
     first_error: Option<String>,
+    /// TLS handshakes that the nodes started, up to the next phase.
+    handshakes_per_client: f64,
+    /// Connections that reached a node, also those that left before their handshake.
+    connections_per_client: f64,
 }
 
 #[derive(Serialize)]
@@ -54,7 +60,13 @@ impl Phase {
             all_ms: times.last().map_or(0, Duration::as_millis),
             failed: errors.len(),
             first_error: errors.into_iter().next(),
+            handshakes_per_client: 0.0,
+            connections_per_client: 0.0,
         }
+    }
+
+    pub(super) fn with_handshakes(self, [handshakes, connections]: [f64; 2]) -> Self {
+        Self { handshakes_per_client: handshakes, connections_per_client: connections, ..self }
     }
 }
 
@@ -78,10 +90,19 @@ impl Usage {
 impl Report {
     pub(super) fn show(&self, page: &mut Page) {
         let seconds = |millis: u128| format!("{:.1} s", millis as f64 / 1e3);
-        let phases = self.phases.iter().map(|Phase { name, half_ms, all_ms, failed, .. }| {
-            vec![(*name).to_owned(), seconds(*half_ms), seconds(*all_ms), failed.to_string()]
+        let phases = self.phases.iter().map(|phase| {
+            vec![
+                phase.name.to_owned(),
+                seconds(phase.half_ms),
+                seconds(phase.all_ms),
+                phase.failed.to_string(),
+                format!("{:.2}", phase.handshakes_per_client),
+            ]
         });
-        page.table(&["phase", "half served", "all served", "failed"], phases);
+        page.table(
+            &["phase", "half served", "all served", "failed", "handshakes per client"],
+            phases,
+        );
         page.line("");
         let servers = self.usage.iter().map(|usage| {
             let added = usage.memory_bytes.saturating_sub(usage.memory_before_bytes);
