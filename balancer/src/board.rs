@@ -2,7 +2,8 @@
 //! goes down, and whether the balancer is leaving.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -20,6 +21,8 @@ pub(crate) struct Board {
     pub(crate) telemetry: Telemetry,
     state: Mutex<State>,
     nodes: BTreeMap<NodeId, (HostPort, HostPort)>,
+    /// Whether each node has sent bytes to a client since its last probe ended.
+    heard: BTreeMap<NodeId, Arc<AtomicBool>>,
     /// Whether keepalived is configured.
     paired: bool,
     standing: watch::Sender<Standing>,
@@ -40,6 +43,7 @@ pub(crate) struct Target {
     pub(crate) node: NodeId,
     pub(crate) address: HostPort,
     pub(crate) cut: CancellationToken,
+    pub(crate) heard: Arc<AtomicBool>,
 }
 
 /// What `/status` shows.
@@ -81,6 +85,7 @@ impl Board {
                 draining: false,
             }),
             nodes: addresses.collect(),
+            heard: ids().map(|id| (id, Arc::default())).collect(),
             paired,
             standing: watch::Sender::new(Standing::Unknown),
             leader_is_suspect: watch::Sender::new(false),
@@ -96,11 +101,16 @@ impl Board {
     ) {
         let mut state = self.state();
         let failure = found.as_ref().err().map(ToString::to_string);
-        let observation = match found {
-            Ok(report) => Observation::Answered(report),
-            Err(_) => Observation::Failed,
+        let was_heard = self.heard.get(&node).is_some_and(|it| it.swap(false, Ordering::Relaxed));
+        let changes = match found {
+            Ok(report) => state.topology.observe(node, Observation::Answered(report)),
+            // A node that still serves is slow, not dead. Cutting its clients off would add
+            // a handshake for each to the load.
+            Err(ProbeError::TimedOut(_)) if was_heard && state.topology.is_nearly_down(node) => {
+                Vec::new()
+            }
+            Err(_) => state.topology.observe(node, Observation::Failed),
         };
-        let changes = state.topology.observe(node, observation);
         for change in &changes {
             match change {
                 Change::CameUp(node) => info!(%node, "node is up"),
@@ -155,7 +165,8 @@ impl Board {
             .filter_map(|node| {
                 let (address, _) = self.nodes.get(&node)?;
                 let cut = state.cuts.get(&node)?.clone();
-                Some(Target { node, address: address.clone(), cut })
+                let heard = Arc::clone(self.heard.get(&node)?);
+                Some(Target { node, address: address.clone(), cut, heard })
             })
             .collect()
     }

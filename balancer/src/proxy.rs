@@ -3,7 +3,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -56,6 +56,7 @@ pub(crate) async fn carry<S, C>(
         stream,
         moved: &moved,
         parted: &parted,
+        node_heard: &target.heard,
         read: &board.telemetry.bytes_to_node,
         written: &board.telemetry.bytes_to_client,
     };
@@ -145,6 +146,7 @@ struct Counted<'a, S> {
     moved: &'a AtomicU64,
     /// Told when nothing more will be written to it.
     parted: &'a Notify,
+    node_heard: &'a AtomicBool,
     read: &'a Counter,
     written: &'a Counter,
 }
@@ -177,6 +179,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<'_, S> {
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.count(self.written, written);
+        self.node_heard.store(true, Ordering::Relaxed);
         Poll::Ready(Ok(written))
     }
 

@@ -176,6 +176,11 @@ impl Topology {
         replaced.collect()
     }
 
+    /// Whether one more missed probe would mark `node` as down.
+    pub(crate) fn is_nearly_down(&self, node: NodeId) -> bool {
+        self.view(node).is_some_and(|view| view.failures.saturating_add(1) == self.failures_max)
+    }
+
     /// Whether the leader missed its last probe and is not down yet.
     pub(crate) fn leader_is_suspect(&self) -> bool {
         let leader = self.leader().and_then(|leadership| self.view(leadership.node));

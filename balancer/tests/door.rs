@@ -118,6 +118,21 @@ async fn a_dead_leaders_connections_are_cut() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_too_busy_for_probes_keeps_its_connections_while_it_serves() {
+    let (nodes, door) = led_by(2, "").await;
+    let mut client = door.knock().await;
+    client.meet().await.expect("an answer");
+    nodes[1].falls_silent();
+    // Three probes time out meanwhile, and two would mark it as down.
+    for _ in 0..35 {
+        assert_eq!(client.echo(b"renew").await.expect("it is not cut"), b"renew");
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+    }
+    assert_ne!(door.who_answers().await, 2, "new clients go to the others");
+    assert!(client.ends().await, "once it stops serving");
+}
+
+#[tokio::test]
 async fn a_node_that_comes_back_is_used_again() {
     let (nodes, door) = led_by(2, "").await;
     nodes[1].falls_silent();

@@ -35,6 +35,7 @@ mod machine;
 mod net;
 mod nodes;
 mod pair;
+mod processor;
 mod replacement;
 mod rollback;
 mod run;
@@ -71,6 +72,7 @@ use net::Addresses;
 pub use nodes::SecondProcess;
 use pair::Balancer;
 pub use pair::Misplaced;
+pub use processor::Processor;
 use replacement::Replacement;
 pub use rollback::LiveSnapshot;
 use run::Order;
@@ -204,9 +206,19 @@ pub fn play_with(
     snapshots: Snapshots,
     story: impl AsyncFnOnce(World) -> Ending + 'static,
 ) {
-    let world = World::new(seed, snapshots, FINE, true);
+    play_in(World::new(seed, snapshots, FINE, true), story);
+}
+
+/// Like [`play`] in steps of 10 ms, for a long story.
+pub fn play_coarsely(seed: u64, story: impl AsyncFnOnce(World) -> Ending + 'static) {
+    let step = Duration::from_millis(10);
+    play_in(World::new(seed, Snapshots::default(), Pace { step, ..FINE }, false), story);
+}
+
+fn play_in(world: World, story: impl AsyncFnOnce(World) -> Ending + 'static) {
     let _kept = world.inner.journal.keep();
-    let _epitaph = Epitaph { seed, journal: world.inner.journal.clone() };
+    let _epitaph =
+        Epitaph { seed: world.inner.seed.number(), journal: world.inner.journal.clone() };
     if let Err(why) = world.run(story) {
         panic!("{why}");
     }

@@ -38,6 +38,7 @@ pub struct Acquire {
     request: Arc<SeatRequest>,
     wait: Duration,
     patience: Duration,
+    extension: Duration,
     fail_fast: bool,
     reacquire: bool,
     /// Products of which this asks only for what the borrowed seats lack.
@@ -53,6 +54,7 @@ impl Acquire {
             request: Arc::new(request),
             wait: Duration::ZERO,
             patience: core.patience,
+            extension: core.extension,
             fail_fast: false,
             reacquire: false,
             partly_borrowed: Vec::new(),
@@ -111,7 +113,7 @@ impl Acquire {
     /// the queue goes on for as long as it waits.
     /// [`Options::patience`](crate::Options::patience) unless set.
     pub fn patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+        (self.patience, self.extension) = (patience, Duration::ZERO);
         self
     }
 
@@ -203,6 +205,9 @@ impl Acquire {
             if retry::is_wrong_time(reason) && self.not_after_ms.is_none() {
                 core.forget_time();
             }
+            // The grant's reply was lost, and the lease ran out before a retry got through.
+            let has_expired = matches!(error, AcquireError::Ended { how: "expired" });
+            let reason = if has_expired && self.lease.is_none() { Reason::TooLate } else { reason };
             match attempts.new_id(reason, in_doubt, core.now(), || core.bits()) {
                 Some(span) => pause(span).await,
                 None => return Err(error),
@@ -210,8 +215,9 @@ impl Acquire {
             // A copy of this request may still be on its way; it must find its
             // id taken before another asks for a seat. The ledger remembers that for
             // a minute, longer than a copy is under way.
-            if core.now() >= attempts.deadline()
-                || withdrawal.carry_out(self.patience_of(&attempts)).await.is_err()
+            let patience = self.patience_of(&attempts);
+            if patience.under_load(core.is_busy()).left(core.now()).is_zero()
+                || withdrawal.carry_out(patience).await.is_err()
             {
                 return Err(error);
             }
@@ -245,7 +251,7 @@ impl Acquire {
     }
 
     fn patience_of(&self, attempts: &Attempts) -> Patience {
-        Patience::until(attempts.deadline()).fail_fast(self.fail_fast)
+        Patience::until(attempts.deadline()).extensible(self.extension).fail_fast(self.fail_fast)
     }
 
     fn validate(&self) -> Result<(), InvalidRequest> {

@@ -1,15 +1,16 @@
 //! How a connection comes about: TLS to a cluster, plaintext to a local agent. A simulator or a
 //! test brings its own.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::io;
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 
 use pki::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsConnector;
 
 use crate::endpoints::Endpoint;
@@ -17,8 +18,11 @@ use crate::identity::Files;
 
 mod deferred;
 pub(crate) mod local;
+mod progress;
 mod proxy;
 
+#[doc(hidden)]
+pub use progress::Progress;
 #[doc(hidden)]
 pub use proxy::Proxy;
 
@@ -39,6 +43,12 @@ pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>
 pub trait Connector: Send + Sync + 'static {
     /// Opens one to `endpoint`, ready for HTTP/2.
     fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a>;
+
+    /// Like [`connect`](Self::connect), and notes how far it has come.
+    #[doc(hidden)]
+    fn connect_reporting<'a>(&'a self, endpoint: &'a Endpoint, _: &'a Progress) -> Connecting<'a> {
+        self.connect(endpoint)
+    }
 
     /// Like [`connect`](Self::connect), but fails unless the server proves to be this node.
     fn connect_to_node<'a>(&'a self, _endpoint: &'a Endpoint, _node: u64) -> Connecting<'a> {
@@ -105,7 +115,12 @@ impl Tls {
         dial::first(addresses, |to| dial::connect_from(self.source, to)).await
     }
 
-    async fn open(&self, endpoint: &Endpoint, node: Option<u64>) -> io::Result<Box<dyn Stream>> {
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        node: Option<u64>,
+        progress: Option<&Progress>,
+    ) -> io::Result<Box<dyn Stream>> {
         self.is_in_handshake.store(false, Ordering::Relaxed);
         self.files.as_deref().into_iter().for_each(Files::refresh);
         let mut tcp = match &self.proxy {
@@ -113,10 +128,21 @@ impl Tls {
             None => self.dial(endpoint).await?,
         };
         self.is_in_handshake.store(true, Ordering::Relaxed);
+        progress.inspect(|progress| progress.accepted());
         if let Some(proxy) = &self.proxy {
             proxy.tunnel(&mut tcp, endpoint).await?;
         }
-        let tls = self.config.connect(self.name.clone(), tcp).await?;
+        let mut handshake = self.config.connect(self.name.clone(), tcp);
+        let handshake = poll_fn(|cx| {
+            // A node with a queue sends the first three bytes of its reply ahead, one at a time.
+            if let (Some(progress), Some(tcp)) = (progress, handshake.get_ref())
+                && let Poll::Ready(Ok(1..=3)) = tcp.poll_peek(cx, &mut ReadBuf::new(&mut [0; 4]))
+            {
+                progress.queued();
+            }
+            Pin::new(&mut handshake).poll(cx)
+        });
+        let tls = handshake.await?;
         self.is_in_handshake.store(false, Ordering::Relaxed);
         let chain = tls.get_ref().1.peer_certificates();
         let is_foreign = |files: &Files| !files.is_under_cluster_ca(chain.unwrap_or_default());
@@ -134,11 +160,19 @@ impl Tls {
 
 impl Connector for Tls {
     fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
-        Box::pin(self.open(endpoint, None))
+        Box::pin(self.open(endpoint, None, None))
+    }
+
+    fn connect_reporting<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        progress: &'a Progress,
+    ) -> Connecting<'a> {
+        Box::pin(self.open(endpoint, None, Some(progress)))
     }
 
     fn connect_to_node<'a>(&'a self, endpoint: &'a Endpoint, node: u64) -> Connecting<'a> {
-        Box::pin(self.open(endpoint, Some(node)))
+        Box::pin(self.open(endpoint, Some(node), None))
     }
 
     fn is_in_handshake(&self) -> bool {

@@ -4,7 +4,9 @@
 //! difference between *not done* and *unknown*. It never reconnects: the pool
 //! dials a new one, and behind a balancer that may reach another node.
 
+mod load;
 mod pool;
+mod recovery;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -25,7 +27,7 @@ use tonic::body::Body;
 
 pub(crate) use self::pool::Connections;
 use crate::admission::{AtTheDoor, TurnedAway, is_about_identity};
-use crate::connect::{Connector, Misconfigured};
+use crate::connect::{Connector, Misconfigured, Progress};
 use crate::endpoints::Endpoint;
 use crate::error::{Failure, Outcome, Reason, describe, find};
 use crate::session::Session;
@@ -45,7 +47,7 @@ impl Lane {
     fn keep_alive(self) -> (Duration, Duration) {
         match self {
             // Its calls send their own probes, and a large site has thousands of idle ones.
-            Self::Short => (Duration::from_secs(10), Duration::from_secs(5)),
+            Self::Short => (Duration::from_secs(10), Duration::from_secs(20)),
             Self::Waiting => (Duration::from_secs(2), Duration::from_secs(2)),
         }
     }
@@ -114,9 +116,8 @@ pub(crate) struct Connection {
     answers: Arc<AtomicU64>,
     turned_away: TurnedAway,
     session: Arc<Session>,
-    /// Whose turn it is to speak when it is silent, and when a probe last failed: after how many
-    /// answers, and at what time.
-    nudging: Arc<tokio::sync::Mutex<Option<(u64, Instant)>>>,
+    /// Whose turn it is to speak when it is silent, and after how many answers a probe last failed.
+    nudging: Arc<tokio::sync::Mutex<Option<u64>>>,
     generation: u64,
     opened: Instant,
     /// The runtime that it lives in.
@@ -165,9 +166,7 @@ impl Connection {
     }
 
     /// Resolves for one call at a time, until it lets go.
-    pub(crate) async fn turn_to_nudge(
-        &self,
-    ) -> tokio::sync::MutexGuard<'_, Option<(u64, Instant)>> {
+    pub(crate) async fn turn_to_nudge(&self) -> tokio::sync::MutexGuard<'_, Option<u64>> {
         self.nudging.lock().await
     }
 }
@@ -214,23 +213,25 @@ fn not_sent(turned_away: &TurnedAway) -> ConnectionError {
 
 /// Connects, and sees to the connection until it ends.
 async fn dial(
-    connector: Arc<dyn Connector>,
+    connector: &dyn Connector,
     endpoint: Endpoint,
     lane: Lane,
+    progress: &Progress,
 ) -> Result<(http2::SendRequest<Body>, TurnedAway), Failure> {
-    let stream = connector.connect(&endpoint).await.map_err(|error| {
-        match find::<rustls::Error>(&error) {
-            Some(rustls::Error::InvalidMessage(_)) => speaks_no_tls(&endpoint),
-            Some(rustls::Error::AlertReceived(alert)) if is_about_identity(*alert) => {
-                turned_away(*alert)
+    let stream =
+        connector.connect_reporting(&endpoint, progress).await.map_err(|error| {
+            match find::<rustls::Error>(&error) {
+                Some(rustls::Error::InvalidMessage(_)) => speaks_no_tls(&endpoint),
+                Some(rustls::Error::AlertReceived(alert)) if is_about_identity(*alert) => {
+                    turned_away(*alert)
+                }
+                Some(verdict) => mistrust(&verdict.to_string()),
+                None if find::<Misconfigured>(&error).is_some() => {
+                    Failure::new(Outcome::NotDone, Reason::Untrusted, error.to_string())
+                }
+                None => unreachable(&endpoint, &error.to_string()),
             }
-            Some(verdict) => mistrust(&verdict.to_string()),
-            None if find::<Misconfigured>(&error).is_some() => {
-                Failure::new(Outcome::NotDone, Reason::Untrusted, error.to_string())
-            }
-            None => unreachable(&endpoint, &error.to_string()),
-        }
-    })?;
+        })?;
     let stream = AtTheDoor::new(stream);
     let turned_away = stream.turned_away();
     let (ping_interval, ping_timeout) = lane.keep_alive();

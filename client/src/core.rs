@@ -10,6 +10,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::Status;
+use tonic_types::StatusExt as _;
 
 use crate::clock::{Clock, Moment};
 use crate::connection::{Connection, Connections, Lane};
@@ -40,6 +41,7 @@ const COURTESY_PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) struct Core {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) patience: Duration,
+    pub(crate) extension: Duration,
     pub(crate) answer_within: Duration,
     pub(crate) holder: String,
     pub(crate) requester: wire::v2::Requester,
@@ -87,6 +89,7 @@ impl Core {
             borrowed: options.borrowed,
             clock: options.clock,
             patience: options.patience,
+            extension: options.extension,
             answer_within: options.answer_within,
             holder: options.holder,
             requester: requester::or_local(options.user, options.machine),
@@ -141,6 +144,16 @@ impl Core {
         nonce
     }
 
+    /// Whether the cluster has recently shown that it is overloaded.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.connections.load().is_busy()
+    }
+
+    /// How long one try may take under the present load.
+    pub(crate) fn answer_limit(&self) -> Duration {
+        self.answer_within.saturating_mul(self.connections.load().slowdown())
+    }
+
     /// The usual patience, counted from now.
     pub(crate) fn patiently(&self) -> Patience {
         Patience::until(self.now() + self.patience)
@@ -170,10 +183,12 @@ impl Core {
         let mut told = None;
         loop {
             let picked = self.endpoints().pick(self.now(), avoid.as_ref());
-            let Some(endpoint) = picked else {
+            let Some(picked) = picked else {
                 return Err(CallError::NotDone(no_endpoint()));
             };
-            let within = self.answer_within.min(patience.left(self.now()));
+            let endpoint = self.connections.cheaper_than(&picked, avoid.as_ref()).unwrap_or(picked);
+            let left = patience.under_load(self.is_busy()).left(self.now());
+            let within = self.answer_limit().min(left);
             let failure = match once(endpoint.clone(), within).await {
                 Ok(answer) => {
                     self.endpoints().answered(&endpoint);
@@ -185,16 +200,23 @@ impl Core {
             let next = retry::after(&failure, failures, mistrusts, self.bits());
             mistrusts = if retry::is_mistrust(failure.reason) { mistrusts + 1 } else { 0 };
             let most = retry::most_telling(told.take(), failure.clone());
+            let is_busy = self.is_busy();
             let pause = match next {
                 Next::Stop => return Err(retry::verdict(failure, doubt)),
+                Next::Again(pause) if failure.reason == Reason::Overloaded => {
+                    pause.max(self.connections.load().retry_delay(self.bits()))
+                }
                 Next::Again(pause) => pause,
+                Next::Elsewhere(pause) if is_busy && retry::may_be_overload(failure.reason) => {
+                    pause
+                }
                 Next::Elsewhere(pause) => {
                     self.turn_away(&endpoint, &failure);
                     avoid = Some(endpoint);
                     pause
                 }
             };
-            if !patience.bears(&failure, doubt, self.now() + pause) {
+            if !patience.under_load(is_busy).bears(&failure, doubt, self.now() + pause) {
                 return Err(retry::verdict(most, doubt));
             }
             told = Some(most);
@@ -220,7 +242,10 @@ impl Core {
             self.pace.learn(sent.since(begun));
         }
         // The machine slept: what was true when the call was made may not be now.
-        if within.is_zero() || sent.since(begun) > within {
+        if within.is_zero() || (opened.is_ok() && sent.since(begun) > within) {
+            if opened.is_ok() {
+                self.connections.return_to(endpoint);
+            }
             let message = format!("there was no time left to ask {endpoint}");
             return Err(Failure::new(Outcome::NotDone, Reason::Unreachable, message));
         }
@@ -244,16 +269,15 @@ impl Core {
                 let limits = (within, self.probe_limit.filter(|_| is_established));
                 self.on_connection(connection, endpoint, lane, limits, |connection| async move {
                     let session = connection.session();
-                    // The rarer paths are boxed, so that the usual one does not carry their state.
+                    // The rarer path is boxed, so that the usual one does not carry its state.
                     let answer = async {
-                        match (exchange, lane) {
-                            (Some(exchange), _) => Box::pin(exchange.send(&connection)).await,
-                            (None, Lane::Short) if self.sessions => {
-                                session.ask(&connection, call).await
-                            }
-                            // One that waits, so that hanging up frees its place at the server.
-                            _ => Box::pin(session.alone(&connection, call)).await,
+                        let with_proof = exchange.as_ref().map(Exchange::request);
+                        let call = with_proof.as_ref().unwrap_or(call);
+                        if lane == Lane::Short && self.sessions {
+                            return session.ask(&connection, call).await;
                         }
+                        // One that waits, so that hanging up frees its place at the server.
+                        Box::pin(session.alone(&connection, call)).await
                     };
                     // One that is held open does not say how soon others are answered.
                     if is_held_open { answer.await } else { self.learn(answer).await }
@@ -306,7 +330,11 @@ impl Core {
     async fn learn<T>(&self, call: impl Future<Output = T>) -> T {
         let began = self.now();
         let answer = call.await;
-        self.pace.learn(self.now().since(began));
+        let took = self.now().since(began);
+        self.pace.learn(took);
+        if took > self.answer_within && self.is_busy() {
+            self.connections.load().note_overload(Duration::ZERO);
+        }
         answer
     }
 
@@ -328,33 +356,49 @@ impl Core {
             if lane == Lane::Waiting {
                 return Some(call.await);
             }
+            let probing = async {
+                // Probes add to the load, and a busy node may be slow to answer them.
+                let (silence, limit) = match self.is_busy() {
+                    true => (self.answer_limit() / 2, None),
+                    false => (self.pace.silence(), probe_limit),
+                };
+                nudge::while_silent(&connection, silence, limit).await;
+            };
             tokio::select! {
                 biased;
                 answer = call => Some(answer),
-                () = nudge::while_silent(&connection, &self.pace, probe_limit) => None,
+                () = probing => None,
             }
         };
-        let failure = match tokio::time::timeout(within, answer).await {
-            Ok(Some(Ok(reply))) => return Ok(reply),
-            Ok(Some(Err(status))) => Failure::from_status(&status),
-            // The connection stays open: on an overloaded cluster, a new one is hard to get.
+        let status = match tokio::time::timeout(within, answer).await {
+            Ok(Some(Ok(reply))) => {
+                self.connections.served(&connection);
+                return Ok(reply);
+            }
+            Ok(Some(Err(status))) => status,
             Ok(None) => {
-                self.connections.went_silent(endpoint);
+                self.connections.replace_silent(endpoint, lane, &connection);
                 let message = format!("{endpoint} stopped answering");
                 return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
             }
             Err(_) => {
+                self.connections.load().note_timeout();
                 // A connection that answered others meanwhile is slow, not dead.
                 if connection.answers() == answers {
-                    self.connections.went_silent(endpoint);
-                    self.connections.discard(endpoint, lane, &connection);
+                    self.connections.replace_silent(endpoint, lane, &connection);
                 }
                 let message = format!("{endpoint} did not answer within {} ms", within.as_millis());
                 return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
             }
         };
-        if matches!(failure.reason, Reason::NoQuorum | Reason::OutcomeUnknown) {
-            self.connections.discard_with_backoff(endpoint, lane, &connection);
+        let failure = Failure::from_status(&status);
+        if failure.reason == Reason::Overloaded {
+            let delay = status.get_details_retry_info().and_then(|info| info.retry_delay);
+            self.connections.load().note_overload(delay.unwrap_or_default());
+        } else if matches!(failure.reason, Reason::NoQuorum | Reason::OutcomeUnknown) {
+            if !self.is_busy() {
+                self.connections.replace_with_backoff(endpoint, lane, &connection);
+            }
         } else if matches!(retry::after(&failure, 0, 0, 0), Next::Elsewhere(_)) {
             self.connections.discard(endpoint, lane, &connection);
         }

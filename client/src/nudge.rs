@@ -41,26 +41,26 @@ impl Pace {
     }
 
     /// After so long without an answer something may be wrong.
-    fn silence(&self) -> Duration {
+    pub(crate) fn silence(&self) -> Duration {
         (Duration::from_micros(self.0.load(Ordering::Relaxed)) * UNUSUAL).max(SILENCE_MIN)
     }
 }
 
-/// Keeps `connection` from being silent for as long as this is polled, ever less
-/// often. Of all calls that wait on one connection, one does it at a time.
+/// Probes `connection` after `silence`, and then ever less often, for as long as this is
+/// polled. Of all calls that wait on one connection, one does it at a time.
 ///
 /// Resolves only with a `limit`, when the server has left a probe unanswered for that long.
-pub(crate) async fn while_silent(connection: &Connection, pace: &Pace, limit: Option<Duration>) {
-    let began = Instant::now();
+pub(crate) async fn while_silent(
+    connection: &Connection,
+    silence: Duration,
+    limit: Option<Duration>,
+) {
     let mut failed = connection.turn_to_nudge().await;
-    // A call that comes back to a silent connection has found no better one.
-    let is_known =
-        failed.is_some_and(|(answers, at)| answers == connection.answers() && at <= began);
-    let limit = limit.filter(|_| !is_known);
-    let mut pause = pace.silence();
+    let limit = limit.map(|limit| limit.max(silence));
+    let mut pause = silence;
     loop {
         let answers = connection.answers();
-        if limit.is_some() && failed.is_some_and(|(failed_at, _)| failed_at == answers) {
+        if limit.is_some() && *failed == Some(answers) {
             return;
         }
         sleep(pause).await;
@@ -68,14 +68,23 @@ pub(crate) async fn while_silent(connection: &Connection, pace: &Pace, limit: Op
         if connection.answers() == answers {
             let mut licensing = LicensingClient::with_origin(connection.aside(), origin());
             // If the connection is gone, the calls on it end too, and this with them.
-            let limit = limit.map(|limit| limit.max(pace.silence()));
             // Under a long limit, shorter probes come first: only a new one finds a moved address.
             let within = limit.map_or(pause, |limit| limit.min(pause.max(2 * PROBE_MIN)));
             let probed = timeout(within, licensing.clock(ClockRequest {})).await;
             if probed.is_err() && limit == Some(within) {
-                *failed = Some((answers, Instant::now()));
+                *failed = Some(answers);
             }
         }
+    }
+}
+
+/// Counts a slow reply to one probe as an answer. A quick one shows only that the node hangs
+/// in the calls that it has left unanswered.
+pub(crate) async fn until_heard(connection: Connection) {
+    let (began, mut licensing) =
+        (Instant::now(), LicensingClient::with_origin(connection.aside(), origin()));
+    if licensing.clock(ClockRequest {}).await.is_ok() && began.elapsed() >= PROBE_MIN {
+        connection.brought_an_answer();
     }
 }
 

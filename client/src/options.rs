@@ -56,6 +56,8 @@ pub struct Options {
     pub(crate) random: Option<Arc<dyn Random>>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
     pub(crate) patience: Duration,
+    /// How much longer an acquire goes on while the cluster is busy.
+    pub(crate) extension: Duration,
     pub(crate) answer_within: Duration,
     pub(crate) connect_within: Duration,
     pub(crate) holder: String,
@@ -138,6 +140,7 @@ impl Options {
             random: None,
             observer: None,
             patience: Duration::from_secs(10),
+            extension: Duration::from_secs(50),
             answer_within: ANSWER_WITHIN,
             connect_within: ANSWER_WITHIN / 2,
             holder: String::new(),
@@ -281,10 +284,11 @@ impl Options {
         Ok(self)
     }
 
-    /// How long to go on asking when no definite answer comes. 10 s unless set. Who
-    /// has a place in the queue goes on for as long as it waits.
+    /// How long to go on asking when no definite answer comes. Unless set, that is 10 s, and up
+    /// to 60 s for an acquire while the cluster shows that it is overloaded. Who has a place
+    /// in the queue goes on for as long as it waits.
     pub fn patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+        (self.patience, self.extension) = (patience, Duration::ZERO);
         self
     }
 

@@ -9,6 +9,7 @@ use crate::error::Failure;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Patience {
     until: Moment,
+    extension: Duration,
     fail_fast: bool,
     repeat: bool,
 }
@@ -16,7 +17,17 @@ pub(crate) struct Patience {
 impl Patience {
     /// Goes on until then.
     pub(crate) fn until(until: Moment) -> Self {
-        Self { until, fail_fast: false, repeat: true }
+        Self { until, extension: Duration::ZERO, fail_fast: false, repeat: true }
+    }
+
+    /// Goes on this much longer while the cluster is busy.
+    pub(crate) fn extensible(self, extension: Duration) -> Self {
+        Self { extension, ..self }
+    }
+
+    /// What applies now.
+    pub(crate) fn under_load(self, is_busy: bool) -> Self {
+        if is_busy { Self { until: self.until + self.extension, ..self } } else { self }
     }
 
     /// Whether to give up when the cluster first says that it grants nothing to anybody.

@@ -38,6 +38,11 @@ pub(crate) fn is_mistrust(reason: Reason) -> bool {
     )
 }
 
+/// Whether an overloaded cluster fails in this way too, on a connection that works.
+pub(crate) fn may_be_overload(reason: Reason) -> bool {
+    matches!(reason, Reason::NoQuorum | Reason::OutcomeUnknown | Reason::ProofUnavailable)
+}
+
 /// Decides after the `failures`th failure in a row (counted from 0), of which the last
 /// `mistrusts` before this one were of trust, with `jitter` from the handed-in randomness.
 pub fn after(failure: &Failure, failures: u32, mistrusts: u32, jitter: u64) -> Next {
@@ -56,6 +61,8 @@ pub fn after(failure: &Failure, failures: u32, mistrusts: u32, jitter: u64) -> N
             | Reason::HistoryIncomplete,
         ) => Next::Again(pause),
         (_, Reason::LeaderChanged) => Next::Again(soon),
+        // The node has just reached a quorum, so the signers were probably only slow.
+        (_, Reason::ProofUnavailable) if failures == 0 => Next::Again(pause),
         (Outcome::Refused, _) => Next::Stop,
         (Outcome::Unknown, _) => Next::Elsewhere(soon),
         (Outcome::NotDone, reason) => match reason {

@@ -23,6 +23,9 @@ use crate::protocol::{self, Answer, Call};
 /// connection.
 const CALLS_AT_ONCE: usize = 256;
 
+/// A longer call would make a node of release 0.1.1 end the session that other calls share.
+const CALL_BYTES_MAX: usize = 4_080;
+
 /// The session of one connection. It begins with the first call, and anew after it ended.
 pub(crate) struct Session {
     state: Mutex<State>,
@@ -46,6 +49,8 @@ struct State {
     version: Version,
     /// The protocol in which the server has no sessions.
     unsupported: Option<Version>,
+    /// The server makes no proofs in a session, as in release 0.1.1.
+    proofs_alone: bool,
 }
 
 #[derive(Default, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +72,13 @@ impl Session {
         if let Some(answer) = self.send(connection, call) {
             match answer.await.unwrap_or_else(|_| Err(not_sent())) {
                 Err(status) if status.code() == Code::Unimplemented => {}
+                Err(status)
+                    if status.code() == Code::InvalidArgument && wire::seats::proofs(call) > 0 =>
+                {
+                    let answer = Box::pin(self.alone(connection, call)).await;
+                    self.state().proofs_alone |= answer.is_ok();
+                    return answer;
+                }
                 answer => return answer,
             }
         }
@@ -103,9 +115,9 @@ impl Session {
         let version = state.version;
         let fits = match version {
             Version::V1 => wire::seats::fits_v1(call),
-            Version::V2 => !protocol::wants_proof(call),
+            Version::V2 => wire::seats::proofs(call) <= usize::from(!state.proofs_alone),
         };
-        if !fits || state.unsupported == Some(version) {
+        if !fits || call.encoded_len() > CALL_BYTES_MAX || state.unsupported == Some(version) {
             return None;
         }
         state.last_number += 1;

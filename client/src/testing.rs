@@ -406,7 +406,10 @@ fn status(
         ("outcome".to_owned(), outcome.to_owned()),
         ("leader".to_owned(), leader.unwrap_or_default()),
     ];
-    let details = ErrorDetails::with_error_info(reason, wire::ERROR_DOMAIN, metadata);
+    let mut details = ErrorDetails::with_error_info(reason, wire::ERROR_DOMAIN, metadata);
+    if reason == "OVERLOADED" {
+        details.set_retry_info(Some(Duration::from_millis(500)));
+    }
     Status::with_error_details(code, message, details)
 }
 

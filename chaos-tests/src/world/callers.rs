@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pki::{Identity, Role};
+use trine_client::connect::Connector;
 use trine_client::{AtNode, Client, Endpoint, Options};
 use wire::peer::peer_client::PeerClient;
 use wire::v1::licensing_client::LicensingClient;
@@ -12,6 +13,7 @@ use wire::v1::licensing_client::LicensingClient;
 use super::clocks::HostClock;
 use super::floor::{Floor, floor_name};
 use super::nodes::node_name;
+use super::processor::{Loaded, Processor};
 use super::{World, net};
 
 impl World {
@@ -57,21 +59,36 @@ impl World {
         endpoints: Vec<Endpoint>,
         patience: Duration,
     ) -> Client {
+        let options = self.options_of(clock, role, name, endpoints, |caller| Arc::new(caller));
+        connect(options.patience(patience))
+    }
+
+    /// An application with default settings, whose handshakes and requests need `processor`.
+    pub fn application_behind(&self, processor: &Arc<Processor>, name: &str) -> Client {
+        let (clock, endpoints) = (&self.inner.clock, self.nodes().into_iter().map(endpoint));
+        connect(self.options_of(clock, Role::Application, name, endpoints.collect(), |caller| {
+            Arc::new(Loaded(caller, Arc::clone(processor)))
+        }))
+    }
+
+    fn options_of(
+        &self,
+        clock: &HostClock,
+        role: Role,
+        name: &str,
+        endpoints: Vec<Endpoint>,
+        connector: impl FnOnce(net::Caller) -> Arc<dyn Connector>,
+    ) -> Options {
         let number = self.inner.clients.replace(self.inner.clients.get() + 1);
         let identity = Identity::new(role, name).expect("a valid name");
         let caller = net::Caller::new(identity, self.inner.addresses.clone(), number as usize);
-        let options = Options::new(endpoints, Arc::new(caller))
+        Options::new(endpoints, connector(caller))
             .clock(Arc::new(clock.clone()))
             .random(Arc::new(self.inner.seed.random("client", number)))
             .observer(self.inner.trace.observer(name, &self.inner.history))
-            .patience(patience)
             .user(name)
             .machine(name)
-            .holder(name);
-        // Nothing in `connect` waits.
-        futures_util::FutureExt::now_or_never(Client::connect(options))
-            .expect("connecting does not wait")
-            .expect("valid options")
+            .holder(name)
     }
 
     /// An application.
@@ -111,6 +128,12 @@ impl World {
     pub async fn peer(&self, node: u64, as_node: u64) -> PeerClient<tonic::transport::Channel> {
         net::peer(node, as_node).await.expect("the node is up")
     }
+}
+
+fn connect(options: Options) -> Client {
+    futures_util::FutureExt::now_or_never(Client::connect(options))
+        .expect("connecting does not wait")
+        .expect("valid options")
 }
 
 pub(super) fn endpoint(node: u64) -> Endpoint {

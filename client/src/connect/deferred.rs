@@ -6,7 +6,7 @@ use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use super::{Connecting, Connector, Misconfigured, Proxy};
+use super::{Connecting, Connector, Misconfigured, Progress, Proxy};
 use crate::endpoints::Endpoint;
 use crate::identity::Bearer;
 use crate::options::Options;
@@ -54,11 +54,19 @@ impl Deferred {
 
 impl Connector for Deferred {
     fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
+        Box::pin(async move { self.connect_reporting(endpoint, &Progress::default()).await })
+    }
+
+    fn connect_reporting<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        progress: &'a Progress,
+    ) -> Connecting<'a> {
         Box::pin(async move {
             let Options { endpoints, connector, .. } = self.options()?;
             let turn = self.dials.fetch_add(1, Ordering::Relaxed) % endpoints.len().max(1);
             let server = endpoints.get(turn).filter(|_| *endpoint == any_server());
-            connector.connect(server.unwrap_or(endpoint)).await
+            connector.connect_reporting(server.unwrap_or(endpoint), progress).await
         })
     }
 

@@ -1,8 +1,9 @@
 //! One client's connections, and when they are dialed.
 //!
 //! A server that accepts a connection and stalls in the handshake is either frozen or has
-//! a queue. The first stall ends the dial, so that another server is tried. The next dial
-//! is *patient*: it outlives its caller, because every abandoned attempt adds to a storm.
+//! a queue. A node with a queue signals that, and the dial then waits for its turn. Without
+//! a signal, the first stall ends the dial, so that another server is tried, and the next dial
+//! is *patient*. Dials outlive their callers, because every abandoned one adds to a storm.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,20 +11,30 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::load::Load;
+use super::recovery::{Doubt, Recovery, Spare};
 use super::{Connection, Lane, dial, unreachable};
-use crate::connect::Connector;
+use crate::connect::{Connector, Progress};
 use crate::endpoints::Endpoint;
-use crate::error::Failure;
+use crate::error::{Failure, Outcome, Reason};
 use crate::identity::Bearer;
+use crate::nudge;
 
-/// A patient dial lasts this many connect timeouts: by default, as long as a node queues it.
-const PATIENT_TIMEOUTS: u32 = 4;
+/// A patient dial lasts this many connect timeouts.
+const PATIENT_TIMEOUTS: u32 = 8;
 
-/// After a patient dial has succeeded, the time for a caller's retries to come back to it.
-const COLLECT_WITHIN: Duration = Duration::from_millis(600);
+/// How long a dial waits after a node's signal. A node repeats it every 8 s.
+const SIGNAL_LASTS: Duration = Duration::from_secs(10);
+
+/// How long retries are sent to a connection that came too late for its caller.
+const COLLECT_WITHIN: Duration = Duration::from_secs(5);
+
+/// How often a dial checks whether it is still needed.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// How long a failure to dial is told to whoever asks next, so that a thousand seats do not
 /// dial a thousand times. Less than the shortest pause after such a failure, so a retry
@@ -40,18 +51,30 @@ const SLOTS_MAX: usize = 64;
 
 /// All connections of one client.
 pub(crate) struct Connections {
-    connector: Arc<dyn Connector>,
-    bearer: Arc<Bearer>,
-    connect_within: Duration,
-    slots: Mutex<BTreeMap<(Endpoint, Lane), Slot>>,
-    generations: AtomicU64,
-    stalls: Arc<Mutex<Stalls>>,
+    dialer: Arc<Dialer>,
+    slots: Mutex<BTreeMap<(Endpoint, Lane), Arc<Slot>>>,
     /// When a connection was last replaced for lack of a quorum, and the gap until the next.
     redialed: Mutex<Option<(Instant, Duration)>>,
 }
 
+/// What the tasks that dial share.
+struct Dialer {
+    connector: Arc<dyn Connector>,
+    bearer: Arc<Bearer>,
+    connect_within: Duration,
+    generations: AtomicU64,
+    load: Load,
+    recovery: Mutex<Recovery>,
+    /// Ends overdue dials for short calls, once those have a connection.
+    connected: Notify,
+}
+
 /// One dials, the others wait for it and have what came of it.
-type Slot = Arc<tokio::sync::Mutex<Dialed>>;
+#[derive(Default)]
+struct Slot {
+    dialed: tokio::sync::Mutex<Dialed>,
+    progress: Arc<Progress>,
+}
 
 /// What came of the last dialing.
 #[derive(Default)]
@@ -60,20 +83,16 @@ enum Dialed {
     Nothing,
     Open(Connection),
     Failed(Failure, Instant),
-    /// A patient dial, and when it is given up if no caller has taken its result.
-    Pending(Dial, Instant),
+    Pending(AbortOnDropHandle<Self>),
 }
 
-type Dial = AbortOnDropHandle<Result<Connection, Failure>>;
-
-#[derive(Default)]
-struct Stalls {
-    /// Where a handshake last stalled, unless a dial has succeeded since.
-    last: Option<Endpoint>,
-    /// Where an open connection last went silent.
-    silent: Option<Endpoint>,
-    /// No dial starts before this, while a patient dial to a second server is pending.
-    busy_until: Option<Instant>,
+impl Dialed {
+    /// Waits for a pending dial. It leaves nothing if its runtime has shut down.
+    async fn finish(&mut self) {
+        if let Self::Pending(dial) = self {
+            *self = dial.await.unwrap_or_default();
+        }
+    }
 }
 
 impl Connections {
@@ -82,8 +101,31 @@ impl Connections {
         bearer: Arc<Bearer>,
         connect_within: Duration,
     ) -> Self {
-        let (slots, generations, stalls, redialed) = Default::default();
-        Self { connector, bearer, connect_within, slots, generations, stalls, redialed }
+        let (load, slots, redialed, generations, recovery, connected) = Default::default();
+        let dialer =
+            Dialer { connector, bearer, connect_within, generations, load, recovery, connected };
+        Self { dialer: Arc::new(dialer), slots, redialed }
+    }
+
+    pub(crate) fn load(&self) -> &Load {
+        &self.dialer.load
+    }
+
+    /// Where to send a call instead of `picked`, if that saves a handshake.
+    pub(crate) fn cheaper_than(
+        &self,
+        picked: &Endpoint,
+        avoid: Option<&Endpoint>,
+    ) -> Option<Endpoint> {
+        let cheapest = self.recovery().cheapest(avoid)?;
+        let slot = self.slot(picked, Lane::Short);
+        let is_open = |dialed: &Dialed| matches!(dialed, Dialed::Open(it) if self.is_usable(it));
+        (!slot.dialed.try_lock().is_ok_and(|dialed| is_open(&dialed))).then_some(cheapest)
+    }
+
+    /// Sends the next calls to `endpoint`, whose connection came too late for its caller.
+    pub(crate) fn return_to(&self, endpoint: &Endpoint) {
+        self.recovery().awaited = Some((endpoint.clone(), Instant::now() + COLLECT_WITHIN));
     }
 
     /// An open connection to `endpoint`, dialed if need be. A failure means that
@@ -98,92 +140,84 @@ impl Connections {
         within: Duration,
         home: impl FnOnce() -> Handle,
     ) -> Result<Connection, Failure> {
-        let slot = self.slot(endpoint, lane);
-        let mut dialed_at = None;
+        let bridge = self.recovery().bridge(endpoint);
+        if let Some(spare) = bridge.filter(|spare| lane == Lane::Short && self.is_usable(spare)) {
+            return Ok(spare);
+        }
+        let (slot, began) = (self.slot(endpoint, lane), Instant::now());
         let dialing = async {
-            let mut current = slot.lock().await;
-            match &*current {
-                Dialed::Open(open) if self.is_usable(open) => return Ok(open.clone()),
-                Dialed::Failed(why, at) if at.elapsed() < FAILURE_LASTS => return Err(why.clone()),
-                Dialed::Pending(_, until) if Instant::now() < *until => {}
-                _ => *current = Dialed::Nothing,
+            let mut current = slot.dialed.lock().await;
+            if matches!(&*current, Dialed::Pending(dial) if dial.is_finished()) {
+                current.finish().await;
             }
-            let home = home();
-            if matches!(*current, Dialed::Nothing)
-                && let Some(until) = self.plan_patient_dial(endpoint)?
+            if lane == Lane::Short
+                && let Some(recovered) = self.take_recovered(endpoint)
             {
-                *current = Dialed::Pending(self.dial(endpoint, lane, &home, true), until);
+                *current = Dialed::Open(recovered);
             }
-            let dialed = if let Dialed::Pending(dial, _) = &mut *current {
-                let dialed = dial.await;
-                lock(&self.stalls).busy_until = None;
-                dialed
-            } else {
-                dialed_at = Some(Instant::now());
-                self.dial(endpoint, lane, &home, false).await
-            };
-            let ended = |_| Err(unreachable(endpoint, "the client's runtime has shut down"));
-            let dialed = dialed.unwrap_or_else(ended);
-            *current = match &dialed {
-                Ok(connection) => Dialed::Open(connection.clone()),
-                Err(why) => Dialed::Failed(why.clone(), Instant::now()),
-            };
-            dialed
+            match &*current {
+                Dialed::Open(open) if self.is_usable(open) => {}
+                Dialed::Failed(_, at) if at.elapsed() < FAILURE_LASTS => {}
+                Dialed::Pending(_) => {}
+                _ => *current = self.dial(endpoint, lane, &slot, home()),
+            }
+            current.finish().await;
+            self.recovery().stop_awaiting(endpoint);
+            match &*current {
+                Dialed::Open(open) => Ok(open.clone()),
+                Dialed::Failed(why, _) => Err(why.clone()),
+                _ => Err(unreachable(endpoint, "the client's runtime has shut down")),
+            }
         };
-        let opened = timeout(self.connect_within.min(within), dialing).await;
-        opened.unwrap_or_else(|_| {
-            // A caller that waited for another's dial had too little time to judge.
-            let had_time = dialed_at.is_some_and(|at| at.elapsed() >= self.connect_within / 2);
-            if had_time && self.connector.is_in_handshake() {
-                lock(&self.stalls).last = Some(endpoint.clone());
-            }
-            Err(too_slow(endpoint))
-        })
-    }
-
-    /// The deadline of the next dial, if it is to be patient. Fails if none may start now.
-    fn plan_patient_dial(&self, endpoint: &Endpoint) -> Result<Option<Instant>, Failure> {
-        let (mut stalls, now) = (lock(&self.stalls), Instant::now());
-        if stalls.busy_until.is_some_and(|until| now < until) {
+        let overdue = slot.progress.overdue(began, self.dialer.connect_within);
+        tokio::select! {
+            biased;
+            opened = dialing => return opened,
+            _ = timeout(within, overdue) => {}
+        }
+        if slot.progress.queued_at().is_none() {
             return Err(too_slow(endpoint));
         }
-        let Some(last) = &stalls.last else { return Ok(None) };
-        // One more timeout, for a caller to come back for the result.
-        let until = now + self.connect_within.saturating_mul(PATIENT_TIMEOUTS + 1);
-        // A dial to a server that may be frozen must not hold up others.
-        let is_suspect = last == endpoint || stalls.silent.as_ref() == Some(endpoint);
-        stalls.busy_until = (!is_suspect).then_some(until);
-        Ok(Some(until))
+        self.load().note_overload(Duration::ZERO);
+        let message = format!("{endpoint} is busy with other clients that connect; try again");
+        Err(Failure::new(Outcome::NotDone, Reason::Overloaded, message))
     }
 
-    /// Notes that an open connection to `endpoint` answered nothing.
-    pub(crate) fn went_silent(&self, endpoint: &Endpoint) {
-        lock(&self.stalls).silent = Some(endpoint.clone());
+    fn take_recovered(&self, endpoint: &Endpoint) -> Option<Connection> {
+        let recovered = self.recovery().take_recovered(endpoint)?;
+        self.dialer.connected.notify_waiters();
+        self.load().note_overload(Duration::ZERO);
+        Some(recovered)
     }
 
     fn is_usable(&self, open: &Connection) -> bool {
-        !open.sender.is_closed() && !self.bearer.has_replaced(open.authorization.as_ref())
+        !open.sender.is_closed() && !self.dialer.bearer.has_replaced(open.authorization.as_ref())
     }
 
-    /// Lets go of a connection that let a call down, unless somebody dialed anew
-    /// already. Calls still on it may finish.
-    pub(crate) fn discard(&self, endpoint: &Endpoint, lane: Lane, let_down: &Connection) {
-        let slot = self.slot(endpoint, lane);
-        // Locked means that somebody is dialing: then it is gone already.
-        if let Ok(mut current) = slot.try_lock()
-            && matches!(&*current, Dialed::Open(one) if one.generation == let_down.generation)
-        {
-            *current = Dialed::Nothing;
-            // If the token was rotated, the retry must not use another connection with the old one.
-            self.bearer.refreshed();
+    /// Notes a successful call. If the connection was to be replaced, it stays.
+    pub(crate) fn served(&self, connection: &Connection) {
+        if let Some(spare) = self.recovery().spare_of(connection) {
+            spare.doubt = Doubt::Resolved;
+            self.dialer.connected.notify_waiters();
         }
     }
 
-    /// Discards a connection whose server has no quorum, less often as the outage goes on.
+    /// Lets go of a connection that let a call down. Calls still on it may finish.
+    pub(crate) fn discard(&self, endpoint: &Endpoint, lane: Lane, let_down: &Connection) {
+        self.vacate(endpoint, lane, let_down);
+        self.recovery().spare.take_if(|spare| spare.connection.generation == let_down.generation);
+    }
+
+    /// Replaces a connection that answers nothing, unless it recovers first.
+    pub(crate) fn replace_silent(&self, endpoint: &Endpoint, lane: Lane, old: &Connection) {
+        self.set_aside(endpoint, lane, old, Doubt::Silent(old.answers()));
+    }
+
+    /// Replaces a connection whose server has no quorum, less often as the outage goes on.
     ///
     /// Through a balancer, a new connection may reach a node that has one. But a handshake for
     /// every retry can overload the nodes, and so keep the quorum from returning.
-    pub(crate) fn discard_with_backoff(&self, endpoint: &Endpoint, lane: Lane, old: &Connection) {
+    pub(crate) fn replace_with_backoff(&self, endpoint: &Endpoint, lane: Lane, old: &Connection) {
         let mut redialed = lock(&self.redialed);
         let gap = match *redialed {
             Some((at, gap)) if at.elapsed() < gap => return,
@@ -192,10 +226,36 @@ impl Connections {
         };
         *redialed = Some((Instant::now(), gap));
         drop(redialed);
-        self.discard(endpoint, lane, old);
+        self.set_aside(endpoint, lane, old, Doubt::NoQuorum);
     }
 
-    fn slot(&self, endpoint: &Endpoint, lane: Lane) -> Slot {
+    fn set_aside(&self, endpoint: &Endpoint, lane: Lane, old: &Connection, doubt: Doubt) {
+        let was_current = self.vacate(endpoint, lane, old);
+        let mut recovery = self.recovery();
+        if lane == Lane::Short && (was_current || recovery.spare_of(old).is_some()) {
+            let (endpoint, connection) = (endpoint.clone(), old.clone());
+            let probe = || AbortOnDropHandle::new(old.home.spawn(nudge::until_heard(old.clone())));
+            let _probe = matches!(doubt, Doubt::Silent(_)).then(probe);
+            recovery.spare = Some(Spare { endpoint, connection, doubt, _probe });
+        }
+    }
+
+    /// Takes a connection out of its slot. False if somebody has dialed anew already.
+    fn vacate(&self, endpoint: &Endpoint, lane: Lane, let_down: &Connection) -> bool {
+        let slot = self.slot(endpoint, lane);
+        // Locked means that somebody is dialing: then it is gone already.
+        if let Ok(mut current) = slot.dialed.try_lock()
+            && matches!(&*current, Dialed::Open(one) if one.generation == let_down.generation)
+        {
+            *current = Dialed::Nothing;
+            // If the token was rotated, the retry must not use another connection with the old one.
+            self.dialer.bearer.refreshed();
+            return true;
+        }
+        false
+    }
+
+    fn slot(&self, endpoint: &Endpoint, lane: Lane) -> Arc<Slot> {
         let mut slots = lock(&self.slots);
         if slots.len() >= SLOTS_MAX {
             slots.retain(|_, slot| Arc::strong_count(slot) > 1);
@@ -203,45 +263,109 @@ impl Connections {
         Arc::clone(slots.entry((endpoint.clone(), lane)).or_default())
     }
 
-    fn dial(&self, endpoint: &Endpoint, lane: Lane, home: &Handle, is_patient: bool) -> Dial {
-        let (connector, bearer) = (Arc::clone(&self.connector), Arc::clone(&self.bearer));
-        let (endpoint, within, lives_in) = (endpoint.clone(), self.connect_within, home.clone());
-        let generation = self.generations.fetch_add(1, Ordering::Relaxed);
-        let stalls = Arc::clone(&self.stalls);
-        AbortOnDropHandle::new(home.spawn(async move {
-            let deadline = async {
-                sleep(within).await;
-                if connector.is_in_handshake() {
-                    sleep(within * (PATIENT_TIMEOUTS - 1)).await;
-                }
-            };
-            let dialed = tokio::select! {
-                biased;
-                dialed = dial(Arc::clone(&connector), endpoint.clone(), lane) => dialed,
-                () = deadline, if is_patient => Err(too_slow(&endpoint)),
-            };
-            if is_patient {
-                let mut stalls = lock(&stalls);
-                let collected = dialed.is_ok().then(|| Instant::now() + COLLECT_WITHIN);
-                stalls.busy_until = stalls.busy_until.min(collected);
-                if dialed.is_ok() || connector.is_in_handshake() {
-                    stalls.last = dialed.is_err().then_some(endpoint);
-                }
+    fn recovery(&self) -> MutexGuard<'_, Recovery> {
+        lock(&self.dialer.recovery)
+    }
+
+    fn dial(&self, endpoint: &Endpoint, lane: Lane, slot: &Slot, home: Handle) -> Dialed {
+        slot.progress.reset();
+        let (dialer, progress) = (Arc::clone(&self.dialer), Arc::clone(&slot.progress));
+        let (endpoint, began) = (endpoint.clone(), Instant::now());
+        Dialed::Pending(AbortOnDropHandle::new(home.spawn(async move {
+            let dialed = dialer.connect(&endpoint, lane, &progress, began).await;
+            dialed.map_or_else(|why| Dialed::Failed(why, Instant::now()), Dialed::Open)
+        })))
+    }
+}
+
+impl Dialer {
+    async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        lane: Lane,
+        progress: &Progress,
+        began: Instant,
+    ) -> Result<Connection, Failure> {
+        let dialed = tokio::select! {
+            biased;
+            dialed = dial(&*self.connector, endpoint.clone(), lane, progress) => dialed,
+            () = self.deadline(endpoint, lane, progress, began) => Err(too_slow(endpoint)),
+            () = self.spare_recovers(), if lane == Lane::Short => Err(too_slow(endpoint)),
+        };
+        let mut recovery = lock(&self.recovery);
+        let (sender, turned_away) = dialed.inspect_err(|_| recovery.stop_awaiting(endpoint))?;
+        (recovery.stalled, recovery.stalls) = (None, 0);
+        if progress.queued_at().is_some() {
+            self.load.note_overload(Duration::ZERO);
+        }
+        if lane == Lane::Short {
+            recovery.spare = None;
+            let awaited = recovery.awaited.take().filter(|(awaited, _)| awaited == endpoint);
+            recovery.awaited = awaited.map(|(at, _)| (at, Instant::now() + COLLECT_WITHIN));
+            self.connected.notify_waiters();
+        }
+        drop(recovery);
+        Ok(Connection {
+            sender,
+            authorization: self.bearer.refreshed().filter(|_| self.connector.carries_credentials()),
+            person: None,
+            answers: Arc::default(),
+            turned_away,
+            session: Arc::default(),
+            nudging: Arc::default(),
+            generation: self.generations.fetch_add(1, Ordering::Relaxed),
+            opened: Instant::now(),
+            home: Handle::current(),
+        })
+    }
+
+    /// Resolves if the connection that is being replaced is silent now, and answers later.
+    async fn spare_recovers(&self) {
+        let has_recovered = || lock(&self.recovery).spare.as_ref().map(Spare::has_recovered);
+        while has_recovered() == Some(false) {
+            sleep(LOOK_EVERY).await;
+            if has_recovered() == Some(true) {
+                return;
             }
-            let (sender, turned_away) = dialed?;
-            Ok(Connection {
-                sender,
-                authorization: bearer.refreshed().filter(|_| connector.carries_credentials()),
-                person: None,
-                answers: Arc::default(),
-                turned_away,
-                session: Arc::default(),
-                nudging: Arc::default(),
-                generation,
-                opened: Instant::now(),
-                home: lives_in,
-            })
-        }))
+        }
+        std::future::pending().await
+    }
+
+    /// Resolves when a dial is to be given up.
+    async fn deadline(&self, endpoint: &Endpoint, lane: Lane, progress: &Progress, began: Instant) {
+        let (is_patient, is_suspect) = {
+            let recovery = lock(&self.recovery);
+            (recovery.stalled.is_some(), recovery.suspects(endpoint))
+        };
+        progress.overdue(began, self.connect_within).await;
+        let has_stalled = self.connector.is_in_handshake();
+        if has_stalled {
+            let mut recovery = lock(&self.recovery);
+            recovery.stalls = recovery.stalls.saturating_add(1);
+            // A server may be too busy even to signal. This counts once, because it may be frozen.
+            if recovery.stalls == 2 {
+                self.load.note_overload(Duration::ZERO);
+            }
+        }
+        let patience = self.connect_within.saturating_mul(PATIENT_TIMEOUTS);
+        let patient_until = (is_patient && has_stalled).then(|| began + patience);
+        loop {
+            let queued_until = progress.queued_at().map(|at| at + SIGNAL_LASTS);
+            let until = queued_until.max(patient_until).filter(|until| Instant::now() < *until);
+            let Some(until) = until else { break };
+            // A dial to a server that may be frozen must not hold up others.
+            if lane == Lane::Short && (queued_until.is_some() || !is_suspect) {
+                lock(&self.recovery).awaited = Some((endpoint.clone(), until));
+            }
+            tokio::select! {
+                biased;
+                () = self.connected.notified(), if lane == Lane::Short => return,
+                () = sleep_until(until) => {}
+            }
+        }
+        if has_stalled {
+            lock(&self.recovery).stalled = Some(endpoint.clone());
+        }
     }
 }
 

@@ -221,7 +221,7 @@ impl Keeper {
     async fn renew(&self) -> Result<State, Failure> {
         let mut state = self.state.borrow().clone();
         let now = self.core.now();
-        let tries = now + self.core.answer_within.saturating_mul(2);
+        let tries = now + self.core.answer_limit().saturating_mul(2);
         // Said of every send, because none is sent after the hold unless this is.
         let hold_ended = !state.hold.is_safe(now);
         let until = if hold_ended { tries } else { tries.min(state.hold.until()) };

@@ -11,6 +11,7 @@ macro_rules! scenarios {
             mod doubt;
             mod failover;
             mod holding;
+            mod overload;
             mod reacquire;
             mod support;
             mod trust;

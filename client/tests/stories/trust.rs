@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use pki::{Authority, ClientAuth, Credentials, Issued, Pem, Shown, Trust, UnixTime, Validity};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use trine_client::testing::{FakeCluster, Fault};
@@ -65,6 +65,34 @@ fn environment(
     let var =
         |name: &str| vars.iter().find(|(key, _)| *key == name).map(|(_, value)| value.clone());
     Options::from_vars(var).unwrap()
+}
+
+/// The server takes one connection only. It sends the first byte of its reply ahead, and the rest
+/// after more connect timeouts than even a patient dial lasts.
+#[tokio::test]
+async fn a_handshake_that_the_server_has_queued_is_waited_for() {
+    let (dir, authority) = (tempfile::tempdir().unwrap(), authority());
+    let cluster = cluster(&authority, ClientAuth::Optional).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let queue = Endpoint::new("127.0.0.1", listener.local_addr().unwrap().port());
+    let port = cluster.endpoints()[0].port();
+    tokio::spawn(async move {
+        let (mut near, _) = listener.accept().await.unwrap();
+        drop(listener);
+        near.write_u8(0x16).await.unwrap();
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        let far = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        let ((mut from_far, mut to_far), (mut from_near, mut to_near)) =
+            (far.into_split(), near.into_split());
+        tokio::spawn(async move { tokio::io::copy(&mut from_near, &mut to_far).await });
+        assert_eq!(from_far.read_u8().await.unwrap(), 0x16);
+        tokio::io::copy(&mut from_far, &mut to_near).await
+    });
+    let options = environment(dir.path(), &queue, &authority, None, Some("secret"));
+    let client = Client::connect(options.answer_within(Duration::from_secs(1))).await.unwrap();
+    let hurried = client.acquire("cad-pro").patience(Duration::from_secs(1)).send().await;
+    assert_eq!(hurried.unwrap_err().reason(), Reason::Overloaded);
+    client.acquire("cad-pro").send().await.unwrap().release().await.unwrap();
 }
 
 #[tokio::test]

@@ -1,6 +1,8 @@
 //! What the caller hears when the answer is no: the one place where refusals
 //! and failures become gRPC statuses. The table is in `licensing.proto`.
 
+use std::time::Duration;
+
 use ledger::command::{GenesisRefusal, LogId, Refusal};
 use ledger::policy::PolicyRefusal;
 use ledger::time::ClusterTime;
@@ -22,6 +24,9 @@ const NOT_DONE: &str = "not-done";
 /// One of the two, or done.
 const UNKNOWN: &str = "unknown";
 
+/// When an overloaded node asks its caller to return. By then its queues have turned over.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
 /// A status, and the reason it is counted under.
 #[derive(Debug)]
 pub(super) struct No {
@@ -42,7 +47,10 @@ impl No {
     ) -> Self {
         let mut info = ErrorInfo::new(reason, wire::ERROR_DOMAIN, metadata.map(owned));
         info.metadata.extend([owned(("outcome", outcome))]);
-        let details = ErrorDetails::with_error_info(info.reason, info.domain, info.metadata);
+        let mut details = ErrorDetails::with_error_info(info.reason, info.domain, info.metadata);
+        if reason == "OVERLOADED" {
+            details.set_retry_info(Some(RETRY_DELAY));
+        }
         let status = Status::with_error_details(code, message, details);
         Self { status, reason, outcome }
     }

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tonic::{Code, Request, Status, Streaming};
 use wire::v2::session_reply::Answer;
 use wire::v2::session_request::Call;
-use wire::v2::{self, SessionReply, SessionRequest};
+use wire::v2::{SessionReply, SessionRequest};
 
 use super::error;
 use super::origin::Origin;
@@ -137,15 +137,12 @@ fn name(call: &Call) -> &'static str {
 }
 
 async fn dispatch(seats: &Seats, origin: Origin, call: Call) -> Result<Answer, Status> {
+    // Proofs are large, and a session buffers unread replies.
+    if wire::seats::proofs(&call) > 1 {
+        let message = "a call for several proofs must be made outside a session";
+        return Err(seats.answers.tell(error::invalid(message)));
+    }
     Ok(match call {
-        // Proofs are large, and a session buffers unread replies.
-        Call::Acquire(v2::AcquireRequest { nonce, .. })
-        | Call::Renew(v2::RenewRequest { nonce, .. })
-            if !nonce.is_empty() =>
-        {
-            let message = "a call with a nonce must be made outside a session";
-            return Err(seats.answers.tell(error::invalid(message)));
-        }
         Call::Clock(_) => Answer::Clock(seats.clock(&origin.caller)),
         Call::Acquire(call) => Answer::Acquire(seats.acquire(origin, call.into()).await?.into()),
         Call::Renew(call) => Answer::Renew(seats.renew(origin.caller, call).await?),

@@ -12,19 +12,22 @@ use tokio::time::sleep;
 use crate::net::http::Closer;
 use crate::raft::service::Service;
 
-/// Longer than an election takes.
-const LOOK_EVERY: Duration = Duration::from_secs(3);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// Looks in a row that must find the node unready: together longer than an election takes.
+/// An overloaded node is unready now and then, and its clients must stay.
+const UNREADY_LOOKS: u32 = 7;
 
 /// Asks those who are connected to go elsewhere for as long as the node cannot serve.
 /// Never resolves.
 pub(crate) async fn run(service: &Service, closer: &Closer) -> Infallible {
-    let mut was_ready = true;
+    let mut unready = 0;
     loop {
         sleep(LOOK_EVERY).await;
-        let is_ready = service.node_status().unready.is_none();
-        if !is_ready && !was_ready {
+        unready = if service.node_status().unready.is_some() { unready + 1 } else { 0 };
+        if unready == UNREADY_LOOKS {
             closer.move_on();
+            unready = 0;
         }
-        was_ready = is_ready;
     }
 }

@@ -28,8 +28,9 @@ use crate::net::listener::{Connection, Incoming, Slot};
 /// How often an HTTP/2 connection is asked for a sign of life.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// How long it may take to give one. Half-open connections end by it.
-const KEEP_ALIVE_ANSWER: Duration = Duration::from_secs(5);
+/// How long it may take to give one. Half-open connections end by it. Under overload a
+/// working connection may need seconds, and closing it would cost a handshake.
+const KEEP_ALIVE_ANSWER: Duration = Duration::from_secs(20);
 
 /// From accepted to the first call that is let in, for a caller without a
 /// certificate. Until then it could be anyone, and holds a place of the few.

@@ -5,6 +5,7 @@
 //! deadline. [`PlainIncoming`] is the health listener's. The simulator brings
 //! its own.
 
+mod announced;
 mod handshakes;
 mod plain;
 mod slots;
@@ -14,6 +15,7 @@ mod tls;
 use std::future::Future;
 use std::io;
 
+pub use announced::Announced;
 pub use plain::PlainIncoming;
 pub use proxy_protocol as proxy;
 pub(crate) use slots::Slot;

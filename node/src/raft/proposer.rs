@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::command::{Batch, Command, Reply, Restore};
+use ledger::command::{AcquireOption, Batch, Command, Reply, Restore};
 use ledger::time::{ClusterTime, Stamp};
 use license::product::NodeId;
 use openraft::async_runtime::WatchReceiver as _;
@@ -48,10 +48,16 @@ const _: () = assert!(2 * BATCH_BYTES_TARGET <= ledger::limits::BATCH_BYTES_MAX)
 /// While a lease lives a stamp is logged at least this often.
 const STAMP_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a lazy command waits for others, so that the three heartbeats share an entry.
+const LAZY_WAIT: Duration = Duration::from_millis(50);
+
+/// A tick that is this late shows that the node is short of CPU.
+const LAG_MIN: Duration = Duration::from_millis(200);
+
 /// A command and where its answer goes.
 pub(crate) struct Submission {
     pub(crate) command: Command,
-    /// Content to share the sync of whatever comes next, by the next tick at the latest.
+    /// Content to share the sync of whatever comes next, or the first tick after [`LAZY_WAIT`].
     pub(crate) lazy: bool,
     pub(crate) arrived: Instant,
     pub(crate) answer: Answer,
@@ -77,6 +83,8 @@ pub(crate) struct Proposer {
     last_stamp: Instant,
     /// When a batch last had no space for all waiting commands.
     last_full_batch: Option<Instant>,
+    /// When a tick last came very late, because the node is short of CPU.
+    last_lag: Option<Instant>,
     in_flight: InFlight,
     /// What the ledger had applied when the last batch left, if that batch ends something.
     ending_from: Option<u64>,
@@ -114,6 +122,7 @@ impl Proposer {
             has_asked_around: false,
             last_stamp: Instant::now(),
             last_full_batch: None,
+            last_lag: None,
             in_flight: InFlight::default(),
             ending_from: None,
         }
@@ -125,6 +134,7 @@ impl Proposer {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let mut metrics = self.raft.metrics();
         loop {
+            let asleep = Instant::now();
             let ticked = tokio::select! {
                 submission = self.queue.recv() => {
                     let Some(submission) = submission else { return };
@@ -136,6 +146,9 @@ impl Proposer {
                 _ = metrics.changed(), if self.is_awaited() => false,
                 () = self.in_flight.returned(), if self.goes_on() => false,
             };
+            if asleep.elapsed() >= TICK + LAG_MIN {
+                self.last_lag = Some(Instant::now());
+            }
             match self.leadership() {
                 Leadership::Leads => self.propose_what_is_due(ticked),
                 Leadership::NotYet(detail) => {
@@ -187,7 +200,15 @@ impl Proposer {
         if self.last_full_batch.is_some_and(|left| left.elapsed() < TAKE_IN_MAX) {
             return NotAnswered::Overloaded;
         }
-        let detail = "replication has stalled because a node or its disk is down or slow";
+        self.no_quorum("replication has stalled because a node or its disk is down or slow")
+    }
+
+    /// A leader that lags has not read its followers' replies. It must not report a lost quorum,
+    /// because its clients would all reconnect.
+    fn no_quorum(&self, detail: &str) -> NotAnswered {
+        if self.last_lag.is_some_and(|at| at.elapsed() < LEADER_LEASE) {
+            return NotAnswered::Overloaded;
+        }
         NotAnswered::NoQuorum { detail: detail.into() }
     }
 
@@ -215,7 +236,7 @@ impl Proposer {
     }
 
     fn has_work(&self, lazy_too: bool) -> bool {
-        self.backlog.iter().any(|submission| lazy_too || !submission.lazy)
+        self.backlog.iter().any(|it| !it.lazy || (lazy_too && it.arrived.elapsed() >= LAZY_WAIT))
     }
 
     /// Moves cluster time on by what has elapsed.
@@ -289,8 +310,7 @@ impl Proposer {
         match metrics.last_quorum_acked {
             None => Leadership::NotYet("no quorum has confirmed this leader yet"),
             Some(acked) if acked.elapsed() > LEADER_LEASE => {
-                let detail = "the leader has not heard from a second node".into();
-                Leadership::Refuses(NotAnswered::NoQuorum { detail })
+                Leadership::Refuses(self.no_quorum("the leader has not heard from a second node"))
             }
             Some(_) => Leadership::Leads,
         }
@@ -409,6 +429,13 @@ fn roughly_bytes(command: &Command) -> usize {
         Command::Install(install) => install.package.len(),
         Command::Restore(Restore::Part(part)) => part.bytes.0.len(),
         Command::PolicyPart(part) => part.bytes.0.len(),
+        Command::AcquireWith(with) => {
+            let item_bytes = |option: &AcquireOption| match option {
+                AcquireOption::More(items) => 140 * items.len(),
+                _ => 0,
+            };
+            256 + with.options.iter().map(item_bytes).sum::<usize>()
+        }
         _ => 256,
     }
 }

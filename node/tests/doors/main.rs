@@ -5,6 +5,7 @@ mod stage;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use node::config::Limits;
 use node::serve::{Bounds, Closer};
 use pki::{Authority, CertificateDer, ClientAuth, ContainerSubject, Credentials, Pem};
@@ -267,6 +268,29 @@ fn a_caller_that_hangs_up_in_the_handshake_queue_is_dropped() {
     });
 }
 
+/// At 50 handshakes a second, the last caller waits longer than a handshake may take.
+#[test]
+fn callers_in_the_handshake_queue_are_told_so_and_keep_their_place() {
+    play(async {
+        let served =
+            Served::start(Limits { handshake: Duration::from_secs(1), ..limits() }, &[]).await;
+        let own = served.application();
+        let crowd = join_all((0..100).map(|_| served.ask(&own, Vec::new())));
+        let signaled = async {
+            // Each sends an incomplete hello, to which a server has nothing else to say.
+            let heard = (0..30).map(async |_| {
+                let mut caller = TcpStream::connect(served.address).await.expect("a connection");
+                caller.write_all(&[0x16]).await.expect("sent");
+                caller.read_u8().await.ok()
+            });
+            join_all(heard).await
+        };
+        let (signals, answers) = tokio::join!(signaled, crowd);
+        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        assert!(signals.contains(&Some(0x16)), "{signals:?}");
+    });
+}
+
 #[test]
 fn one_address_cannot_take_all_the_room() {
     play(async {
@@ -391,7 +415,7 @@ fn a_message_beyond_the_limit_is_refused_in_words() {
         let request = v1::AcquireRequest { holder, ..Default::default() };
         let status = client.acquire(request).await.expect_err("too long");
         assert_eq!(status.code(), Code::InvalidArgument);
-        assert!(status.message().contains("4096 bytes"), "{}", status.message());
+        assert!(status.message().contains("32768 bytes"), "{}", status.message());
         let details = status.get_error_details();
         assert_eq!(details.error_info().expect("details").reason, "INVALID");
     });

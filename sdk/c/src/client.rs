@@ -48,7 +48,8 @@ pub unsafe extern "C" fn trine_options_set(
     set(options, |settings| unsafe { settings.set(text("name", name)?, text("value", value)?) })
 }
 
-/// Sets how long calls retry without a definite answer: up to 24 h, 10 s by default.
+/// Sets how long calls retry without a definite answer: up to 24 h. The default is 10 s,
+/// and up to 60 s for an acquire while the cluster is overloaded.
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_options_set_timeout_ms(
     options: Option<&mut trine_options>,

@@ -19,10 +19,10 @@ impl Client {
         py: Python<'_>,
         options: Vec<(String, String)>,
         vendor_roots: Vec<Vec<u8>>,
-        timeout: &Bound<'_, PyAny>,
+        timeout: Option<&Bound<'_, PyAny>>,
     ) -> PyResult<Self> {
         let mut settings = Settings::default();
-        settings.timeout = Some(duration("timeout", timeout)?);
+        settings.timeout = timeout.map(|given| duration("timeout", given)).transpose()?;
         for (name, value) in options {
             settings.set(&name, &value).map_err(exception)?;
         }

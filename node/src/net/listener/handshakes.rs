@@ -5,7 +5,8 @@
 //! full of handshakes reads its sockets so rarely that the node misses heartbeats.
 //!
 //! The newest caller goes first. In a long FIFO queue, every handshake would start just
-//! as its client gives up, and none would finish.
+//! as its client gives up, and none would finish. Callers that have proved patient are the
+//! exception: the oldest of them is the closest to losing its seat.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -29,9 +30,14 @@ const COUNTED_MAX: Duration = WINDOW.saturating_mul(4);
 /// flood from one address cannot keep the others out.
 const FEW_PER_SECOND: u32 = 8;
 
+/// Clients of release 0.1.1 give up before this.
+const PATIENT_AFTER: Duration = Duration::from_secs(6);
+/// While patient callers wait, the newest caller gets one turn in this many.
+const NEWEST_EVERY: u64 = 5;
+
 type Waiter = oneshot::Sender<Turn>;
 
-/// Cloning shares the limit. The handshake deadline bounds the queues.
+/// Cloning shares the limit. The limit on connections bounds the queues.
 #[derive(Debug, Clone)]
 pub(super) struct Handshakes(mpsc::UnboundedSender<(Waiter, IpAddr)>);
 
@@ -111,7 +117,7 @@ async fn admit(mut arrivals: mpsc::UnboundedReceiver<(Waiter, IpAddr)>, period: 
 #[derive(Default)]
 struct Queues {
     /// Callers from ordinary addresses, and from those that connect often.
-    waiting: [VecDeque<Waiter>; 2],
+    waiting: [VecDeque<(Waiter, Instant)>; 2],
     /// Arrivals by address in the current second.
     recent: BTreeMap<IpAddr, u32>,
     second_ends: Option<Instant>,
@@ -126,16 +132,20 @@ impl Queues {
         }
         let arrivals = self.recent.entry(address).or_default();
         *arrivals += 1;
-        self.waiting[usize::from(*arrivals > FEW_PER_SECOND)].push_back(waiter);
+        self.waiting[usize::from(*arrivals > FEW_PER_SECOND)].push_back((waiter, now));
     }
 
     fn pop(&mut self) -> Option<Waiter> {
         for queue in &mut self.waiting {
-            while queue.pop_front_if(|oldest| oldest.is_closed()).is_some() {}
+            while queue.pop_front_if(|(oldest, _)| oldest.is_closed()).is_some() {}
         }
         self.popped += 1;
         let first = usize::from(self.popped.is_multiple_of(4));
-        self.waiting[first].pop_back().or_else(|| self.waiting[1 - first].pop_back())
+        let chosen = if self.waiting[first].is_empty() { 1 - first } else { first };
+        let queue = &mut self.waiting[chosen];
+        let takes_oldest = !self.popped.is_multiple_of(NEWEST_EVERY);
+        let patient = queue.pop_front_if(|(_, at)| takes_oldest && at.elapsed() >= PATIENT_AFTER);
+        patient.or_else(|| queue.pop_back()).map(|(waiter, _)| waiter)
     }
 }
 
@@ -212,6 +222,26 @@ mod tests {
             turn.await;
             assert_eq!(began.elapsed(), Duration::from_secs(second) - WINDOW);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn patient_callers_go_first_and_leave_some_turns_to_the_newest() {
+        let mut queues = Queues::default();
+        let mut callers = Vec::new();
+        for host in 0..10 {
+            if host == 8 {
+                sleep(PATIENT_AFTER).await;
+            }
+            let (waiter, admitted) = oneshot::channel();
+            queues.push((waiter, [10, 0, 1, host].into()));
+            callers.push(admitted);
+        }
+        assert!((0..5).all(|_| queues.pop().is_some()));
+        let waits = |caller: &mut oneshot::Receiver<Turn>| {
+            matches!(caller.try_recv(), Err(oneshot::error::TryRecvError::Empty))
+        };
+        let served: Vec<_> = (0..10).filter(|host| !waits(&mut callers[*host])).collect();
+        assert_eq!(served, [0, 1, 2, 3, 9]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -94,6 +94,11 @@ impl Slots {
         self.shared.refused(reason);
     }
 
+    /// Counts a handshake that has got its turn.
+    pub(super) fn handshake_began(&self) {
+        self.shared.metrics.handshake_began();
+    }
+
     /// Which listener this is.
     pub(super) fn listener(&self) -> Listener {
         self.shared.listener

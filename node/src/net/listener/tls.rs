@@ -3,6 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -11,18 +12,25 @@ use rustls::ServerConfig;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::handshakes::{Handshakes, Turn};
 use super::proxy::{self, Forwarded, ProxyError};
 use super::slots::{Slot, station};
-use super::{Connection, Incoming, Slots};
+use super::{Announced, Connection, Incoming, Slots};
 use crate::base::config::Network;
 use crate::net::identity::Peer;
 use crate::net::listener::tcp::LateListener;
 use crate::net::revocable_stream::Guarded;
+
+/// A caller in the handshake queue is told so after this time, well before its connect timeout.
+const FIRST_SIGNAL: Duration = Duration::from_millis(200);
+/// Between further signals, and from the last one until the caller is closed.
+const SIGNAL_EVERY: Duration = Duration::from_secs(8);
+
+type Stream = Guarded<TlsStream<Announced>>;
 
 /// Who is let in at one TLS listener.
 #[derive(Debug, Clone)]
@@ -31,7 +39,7 @@ pub struct Door {
     pub tls: Arc<ServerConfig>,
     /// From these networks, and only from these, a PROXY header may come first.
     pub proxies: Arc<[Network]>,
-    /// PROXY header and handshake together.
+    /// PROXY header and handshake together, without the wait for a turn.
     pub handshake: Duration,
     /// Ends connections whose certificate comes to be revoked.
     pub trust: Trust,
@@ -48,7 +56,7 @@ pub struct TlsIncoming {
     listener: LateListener,
     door: Door,
     /// Those that knocked; each task ends by the handshake's deadline.
-    knocking: JoinSet<Option<Connection<Guarded<TlsStream<TcpStream>>>>>,
+    knocking: JoinSet<Option<Connection<Stream>>>,
     warnings: Arc<Throttle>,
     handshakes: Option<Handshakes>,
 }
@@ -75,7 +83,7 @@ enum Refused {
     TooSlow(Duration),
     #[error(transparent)]
     Proxy(#[from] ProxyError),
-    #[error("it stopped waiting for its turn under limits.handshakes_per_second")]
+    #[error("it got no turn under limits.handshakes_per_second")]
     HandshakeRate,
     #[error("its address has too many connections")]
     TooManyFromAddress,
@@ -128,9 +136,7 @@ impl TlsIncoming {
         let (door, warnings) = (self.door.clone(), self.warnings.clone());
         let handshakes = self.handshakes.clone();
         self.knocking.spawn(async move {
-            let entering = door.enter(stream, from, slot, &warnings, handshakes.as_ref());
-            let entered = timeout(door.handshake, entering).await;
-            match entered.unwrap_or(Err(Refused::TooSlow(door.handshake))) {
+            match door.enter(stream, from, slot, &warnings, handshakes.as_ref()).await {
                 Ok(connection) => Some(connection),
                 Err(refused) => {
                     door.slots.refused(refused.reason());
@@ -144,7 +150,7 @@ impl TlsIncoming {
 }
 
 impl Incoming for TlsIncoming {
-    type Stream = Guarded<TlsStream<TcpStream>>;
+    type Stream = Stream;
 
     fn listen(&mut self) -> io::Result<()> {
         self.listener.listen().map(drop)
@@ -165,37 +171,40 @@ impl Incoming for TlsIncoming {
 }
 
 async fn wait_for_turn(
-    handshakes: Option<&Handshakes>,
-    stream: &TcpStream,
+    handshakes: &Handshakes,
+    stream: &mut Announced,
     address: IpAddr,
 ) -> Result<Option<Turn>, Refused> {
-    let Some(handshakes) = handshakes else { return Ok(None) };
-    // A caller that closed without a byte, such as a TCP health check, needs no turn.
-    if !matches!(stream.peek(&mut [0]).await, Ok(1)) {
-        return Ok(None);
-    }
-    tokio::select! {
-        biased;
-        turn = handshakes.turn(station(address)) => Ok(turn),
-        // This interest reports a hangup and ignores unread data.
-        _ = stream.ready(Interest::PRIORITY) => Err(Refused::HandshakeRate),
+    let mut turn = pin!(handshakes.turn(station(address)));
+    let mut pause = FIRST_SIGNAL;
+    loop {
+        tokio::select! {
+            biased;
+            // This interest reports a hangup and ignores unread data.
+            _ = stream.tcp().ready(Interest::PRIORITY) => return Err(Refused::HandshakeRate),
+            turn = &mut turn => return Ok(turn),
+            () = sleep(pause) => pause = SIGNAL_EVERY,
+        }
+        if !stream.signal() {
+            return Err(Refused::HandshakeRate);
+        }
     }
 }
 
 impl Door {
-    async fn enter(
+    /// The client's address, and whether it has begun a handshake.
+    async fn first_bytes(
         &self,
-        mut stream: TcpStream,
+        stream: &mut TcpStream,
         from: SocketAddr,
-        mut slot: Slot,
+        slot: &mut Slot,
         warnings: &Throttle,
-        handshakes: Option<&Handshakes>,
-    ) -> Result<Connection<Guarded<TlsStream<TcpStream>>>, Refused> {
+    ) -> Result<(IpAddr, bool), Refused> {
         let mut address = from.ip().to_canonical();
         let is_balancer = self.proxies.iter().any(|network| network.contains(address));
         if is_balancer
-            && proxy::header_follows(&stream).await
-            && let Forwarded::For(client) = proxy::read_header(&mut stream).await?
+            && proxy::header_follows(stream).await
+            && let Forwarded::For(client) = proxy::read_header(stream).await?
         {
             address = client.to_canonical();
         }
@@ -203,7 +212,7 @@ impl Door {
             return Err(Refused::TooManyFromAddress);
         }
         // TLS rejects such a header with an alert, which tells the client more than a reset.
-        if proxy::header_follows(&stream).await && warnings.allows() {
+        if proxy::header_follows(stream).await && warnings.allows() {
             let remedy = match (self.nodes_only, is_balancer) {
                 (true, _) => "the peer port takes none; point the balancer at the client port",
                 (_, true) => "it follows another; let only the balancer next to the nodes send one",
@@ -213,14 +222,38 @@ impl Door {
             };
             tracing::warn!(from = %from.ip().to_canonical(), "refused a PROXY header: {remedy}");
         }
-        let turn = wait_for_turn(handshakes, &stream, address).await?;
+        Ok((address, matches!(stream.peek(&mut [0]).await, Ok(1))))
+    }
+
+    async fn enter(
+        &self,
+        mut stream: TcpStream,
+        from: SocketAddr,
+        mut slot: Slot,
+        warnings: &Throttle,
+        handshakes: Option<&Handshakes>,
+    ) -> Result<Connection<Stream>, Refused> {
+        let too_slow = |_| Refused::TooSlow(self.handshake);
+        let deadline = Instant::now() + self.handshake;
+        let first_bytes = self.first_bytes(&mut stream, from, &mut slot, warnings);
+        let (address, has_begun) = timeout_at(deadline, first_bytes).await.map_err(too_slow)??;
+        let (mut stream, queued) = (Announced::new(stream), Instant::now());
+        // A caller that closed without a byte, such as a TCP health check, needs no turn.
+        let turn = match handshakes.filter(|_| has_begun) {
+            Some(handshakes) => wait_for_turn(handshakes, &mut stream, address).await?,
+            None => None,
+        };
+        let deadline = deadline + queued.elapsed();
         // Boxed, so that a caller in the queue does not hold the memory of a handshake.
         let handshake = Box::pin(TlsAcceptor::from(self.tls.clone()).accept(stream));
         let stream = match turn {
-            Some(turn) => turn.run(handshake).await,
-            None => handshake.await,
+            Some(turn) => {
+                self.slots.handshake_began();
+                timeout_at(deadline, turn.run(handshake)).await
+            }
+            None => timeout_at(deadline, handshake).await,
         };
-        let stream = stream.map_err(Refused::Handshake)?;
+        let stream = stream.map_err(too_slow)?.map_err(Refused::Handshake)?;
         let shown = stream.get_ref().1.peer_certificates();
         let identity = pki::caller_of(shown)?;
         let certificate = shown.and_then(<[_]>::first).map(Fingerprint::of);

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use ledger::command::Command;
 
-use super::{SUBMISSIONS_MAX, Submission};
+use super::{BATCH_COMMANDS_TARGET, SUBMISSIONS_MAX, Submission};
 use crate::base::outcome::NotAnswered;
+use crate::raft::service::TAKE_IN_MAX;
 
 /// While renewals wait, other commands get one place in this many. A flood of renewals must
 /// not block releases, or the revocation that would stop it.
@@ -22,7 +23,10 @@ pub(super) struct Backlog {
 fn priority(command: &Command) -> usize {
     match command {
         // No license serves without these.
-        Command::Heartbeat(_) | Command::SignTerm(_) | Command::Attest(_) => 0,
+        Command::Heartbeat(_)
+        | Command::SignTerm(_)
+        | Command::SignNodeTerm(_)
+        | Command::Attest(_) => 0,
         // A late renewal stops a running application; a late acquire only delays a start.
         Command::Renew(_) => 1,
         _ => 2,
@@ -30,10 +34,13 @@ fn priority(command: &Command) -> usize {
 }
 
 impl Backlog {
-    /// Queues a submission, or refuses it if its queue is full.
+    /// Queues a submission, or refuses it at once if its queue is full, or is so slow that it
+    /// would probably be refused later.
     pub(super) fn push(&mut self, submission: Submission) {
         let queue = &mut self.queues[priority(&submission.command)];
-        if queue.len() < SUBMISSIONS_MAX {
+        let is_slow = queue.len() >= BATCH_COMMANDS_TARGET
+            && queue.front().is_some_and(|oldest| oldest.arrived.elapsed() >= TAKE_IN_MAX / 2);
+        if queue.len() < SUBMISSIONS_MAX && !is_slow {
             queue.push_back(submission);
         } else {
             let _ = submission.answer.send(Err(NotAnswered::Overloaded));
@@ -73,8 +80,25 @@ mod tests {
     use super::*;
     use crate::net::identity::application;
 
-    #[test]
-    fn renewals_overtake_a_full_queue_of_other_work_without_starving_it() {
+    #[tokio::test(start_paused = true)]
+    async fn a_long_queue_that_does_not_move_refuses_at_once() {
+        let subject = application("cad").expect("a name");
+        let command = Command::Cancel(Cancel { lease: LeaseId(1), subject });
+        let mut backlog = Backlog::default();
+        let mut is_queued = || {
+            let (answer, mut answered) = oneshot::channel();
+            let (command, arrived) = (command.clone(), Instant::now());
+            backlog.push(Submission { command, lazy: false, arrived, answer });
+            answered.try_recv().is_err()
+        };
+        assert!(is_queued());
+        tokio::time::sleep(TAKE_IN_MAX / 2).await;
+        assert!((1..BATCH_COMMANDS_TARGET).all(|_| is_queued()), "one batch takes them all");
+        assert!(!is_queued());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renewals_overtake_a_full_queue_of_other_work_without_starving_it() {
         let subject = application("cad").expect("a name");
         let lease = LeaseId(1);
         let other = Command::Cancel(Cancel { lease, subject: subject.clone() });

@@ -34,12 +34,13 @@ class BaseClient:
         machine: str | None = None,
         proxy: str | None = None,
         vendor_root: bytes | Sequence[bytes] | None = None,
-        timeout: Duration = 10,
+        timeout: Duration | None = None,
     ) -> None:
         """Omitted settings come from TRINE_HOST, TRINE_CA and so on.
 
         `vendor_root` is the contents of one or more vendor.root files; each grant and renewal
-        then needs a proof. Calls retry for `timeout` without a definite answer.
+        then needs a proof. Calls retry for `timeout` without a definite answer: by default
+        10 s, and up to 60 s for an acquire while the cluster is overloaded.
         """
         files = {
             "credentials": credentials,

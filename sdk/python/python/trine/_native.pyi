@@ -38,7 +38,10 @@ class Wakeups:
 @final
 class Client:
     def __new__(
-        cls, options: Sequence[tuple[str, str]], vendor_roots: Sequence[bytes], timeout: Duration
+        cls,
+        options: Sequence[tuple[str, str]],
+        vendor_roots: Sequence[bytes],
+        timeout: Duration | None,
     ) -> Client: ...
     def acquire(
         self, items: Sequence[Item], options: Sequence[tuple[str, object]]

@@ -1,0 +1,74 @@
+//! Overload ends by itself: clients with default settings do not make it worse.
+//!
+//! The leader's CPU is modeled by a [`Processor`]. Renewals alone use well under half of it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chaos_tests::world::{PRODUCT, Processor, World, play_coarsely};
+use futures_util::future::join_all;
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+use trine_client::Seat;
+
+const CLIENTS: u32 = 60;
+const TTL: Duration = Duration::from_secs(24);
+
+fn processor() -> Arc<Processor> {
+    Processor::new(Duration::from_millis(200), Duration::from_millis(15))
+}
+
+/// A seat, and a task that ends if its application is ever told to stop.
+struct Holder {
+    _seat: Seat,
+    stopped: JoinHandle<()>,
+}
+
+/// Starts one client after each `gap`, and returns those that got a seat.
+async fn arrive(world: &World, processor: &Arc<Processor>, gap: Duration) -> Vec<Holder> {
+    let arrivals = (0..CLIENTS).map(async |number| {
+        sleep(gap * number).await;
+        let client = world.application_behind(processor, &format!("line-{number}"));
+        let seat = client.acquire(PRODUCT).ttl(TTL).send().await.ok()?;
+        let mut standing = seat.watch();
+        let stopped =
+            tokio::spawn(async move { drop(standing.wait_for(|it| !it.is_usable()).await) });
+        Some(Holder { _seat: seat, stopped })
+    });
+    join_all(arrivals).await.into_iter().flatten().collect()
+}
+
+/// After a further TTL, every client has its seat and has needed few handshakes.
+async fn has_recovered(holders: &[Holder], processor: &Processor) {
+    sleep(TTL).await;
+    let lost = holders.iter().filter(|holder| holder.stopped.is_finished()).count();
+    let (served, handshakes) = (holders.len(), processor.handshakes());
+    let result = format!("{served} served, {lost} lost, {handshakes} handshakes");
+    println!("{result}");
+    assert!(served == CLIENTS as usize && lost == 0 && handshakes < 2 * CLIENTS, "{result}");
+}
+
+/// Their handshakes alone take longer than the default patience of 10 s.
+#[test]
+fn clients_that_start_together_are_all_served() {
+    play_coarsely(470, async |world| {
+        world.serve_license(CLIENTS).await;
+        let processor = processor();
+        let holders = arrive(&world, &processor, Duration::ZERO).await;
+        has_recovered(&holders, &processor).await;
+        Ok(())
+    });
+}
+
+/// Calls time out, and a reconnect by each of their clients would keep the processor busy.
+#[test]
+fn a_short_stall_does_not_become_a_lasting_overload() {
+    play_coarsely(471, async |world| {
+        world.serve_license(CLIENTS).await;
+        let processor = processor();
+        let holders = arrive(&world, &processor, Duration::from_millis(350)).await;
+        processor.work(Duration::from_secs(4)).await;
+        has_recovered(&holders, &processor).await;
+        Ok(())
+    });
+}

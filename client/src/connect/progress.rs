@@ -1,0 +1,50 @@
+//! How far a dial has come, which tells a busy server from a frozen one.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+/// Written by a connector while it connects.
+#[derive(Debug, Default)]
+pub struct Progress(Mutex<Times>);
+
+#[derive(Debug, Default)]
+struct Times {
+    accepted: Option<Instant>,
+    queued: Option<Instant>,
+}
+
+impl Progress {
+    /// The server's host has accepted the connection.
+    pub fn accepted(&self) {
+        self.times().accepted = Some(Instant::now());
+    }
+
+    /// The server has signaled that the handshake waits in its queue.
+    pub fn queued(&self) {
+        self.times().queued = Some(Instant::now());
+    }
+
+    pub(crate) fn reset(&self) {
+        *self.times() = Times::default();
+    }
+
+    /// When the server last signaled.
+    pub(crate) fn queued_at(&self) -> Option<Instant> {
+        self.times().queued
+    }
+
+    /// Resolves when `limit` has passed since `began`, and since the connection was accepted.
+    pub(crate) async fn overdue(&self, began: Instant, limit: Duration) {
+        sleep_until(began + limit).await;
+        let accepted = self.times().accepted;
+        if let Some(accepted) = accepted {
+            sleep_until(accepted + limit).await;
+        }
+    }
+
+    fn times(&self) -> MutexGuard<'_, Times> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,65 @@
+//! What a client knows of the cluster's load.
+//!
+//! A cluster counts as busy after it queued a handshake, stalled two in a row, answered late,
+//! or said `OVERLOADED`. Its client then waits longer and keeps its connection, because a new
+//! one adds to the load.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How long one sign of overload counts. Longer than the default time between two renewals.
+const BUSY_FOR: Duration = Duration::from_secs(15);
+
+/// The longest pause that a server can ask for.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(crate) struct Load(Mutex<Option<Overload>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Overload {
+    last_sign: Instant,
+    /// The pause that the server asked for.
+    retry_delay: Duration,
+    has_timed_out: bool,
+}
+
+impl Load {
+    pub(crate) fn note_overload(&self, retry_delay: Duration) {
+        let has_timed_out = self.current().is_some_and(|it| it.has_timed_out);
+        let retry_delay = retry_delay.min(RETRY_DELAY_MAX);
+        *self.last() = Some(Overload { last_sign: Instant::now(), retry_delay, has_timed_out });
+    }
+
+    pub(crate) fn note_timeout(&self) {
+        if let Some(overload) = &mut *self.last() {
+            overload.has_timed_out = true;
+        }
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.current().is_some()
+    }
+
+    /// How many times longer than usual an answer is waited for. With a fixed limit, no call
+    /// would ever succeed once the delay exceeded it.
+    pub(crate) fn slowdown(&self) -> u32 {
+        self.current().map_or(1, |it| if it.has_timed_out { 4 } else { 2 })
+    }
+
+    /// The pause that the server asked for, and up to as long again by `jitter`.
+    pub(crate) fn retry_delay(&self, jitter: u64) -> Duration {
+        let asked = self.current().map_or(Duration::ZERO, |it| it.retry_delay);
+        asked.mul_f64(1.0 + (jitter % 1_000) as f64 / 1e3)
+    }
+
+    fn current(&self) -> Option<Overload> {
+        self.last().filter(|it| it.last_sign.elapsed() < BUSY_FOR)
+    }
+
+    fn last(&self) -> MutexGuard<'_, Option<Overload>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,91 @@
+//! Tells a caller that its handshake is queued, without any cryptography.
+//!
+//! A server's reply to a TLS client begins with three fixed bytes. Sending them ahead, one at
+//! a time, shows that the node is alive. To any TLS library this is only a fragmented record.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+/// The content type `handshake` and the record version, in TLS 1.2 and 1.3.
+const RECORD_START: [u8; 3] = [0x16, 3, 3];
+
+/// A TCP stream that leaves out the bytes which were sent ahead.
+#[derive(Debug)]
+pub struct Announced {
+    tcp: TcpStream,
+    ahead: usize,
+}
+
+impl Announced {
+    pub(super) fn new(tcp: TcpStream) -> Self {
+        Self { tcp, ahead: 0 }
+    }
+
+    pub(super) fn tcp(&self) -> &TcpStream {
+        &self.tcp
+    }
+
+    /// Sends the next byte ahead. False if none is left, or the connection has ended.
+    pub(super) fn signal(&mut self) -> bool {
+        let Some(byte) = RECORD_START.get(self.ahead) else { return false };
+        self.ahead += 1;
+        matches!(self.tcp.try_write(&[*byte]), Ok(1))
+    }
+
+    /// How many of the next `length` bytes were sent ahead.
+    fn skip(&mut self, length: usize) -> usize {
+        let skipped = self.ahead.min(length);
+        self.ahead -= skipped;
+        skipped
+    }
+}
+
+impl AsyncRead for Announced {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tcp).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Announced {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if self.ahead > 0 {
+            return Poll::Ready(Ok(self.skip(bytes.len())));
+        }
+        Pin::new(&mut self.tcp).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if self.ahead > 0 {
+            return Poll::Ready(Ok(self.skip(slices.iter().map(|slice| slice.len()).sum())));
+        }
+        Pin::new(&mut self.tcp).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.tcp.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tcp).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.tcp).poll_shutdown(cx)
+    }
+}
