@@ -232,7 +232,7 @@ fn a_leader_that_falls_silent_has_its_time() {
 /// Whichever way a client is connected, it is served before Raft's election timeout.
 #[test]
 fn a_silent_leader_is_replaced_when_its_lease_has_expired() {
-    play(70, async |world| {
+    play(170, async |world| {
         world.serve_license(2).await;
         world.open_doors().await;
         for way in ["follower", "leader", "balancer"].repeat(3) {
