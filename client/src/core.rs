@@ -188,7 +188,8 @@ impl Core {
             };
             let endpoint = self.connections.cheaper_than(&picked, avoid.as_ref()).unwrap_or(picked);
             let left = patience.under_load(self.is_busy()).left(self.now());
-            let within = self.answer_limit().min(left);
+            // A longer try must leave time for another server.
+            let within = self.answer_limit().min(self.answer_within.max(left / 2)).min(left);
             let failure = match once(endpoint.clone(), within).await {
                 Ok(answer) => {
                     self.endpoints().answered(&endpoint);
@@ -201,15 +202,14 @@ impl Core {
             mistrusts = if retry::is_mistrust(failure.reason) { mistrusts + 1 } else { 0 };
             let most = retry::most_telling(told.take(), failure.clone());
             let is_busy = self.is_busy();
+            let stays = self.connections.load().explains_failures();
             let pause = match next {
                 Next::Stop => return Err(retry::verdict(failure, doubt)),
                 Next::Again(pause) if failure.reason == Reason::Overloaded => {
                     pause.max(self.connections.load().retry_delay(self.bits()))
                 }
                 Next::Again(pause) => pause,
-                Next::Elsewhere(pause) if is_busy && retry::may_be_overload(failure.reason) => {
-                    pause
-                }
+                Next::Elsewhere(pause) if stays && retry::may_be_overload(failure.reason) => pause,
                 Next::Elsewhere(pause) => {
                     self.turn_away(&endpoint, &failure);
                     avoid = Some(endpoint);
@@ -395,8 +395,11 @@ impl Core {
         if failure.reason == Reason::Overloaded {
             let delay = status.get_details_retry_info().and_then(|info| info.retry_delay);
             self.connections.load().note_overload(delay.unwrap_or_default());
-        } else if matches!(failure.reason, Reason::NoQuorum | Reason::OutcomeUnknown) {
-            if !self.is_busy() {
+        } else if retry::may_be_overload(failure.reason) {
+            if failure.reason == Reason::NoQuorum {
+                self.connections.load().note_no_quorum();
+            }
+            if !self.connections.load().explains_failures() {
                 self.connections.replace_with_backoff(endpoint, lane, &connection);
             }
         } else if matches!(retry::after(&failure, 0, 0, 0), Next::Elsewhere(_)) {

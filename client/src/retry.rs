@@ -61,8 +61,6 @@ pub fn after(failure: &Failure, failures: u32, mistrusts: u32, jitter: u64) -> N
             | Reason::HistoryIncomplete,
         ) => Next::Again(pause),
         (_, Reason::LeaderChanged) => Next::Again(soon),
-        // The node has just reached a quorum, so the signers were probably only slow.
-        (_, Reason::ProofUnavailable) if failures == 0 => Next::Again(pause),
         (Outcome::Refused, _) => Next::Stop,
         (Outcome::Unknown, _) => Next::Elsewhere(soon),
         (Outcome::NotDone, reason) => match reason {

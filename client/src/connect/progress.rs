@@ -13,6 +13,7 @@ pub struct Progress(Mutex<Times>);
 struct Times {
     accepted: Option<Instant>,
     queued: Option<Instant>,
+    expires: Option<Instant>,
 }
 
 impl Progress {
@@ -28,6 +29,15 @@ impl Progress {
 
     pub(crate) fn reset(&self) {
         *self.times() = Times::default();
+    }
+
+    /// The dial will have ended by then, unless its runtime stands still.
+    pub(crate) fn expires_at(&self, at: Instant) {
+        self.times().expires = Some(at);
+    }
+
+    pub(crate) fn has_expired(&self) -> bool {
+        self.times().expires.is_some_and(|at| at <= Instant::now())
     }
 
     /// When the server last signaled.

@@ -15,8 +15,15 @@ const BUSY_FOR: Duration = Duration::from_secs(15);
 /// The longest pause that a server can ask for.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
+/// How long a busy node may report no quorum before another is tried.
+const NO_QUORUM_MAX: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Default)]
-pub(crate) struct Load(Mutex<Option<Overload>>);
+pub(crate) struct Load {
+    overload: Mutex<Option<Overload>>,
+    /// The first `NO_QUORUM` since the last success.
+    no_quorum_since: Mutex<Option<Instant>>,
+}
 
 #[derive(Debug, Clone, Copy)]
 struct Overload {
@@ -43,6 +50,19 @@ impl Load {
         self.current().is_some()
     }
 
+    pub(crate) fn note_no_quorum(&self) {
+        self.no_quorum_since().get_or_insert_with(Instant::now);
+    }
+
+    pub(crate) fn note_success(&self) {
+        *self.no_quorum_since() = None;
+    }
+
+    /// Whether a node's failures are more likely due to load than to a lost quorum.
+    pub(crate) fn explains_failures(&self) -> bool {
+        self.is_busy() && self.no_quorum_since().is_none_or(|at| at.elapsed() < NO_QUORUM_MAX)
+    }
+
     /// How many times longer than usual an answer is waited for. With a fixed limit, no call
     /// would ever succeed once the delay exceeded it.
     pub(crate) fn slowdown(&self) -> u32 {
@@ -60,6 +80,10 @@ impl Load {
     }
 
     fn last(&self) -> MutexGuard<'_, Option<Overload>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.overload.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn no_quorum_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.no_quorum_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

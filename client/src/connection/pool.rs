@@ -158,7 +158,7 @@ impl Connections {
             match &*current {
                 Dialed::Open(open) if self.is_usable(open) => {}
                 Dialed::Failed(_, at) if at.elapsed() < FAILURE_LASTS => {}
-                Dialed::Pending(_) => {}
+                Dialed::Pending(_) if !slot.progress.has_expired() => {}
                 _ => *current = self.dial(endpoint, lane, &slot, home()),
             }
             current.finish().await;
@@ -196,6 +196,7 @@ impl Connections {
 
     /// Notes a successful call. If the connection was to be replaced, it stays.
     pub(crate) fn served(&self, connection: &Connection) {
+        self.load().note_success();
         if let Some(spare) = self.recovery().spare_of(connection) {
             spare.doubt = Doubt::Resolved;
             self.dialer.connected.notify_waiters();
@@ -269,6 +270,7 @@ impl Connections {
 
     fn dial(&self, endpoint: &Endpoint, lane: Lane, slot: &Slot, home: Handle) -> Dialed {
         slot.progress.reset();
+        slot.progress.expires_at(Instant::now() + self.dialer.connect_within.saturating_mul(3));
         let (dialer, progress) = (Arc::clone(&self.dialer), Arc::clone(&slot.progress));
         let (endpoint, began) = (endpoint.clone(), Instant::now());
         Dialed::Pending(AbortOnDropHandle::new(home.spawn(async move {
@@ -353,6 +355,7 @@ impl Dialer {
             let queued_until = progress.queued_at().map(|at| at + SIGNAL_LASTS);
             let until = queued_until.max(patient_until).filter(|until| Instant::now() < *until);
             let Some(until) = until else { break };
+            progress.expires_at(until + self.connect_within);
             // A dial to a server that may be frozen must not hold up others.
             if lane == Lane::Short && (queued_until.is_some() || !is_suspect) {
                 lock(&self.recovery).awaited = Some((endpoint.clone(), until));

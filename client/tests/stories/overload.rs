@@ -68,6 +68,18 @@ async fn a_client_stays_with_a_cluster_that_is_known_to_be_busy() {
     assert_eq!((cluster.calls(0), dials.0.load(Ordering::Relaxed)), (4, 1));
 }
 
+#[tokio::test]
+async fn a_busy_server_that_lastingly_has_no_quorum_or_hangs_is_left() {
+    for (fault, calls) in [(NO_QUORUM, 2), (Fault::Hang, 1)] {
+        let cluster = cluster(2, 1).await;
+        let client = connect(cluster.options().patience(Duration::from_secs(6))).await;
+        cluster.once(0, OVERLOADED);
+        cluster.always(0, Some(fault));
+        let _seat = client.acquire(PRODUCT).send().await.unwrap();
+        assert!(cluster.calls(0) > calls && cluster.calls(1) == 1, "{fault:?}");
+    }
+}
+
 /// The server asks for pauses of 500 ms.
 #[tokio::test]
 async fn an_overloaded_server_is_not_asked_again_before_the_time_it_names() {
