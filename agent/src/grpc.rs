@@ -19,7 +19,7 @@ use crate::error::{bad_answer, upstream};
 use crate::leases::Leases;
 
 /// The limits of a node.
-const MESSAGE_BYTES_MAX: usize = 4_096;
+const MESSAGE_BYTES_MAX: usize = 32_768;
 const SESSION_CALLS_MAX: usize = 256;
 
 type Reply<T> = Result<Response<T>, Status>;
@@ -159,8 +159,12 @@ impl v1::licensing_server::Licensing for Grpc {
 
 #[tonic::async_trait]
 impl v2::catalog_server::Catalog for Grpc {
-    async fn products(&self, _: Request<v2::ProductsRequest>) -> Reply<v2::ProductsReply> {
-        let products = self.0.client.products().await.map_err(upstream).map_err(status)?;
-        Ok(Response::new(v2::ProductsReply { products }))
+    async fn products(&self, request: Request<v2::ProductsRequest>) -> Reply<v2::ProductsReply> {
+        let whole = |products| v2::ProductsReply { products, next: String::new() };
+        let reply = match request.into_inner().page {
+            Some(page) => self.0.client.product_page(page).await,
+            None => self.0.client.products().await.map(whole),
+        };
+        reply.map(Response::new).map_err(upstream).map_err(status)
     }
 }

@@ -17,8 +17,8 @@ use crate::proof::ReleaseSecret;
 use crate::protocol::{self, Answer, Call};
 use crate::seat::{self, Ticket};
 
-/// A node's limit for a seat call, less the session's framing.
-const CALL_BYTES_MAX: usize = 4_080;
+/// A node's limit for a seat call.
+const CALL_BYTES_MAX: usize = 32_768;
 
 /// A client of one cluster. Cloning shares its connections.
 #[derive(Clone)]
@@ -60,7 +60,6 @@ impl Client {
         call: v2::session_request::Call,
     ) -> Result<v2::session_reply::Answer, CallError> {
         let (core, mut call) = (&self.core, call);
-        // The node would end the session that other calls share.
         if call.encoded_len() > CALL_BYTES_MAX {
             let message = format!("the request is longer than {CALL_BYTES_MAX} bytes, the limit");
             return Err(Failure::new(Outcome::NotDone, Reason::Invalid, message).into());
@@ -165,7 +164,19 @@ impl Client {
     /// # Errors
     /// No answer before the retry deadline. Release 0.1.0 answers `UNKNOWN_CALL`.
     pub async fn products(&self) -> Result<Vec<crate::Product>, CallError> {
-        crate::products::list(&self.core).await
+        self.products_named("").await
+    }
+
+    /// Like [`Client::products`], but only the product `name` unless that is empty.
+    #[doc(hidden)]
+    pub async fn products_named(&self, name: &str) -> Result<Vec<crate::Product>, CallError> {
+        crate::products::list(&self.core, name).await
+    }
+
+    /// One page of the products, for the agent to pass on.
+    #[doc(hidden)]
+    pub async fn product_page(&self, page: v2::Page) -> Result<v2::ProductsReply, CallError> {
+        crate::products::page(&self.core, page).await
     }
 
     /// What operators may do.

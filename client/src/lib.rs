@@ -87,6 +87,7 @@ mod nudge;
 pub mod observe;
 mod operator;
 mod options;
+mod paging;
 mod patience;
 mod products;
 pub mod proof;

@@ -19,6 +19,7 @@ mod discovery;
 mod error;
 mod grpc;
 mod json;
+mod listing;
 mod origin;
 mod reporting;
 mod rest;

@@ -106,6 +106,25 @@ def test_operator_calls_do_not_pass(cluster):
     assert "no operator commands" in cluster.run("seats", env=agent.env(), code=2).stderr
 
 
+def test_one_request_takes_64_proved_products(cluster, agent):
+    names = [f"{number:02}-{'x' * 61}" for number in range(64)]
+    sheet, file = cluster.home / "suite.csv", cluster.home / "suite.license"
+    sheet.write_text("product,seats\n" + "".join(f"{name},1\n" for name in names))
+    cluster.run(
+        *("vendor", "issue", "--dir", cluster.dir / "vendor", "--from", sheet, "-o", file),
+        *("--request", cluster.request["request"]),
+        *("--ca-fingerprint", cluster.request["ca_fingerprint"]),
+    )
+    cluster.run("license", "install", file)
+    root = ("--vendor-root", cluster.vendor_root)
+    cluster.run("run", *names, *root, "--", "true", env=agent.env())
+    lease = agent.acquire(names[0], also=[{"product": name} for name in names[1:]], nonce="01" * 32)
+    assert len(lease["also"]) == 63
+    for held in [lease, *lease["also"]]:
+        agent.release(held)
+    assert "at most 64" in cluster.run("acquire", *names, "demo", code=2).stderr
+
+
 def test_a_refusal_reaches_a_caller_that_sends_its_body_late(agent):
     def late_body():
         time.sleep(0.2)

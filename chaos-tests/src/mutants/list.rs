@@ -106,9 +106,9 @@ pub const MUTANTS: &[Mutant] = &[
         name: "one-share-is-enough",
         mistake: "a license serves with one live share",
         changes: &[(
-            "crates/ledger/src/licenses/share.rs",
-            "} else if live < SHARES_NEEDED {",
-            "} else if live < SHARES_NEEDED - usize::from(MUTANT) {",
+            "crates/ledger/src/licenses/standing.rs",
+            "if live < SHARES_NEEDED {",
+            "if live < SHARES_NEEDED - usize::from(MUTANT) {",
         )],
     },
     Mutant {
@@ -364,7 +364,7 @@ pub const MUTANTS: &[Mutant] = &[
         name: "serves-after-its-end",
         mistake: "a license serves on when its last day is over",
         changes: &[(
-            "crates/ledger/src/licenses/share.rs",
+            "crates/ledger/src/licenses/standing.rs",
             "let service = if is_over {",
             "let service = if is_over && !MUTANT {",
         )],
@@ -506,7 +506,7 @@ pub const MUTANTS: &[Mutant] = &[
         mistake: "each node ends leases by a clock of its own",
         changes: &[(
             "node/src/store/state_machine.rs",
-            "applied.ledger.apply(index, leader_id.term, proposal.batch());",
+            "applied.ledger.apply(index, leader_id.term, proposal.batch())",
             "{
                         use tokio::time::Instant;
                         static BEGAN: std::sync::LazyLock<Instant> =
@@ -517,7 +517,7 @@ pub const MUTANTS: &[Mutant] = &[
                             batch.stamp.time.0 = batch.stamp.time.0.max(own as u64);
                         }
                         applied.ledger.apply(index, leader_id.term, &batch)
-                    };",
+                    }",
         )],
     },
     Mutant {

@@ -112,6 +112,18 @@ def test_the_same_file_renews_and_refusals_are_named(cluster: Cluster, site: lis
     assert left & set(PRODUCTS) == set(PRODUCTS[30:])
 
 
+def test_rows_that_would_spoil_a_license_or_get_lost_are_refused(cluster: Cluster) -> None:
+    issue(cluster, "product,seats,product-code\nowner,50,700\n")
+    before = log(cluster)
+    for sheet, why in (
+        ("product,seats,product-code\nother,3,700\n", "is for product owner"),
+        ("product,seats,serial\nowner,60,1\n", "the customer has serial 1"),
+        ('product,seats,notes\nfirst,5,"urgent\nsecond,3\n', "close its quotes"),
+    ):
+        assert why in cluster.run(*words(cluster, write(cluster, sheet)), code=2).stderr
+    assert log(cluster) == before
+
+
 def test_cells_override_flags(cluster: Cluster) -> None:
     sheet = """\
 Product,Seats,Valid Through,expiration,counting,allow_emergency,product-code,tmr-id,Notes

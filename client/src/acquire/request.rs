@@ -18,7 +18,7 @@ use crate::time::millis;
 const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
 /// Longer than any version: a request that is too long would end the session of others.
 const VERSION_BYTES_MAX: usize = 32;
-const PRODUCTS_MAX: usize = 8;
+const PRODUCTS_MAX: usize = 64;
 
 impl Acquire {
     /// Takes this many seats under one lease, all or none. One unless set.
@@ -61,7 +61,7 @@ impl Acquire {
         self.and_all([item])
     }
 
-    /// Adds zero or more products, up to eight in all.
+    /// Adds zero or more products, up to 64 in all.
     pub fn and_all(mut self, items: impl IntoIterator<Item = Item>) -> AcquireAll {
         self.edit().items.extend(items.into_iter().map(Into::into));
         AcquireAll(self)
@@ -140,7 +140,7 @@ pub(super) fn validate(request: &SeatRequest, with_proofs: bool) -> Result<(), I
         if position == PRODUCTS_MAX
             || request.items[..position].iter().any(|it| it.product == *product)
         {
-            let rule = "name at most 8 products, each once; use a count for more seats";
+            let rule = "name at most 64 products, each once; use a count for more seats";
             return Err(InvalidRequest::new("product", product, rule));
         }
         if *count == 0 {

@@ -140,8 +140,7 @@ pub(super) async fn install(
                 }
                 Err(failure) => {
                     // Only the refusal of one license lets the others go on.
-                    is_stopped =
-                        failure.exit() != Exit::Refused || failure.reason() == "LEDGER_FULL";
+                    is_stopped = failure.exit() != Exit::Refused;
                     first_failure.get_or_insert(failure);
                 }
             }

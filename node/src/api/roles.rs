@@ -13,8 +13,8 @@ pub struct Call {
     pub roles: &'static [Role],
 }
 
-/// The longest request about a seat, in bytes: an acquire with the longest names has 2,200.
-pub(crate) const SEAT_REQUEST_BYTES: u32 = 4_096;
+/// The longest request about a seat, in bytes: an acquire with the longest names has 17,000 in JSON.
+pub(crate) const SEAT_REQUEST_BYTES: u32 = 32_768;
 /// The longest request of a production line: 256 station entries in JSON have 42,000.
 pub(crate) const DEVICE_REQUEST_BYTES: u32 = 64 * 1_024;
 
@@ -99,6 +99,7 @@ pub const CALLS: &[Call] = &[
     call(CLUSTER_V2, "RemoveLicense", OPERATORS),
     call(CLUSTER_V2, "RotateRoot", OPERATORS),
     call(CLUSTER_V2, "ListValidity", OPERATORS),
+    call(CLUSTER_V2, "Status", OPERATORS),
     call(REPORTS, "SignReport", OPERATORS),
     call(REPORTS, "ListChanges", OPERATORS),
     call(POLICY, "GetPolicy", OPERATORS),

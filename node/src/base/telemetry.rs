@@ -14,6 +14,8 @@
 //! | `trine_renewals_total` | counter | | cluster | leases renewed |
 //! | `trine_queued_total` | counter | | cluster | requests that took a place in a queue |
 //! | `trine_refusals_total` | counter | reason | cluster | commands the ledger refused |
+//! | `trine_products` | gauge | | cluster | products, of which 5,000 have series |
+//! | `trine_licenses` | gauge | | cluster | installed licenses, of which 1,000 have series |
 //! | `trine_seats_capacity` | gauge | product | cluster | seats in force; 0 when unlimited |
 //! | `trine_seats_held` | gauge | product | cluster | seats taken |
 //! | `trine_requests_waiting` | gauge | product | cluster | requests in the queue |
@@ -36,6 +38,7 @@
 //! | `trine_connections` | gauge | listener | node | connections open |
 //! | `trine_connections_accepted_total` | counter | listener | node | connections let in |
 //! | `trine_connections_refused_total` | counter | listener, reason | node | connections closed at the door |
+//! | `trine_handshakes_total` | counter | | node | TLS handshakes started for clients |
 //! | `trine_is_leader` | gauge | | node | 1 on the leader |
 //! | `trine_has_quorum` | gauge | | node | 1 while it hears its leader or, on the leader, a quorum confirms it |
 //! | `trine_ready` | gauge | | node | 1 when `/readyz` answers 200 |
@@ -141,6 +144,8 @@ pub struct Metrics {
     renewals: Counter,
     queued: Counter,
     refusals: Family<Reason, Counter>,
+    products: Gauge,
+    licenses: Gauge,
     seats_capacity: Family<Product, Gauge>,
     seats_held: Family<Product, Gauge>,
     waiting: Family<Product, Gauge>,
@@ -159,6 +164,7 @@ pub struct Metrics {
     in_flight: Gauge,
     connections: Family<ListenerLabel, Gauge>,
     accepted: Family<ListenerLabel, Counter>,
+    handshakes: Counter,
     refused: Family<ListenerReason, Counter>,
     is_leader: Gauge,
     has_quorum: Gauge,
@@ -197,6 +203,8 @@ impl Metrics {
             renewals: named(r, "renewals", "Leases renewed"),
             queued: named(r, "queued", "Requests queued"),
             refusals: named(r, "refusals", "Commands the ledger refused, by reason"),
+            products: named(r, "products", "Products, of which 5,000 have series"),
+            licenses: named(r, "licenses", "Installed licenses, of which 1,000 have series"),
             seats_capacity: named(r, "seats_capacity", "Seats in force; 0 when unlimited"),
             seats_held: named(r, "seats_held", "Seats taken"),
             waiting: named(r, "requests_waiting", "Requests in the queue"),
@@ -230,6 +238,7 @@ impl Metrics {
             connections: named(r, "connections", "Connections open"),
             accepted: named(r, "connections_accepted", "Connections accepted"),
             refused: named(r, "connections_refused", "Connections refused by a listener"),
+            handshakes: named(r, "handshakes", "TLS handshakes started for clients"),
             is_leader: named(r, "is_leader", "1 on the leader"),
             has_quorum: named(r, "has_quorum", "1 while a leader has a quorum"),
             ready: named(r, "ready", "1 when this node can serve"),
@@ -368,6 +377,10 @@ impl Metrics {
     /// A connection that was let in has ended.
     pub fn connection_closed(&self, listener: Listener) {
         self.connections.get_or_create(&ListenerLabel { listener: listener.name() }).dec();
+    }
+
+    pub(crate) fn handshake_began(&self) {
+        self.handshakes.inc();
     }
 
     /// A connection was closed at the door.

@@ -310,6 +310,7 @@ pub(super) async fn run_with_accounts(
     background.spawn(within(proposer.run()));
     background.spawn(within(signer::prove_shares(shares.clone(), service.clone())));
     background.spawn(within(signer::sign_terms(shares.clone(), service.clone(), links.clone())));
+    background.spawn(within(signer::sign_own_terms(shares.clone(), service.clone())));
     background.spawn(within(carry_out_orders(repairs.clone(), service.clone())));
     background.spawn(within(finish_unasked(formation.clone(), replacer.clone())));
     background.spawn(within(clock_skew::run(
@@ -431,7 +432,9 @@ pub(crate) fn raft_config(snapshots: Snapshots) -> openraft::Config {
         election_timeout_max: millis(timing::ELECTION_TIMEOUT_MAX),
         install_snapshot_timeout: 60_000,
         max_payload_entries: 64,
-        snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(snapshots.every.into()),
+        snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(
+            u64::from(snapshots.every) * snapshot_schedule::TURNS_MAX,
+        ),
         max_in_snapshot_log_to_keep: snapshots.log_kept.into(),
         enable_pre_vote: Some(true),
         // A node stands for election once it is cleared (S21).

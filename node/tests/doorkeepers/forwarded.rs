@@ -18,11 +18,12 @@ use wire::peer::{ForwardRequest, Packed, PresentRequest};
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 4] = [
+const EVERY_COMMAND: [&[u8]; 5] = [
     include_bytes!("../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-extend.bin"),
+    include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-term.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.
@@ -65,6 +66,7 @@ table! {
     Command::Install(_) => "Install" Nobody,
     Command::Attest(_) => "Attest" Own,
     Command::SignTerm(_) => "SignTerm" Nobody,
+    Command::SignNodeTerm(_) => "SignNodeTerm" Own,
     Command::WithdrawShare(_) => "WithdrawShare" Nobody,
     Command::Heartbeat(_) => "Heartbeat" Own,
     Command::IssueToken(_) => "IssueToken" Nobody,

@@ -27,7 +27,7 @@ pub(super) struct Batch<T> {
 }
 
 /// Makes a change for each item. A refusal does not hold up the others, but a failure of the
-/// cluster or a full ledger does.
+/// cluster does. A full ledger still takes updates.
 pub(super) async fn run<I, T>(
     call: &Call,
     step: &'static str,
@@ -52,7 +52,7 @@ pub(super) async fn run<I, T>(
 }
 
 fn stops_all(failure: &Failure) -> bool {
-    failure.exit() != Exit::Refused || matches!(failure.reason(), "LEDGER_FULL" | "LEVEL_TOO_LOW")
+    failure.exit() != Exit::Refused || failure.reason() == "LEVEL_TOO_LOW"
 }
 
 impl<T> Batch<T> {

@@ -1,11 +1,13 @@
 //! `trine license withdraw-share`: takes a node's shares out of service.
 
 use admin::connection::Connection;
+use admin::doctor::lost_share::lost_place;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use license::product::LicenseId;
 use serde_json::json;
+use wire::v1;
 
 use super::{Call, batch, parse_license};
 
@@ -22,7 +24,7 @@ pub(super) struct WithdrawShare {
     /// License id: FIRM:PRODUCT:TMR
     #[arg(value_parser = parse_license, required_unless_present = "all")]
     license: Option<LicenseId>,
-    /// Withdraw the node's share of every license
+    /// Withdraw all shares that the node has lost, or else all that it holds
     #[arg(long, conflicts_with = "license")]
     all: bool,
     /// The node whose share to withdraw
@@ -40,9 +42,15 @@ impl WithdrawShare {
             Some(license) => (vec![license.to_string()], license.to_string()),
             None => {
                 let status = operator.status().await.map_err(|error| connection.unread(&error))?;
-                let held = status.licenses.into_iter();
-                let held = held.filter(|it| it.places.iter().any(|place| place.node == node));
-                let ids: Vec<_> = held.map(|license| license.id).collect();
+                let is_lost = |it: &&v1::License| {
+                    lost_place(&status, it).is_some_and(|place| place.node == node)
+                };
+                let is_held = |it: &&v1::License| it.places.iter().any(|place| place.node == node);
+                // After a restore, a node can have lost some shares and hold newer ones.
+                let has_lost = status.licenses.iter().any(|it| is_lost(&it));
+                let held = status.licenses.iter();
+                let held = held.filter(|it| if has_lost { is_lost(it) } else { is_held(it) });
+                let ids: Vec<_> = held.map(|license| license.id.clone()).collect();
                 if ids.is_empty() {
                     return Err(Failure::usage(format!("node-{node} has no share of any license"))
                         .next("`trine cluster doctor` names the node whose shares are lost"));

@@ -58,7 +58,7 @@ fn assert_install_stops_at_64_licenses(user: &Caller) {
     let issue = "vendor issue --dir tools --request all.request --from all.csv -o all";
     run(&user, &format!("{issue} --ca-fingerprint {}", ca.as_str().unwrap()));
     let refusal = user.refused(3, &["license", "install", "all"]);
-    refusal.says(&["of 100 licenses are installed\n  stopped:", "`trine cluster upgrade`"]);
+    refusal.says(&["of 100 licenses are installed", "tool-99", "`trine cluster upgrade`"]);
     assert_eq!(run(&user, "cluster status")["licenses"].as_array().unwrap().len(), 64);
 }
 

@@ -120,7 +120,7 @@ impl Chain {
     }
 
     pub(super) fn group_signed(&self, message: &[u8], signature: &GroupSignature) -> bool {
-        frost::verify_vartime(&self.0.group, message, &signature.0)
+        frost::verify(&self.0.group, message, &signature.0)
     }
 }
 
