@@ -24,7 +24,8 @@ fn several_products_are_granted_or_queued_all_or_none() {
     assert_eq!(site.refusal("acquire solver:9 --wait 1m"), "COUNT_TOO_HIGH");
     assert_eq!(site.refusal("acquire mesh solver:3"), "NO_SEAT_FREE");
     assert_eq!(site.refusal("acquire solver mesh@4"), "VERSION_TOO_HIGH");
-    for wrong in ["acquire mesh MESH", "acquire mesh:0", "acquire a b c d e f g h i"] {
+    let too_many = (0..65).fold("acquire".to_owned(), |line, number| format!("{line} p{number}"));
+    for wrong in ["acquire mesh MESH", "acquire mesh:0", &too_many] {
         assert_eq!(site.caller().run(&words(wrong)).status.code(), Some(2), "{wrong}");
     }
 
@@ -121,7 +122,7 @@ fn v1_callers_are_identified_and_malformed_v2_requests_take_no_seat() {
     let cases: [(Spoil, &str); 5] = [
         (|it| it.count = u32::MAX, "count"),
         (|it| it.borrow_ms = 60_000, "release_lock"),
-        (|it| it.more = vec![v2::Item::default(); 8], "at most 8"),
+        (|it| it.more = vec![v2::Item::default(); 64], "at most 64"),
         (|it| it.more.push(v2::Item { product: "RAW".into(), ..Default::default() }), "twice"),
         (|it| it.requester.get_or_insert_default().machine = "a\nb".into(), "machine"),
     ];
