@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use url::{Host, Url};
 
-use crate::{Activate, Activated, Contact, OfferPage, Offers, Uploaded};
+use crate::{Activate, Activated, CheckIn, Contact, Deactivate, OfferPage, Offers, Uploaded};
 
 const REPLY_BYTES_MAX: usize = 12 << 20;
 /// Twice what a cluster can hold, because removed licenses are offered too.
@@ -70,6 +70,24 @@ impl Portal {
     /// Redeems a ticket.
     pub async fn activate(&self, activate: &Activate) -> Result<Activated, Failure> {
         self.call(self.post("activate").json(activate)).await
+    }
+
+    /// Redeems a ticket for all its products. The license is one package or a bundle.
+    #[doc(hidden)]
+    pub async fn activate_all(&self, activate: &Activate) -> Result<Activated, Failure> {
+        self.call(self.post("activate?bundle=true").json(activate)).await
+    }
+
+    /// Gives up a cluster's ticket. The offers are revocations.
+    #[doc(hidden)]
+    pub async fn deactivate(&self, deactivate: &Deactivate) -> Result<Offers, Failure> {
+        self.call(self.post("deactivate").json(deactivate)).await
+    }
+
+    /// Reports a machine's node-locked licenses, and fetches their current revisions.
+    #[doc(hidden)]
+    pub async fn check_in(&self, check_in: &CheckIn) -> Result<Activated, Failure> {
+        self.call(self.post("check-in").json(check_in)).await
     }
 
     /// Fetches the cluster's current licenses.

@@ -5,15 +5,14 @@ use std::fmt;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use license::product::WallTime;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use utoipa::ToSchema;
 
 /// A receipt is a signed report for this period, in which no cluster ran. It shows which
 /// revision of a license is in force, and discloses no usage.
 pub const RECEIPT_PERIOD: (WallTime, WallTime) = (WallTime(0), WallTime(1));
 
 /// The contents of a file, in base64.
-#[derive(Debug, Clone, PartialEq, Eq, ToSchema)]
-#[schema(value_type = String, format = Byte)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(value_type = String, format = Byte))]
 pub struct File(pub Vec<u8>);
 
 impl Serialize for File {
@@ -41,10 +40,32 @@ pub struct Activate {
 }
 
 /// A ticket's license.
-#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Activated {
     /// The file for `trine license install`.
     pub license: File,
+}
+
+/// The body of `POST /site/v1/check-in`. The reply is an [`Activated`] with a machine's answer.
+#[doc(hidden)]
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct CheckIn {
+    /// The file from `trine local request`.
+    pub request: File,
+}
+
+/// The body of `POST /site/v1/deactivate`.
+#[doc(hidden)]
+#[derive(Serialize, Deserialize)]
+pub struct Deactivate {
+    /// The ticket's code.
+    pub ticket: String,
+    /// The id of the cluster that gives it up.
+    pub cluster: String,
+    /// The serials of its containers.
+    pub containers: Vec<String>,
 }
 
 /// The body of `POST /site/v1/sync`.
@@ -97,7 +118,8 @@ pub struct Offer {
 }
 
 /// What an uploaded file contained.
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Uploaded {
     /// New receipts.
     pub receipts: u32,

@@ -115,11 +115,14 @@ fn verify(
 }
 
 /// Checks the three containers of a request against the CA it names, as the
-/// vendor does: nothing but the file is needed.
+/// vendor does: nothing but the file is needed. A node-locked request has no CA, and passes.
 ///
 /// # Errors
 /// [`NotVouched`], with the way out.
 pub fn check_request(request: &ClusterRequest, now: WallTime) -> Result<(), NotVouched> {
+    if request.hosting().is_local() {
+        return Ok(());
+    }
     let counts = |digest: &[u8; 32]| digest == request.ca_digest();
     check_all(request.requests(), counts, now).map(drop)
 }

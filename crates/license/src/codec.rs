@@ -67,9 +67,12 @@ impl FileKind {
         }
     }
 
-    /// The newest format version this build reads, and the one it writes.
+    /// The newest format version this build reads. Contents that fit version 1 are written in it.
     pub fn version(self) -> u16 {
-        1
+        match self {
+            Self::ContainerRequest | Self::ClusterRequest | Self::SealedContainer => 2,
+            _ => 1,
+        }
     }
 }
 
@@ -161,15 +164,20 @@ pub enum DecodeError {
     },
 }
 
-/// Writes a file.
+/// Writes a file of format version 1.
 ///
 /// # Panics
 /// Never for this crate's types: postcard writes every one of them to memory.
 pub(crate) fn encode<T: Serialize>(kind: FileKind, contents: &T) -> Vec<u8> {
+    encode_version(kind, 1, contents)
+}
+
+/// Writes a file of this format version.
+pub(crate) fn encode_version<T: Serialize>(kind: FileKind, version: u16, contents: &T) -> Vec<u8> {
     let mut file = Vec::with_capacity(1024);
     file.extend_from_slice(MAGIC);
     file.push(kind.letter());
-    file.extend_from_slice(&kind.version().to_le_bytes());
+    file.extend_from_slice(&version.to_le_bytes());
     file.extend_from_slice(&body(contents));
     file
 }
@@ -179,8 +187,23 @@ pub(crate) fn body<T: Serialize>(contents: &T) -> Vec<u8> {
     postcard::to_stdvec(contents).expect("postcard writes this crate's types to memory")
 }
 
-/// Reads a file of one kind, strictly.
+/// Reads a file of one kind and of format version 1, strictly.
 pub(crate) fn decode<T>(wanted: FileKind, file: &[u8]) -> Result<T, DecodeError>
+where
+    T: Serialize + DeserializeOwned,
+{
+    decode_version(wanted, 1, file)
+}
+
+/// Reads a file of format version 2. `None` if it has another version.
+pub(crate) fn decode_second<T>(wanted: FileKind, file: &[u8]) -> Result<Option<T>, DecodeError>
+where
+    T: Serialize + DeserializeOwned,
+{
+    (header(file)?.1 == 2).then(|| decode_version(wanted, 2, file)).transpose()
+}
+
+fn decode_version<T>(wanted: FileKind, expected: u16, file: &[u8]) -> Result<T, DecodeError>
 where
     T: Serialize + DeserializeOwned,
 {
@@ -188,9 +211,8 @@ where
     if kind != wanted {
         return Err(DecodeError::OtherKind { found: kind, wanted });
     }
-    let newest = kind.version();
-    if version != newest {
-        return Err(DecodeError::UnknownVersion { kind, version, newest });
+    if version != expected {
+        return Err(DecodeError::UnknownVersion { kind, version, newest: kind.version() });
     }
     let encoded = &file[HEADER_LENGTH..];
     let (contents, rest) =

@@ -219,6 +219,25 @@ impl Container {
         ContainerIdentity::new(self.act, PublicKey::of(&self.secret))
     }
 
+    /// Another container that only the holder of this one can compute.
+    ///
+    /// # Panics
+    /// Never: about one hash in 2^32 is not a P-256 scalar, and 256 are tried.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn derive(&self, index: u8) -> Self {
+        let candidate = |attempt: u8| {
+            let secret = self.derive_secret(&[b"trine derived container v1\0", &[index, attempt]]);
+            SigningKey::from_slice(secret.as_slice()).ok()
+        };
+        let secret = (0..=u8::MAX).find_map(candidate).expect("a hash below the group order");
+        Self { secret, act: self.act }
+    }
+
+    pub(crate) fn derive_secret(&self, info: &[&[u8]]) -> Zeroizing<[u8; 32]> {
+        crate::content::derive(&Zeroizing::new(self.secret.to_bytes()), info)
+    }
+
     /// Signs a sign of life in this epoch of the cluster.
     pub fn sign_heartbeat(&self, epoch: Epoch, heartbeat: Heartbeat) -> SignedHeartbeat {
         let signature = self.sign(Statement::Heartbeat, &codec::body(&(epoch.0, &heartbeat)));

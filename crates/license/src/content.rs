@@ -124,22 +124,41 @@ pub fn deliver<R: CryptoRng>(
     recipient: &[u8; 32],
     rng: &mut R,
 ) -> Option<Vec<u8>> {
-    let term = license.terms().extensions.iter().find(|term| term.tag == EXTENSION_TAG)?;
-    let SplitKey { public, parts } = postcard::from_bytes(&term.value).ok()?;
-    let position = license.signer(share.container())?;
-    let cipher = part_cipher(&frost::secret_of(share.key().signing_share())?, firm_key);
-    let part = Zeroizing::new(cipher.decrypt(&Nonce::default(), &parts.get(position)?.0[..]).ok()?);
+    let (public, (position, part)) = open_part(firm_key, license, share)?;
     let (encapsulated, ciphertext) = hpke::single_shot_seal_with_rng::<Cipher, Kdf, Kem>(
         &OpModeS::Base,
         &Deserializable::from_bytes(recipient).ok()?,
         DELIVERY_INFO,
-        &part,
+        part.as_slice(),
         &[],
         rng,
     )
     .ok()?;
-    let (position, encapsulated) = (position as u16, encapsulated.to_bytes().to_vec());
+    let encapsulated = encapsulated.to_bytes().to_vec();
     Some(codec::body(&Delivery { public, position, encapsulated, ciphertext }))
+}
+
+/// The content key, for a machine that holds two shares itself.
+pub(crate) fn open(firm: &PublicKey, license: &License, shares: [&Share; 2]) -> Option<ContentKey> {
+    let [first, second] = shares.map(|share| open_part(firm, license, share));
+    join(first?, second?)
+}
+
+/// The content key's public half, and one part of the key with its position.
+type Part = (PublicKey, (u16, Secret));
+
+fn open_part(firm: &PublicKey, license: &License, share: &Share) -> Option<Part> {
+    let term = license.terms().extension(EXTENSION_TAG)?;
+    let SplitKey { public, parts } = postcard::from_bytes(term).ok()?;
+    let position = license.signer(share.container())?;
+    let cipher = part_cipher(&frost::secret_of(share.key().signing_share())?, firm);
+    let part = cipher.decrypt(&Nonce::default(), &parts.get(position)?.0[..]).ok()?;
+    Some((public, (position as u16, frost::secret_bytes(part)?)))
+}
+
+fn join((public, first): Part, (_, second): Part) -> Option<ContentKey> {
+    let secret = frost::gather(&[first, second], THRESHOLD as u16, &public)?;
+    Some(ContentKey { secret, public })
 }
 
 /// A seat holder's one-time key pair.
@@ -159,12 +178,10 @@ impl Recipient {
     /// The content key, if these are deliveries from two different shares.
     pub fn join(&self, deliveries: &[Vec<u8>]) -> Option<ContentKey> {
         let [first, second] = deliveries else { return None };
-        let ((public, first), (_, second)) = (self.open(first)?, self.open(second)?);
-        let secret = frost::gather(&[first, second], THRESHOLD as u16, &public)?;
-        Some(ContentKey { secret, public })
+        join(self.open(first)?, self.open(second)?)
     }
 
-    fn open(&self, delivery: &[u8]) -> Option<(PublicKey, (u16, Secret))> {
+    fn open(&self, delivery: &[u8]) -> Option<Part> {
         let delivery: Delivery = postcard::from_bytes(delivery).ok()?;
         let part = hpke::single_shot_open::<Cipher, Kdf, Kem>(
             &OpModeR::Base,
@@ -185,7 +202,7 @@ fn part_cipher(share: &Secret, firm: &PublicKey) -> ChaCha20Poly1305 {
     ChaCha20Poly1305::new((&*key).into())
 }
 
-fn derive(secret: &[u8], info: &[&[u8]]) -> Secret {
+pub(crate) fn derive(secret: &[u8], info: &[&[u8]]) -> Secret {
     let mut key = Zeroizing::new([0; 32]);
     Hkdf::<Sha256>::new(None, secret)
         .expand_multi_info(info, key.as_mut())

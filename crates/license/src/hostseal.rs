@@ -12,7 +12,8 @@
 //! had the host in hand, and short enough to be guessed by who has the file and
 //! patience. The seal keeps a copied directory from starting elsewhere; it is
 //! not what keeps a stolen disk's share from being used. A key file of 32 random
-//! bytes, kept on other storage than the data, does that too.
+//! bytes, kept on other storage than the data, does that too. So does a TPM: its key is
+//! needed in addition to the traits, and the file then has format version 2.
 
 use std::fmt;
 
@@ -40,6 +41,9 @@ pub struct SealedContainer {
     locks: Vec<Lock>,
     /// The container file, encrypted under the secret.
     container: Vec<u8>,
+    /// Identifies the TPM key. In version 2 it precedes the other fields.
+    #[serde(skip)]
+    tpm: Option<Bytes<32>>,
 }
 
 /// What is authenticated with everything that is encrypted.
@@ -102,8 +106,18 @@ pub struct OtherHost {
     pub new: Vec<String>,
 }
 
+impl OtherHost {
+    /// Whether enough traits match, and only the TPM does not.
+    pub fn lacks_only_tpm(&self) -> bool {
+        self.found >= self.needed
+    }
+}
+
 impl fmt::Display for OtherHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.lacks_only_tpm() {
+            return f.write_str("the host's fingerprint matches, but it has another TPM");
+        }
         let list = |names: &[String]| match names {
             [] => "nothing".to_owned(),
             names => names.join(", "),
@@ -131,6 +145,18 @@ impl SealedContainer {
         rng: &mut R,
     ) -> Option<Self> {
         let threshold = tolerance.threshold(traits.weight());
+        Self::seal_bound(container, traits, (tolerance, threshold), None, rng)
+    }
+
+    /// Like [`Self::seal`], with a given threshold, and bound to a TPM's key if there is one.
+    #[doc(hidden)]
+    pub fn seal_bound<R: CryptoRng>(
+        container: &Container,
+        traits: &Traits,
+        (tolerance, threshold): (Tolerance, u16),
+        tpm: Option<&[u8; 32]>,
+        rng: &mut R,
+    ) -> Option<Self> {
         let mut salt = Bytes([0; 32]);
         rng.fill_bytes(&mut salt.0);
         let split = match threshold {
@@ -153,8 +179,8 @@ impl SealedContainer {
             let parts = head.encrypt(&head.cipher(found, number)?, &plain)?;
             locks.push(Lock { kind: found.kind(), label: found.label().to_owned(), parts });
         }
-        let container = head.encrypt(&head.body_cipher(&secret)?, &container.encode())?;
-        Some(Self { head, locks, container })
+        let container = head.encrypt(&head.body_cipher(&secret, tpm)?, &container.encode())?;
+        Some(Self { tpm: tpm.map(|key| head.tpm_check(key)), head, locks, container })
     }
 
     /// Opens it on a host of these traits.
@@ -162,6 +188,19 @@ impl SealedContainer {
     /// # Errors
     /// [`SealRefusal`] when too few of the traits are there.
     pub fn open(&self, traits: &Traits) -> Result<Opened, SealRefusal> {
+        self.open_bound(traits, None)
+    }
+
+    /// Like [`Self::open`], with the TPM key that it was sealed with.
+    ///
+    /// # Errors
+    /// As [`Self::open`]. See [`OtherHost::lacks_only_tpm`] for a missing or wrong key.
+    #[doc(hidden)]
+    pub fn open_bound(
+        &self,
+        traits: &Traits,
+        tpm: Option<&[u8; 32]>,
+    ) -> Result<Opened, SealRefusal> {
         let mut parts: Vec<(u16, Secret)> = Vec::new();
         let (mut first, mut found_weight) = (0, 0);
         let (mut gone, mut known) = (Vec::new(), Vec::new());
@@ -183,11 +222,14 @@ impl SealedContainer {
         let is_new = |shown: &&Trait| !known.contains(shown);
         let new = traits.iter().filter(is_new).map(|shown| shown.label().to_owned()).collect();
         let needed = self.head.threshold;
-        if found_weight < needed {
+        let tpm = tpm.filter(|key| self.tpm == Some(self.head.tpm_check(key)));
+        let lacks_tpm = self.needs_tpm() && tpm.is_none();
+        if found_weight < needed || lacks_tpm {
+            gone.extend(lacks_tpm.then(|| "TPM".to_owned()));
             let found = found_weight;
             return Err(SealRefusal::OtherHost(OtherHost { found, needed, gone, new }));
         }
-        let container = self.open_with(&parts).ok_or(SealRefusal::Damaged)?;
+        let container = self.open_with(&parts, tpm).ok_or(SealRefusal::Damaged)?;
         Ok(Opened { container, gone, new, tolerance: self.head.tolerance })
     }
 
@@ -198,7 +240,7 @@ impl SealedContainer {
         is_whole.then(|| parts.iter().map(|part| Zeroizing::new(*part)).collect())
     }
 
-    fn open_with(&self, parts: &[(u16, Secret)]) -> Option<Container> {
+    fn open_with(&self, parts: &[(u16, Secret)], tpm: Option<&[u8; 32]>) -> Option<Container> {
         let secret = match &self.head.secret {
             None => Zeroizing::new([0; 32]),
             Some(public) => {
@@ -206,7 +248,7 @@ impl SealedContainer {
                 frost::gather(enough, self.head.threshold, public)?
             }
         };
-        let plain = self.head.decrypt(&self.head.body_cipher(&secret)?, &self.container)?;
+        let plain = self.head.decrypt(&self.head.body_cipher(&secret, tpm)?, &self.container)?;
         let container = Container::decode(&plain).ok()?;
         (container.identity() == self.head.identity).then_some(container)
     }
@@ -214,6 +256,11 @@ impl SealedContainer {
     /// What the container shows of itself.
     pub fn identity(&self) -> &ContainerIdentity {
         &self.head.identity
+    }
+
+    /// Whether it opens only with a TPM.
+    pub fn needs_tpm(&self) -> bool {
+        self.tpm.is_some()
     }
 
     /// The names and weights of the traits it is sealed to.
@@ -232,7 +279,10 @@ impl SealedContainer {
     /// When the file is of another kind or damaged.
     pub fn decode(file: &[u8]) -> Result<Self, DecodeError> {
         let kind = FileKind::SealedContainer;
-        let sealed: Self = codec::decode(kind, file)?;
+        let sealed: Self = match codec::decode_second::<(Bytes<32>, Self)>(kind, file)? {
+            Some((tpm, sealed)) => Self { tpm: Some(tpm), ..sealed },
+            None => codec::decode(kind, file)?,
+        };
         let fits = |lock: &Lock| lock.label.len() <= LABEL_MAX;
         let counts = |kind: TraitKind| {
             sealed.locks.iter().filter(|lock| lock.kind == kind).count() <= kind.count_max()
@@ -245,7 +295,10 @@ impl SealedContainer {
 
     /// The file, for the host's disk.
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(FileKind::SealedContainer, self)
+        match self.tpm {
+            Some(tpm) => codec::encode_version(FileKind::SealedContainer, 2, &(tpm, self)),
+            None => codec::encode(FileKind::SealedContainer, self),
+        }
     }
 }
 
@@ -258,8 +311,16 @@ impl Head {
         self.key(shown.value(), &info.concat())
     }
 
-    fn body_cipher(&self, secret: &Secret) -> Option<ChaCha20Poly1305> {
-        self.key(secret.as_slice(), b"trine host seal v1 container\0")
+    fn body_cipher(&self, secret: &Secret, tpm: Option<&[u8; 32]>) -> Option<ChaCha20Poly1305> {
+        let tpm = tpm.map_or(&[][..], |key| key.as_slice());
+        self.key(
+            &Zeroizing::new([secret.as_slice(), tpm].concat()),
+            b"trine host seal v1 container\0",
+        )
+    }
+
+    fn tpm_check(&self, key: &[u8; 32]) -> Bytes<32> {
+        Bytes(*crate::content::derive(key, &[b"trine host seal v2 tpm\0", &self.salt.0]))
     }
 
     fn key(&self, from: &[u8], info: &[u8]) -> Option<ChaCha20Poly1305> {

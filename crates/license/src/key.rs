@@ -40,6 +40,10 @@ pub(crate) enum Statement {
     Grants,
     /// A repaired share names the container that holds it.
     Delegation,
+    /// A container of a single server, a machine or a drive asks for shares.
+    HostedRequest,
+    /// A firm confirms contact with a machine.
+    Confirmation,
 }
 
 impl Statement {
@@ -58,6 +62,8 @@ impl Statement {
             Self::NodeTerm => b"trine node term v1\0",
             Self::Grants => b"trine grant batch v1\0",
             Self::Delegation => b"trine share delegation v1\0",
+            Self::HostedRequest => b"trine container request v2\0",
+            Self::Confirmation => b"trine contact confirmation v1\0",
         }
     }
 

@@ -14,10 +14,13 @@ pub mod content;
 pub mod device;
 pub mod enrollment;
 mod frost;
+pub mod hosting;
 pub mod hostseal;
 pub mod inspect;
 pub mod key;
 pub mod keyfile;
+#[doc(hidden)]
+pub mod local;
 pub mod model;
 pub mod package;
 pub mod product;

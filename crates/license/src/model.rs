@@ -11,7 +11,7 @@ pub const EXTENSION_TAG: u16 = 17;
 /// The extension that holds the vendor's spelling of the product name.
 pub const SPELLING_TAG: u16 = 6;
 
-const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
 /// How seats may be used. The default adds nothing to the plain terms.
 ///
@@ -88,7 +88,15 @@ impl NamedUsers {
 /// The rule that a [`Model`] breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidModel(&'static str);
+pub struct InvalidModel(pub(crate) &'static str);
+
+impl InvalidModel {
+    /// The first of `rules` that does not hold.
+    pub(crate) fn first(rules: impl IntoIterator<Item = (bool, &'static str)>) -> Result<(), Self> {
+        let broken = rules.into_iter().find(|(holds, _)| !holds);
+        broken.map_or(Ok(()), |(_, rule)| Err(Self(rule)))
+    }
+}
 
 impl Model {
     /// How long emergency mode lasts.
@@ -143,8 +151,7 @@ impl Model {
                 "the outage tolerance must be at most 30 days",
             ),
         ];
-        let broken = rules.into_iter().find(|(holds, _)| !holds);
-        broken.map_or(Ok(()), |(_, rule)| Err(InvalidModel(rule)))
+        InvalidModel::first(rules)
     }
 
     /// Whether `value` is the canonical encoding of a valid model.

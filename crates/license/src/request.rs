@@ -1,11 +1,16 @@
 //! What a cluster sends to the vendor: three containers asking for shares.
+//!
+//! A single server, a machine or a drive sends format version 2. Its containers sign their
+//! [`Hosting`] under another statement tag, so the file cannot be turned into a cluster's.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::codec::{self, DecodeError, FileKind};
 use crate::container::{Container, ContainerIdentity, VirtualSerial};
+use crate::hosting::Hosting;
 use crate::key::{self, Signature, Statement};
+use crate::local::{self, Machine};
 use crate::product::{ActId, ClusterId, NodeId};
 
 /// The most certificates in one container's chain.
@@ -22,6 +27,9 @@ pub const CERTIFICATE_LENGTH_MAX: usize = 4 * 1024;
 pub struct ContainerRequest {
     body: RequestBody,
     signature: Signature,
+    /// In version 2 it precedes the other fields.
+    #[serde(skip)]
+    hosting: Hosting,
 }
 
 /// What the container signs.
@@ -30,6 +38,7 @@ struct RequestBody {
     cluster: ClusterId,
     node: NodeId,
     identity: ContainerIdentity,
+    /// In a node-locked request, the digest of the [`Machine`].
     boot: [u8; 32],
     chain: Vec<Vec<u8>>,
 }
@@ -109,10 +118,26 @@ impl ContainerRequest {
         boot: [u8; 32],
         chain: Vec<Vec<u8>>,
     ) -> Result<Self, RequestRefusal> {
+        Self::make_for(Hosting::Cluster, container, cluster, node, boot, chain)
+    }
+
+    /// Like [`Self::make`], for a container that may be hosted otherwise.
+    ///
+    /// # Errors
+    /// When the chain is over its limits.
+    #[doc(hidden)]
+    pub fn make_for(
+        hosting: Hosting,
+        container: &Container,
+        cluster: ClusterId,
+        node: NodeId,
+        boot: [u8; 32],
+        chain: Vec<Vec<u8>>,
+    ) -> Result<Self, RequestRefusal> {
         let body = RequestBody { cluster, node, identity: container.identity(), boot, chain };
         body.check_chain()?;
-        let signature = container.sign(Statement::ContainerRequest, &codec::body(&body));
-        Ok(Self { body, signature })
+        let (statement, signed) = body.statement(hosting);
+        Ok(Self { signature: container.sign(statement, &signed), body, hosting })
     }
 
     /// Reads a request file, strictly, and verifies it.
@@ -120,14 +145,22 @@ impl ContainerRequest {
     /// # Errors
     /// When the file is of another kind, damaged or altered.
     pub fn decode(file: &[u8]) -> Result<Self, RequestRefusal> {
-        let request: Self = codec::decode(FileKind::ContainerRequest, file)?;
+        let kind = FileKind::ContainerRequest;
+        let request: Self = match codec::decode_second::<(Hosting, Self)>(kind, file)? {
+            Some((Hosting::Cluster, _)) => return Err(DecodeError::NotCanonical { kind }.into()),
+            Some((hosting, request)) => Self { hosting, ..request },
+            None => codec::decode(kind, file)?,
+        };
         request.verify()?;
         Ok(request)
     }
 
     /// The request file.
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(FileKind::ContainerRequest, self)
+        match self.hosting {
+            Hosting::Cluster => codec::encode(FileKind::ContainerRequest, self),
+            hosting => codec::encode_version(FileKind::ContainerRequest, 2, &(hosting, self)),
+        }
     }
 
     /// The cluster it asks for.
@@ -157,9 +190,8 @@ impl ContainerRequest {
 
     fn verify(&self) -> Result<(), RequestRefusal> {
         self.body.check_chain()?;
-        let body = codec::body(&self.body);
-        let key = self.body.identity.key();
-        if key.verify(Statement::ContainerRequest, &body, &self.signature) {
+        let (statement, signed) = self.body.statement(self.hosting);
+        if self.body.identity.key().verify(statement, &signed, &self.signature) {
             return Ok(());
         }
         Err(RequestRefusal::SignatureWrong { node: self.body.node })
@@ -167,6 +199,13 @@ impl ContainerRequest {
 }
 
 impl RequestBody {
+    fn statement(&self, hosting: Hosting) -> (Statement, Vec<u8>) {
+        match hosting {
+            Hosting::Cluster => (Statement::ContainerRequest, codec::body(self)),
+            _ => (Statement::HostedRequest, codec::body(&(hosting, self))),
+        }
+    }
+
     fn check_chain(&self) -> Result<(), RequestRefusal> {
         let fits = self.chain.len() <= CHAIN_LENGTH_MAX
             && self.chain.iter().all(|certificate| certificate.len() <= CERTIFICATE_LENGTH_MAX);
@@ -174,13 +213,17 @@ impl RequestBody {
     }
 }
 
-/// A cluster's request for a license: its three containers' requests.
+/// A request for a license: three containers' requests. See [`Self::hosting`] for who sent it.
 ///
 /// A value of this type is verified.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterRequest {
     fields: ClusterFields,
+    machine: Option<Machine>,
 }
+
+/// A [`ClusterRequest`] in format version 2.
+type Hosted = ([Hosting; 3], ClusterFields, Option<Machine>);
 
 /// A [`ClusterRequest`] as written, before it is verified.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -188,6 +231,17 @@ pub(crate) struct ClusterFields {
     pub(crate) cluster: ClusterId,
     pub(crate) ca_digest: [u8; 32],
     pub(crate) requests: [ContainerRequest; 3],
+}
+
+impl ClusterFields {
+    /// Whether these are the containers of `machine`, and signed its description.
+    fn is_of(&self, machine: &Machine) -> bool {
+        let signed = (machine.id.hosting(), machine.digest());
+        machine.is_valid()
+            && self.cluster == local::installation_id(self.requests[0].identity().key())
+            && self.ca_digest == [0; 32]
+            && self.requests.iter().all(|it| (it.hosting, it.body.boot) == signed)
+    }
 }
 
 impl ClusterRequest {
@@ -204,7 +258,25 @@ impl ClusterRequest {
         mut requests: [ContainerRequest; 3],
     ) -> Result<Self, RequestRefusal> {
         requests.sort_by_key(ContainerRequest::node);
-        Self::verified(ClusterFields { cluster, ca_digest, requests })
+        Self::verified(ClusterFields { cluster, ca_digest, requests }, None)
+    }
+
+    /// The request of a machine or a drive, which has no CA.
+    pub(crate) fn of_machine(
+        containers: &[Container; 3],
+        cluster: ClusterId,
+        machine: Machine,
+    ) -> Self {
+        let (hosting, digest) = (machine.id.hosting(), machine.digest());
+        let requests = std::array::from_fn(|index| {
+            let (container, node) = (&containers[index], NodeId(index as u64 + 1));
+            ContainerRequest::make_for(hosting, container, cluster, node, digest, Vec::new())
+                .expect("an empty chain is within the limits")
+        });
+        Self {
+            fields: ClusterFields { cluster, ca_digest: [0; 32], requests },
+            machine: Some(machine),
+        }
     }
 
     /// Reads a request file, strictly, and verifies it.
@@ -212,15 +284,30 @@ impl ClusterRequest {
     /// # Errors
     /// As [`ClusterRequest::new`], or when the file is of another kind or damaged.
     pub fn decode(file: &[u8]) -> Result<Self, RequestRefusal> {
-        Self::verified(codec::decode(FileKind::ClusterRequest, file)?)
+        let kind = FileKind::ClusterRequest;
+        let Some((hostings, mut fields, machine)) = codec::decode_second::<Hosted>(kind, file)?
+        else {
+            return Self::verified(codec::decode(kind, file)?, None);
+        };
+        if hostings == [Hosting::Cluster; 3] {
+            return Err(DecodeError::NotCanonical { kind }.into());
+        }
+        for (request, hosting) in fields.requests.iter_mut().zip(hostings) {
+            request.hosting = hosting;
+        }
+        Self::verified(fields, machine)
     }
 
     /// The request file.
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(FileKind::ClusterRequest, &self.fields)
+        if self.hosting() == Hosting::Cluster {
+            return codec::encode(FileKind::ClusterRequest, &self.fields);
+        }
+        let hostings = self.requests().each_ref().map(|request| request.hosting);
+        codec::encode_version(FileKind::ClusterRequest, 2, &(hostings, &self.fields, &self.machine))
     }
 
-    fn verified(fields: ClusterFields) -> Result<Self, RequestRefusal> {
+    fn verified(fields: ClusterFields, machine: Option<Machine>) -> Result<Self, RequestRefusal> {
         let (wanted, act) = (fields.cluster, fields.requests[0].identity().act());
         for (index, request) in fields.requests.iter().enumerate() {
             let (node, before) = (request.node(), &fields.requests[..index]);
@@ -248,7 +335,25 @@ impl ClusterRequest {
                 });
             }
         }
-        Ok(Self { fields })
+        let is_consistent = match &machine {
+            Some(machine) => fields.is_of(machine),
+            None => fields.requests.iter().all(|request| !request.hosting.is_local()),
+        };
+        if !is_consistent {
+            return Err(DecodeError::Malformed { kind: FileKind::ClusterRequest }.into());
+        }
+        Ok(Self { fields, machine })
+    }
+
+    /// What sent it. It is a single server's request if any of the containers says so.
+    pub fn hosting(&self) -> Hosting {
+        self.requests().iter().map(|request| request.hosting).max().unwrap_or_default()
+    }
+
+    /// The machine or drive of a node-locked request.
+    #[doc(hidden)]
+    pub fn machine(&self) -> Option<&Machine> {
+        self.machine.as_ref()
     }
 
     /// The cluster that asks.

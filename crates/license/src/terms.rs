@@ -3,12 +3,16 @@
 use serde::{Deserialize, Serialize};
 
 use crate::build::Level;
+use crate::hosting::{LOCAL_TAG, Placement};
 use crate::model::{self, Model};
 use crate::product::{ActId, ClusterId, LicenseId, LicenseSerial, ProductName, Version, WallTime};
 
 /// The critical extensions this build knows, each with the feature level that enforces it.
-const CRITICAL: &[(u16, Level)] =
-    &[(model::EXTENSION_TAG, Level::TWO), (crate::revocation::EXTENSION_TAG, Level::TWO)];
+const CRITICAL: &[(u16, Level)] = &[
+    (model::EXTENSION_TAG, Level::TWO),
+    (crate::revocation::EXTENSION_TAG, Level::TWO),
+    (LOCAL_TAG, Level::ANY),
+];
 
 /// The terms of one license, in one update of it.
 ///
@@ -128,9 +132,7 @@ pub enum TermsRefusal {
     #[error("the feature text holds control characters: use printable text")]
     TextNotPrintable,
     /// A critical term that this build does not know.
-    #[error(
-        "term {tag} is not known to this build and must not be ignored: update trine, then run `trine cluster upgrade`"
-    )]
+    #[error("term {tag} {}", unknown_in_words(*tag))]
     UnknownExtension {
         /// Its tag.
         tag: u16,
@@ -228,8 +230,22 @@ impl Terms {
             if tag == model::EXTENSION_TAG && !Model::is_valid(&extension.value, self) {
                 return Err(TermsRefusal::UnknownExtension { tag });
             }
+            if tag == LOCAL_TAG && !Placement::is_valid(&extension.value, self) {
+                return Err(TermsRefusal::UnknownExtension { tag });
+            }
         }
         Ok(())
+    }
+}
+
+fn unknown_in_words(tag: u16) -> &'static str {
+    match tag {
+        LOCAL_TAG => {
+            "makes the license node-locked: install it on its own machine with `trine local install`"
+        }
+        _ => {
+            "is not known to this build and must not be ignored: update trine, then run `trine cluster upgrade`"
+        }
     }
 }
 

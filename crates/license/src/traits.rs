@@ -133,6 +133,15 @@ impl Traits {
     }
 }
 
+/// The weight that opens a node-locked container: the machine id and one more trait, or all
+/// traits if there are fewer. A network adapter can be that trait, but is never required.
+#[doc(hidden)]
+pub fn local_threshold(kinds: impl Iterator<Item = TraitKind>) -> u16 {
+    let required = kinds.filter(|kind| *kind != TraitKind::Network);
+    let enough = TraitKind::MachineId.weight() + TraitKind::Disk.weight();
+    required.map(|kind| u16::from(kind.weight())).sum::<u16>().min(enough.into())
+}
+
 /// How much of a host may change before a container no longer opens on it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

@@ -16,6 +16,7 @@ use crate::device;
 use crate::frost::{self, Split};
 use crate::key::{PublicKey, Signature, Statement};
 use crate::keyfile::{self, KeyRefusal};
+use crate::local::Confirmation;
 use crate::package::{LicenseStatement, Package};
 use crate::product::{ActId, ClusterId, FirmCode, ProductName};
 use crate::rand_core::CryptoRng;
@@ -219,6 +220,14 @@ impl Vendor {
         let body = codec::body(&statement);
         let signature = Signature::make(&self.secret, Statement::License, &body);
         Package { certificate: self.certificate.clone(), statement, signature }
+    }
+
+    /// Signs a confirmation of contact with a machine.
+    #[doc(hidden)]
+    pub fn confirm(&self, confirmation: &Confirmation) -> Vec<u8> {
+        let body = codec::body(confirmation);
+        let signature = Signature::make(&self.secret, Statement::Confirmation, &body);
+        confirmation.encode(&self.certificate, signature)
     }
 
     /// Signs a reset of one cluster's date.

@@ -8,7 +8,9 @@ use std::path::PathBuf;
 
 use chacha20::ChaCha20Rng;
 use license::container::Container;
+use license::hosting::{Hosting, Placement, Used};
 use license::hostseal::SealedContainer;
+use license::local::{Answer, Confirmation, Keys, LicenseState, Machine, MachineId};
 use license::package::Package;
 use license::product::{
     ActId, ClusterId, FirmCode, LicenseId, LicenseSerial, NodeId, ProductCode, ProductName, TmrId,
@@ -151,6 +153,110 @@ fn the_vendor_s_keys_are_opened() {
 
     let certificate = FirmCertificate::decode(&golden("firm-v1.trine")).expect("a certificate");
     Vendor::import(certificate, &pem("firm-key.pem"), PASSPHRASE).expect("the firm key");
+}
+
+const TPM: &[u8; 32] = &[7; 32];
+
+fn state() -> LicenseState {
+    let Terms { license, serial, issued, .. } = terms();
+    LicenseState { license, serial, used: Used::new(300, Some(issued)), deactivated: true }
+}
+
+fn placement() -> Placement {
+    let mut placement = Placement::default();
+    (placement.hosting, placement.contact_ms) = (Hosting::Machine, Some(86_400_000));
+    placement.used = state().used;
+    placement
+}
+
+/// The golden container's keys, the golden root, and their requests as a machine and a server.
+fn hosted() -> (Keys, VendorRoot, [ClusterRequest; 2]) {
+    let container = Container::decode(&golden("container-v1.trine")).expect("a container");
+    let root = VendorRoot::decode(&golden("root-v1.trine")).expect("a root");
+    let id = MachineId::of_machine(&root, &host(), Some(TPM));
+    let machine =
+        Machine { id, name: "laptop".to_owned(), nonce: [6; 32], licenses: vec![state()] };
+    let requests = [1, 2, 3].map(|node: u8| {
+        let (container, node) = (container.derive(node), NodeId(node.into()));
+        ContainerRequest::make_for(
+            Hosting::Server,
+            &container,
+            cluster(),
+            node,
+            [1; 32],
+            vec![vec![2]],
+        )
+        .expect("a short chain")
+    });
+    let server = ClusterRequest::new(cluster(), [5; 32], requests).expect("good requests");
+    let keys = Keys::of(&container);
+    let requests = [keys.request(machine), server];
+    (keys, root, requests)
+}
+
+#[test]
+fn requests_of_version_2_are_read_and_written_alike() {
+    let (.., requests) = hosted();
+    for (name, request) in
+        ["machine-request-v2.trine", "server-request-v2.trine"].into_iter().zip(requests)
+    {
+        assert_eq!(request.encode(), golden(name));
+        assert_eq!(ClusterRequest::decode(&golden(name)), Ok(request));
+    }
+}
+
+#[test]
+fn the_answer_is_read_verified_and_written_alike() {
+    let ((keys, root, _), file) = (hosted(), golden("answer-v1.trine"));
+    let (roots, answer) = ([root], Answer::decode(&file).expect("an answer"));
+    assert_eq!(answer.encode(), file);
+    let license = keys.verify(answer.packages[0], &roots).expect("a good package");
+    assert_eq!(license.terms().placement(), placement());
+    assert!(keys.content_key(answer.packages[0], &license).is_some());
+    let confirmation = keys.confirmation(answer.confirmation.expect("present"), &roots);
+    assert_eq!(confirmation.expect("signed").licenses, [state()]);
+    assert_eq!(keys.mac(b"state").as_slice(), golden("local-mac-v1.bin"));
+}
+
+#[test]
+fn the_container_bound_to_a_tpm_is_read_opened_and_written_alike() {
+    let file = golden("sealed-container-v2.trine");
+    let sealed = SealedContainer::decode(&file).expect("a sealed container");
+    assert_eq!(sealed.encode(), file);
+    let container = sealed.open_bound(&host(), Some(TPM)).expect("its host").container;
+    assert_eq!(*container.encode(), golden("container-v1.trine"));
+}
+
+#[test]
+#[ignore = "writes the golden files"]
+fn write_the_files_of_servers_and_machines() {
+    let rng = &mut ChaCha20Rng::seed_from_u64(2027);
+    let (keys, _, [machine, server]) = hosted();
+    let certificate = FirmCertificate::decode(&golden("firm-v1.trine")).expect("a certificate");
+    let pem = String::from_utf8(golden("firm-key.pem")).expect("text");
+    let vendor = Vendor::import(certificate, &pem, PASSPHRASE).expect("the firm key");
+    let mut terms = Terms { cluster: keys.cluster(), counting: Counting::PerInstance, ..terms() };
+    terms.set_placement(&placement());
+    let (cluster, date) = (terms.cluster, terms.issued);
+    let package =
+        vendor.issue_with_content_key(&machine, terms, rng).expect("valid terms").encode();
+    let signed =
+        vendor.confirm(&Confirmation { cluster, nonce: [6; 32], date, licenses: vec![state()] });
+    let container = Container::decode(&golden("container-v1.trine")).expect("a container");
+    let sealed =
+        SealedContainer::seal_bound(&container, &host(), (Tolerance::Medium, 6), Some(TPM), rng);
+    for (name, file) in [
+        ("machine-request-v2.trine", machine.encode()),
+        ("server-request-v2.trine", server.encode()),
+        (
+            "answer-v1.trine",
+            Answer { packages: vec![&package], confirmation: Some(&signed) }.encode(),
+        ),
+        ("local-mac-v1.bin", keys.mac(b"state").to_vec()),
+        ("sealed-container-v2.trine", sealed.expect("sealed").encode()),
+    ] {
+        fs::write(path(name), file).expect("written");
+    }
 }
 
 /// Only for a new format version: `cargo test -p trine-license --test golden -- --ignored`

@@ -4,6 +4,7 @@ mod containers;
 mod devices;
 mod files;
 mod hostseal;
+mod local;
 mod packages;
 mod paired;
 mod proofs;

@@ -59,6 +59,8 @@ struct ContainerReport {
     opens: bool,
     /// The weight that opens it, as it was sealed.
     needed: u16,
+    /// Whether it is also bound to a TPM.
+    tpm: bool,
     /// What it was sealed to and is not there.
     gone: Vec<String>,
     /// What is there and it was not sealed to.
@@ -86,6 +88,7 @@ fn report(seal: Seal) -> Report {
             serial: sealed.identity().serial().to_string(),
             opens: found.opens,
             needed,
+            tpm: sealed.needs_tpm(),
             gone: found.gone,
             new: found.new,
         }
@@ -120,6 +123,9 @@ fn show(report: &Report, page: &mut Page) {
         "container {} {opens} on this host ({} is needed)",
         container.serial, container.needed
     ));
+    if container.tpm {
+        page.line("it is also bound to a TPM");
+    }
     for (what, names) in [("gone", &container.gone), ("new", &container.new)] {
         if !names.is_empty() {
             page.line(format_args!("{what}: {}", names.join(", ")));

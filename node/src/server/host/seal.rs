@@ -2,11 +2,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use license::container::Container;
 use license::hostseal::{Opened, OtherHost, SealRefusal, SealedContainer};
 use license::traits::{Tolerance, Traits};
+use trine_host::tpm::{self, OpenError, TpmError, TpmKey};
 
 use super::{HostError, container, traits};
 use crate::base::config::{Config, FILE_BYTES_MAX};
@@ -16,24 +17,35 @@ use crate::base::entropy::{Entropy, EntropyRng};
 pub(super) struct Host {
     traits: Traits,
     tolerance: Tolerance,
+    /// `container.tpm`. If it is not set, a key file means false.
+    tpm: Option<bool>,
+    /// The TPM key of the container that was opened.
+    bound: OnceLock<TpmKey>,
 }
 
 impl Host {
     /// This host, with the key file that `config` names.
-    pub(super) fn of(config: &Config) -> Result<Self, HostError> {
+    pub(super) fn of(config: &Config, tpm: Option<bool>) -> Result<Self, HostError> {
         let key =
             config.container_key().map_err(|wrong| HostError::Config { wrong: vec![wrong] })?;
         let traits = traits::gather(Path::new("/"), key.as_deref());
-        Ok(Self { traits, tolerance: config.container.tolerance })
+        let tpm = tpm.or(key.is_some().then_some(false));
+        Ok(Self { traits, tolerance: config.container.tolerance, tpm, bound: OnceLock::new() })
     }
 
     /// Opens the sealed container that was read from `path`.
     pub(super) fn open(&self, path: &Path, file: &[u8]) -> Result<Opened, HostError> {
         let sealed = decode(path, file)?;
-        sealed.open(&self.traits).map_err(|refusal| match refusal {
-            SealRefusal::OtherHost(other) => HostError::OtherHost { path: path.to_owned(), other },
-            damaged @ SealRefusal::Damaged => failed(path, damaged.to_string()),
-        })
+        let (opened, key) = tpm::open(&sealed, &self.traits).map_err(|error| match error {
+            OpenError::Seal(SealRefusal::OtherHost(other)) => {
+                HostError::OtherHost { path: path.to_owned(), other }
+            }
+            error => failed(path, error.to_string()),
+        })?;
+        if let Some(key) = key {
+            self.bound.get_or_init(|| key);
+        }
+        Ok(opened)
     }
 
     /// Seals what was opened to this host as it is today, if it has changed.
@@ -51,26 +63,62 @@ impl Host {
                 "the host has changed; the container is resealed to the new host fingerprint"
             );
         }
-        if gone.is_empty() && new.is_empty() && *tolerance == self.tolerance {
+        // Binding an existing container takes a setting, because release 0.1.1 cannot open it then.
+        let before = self.bound.get().copied();
+        let key = self.tpm_key(path, || before)?;
+        if before.is_some() && key.is_none() {
+            tracing::warn!("the container is no longer bound to the TPM, as configured");
+        }
+        if gone.is_empty() && new.is_empty() && *tolerance == self.tolerance && key == before {
             return Ok(());
         }
-        self.seal(path, container, entropy)
+        self.write(path, container, key, entropy)
     }
 
-    /// Seals `container` to this host, in the place of what was at `path`.
+    /// Seals a new container to this host, and to its TPM if it has one.
     pub(super) fn seal(
         &self,
         path: &Path,
         container: &Container,
         entropy: &Arc<dyn Entropy>,
     ) -> Result<(), HostError> {
-        if self.traits.weight() == 0 {
+        let key = self.tpm_key(path, || match tpm::key() {
+            Ok(key) => Some(key),
+            Err(TpmError::Absent) => None,
+            Err(error) => {
+                tracing::warn!(%error, "the container is not bound to the TPM; to bind it, fix this and set container.tpm = true");
+                None
+            }
+        })?;
+        self.write(path, container, key, entropy)
+    }
+
+    /// The TPM key that the configuration asks for, or else `default`.
+    fn tpm_key(
+        &self,
+        path: &Path,
+        default: impl FnOnce() -> Option<TpmKey>,
+    ) -> Result<Option<TpmKey>, HostError> {
+        let key =
+            self.tpm.map_or_else(|| Ok(default()), |wanted| wanted.then(tpm::key).transpose());
+        key.map_err(|error| failed(path, format!("container.tpm is true, but {error}")))
+    }
+
+    fn write(
+        &self,
+        path: &Path,
+        container: &Container,
+        key: Option<TpmKey>,
+        entropy: &Arc<dyn Entropy>,
+    ) -> Result<(), HostError> {
+        if self.traits.weight() == 0 && key.is_none() {
             tracing::warn!(
                 "this host has no fingerprint to seal the container to, so a copy of the data directory opens anywhere; name a key file in the configuration (container.key_file)"
             );
         }
         let rng = &mut EntropyRng(entropy.clone());
-        let sealed = SealedContainer::seal(container, &self.traits, self.tolerance, rng);
+        let needs = (self.tolerance, self.tolerance.threshold(self.traits.weight()));
+        let sealed = SealedContainer::seal_bound(container, &self.traits, needs, key, rng);
         let sealed = sealed.ok_or_else(|| {
             failed(path, "it cannot be sealed: the system's randomness is broken".to_owned())
         })?;
@@ -108,17 +156,17 @@ pub struct Standing {
 /// # Errors
 /// [`HostError`] when the key file or the container cannot be read.
 pub fn look(config: &Config) -> Result<Seal, HostError> {
-    let Host { traits, tolerance } = Host::of(config)?;
+    let Host { traits, tolerance, .. } = Host::of(config, None)?;
     let path = container::file(&config.data);
     let container = match input::read(&path, FILE_BYTES_MAX) {
         Ok(bytes) => {
             let sealed = decode(&path, &bytes)?;
-            let standing = match sealed.open(&traits) {
-                Ok(Opened { gone, new, .. }) => Standing { opens: true, gone, new },
-                Err(SealRefusal::OtherHost(OtherHost { gone, new, .. })) => {
+            let standing = match tpm::open(&sealed, &traits) {
+                Ok((Opened { gone, new, .. }, _)) => Standing { opens: true, gone, new },
+                Err(OpenError::Seal(SealRefusal::OtherHost(OtherHost { gone, new, .. }))) => {
                     Standing { opens: false, gone, new }
                 }
-                Err(damaged) => return Err(failed(&path, damaged.to_string())),
+                Err(error) => return Err(failed(&path, error.to_string())),
             };
             Some((sealed, standing))
         }

@@ -1,0 +1,205 @@
+//! The binding of a node-locked license.
+
+use std::path::Path;
+
+use license::container::Container;
+use license::hostseal::{SealRefusal, SealedContainer};
+use license::local::MachineId;
+use license::product::ActId;
+use license::rand_core::UnwrapErr;
+use license::traits::{self, Tolerance, Trait, TraitKind, Traits};
+use license::trust::VendorRoot;
+use rand::rngs::SysRng;
+
+use crate::system;
+use crate::tpm::{self, OpenError, TpmError, TpmKey};
+
+/// Why a container is not created or opened.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HostError {
+    /// The machine or drive has nothing to bind to.
+    #[error("{0}")]
+    NoFingerprint(String),
+    /// The container belongs to another machine or drive.
+    #[error("{0}")]
+    OtherHost(String),
+    /// The TPM cannot be used now. The container is intact.
+    #[error("{0}")]
+    TpmUnavailable(String),
+    /// The file is not a valid sealed container.
+    #[error("{0}")]
+    Damaged(String),
+}
+
+/// A container that opened here.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Opened {
+    /// The container.
+    pub container: Container,
+    /// A new file, if the machine has new hardware. The old file still opens.
+    pub resealed: Option<Vec<u8>>,
+    /// Whether it is bound to a TPM.
+    pub tpm: bool,
+}
+
+/// The traits of this machine or of a drive. They are the same for every user.
+#[derive(Debug)]
+pub struct Fingerprint {
+    traits: Traits,
+    is_drive: bool,
+}
+
+impl Fingerprint {
+    /// The fingerprint of this machine. Detachable hardware and the host name are not in it.
+    ///
+    /// # Errors
+    /// The machine has neither a machine id nor a serial number.
+    pub fn machine() -> Result<Self, HostError> {
+        let machine = Self { traits: Traits::of(system::machine()), is_drive: false };
+        if machine.threshold() == 0 {
+            let why = "this machine has no machine id or serial number to bind a license to; \
+                       in a container, mount the host's /etc/machine-id";
+            return Err(HostError::NoFingerprint(why.to_owned()));
+        }
+        Ok(machine)
+    }
+
+    /// The fingerprint of the drive that holds `dir`: its serial number, or else its volume id.
+    ///
+    /// # Errors
+    /// The directory is missing, or is not on a drive that has either.
+    pub fn drive(dir: &Path) -> Result<Self, HostError> {
+        let failed = |why: &dyn std::fmt::Display| {
+            HostError::NoFingerprint(format!(
+                "cannot identify the drive of {}: {why}",
+                dir.display()
+            ))
+        };
+        let found = system::drive(dir).map_err(|error| failed(&error))?;
+        let (label, value) = found.ok_or_else(|| {
+            failed(&"it has no serial number or volume id; use a directory on a USB drive")
+        })?;
+        // The prefix keeps a machine's container from opening as its disk's, and the reverse.
+        let only = Trait::new(TraitKind::Disk, label, [b"drive ".as_slice(), &value].concat());
+        Ok(Self { traits: Traits::of([only]), is_drive: true })
+    }
+
+    /// Makes a container and its sealed file. A machine's is also bound to its TPM, unless that
+    /// would lock out ordinary users.
+    ///
+    /// # Errors
+    /// The machine has a usable TPM, but it does not answer now.
+    pub fn create(&self) -> Result<(Container, Vec<u8>), HostError> {
+        let tpm = match (!self.is_drive && system::tpm_is_for_users()).then(tpm::key) {
+            Some(Ok(key)) => Some(key),
+            Some(Err(error @ TpmError::Failed(_))) => {
+                return Err(HostError::TpmUnavailable(format!("{error}; try again")));
+            }
+            Some(Err(_)) | None => None,
+        };
+        let container = Container::create(ActId(0), &mut UnwrapErr(SysRng));
+        let file = self.seal(&container, self.threshold(), tpm).ok_or_else(|| {
+            HostError::Damaged("cannot seal the keys: the system's randomness is broken".to_owned())
+        })?;
+        Ok((container, file))
+    }
+
+    /// Opens a sealed file.
+    ///
+    /// # Errors
+    /// It is damaged, belongs elsewhere, or needs a TPM that cannot be used now.
+    pub fn open(&self, file: &[u8]) -> Result<Opened, HostError> {
+        let sealed =
+            SealedContainer::decode(file).map_err(|error| HostError::Damaged(error.to_string()))?;
+        let (opened, tpm) =
+            tpm::open(&sealed, &self.traits).map_err(|error| self.explain(error))?;
+        // The threshold and the TPM binding never change. Hardware that is only missing may return.
+        let (_, threshold) = sealed.threshold();
+        let reseals = !opened.new.is_empty() && self.threshold() >= threshold;
+        let resealed = reseals.then(|| self.seal(&opened.container, threshold, tpm)).flatten();
+        Ok(Opened { container: opened.container, resealed, tpm: tpm.is_some() })
+    }
+
+    /// The id by which the vendor with this root recognizes the machine or drive.
+    pub fn id(&self, root: &VendorRoot) -> MachineId {
+        match self.is_drive {
+            true => MachineId::of_drive(root, &self.traits),
+            false => MachineId::of_machine(root, &self.traits, tpm::key().ok()),
+        }
+    }
+
+    fn threshold(&self) -> u16 {
+        traits::local_threshold(self.traits.iter().map(Trait::kind))
+    }
+
+    fn seal(&self, container: &Container, threshold: u16, tpm: Option<TpmKey>) -> Option<Vec<u8>> {
+        let (needs, rng) = ((Tolerance::default(), threshold), &mut UnwrapErr(SysRng));
+        Some(SealedContainer::seal_bound(container, &self.traits, needs, tpm, rng)?.encode())
+    }
+
+    fn explain(&self, error: OpenError) -> HostError {
+        match error {
+            OpenError::Tpm(_) => HostError::TpmUnavailable(error.to_string()),
+            OpenError::Seal(SealRefusal::Damaged) => HostError::Damaged(error.to_string()),
+            OpenError::Seal(SealRefusal::OtherHost(other)) => {
+                HostError::OtherHost(if self.is_drive {
+                    format!("it is bound to another drive (the {} differs)", other.gone.join(", "))
+                } else {
+                    format!(
+                        "it is bound to another machine (different here: {})",
+                        other.gone.join(", ")
+                    )
+                })
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn machine(id: &str, disk: Option<&str>, address: Option<&str>) -> Fingerprint {
+        let traits = [
+            Some(Trait::new(TraitKind::MachineId, "machine id", id)),
+            disk.map(|serial| Trait::new(TraitKind::Disk, "disk sda", serial)),
+            address.map(|address| Trait::new(TraitKind::Network, "address of eth0", address)),
+        ];
+        Fingerprint { traits: Traits::of(traits.into_iter().flatten()), is_drive: false }
+    }
+
+    fn sealed_to(machine: &Fingerprint) -> Vec<u8> {
+        let container = Container::create(ActId(0), &mut UnwrapErr(SysRng));
+        machine.seal(&container, machine.threshold(), None).unwrap()
+    }
+
+    #[test]
+    fn a_network_adapter_is_never_required() {
+        for disk in [Some("d1"), None] {
+            let file = sealed_to(&machine("m1", disk, Some("a1")));
+            assert!(machine("m1", disk, None).open(&file).unwrap().resealed.is_none());
+            assert!(machine("m1", disk, Some("a2")).open(&file).unwrap().resealed.is_some());
+        }
+    }
+
+    #[test]
+    fn a_disk_image_opens_on_a_new_disk_but_not_on_another_machine() {
+        let file = sealed_to(&machine("m1", Some("d1"), Some("a1")));
+        let refused = machine("m1", Some("d2"), Some("a2")).open(&file).unwrap_err();
+        assert!(refused.to_string().contains("disk sda, address of eth0"), "{refused}");
+        let file = machine("m1", Some("d2"), Some("a1")).open(&file).unwrap().resealed.unwrap();
+        machine("m1", Some("d2"), None).open(&file).unwrap();
+    }
+
+    #[test]
+    fn resealing_never_lowers_the_threshold() {
+        let file = sealed_to(&machine("m1", Some("d1"), Some("a1")));
+        let mut traits: Vec<Trait> =
+            machine("m1", None, Some("a1")).traits.iter().cloned().collect();
+        traits.push(Trait::new(TraitKind::Network, "address of eth1", "a2"));
+        let without_disk = Fingerprint { traits: Traits::of(traits), is_drive: false };
+        assert!(without_disk.open(&file).unwrap().resealed.is_none());
+    }
+}

@@ -1,0 +1,134 @@
+//! What a machine tells the vendor about itself, and how the vendor recognizes it again.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::short_hash;
+use crate::codec;
+use crate::hosting::{Hosting, Used};
+use crate::key::{self, Bytes};
+use crate::product::{LicenseId, LicenseSerial};
+use crate::traits::{self, LABEL_MAX, TraitKind, Traits};
+use crate::trust::{FirmCertificate, VendorRoot};
+
+/// The most licenses in one request or answer.
+pub const LICENSES_MAX: usize = 1_000;
+
+/// The part of a request that only a machine or a drive sends.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Machine {
+    /// Its fingerprint.
+    pub id: MachineId,
+    /// Its name, for the customer's list of machines. Not verified.
+    pub name: String,
+    /// Returned in the confirmation, to show that it is fresh.
+    pub nonce: [u8; 32],
+    /// The licenses that it has, or has deactivated.
+    pub licenses: Vec<LicenseState>,
+}
+
+/// One license on one machine, as the machine or the vendor knows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LicenseState {
+    /// The license.
+    pub license: LicenseId,
+    /// Its latest revision.
+    pub serial: LicenseSerial,
+    /// What was used of it.
+    pub used: Used,
+    /// The machine has given it up.
+    pub deactivated: bool,
+}
+
+impl Machine {
+    pub(super) fn within_limits(mut self) -> Self {
+        self.name.retain(|letter| !letter.is_control());
+        self.name.truncate(self.name.floor_char_boundary(LABEL_MAX));
+        self.licenses.truncate(LICENSES_MAX);
+        self
+    }
+
+    pub(crate) fn is_valid(&self) -> bool {
+        let count = |kind| self.id.traits.iter().filter(|(it, _)| *it == kind).count();
+        TraitKind::ALL.into_iter().all(|kind| count(kind) <= kind.count_max())
+            && self.id.threshold() > 0
+            && self.clone().within_limits() == *self
+    }
+
+    /// What the containers sign of it.
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        Sha256::digest(codec::body(self)).into()
+    }
+}
+
+/// Hashes of a machine's or a drive's traits. They are salted with the vendor's root, so the
+/// ids that two vendors have of one machine do not match.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MachineId {
+    root: Bytes<32>,
+    drive: bool,
+    traits: Vec<(TraitKind, Bytes<16>)>,
+    tpm: Option<Bytes<16>>,
+}
+
+impl MachineId {
+    /// The id of a machine with these traits and this TPM key.
+    pub fn of_machine(root: &VendorRoot, traits: &Traits, tpm: Option<&[u8; 32]>) -> Self {
+        let root = root.key.digest();
+        let hash = |tag: u8, value: &[u8]| {
+            Bytes(short_hash(&[b"trine machine id v1\0", &root, &[tag], value]))
+        };
+        Self {
+            root: Bytes(root),
+            drive: false,
+            traits: traits
+                .iter()
+                .map(|it| (it.kind(), hash(it.kind().tag(), it.value())))
+                .collect(),
+            tpm: tpm.map(|key| hash(0, key)),
+        }
+    }
+
+    /// The id of a drive with these traits.
+    pub fn of_drive(root: &VendorRoot, traits: &Traits) -> Self {
+        Self { drive: true, ..Self::of_machine(root, traits, None) }
+    }
+
+    /// Whether `now` is the machine that was recorded as `self`.
+    ///
+    /// If both have a TPM, that decides. Otherwise it is the same if a container sealed then
+    /// would open now, or if two kinds of trait match, as after reinstalling the system. One
+    /// kind is not enough: many virtual machines have the same disk serial.
+    pub fn is_same(&self, now: &Self) -> bool {
+        if (self.root, self.drive) != (now.root, now.drive) {
+            return false;
+        }
+        if let (Some(before), Some(now)) = (self.tpm, now.tpm) {
+            return before == now;
+        }
+        let kinds = self.traits.iter().filter(|it| now.traits.contains(it)).map(|it| it.0);
+        let weight: u16 = kinds.clone().map(|kind| u16::from(kind.weight())).sum();
+        weight >= self.threshold().max(1) || kinds.collect::<BTreeSet<_>>().len() >= 2
+    }
+
+    /// Whether it is a machine or a drive.
+    pub fn hosting(&self) -> Hosting {
+        if self.drive { Hosting::Drive } else { Hosting::Machine }
+    }
+
+    /// Whether it is salted with this firm's root.
+    pub fn is_for(&self, firm: &FirmCertificate) -> bool {
+        self.root.0 == *firm.issuer()
+    }
+
+    /// The hashes in hexadecimal, for an index. Two ids of one machine share at least one.
+    pub fn hashes(&self) -> Vec<String> {
+        self.traits.iter().map(|it| it.1).chain(self.tpm).map(|hash| key::hex(&hash.0)).collect()
+    }
+
+    fn threshold(&self) -> u16 {
+        traits::local_threshold(self.traits.iter().map(|it| it.0))
+    }
+}
