@@ -39,6 +39,7 @@
 //! | `trine_connections_accepted_total` | counter | listener | node | connections let in |
 //! | `trine_connections_refused_total` | counter | listener, reason | node | connections closed at the door |
 //! | `trine_handshakes_total` | counter | | node | TLS handshakes started for clients |
+//! | `trine_handshakes_waiting` | gauge | | node | clients that wait for a TLS handshake |
 //! | `trine_is_leader` | gauge | | node | 1 on the leader |
 //! | `trine_has_quorum` | gauge | | node | 1 while it hears its leader or, on the leader, a quorum confirms it |
 //! | `trine_ready` | gauge | | node | 1 when `/readyz` answers 200 |
@@ -165,6 +166,7 @@ pub struct Metrics {
     connections: Family<ListenerLabel, Gauge>,
     accepted: Family<ListenerLabel, Counter>,
     handshakes: Counter,
+    handshakes_waiting: Gauge,
     refused: Family<ListenerReason, Counter>,
     is_leader: Gauge,
     has_quorum: Gauge,
@@ -239,6 +241,7 @@ impl Metrics {
             accepted: named(r, "connections_accepted", "Connections accepted"),
             refused: named(r, "connections_refused", "Connections refused by a listener"),
             handshakes: named(r, "handshakes", "TLS handshakes started for clients"),
+            handshakes_waiting: named(r, "handshakes_waiting", "Clients waiting for a handshake"),
             is_leader: named(r, "is_leader", "1 on the leader"),
             has_quorum: named(r, "has_quorum", "1 while a leader has a quorum"),
             ready: named(r, "ready", "1 when this node can serve"),
@@ -377,6 +380,22 @@ impl Metrics {
     /// A connection that was let in has ended.
     pub fn connection_closed(&self, listener: Listener) {
         self.connections.get_or_create(&ListenerLabel { listener: listener.name() }).dec();
+    }
+
+    /// Counts a handshake as waiting until the result is dropped.
+    pub(crate) fn handshake_waits(&self) -> impl Drop + use<> {
+        struct Waiting(Gauge);
+        impl Drop for Waiting {
+            fn drop(&mut self) {
+                self.0.dec();
+            }
+        }
+        self.handshakes_waiting.inc();
+        Waiting(self.handshakes_waiting.clone())
+    }
+
+    pub(crate) fn handshakes_waiting(&self) -> i64 {
+        self.handshakes_waiting.get()
     }
 
     pub(crate) fn handshake_began(&self) {

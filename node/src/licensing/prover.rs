@@ -17,6 +17,7 @@ use license::content;
 use license::device::GroupSignature;
 use license::product::LicenseId;
 use license::proof::{BATCH_MAX, Claim, NEWEST_FORMAT};
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tonic::Status;
 use wire::peer_v2::{CommitDevicesRequest, ContentPartRequest, Scope};
@@ -112,6 +113,8 @@ pub(crate) struct Prover {
     share_batches: Semaphore,
     /// The node that failed last, which is asked last.
     suspect: AtomicU64,
+    /// The node's runtime, where a batch does not wait behind client tasks.
+    runtime: Handle,
 }
 
 impl Prover {
@@ -122,6 +125,7 @@ impl Prover {
             queues: Mutex::default(),
             share_batches: Semaphore::new(SHARE_BATCHES_MAX),
             suspect: AtomicU64::default(),
+            runtime: Handle::current(),
         }
     }
 
@@ -154,7 +158,7 @@ impl Prover {
             format >= NEWEST_FORMAT && self.witness.view.look(|it| it.level()) >= Level::THREE;
         let queue = if is_paired { Queue::Paired } else { Queue::Shares(opened.edition()) };
         let start = || {
-            tokio::spawn(Arc::clone(self).sign_batches(queue));
+            self.runtime.spawn(Arc::clone(self).sign_batches(queue));
             Vec::new()
         };
         lock(&self.queues).entry(queue).or_insert_with(start).push(Pending {

@@ -10,6 +10,7 @@ mod handshakes;
 mod plain;
 mod slots;
 mod tcp;
+mod threads;
 mod tls;
 
 use std::future::Future;
@@ -21,8 +22,10 @@ pub use proxy_protocol as proxy;
 pub(crate) use slots::Slot;
 pub use slots::Slots;
 pub use tcp::LateListener;
+pub(crate) use threads::ClientThreads;
 pub use tls::{Door, TlsIncoming};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::Handle;
 
 use crate::net::identity::Peer;
 
@@ -37,6 +40,12 @@ pub trait Incoming: Send {
     /// Somebody else is there now.
     fn listen(&mut self) -> io::Result<()> {
         Ok(())
+    }
+
+    /// Where its connections are served.
+    #[doc(hidden)]
+    fn runtime(&self) -> Handle {
+        Handle::current()
     }
 
     /// The next connection. Must be cancel-safe: the caller drops it to look at
@@ -63,6 +72,11 @@ impl<S> Connection<S> {
 
     fn counted(stream: S, peer: Peer, slot: Slot) -> Self {
         Self { stream, peer, slot: Some(slot) }
+    }
+
+    /// The same connection over a wrapper of its stream.
+    pub(crate) fn map<T>(self, wrap: impl FnOnce(S) -> T) -> Connection<T> {
+        Connection { stream: wrap(self.stream), peer: self.peer, slot: self.slot }
     }
 
     /// The parts: stream, other end, and what to keep until the stream ends.

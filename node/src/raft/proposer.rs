@@ -54,6 +54,13 @@ const LAZY_WAIT: Duration = Duration::from_millis(50);
 /// A tick that is this late shows that the node is short of CPU.
 const LAG_MIN: Duration = Duration::from_millis(200);
 
+/// This many clients in the handshake queue are a reconnect storm.
+const STORM_HANDSHAKES: i64 = 256;
+
+/// The least time between two batches in a storm. An entry and its proof cost the cluster as
+/// much CPU time as a handshake, so small batches would halve the rate of handshakes.
+const STORM_BATCH_GAP: Duration = Duration::from_millis(50);
+
 /// A command and where its answer goes.
 pub(crate) struct Submission {
     pub(crate) command: Command,
@@ -135,6 +142,9 @@ impl Proposer {
         let mut metrics = self.raft.metrics();
         loop {
             let asleep = Instant::now();
+            if self.is_in_storm() && self.waiting() < BATCH_COMMANDS_TARGET {
+                tokio::time::sleep_until(self.last_stamp + STORM_BATCH_GAP).await;
+            }
             let ticked = tokio::select! {
                 submission = self.queue.recv() => {
                     let Some(submission) = submission else { return };
@@ -164,6 +174,10 @@ impl Proposer {
         for submission in std::iter::once(first).chain(queued) {
             self.backlog.push(submission);
         }
+    }
+
+    fn is_in_storm(&self) -> bool {
+        self.metrics.handshakes_waiting() >= STORM_HANDSHAKES
     }
 
     /// How many wait.

@@ -285,7 +285,13 @@ fn callers_in_the_handshake_queue_are_told_so_and_keep_their_place() {
             });
             join_all(heard).await
         };
-        let (signals, answers) = tokio::join!(signaled, crowd);
+        let counted = async {
+            while served.metrics.text().contains("trine_handshakes_waiting 0\n") {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        let (signals, answers, ()) = tokio::join!(signaled, crowd, counted);
+        assert!(served.metrics.text().contains("trine_handshakes_waiting 0\n"));
         assert!(answers.iter().all(Result::is_ok), "{answers:?}");
         assert!(signals.contains(&Some(0x16)), "{signals:?}");
     });

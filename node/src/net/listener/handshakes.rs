@@ -1,8 +1,8 @@
-//! Limits TLS handshakes, so that a reconnect storm leaves CPU for Raft and renewals.
+//! Limits TLS handshakes, so that a reconnect storm leaves CPU for renewals.
 //!
 //! There are three limits. The rate is configured. The number in progress lowers the rate when
 //! callers are slow. The number that run at once is half of the runtime's threads: a runtime
-//! full of handshakes reads its sockets so rarely that the node misses heartbeats.
+//! full of handshakes reads its sockets so rarely that renewals time out.
 //!
 //! The newest caller goes first. In a long FIFO queue, every handshake would start just
 //! as its client gives up, and none would finish. Callers that have proved patient are the
@@ -32,7 +32,7 @@ const FEW_PER_SECOND: u32 = 8;
 
 /// Clients of release 0.1.1 give up before this.
 const PATIENT_AFTER: Duration = Duration::from_secs(6);
-/// While patient callers wait, the newest caller gets one turn in this many.
+/// While patient callers wait, a new caller gets one turn in this many.
 const NEWEST_EVERY: u64 = 5;
 
 type Waiter = oneshot::Sender<Turn>;
@@ -143,8 +143,10 @@ impl Queues {
         let first = usize::from(self.popped.is_multiple_of(4));
         let chosen = if self.waiting[first].is_empty() { 1 - first } else { first };
         let queue = &mut self.waiting[chosen];
-        let takes_oldest = !self.popped.is_multiple_of(NEWEST_EVERY);
-        let patient = queue.pop_front_if(|(_, at)| takes_oldest && at.elapsed() >= PATIENT_AFTER);
+        let is_patient = |(_, at): &(Waiter, Instant)| at.elapsed() >= PATIENT_AFTER;
+        let takes_oldest =
+            !self.popped.is_multiple_of(NEWEST_EVERY) || queue.back().is_some_and(is_patient);
+        let patient = queue.pop_front_if(|oldest| takes_oldest && is_patient(oldest));
         patient.or_else(|| queue.pop_back()).map(|(waiter, _)| waiter)
     }
 }
@@ -242,6 +244,10 @@ mod tests {
         };
         let served: Vec<_> = (0..10).filter(|host| !waits(&mut callers[*host])).collect();
         assert_eq!(served, [0, 1, 2, 3, 9]);
+        sleep(PATIENT_AFTER).await;
+        queues.popped = NEWEST_EVERY - 1;
+        assert!(queues.pop().is_some());
+        assert!(!waits(&mut callers[4]), "once all are patient, the oldest gets every turn");
     }
 
     #[tokio::test(start_paused = true)]

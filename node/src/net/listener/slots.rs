@@ -94,6 +94,11 @@ impl Slots {
         self.shared.refused(reason);
     }
 
+    /// Counts a handshake as waiting until the result is dropped.
+    pub(super) fn handshake_waits(&self) -> impl Drop + use<> {
+        self.shared.metrics.handshake_waits()
+    }
+
     /// Counts a handshake that has got its turn.
     pub(super) fn handshake_began(&self) {
         self.shared.metrics.handshake_began();

@@ -11,6 +11,7 @@ use pki::{Fingerprint, IdentityError, Trust};
 use rustls::ServerConfig;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_rustls::TlsAcceptor;
@@ -19,7 +20,7 @@ use tokio_rustls::server::TlsStream;
 use super::handshakes::{Handshakes, Turn};
 use super::proxy::{self, Forwarded, ProxyError};
 use super::slots::{Slot, station};
-use super::{Announced, Connection, Incoming, Slots};
+use super::{Announced, ClientThreads, Connection, Incoming, Slots};
 use crate::base::config::Network;
 use crate::net::identity::Peer;
 use crate::net::listener::tcp::LateListener;
@@ -59,6 +60,7 @@ pub struct TlsIncoming {
     knocking: JoinSet<Option<Connection<Stream>>>,
     warnings: Arc<Throttle>,
     handshakes: Option<Handshakes>,
+    runtime: Option<Handle>,
 }
 
 /// Allows one warning a minute.
@@ -122,11 +124,18 @@ impl TlsIncoming {
     /// Lets in through `door` whoever connects to `listener`.
     pub fn new(listener: impl Into<LateListener>, door: Door) -> Self {
         let (knocking, warnings) = Default::default();
-        Self { listener: listener.into(), door, knocking, warnings, handshakes: None }
+        Self { listener: listener.into(), door, knocking, warnings, handshakes: None, runtime: None }
+    }
+
+    /// Serves on these threads. Call it before [`Self::handshakes_per_second`].
+    pub(crate) fn on(self, threads: &ClientThreads) -> Self {
+        Self { runtime: Some(threads.handle().clone()), ..self }
     }
 
     /// Starts at most `rate` TLS handshakes a second. Call it inside a runtime.
     pub fn handshakes_per_second(self, rate: NonZeroU32) -> Self {
+        let runtime = self.runtime();
+        let _there = runtime.enter();
         Self { handshakes: Some(Handshakes::per_second(rate)), ..self }
     }
 
@@ -154,6 +163,10 @@ impl Incoming for TlsIncoming {
 
     fn listen(&mut self) -> io::Result<()> {
         self.listener.listen().map(drop)
+    }
+
+    fn runtime(&self) -> Handle {
+        self.runtime.clone().unwrap_or_else(Handle::current)
     }
 
     async fn accept(&mut self) -> Connection<Self::Stream> {
@@ -240,7 +253,10 @@ impl Door {
         let (mut stream, queued) = (Announced::new(stream), Instant::now());
         // A caller that closed without a byte, such as a TCP health check, needs no turn.
         let turn = match handshakes.filter(|_| has_begun) {
-            Some(handshakes) => wait_for_turn(handshakes, &mut stream, address).await?,
+            Some(handshakes) => {
+                let _counted = self.slots.handshake_waits();
+                wait_for_turn(handshakes, &mut stream, address).await?
+            }
             None => None,
         };
         let deadline = deadline + queued.elapsed();
