@@ -1,20 +1,25 @@
 //! The command line.
 
+mod backup;
+
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::{Args, Parser, Subcommand};
 use common::failure::Failure;
 use common::files;
 use ipnet::IpNet;
+use lettre::message::Mailbox;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::domain::{Actor, KeyInput, Scope};
+use crate::domain::{Actor, KeyInput, Mailer, Scope};
 use crate::issuing::{Import, Passphrase};
 use crate::portal::Portal;
+use crate::send::mail::Smtp;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -22,7 +27,9 @@ Examples:
   trine-portal serve
   trine-portal serve --database postgres://portal@db.example.com/portal?sslmode=verify-full
   trine-portal admin you@example.com
-  trine-portal key shop --scope catalog:read,customers:write,tickets:write";
+  trine-portal key shop --scope catalog:read,customers:write,tickets:write
+  trine-portal backup portal.backup
+  trine-portal restore portal.backup --database postgres://portal@db.example.com/portal";
 
 /// Sell Trine licenses: tickets, subscriptions, renewal and billing
 #[derive(Parser)]
@@ -45,7 +52,7 @@ pub(crate) struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Serve the pages and the API, and renew subscriptions
-    Serve(Serve),
+    Serve(Box<Serve>),
     /// Import a vendor directory's firm key and issued licenses; safe to repeat
     Import(Import),
     /// Create or recover an administrator, and print a link that sets the password
@@ -64,6 +71,10 @@ enum Command {
         #[arg(long, value_name = "EMAIL")]
         user: Option<String>,
     },
+    /// Copy the database to a file; the portal may keep running
+    Backup(backup::Backup),
+    /// Fill an empty database from a backup, also to move between SQLite and PostgreSQL
+    Restore(backup::Restore),
 }
 
 #[derive(Args)]
@@ -85,6 +96,29 @@ struct Serve {
     trusted_proxy: Vec<IpNet>,
     #[command(flatten)]
     passphrase: Passphrase,
+    /// Mail server: smtp://USER:PASSWORD@HOST (STARTTLS), smtps://... or smtp://HOST?tls=none
+    #[arg(long, value_name = "URL", requires = "mail_from", help_heading = "Mail")]
+    #[arg(env = "TRINE_PORTAL_SMTP", hide_env_values = true)]
+    smtp: Option<String>,
+    /// The sender, such as "Acme <licenses@acme.example>"
+    #[arg(long, value_name = "ADDRESS", requires = "smtp", help_heading = "Mail")]
+    #[arg(env = "TRINE_PORTAL_MAIL_FROM")]
+    mail_from: Option<Mailbox>,
+    #[command(flatten)]
+    sso: SingleSignOn,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Single sign-on for staff")]
+struct SingleSignOn {
+    #[command(flatten)]
+    provider: web::OidcFlags,
+    /// A value of that claim that makes an administrator; repeatable
+    #[arg(long, value_name = "VALUE", requires = "oidc_issuer")]
+    oidc_admin: Vec<String>,
+    /// A value of that claim that makes a member of staff; repeatable
+    #[arg(long, value_name = "VALUE", requires = "oidc_issuer")]
+    oidc_staff: Vec<String>,
 }
 
 fn network(text: &str) -> Result<IpNet, &'static str> {
@@ -127,6 +161,15 @@ impl Cli {
                 tx.commit().await?;
                 self.print(&key.secret, &json!(key))
             }
+            Command::Backup(backup) => {
+                self.require_existing()?;
+                let (text, json) = backup.run(&self.dir, self.database.as_deref()).await?;
+                self.print(&text, &json)
+            }
+            Command::Restore(restore) => {
+                let (text, json) = restore.run(&self.dir, self.database.as_deref()).await?;
+                self.print(&text, &json)
+            }
         }
     }
 
@@ -141,7 +184,12 @@ impl Cli {
         let bound = listener.local_addr().map_err(Failure::failed)?;
         let address = web::Address::new(bound, tls.is_some(), serve.url.as_deref())
             .map_err(|error| Failure::usage(error).next("see --tls-cert, --tls-key and --url"))?;
+        let SingleSignOn { provider, oidc_admin, oidc_staff } = &serve.sso;
+        let oidc =
+            provider.provider(&address, oidc_admin, oidc_staff, "--oidc-admin or --oidc-staff")?;
+        let mailer = serve.mailer(&address)?;
         let mut portal = self.open().await?;
+        portal.mailer = mailer;
         portal.proxies = serve.trusted_proxy.as_slice().into();
         portal.unlock(&serve.passphrase).await?;
         portal.run_due_work().await?;
@@ -156,10 +204,12 @@ impl Cli {
         self.print(&text, &json!({"url": address.to_string(), "setup_link": setup_link}))?;
 
         let router = crate::api::router(portal.clone());
-        let router = router.merge(crate::pages::router(portal.clone(), address));
+        let router = router.merge(crate::pages::router(portal.clone(), address, oidc));
         tokio::select! {
             never = web::serve(listener, tls, router) => match never {},
             never = portal.keep_running_due_work() => match never {},
+            never = portal.keep_giving_notices() => match never {},
+            never = portal.keep_sending() => match never {},
             _ = terminate.recv() => {}
             _ = tokio::signal::ctrl_c() => {}
         }
@@ -171,13 +221,18 @@ impl Cli {
         Portal::open(&self.dir, self.database.as_deref()).await
     }
 
-    /// In the wrong directory, a command would otherwise succeed on a new, empty database.
     async fn open_existing(&self) -> Result<Portal, Failure> {
+        self.require_existing()?;
+        self.open().await
+    }
+
+    /// In the wrong directory, a command would otherwise succeed on a new, empty database.
+    fn require_existing(&self) -> Result<(), Failure> {
         if self.database.is_none() && !self.dir.join(crate::db::FILE).exists() {
             return Err(Failure::usage(format!("found no portal in {}", self.dir.display()))
                 .next("name it with --dir or --database, or run `trine-portal serve` first"));
         }
-        self.open().await
+        Ok(())
     }
 
     fn print(&self, text: &str, json: &Value) -> Result<(), Failure> {
@@ -187,6 +242,14 @@ impl Cli {
 }
 
 impl Serve {
+    fn mailer(&self, address: &web::Address) -> Result<Option<Arc<Mailer>>, Failure> {
+        let (Some(url), Some(from)) = (&self.smtp, &self.mail_from) else { return Ok(None) };
+        let smtp = Smtp::new(url, from.clone()).map_err(|why| {
+            Failure::usage(why).next("correct --smtp; percent-encode / ? # and % in the password")
+        })?;
+        Ok(Some(Arc::new(Mailer { smtp, portal_url: address.to_string() })))
+    }
+
     fn tls(&self) -> Result<Option<web::Tls>, Failure> {
         let (Some(chain), Some(key)) = (&self.tls_cert, &self.tls_key) else { return Ok(None) };
         let read = |what, path| files::read_raw(what, path, 1 << 20).map(|it| input::to_pem(&it));

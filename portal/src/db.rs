@@ -1,5 +1,8 @@
 //! Opens the database, updates its schema and begins transactions.
 
+mod archive;
+mod backup;
+mod bulk;
 mod connection;
 mod pool;
 mod tx;
@@ -11,6 +14,7 @@ use std::time::Duration;
 use common::failure::Failure;
 use sqlx::migrate::MigrateError;
 
+pub(crate) use self::backup::{backup, restore};
 use self::connection::{Access, Source};
 use self::pool::{Pool, Transaction};
 pub(crate) use self::tx::Tx;
@@ -22,6 +26,8 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0001_core.sql"),
     include_str!("../migrations/0002_issuing.sql"),
     include_str!("../migrations/0003_sales.sql"),
+    include_str!("../migrations/0004_after_sale.sql"),
+    include_str!("../migrations/0005_outbound.sql"),
 ];
 
 /// Allows for the largest report.
@@ -41,10 +47,7 @@ impl Database {
     /// Opens PostgreSQL at `url`, or else SQLite in `dir`, and updates the schema.
     pub(crate) async fn open(dir: &Path, url: Option<&str>) -> Result<Self, Failure> {
         let source = Source::new(dir, url)?;
-        let mut connection = source.connect().await.map_err(|error| {
-            Failure::failed(format!("cannot open the database: {error}"))
-                .next("check --dir, or --database and its server")
-        })?;
+        let mut connection = source.open().await?;
         connection.migrate(MIGRATIONS).await.map_err(|error| match error {
             MigrateError::VersionMissing(version) => Failure::usage(format!(
                 "a newer trine-portal wrote this database (schema {version})"

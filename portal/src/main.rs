@@ -9,9 +9,12 @@ mod domain;
 mod error;
 mod issuing;
 mod limiter;
+mod money;
+mod outbox;
 mod pages;
 mod portal;
 mod reports;
+mod send;
 
 use std::process::ExitCode;
 

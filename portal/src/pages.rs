@@ -2,10 +2,15 @@
 
 mod access;
 mod account;
+mod activations;
+mod branding;
 mod catalog;
+mod changes;
 mod customers;
 mod editor;
+mod home;
 mod licenses;
+mod mail;
 mod reports;
 mod sales;
 mod terms;
@@ -13,35 +18,48 @@ mod tickets;
 mod users;
 mod view;
 mod visit;
+mod webhooks;
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::extract::DefaultBodyLimit;
 use axum::handler::Handler;
+use axum::middleware::from_fn_with_state;
 use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
-use web::{Address, Application, Login, Site};
+use web::{Address, Application, Login, Oidc, Site};
 
 use crate::portal::{Portal, now};
 
 const LOGIN_BYTES_MAX: usize = 16 << 10;
 
-pub(crate) fn router(portal: Portal, address: Address) -> Router {
+pub(crate) fn router(portal: Portal, address: Address, oidc: Option<Oidc>) -> Router {
     let application = Application { name: "Trine portal", sections: &[], login: Login::Password };
     let clock = || UNIX_EPOCH + Duration::from_millis(now().0.unsigned_abs());
-    let site = Arc::new(Site::new(application, address, None, clock));
+    let accounts = portal.clone();
+    let site = Site::new(application, address, oidc, clock)
+        .with_accounts(move |person| Box::pin(account::admit(accounts.clone(), person)))
+        .with_password_reset(portal.mailer.as_ref().map(|_| "/reset"));
+    let site = Arc::new(site);
     let public = Router::new()
         .route("/login", post(account::log_in))
         .route("/invite", get(account::invitation).post(account::accept_invitation))
+        .route("/reset", get(mail::reset_form).post(mail::reset))
+        .route("/logo", get(branding::logo))
         .route_layer(DefaultBodyLimit::max(LOGIN_BYTES_MAX))
         .with_state(portal.clone());
-    site.clone().router(private().with_state(portal), public).layer(Extension(site))
+    site.clone()
+        .router(private().with_state(portal.clone()), public)
+        .layer(from_fn_with_state(portal, branding::refresh))
+        .layer(Extension(site))
 }
 
 fn private() -> Router<Portal> {
     Router::new()
-        .route("/", get(tickets::list))
+        .route("/", get(home::start))
+        .route("/overview", get(home::all))
+        .route("/tickets", get(tickets::list))
         .route("/tickets/new", form(sales::create))
         .route("/tickets/{id}", get(tickets::show))
         .route("/tickets/{id}/terms", form(sales::change_terms))
@@ -50,8 +68,19 @@ fn private() -> Router<Portal> {
         .route("/tickets/{id}/cancel", form(sales::cancel))
         .route("/tickets/{id}/resume", form(sales::resume))
         .route("/tickets/{id}/revoke", form(sales::revoke))
+        .route("/tickets/{id}/item", form(changes::item))
+        .route("/tickets/{id}/customer", form(changes::customer))
+        .route("/tickets/{id}/code", form(changes::code))
+        .route("/tickets/{id}/renew", form(changes::renew))
+        .route("/tickets/{id}/suspend", form(changes::suspend))
+        .route("/tickets/{id}/reinstate", form(changes::reinstate))
+        .route("/tickets/{id}/move", form(activations::start_move))
+        .route("/tickets/{id}/mail", form(mail::ticket))
         .route("/tickets/{id}/activate", form(licenses::activate))
         .route("/tickets/{id}/license", get(licenses::download))
+        .route("/activations/{id}", get(activations::show))
+        .route("/activations/{id}/free", form(activations::free))
+        .route("/activations/{id}/license", get(activations::download))
         .route("/upload", form(licenses::upload))
         .route("/products", get(catalog::products))
         .route("/products/new", form(catalog::edit_product))
@@ -77,9 +106,21 @@ fn private() -> Router<Portal> {
         .route("/groups/{id}/members", form(users::set_member))
         .route("/groups/{id}/delete", form(users::delete_group))
         .route("/reports/{kind}", get(reports::show))
+        .route("/sales/{id}", form(reports::correct))
         .route("/keys", get(access::keys))
         .route("/keys/new", form(access::create_key))
         .route("/keys/{id}/delete", form(access::delete_key))
+        .route("/webhooks", get(webhooks::list))
+        .route("/webhooks/new", form(webhooks::edit))
+        .route("/webhooks/{id}", get(webhooks::show))
+        .route("/webhooks/{id}/edit", form(webhooks::edit))
+        .route("/webhooks/{id}/secret", form(webhooks::rotate_secret))
+        .route("/webhooks/{id}/replay", form(webhooks::replay))
+        .route("/webhooks/{id}/delete", form(webhooks::delete))
+        .route("/messages", get(webhooks::messages))
+        .route("/messages/{id}", get(webhooks::message))
+        .route("/messages/{id}/replay", form(webhooks::replay_message))
+        .route("/branding", form(branding::edit))
         .route("/audit", get(access::audit_log))
         .route("/account", form(account::change_password))
 }

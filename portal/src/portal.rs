@@ -16,13 +16,14 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 use crate::db::{Database, Tx};
-use crate::domain::Actor;
+use crate::domain::{Actor, Mailer};
 use crate::error::{Error, Result};
 use crate::issuing::Signer;
 pub(crate) use crate::limiter::Client;
 use crate::limiter::Limiter;
 
 const DUE_WORK_INTERVAL: Duration = Duration::from_secs(5);
+const NOTICE_INTERVAL: Duration = Duration::from_mins(10);
 /// The portal is unhealthy when its due work has not committed for this long.
 const STALLED_AFTER: Duration = Duration::from_secs(15);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,11 +37,15 @@ pub(crate) fn now() -> WallTime {
 pub(crate) struct Portal {
     pub db: Database,
     pub signer: Arc<Signer>,
+    /// `None` without a mail server.
+    pub mailer: Option<Arc<Mailer>>,
     pub proxies: Arc<[IpNet]>,
     /// Unknown ticket codes.
     pub guesses: Arc<Limiter>,
     /// Wrong passwords.
     pub logins: Arc<Limiter>,
+    /// Requests for a password link.
+    pub resets: Arc<Limiter>,
     /// Bounds the memory and processors that password hashing takes.
     pub hashing: Arc<Semaphore>,
     /// When the due work last committed.
@@ -52,9 +57,11 @@ impl Portal {
         Ok(Self {
             db: Database::open(dir, url).await?,
             signer: Arc::default(),
+            mailer: None,
             proxies: Arc::default(),
             guesses: Arc::default(),
             logins: Arc::default(),
+            resets: Arc::default(),
             hashing: Semaphore::new(2).into(),
             written: watch::Sender::new(Instant::now()),
         })
@@ -62,12 +69,12 @@ impl Portal {
 
     /// Begins a transaction that reads one snapshot.
     pub(crate) async fn read(&self, actor: &Actor) -> Result<Tx> {
-        Ok(Tx::new(self.db.read().await?, actor.clone(), now(), self.signer.clone()))
+        Ok(Tx::new(self.db.read().await?, actor.clone(), now(), self))
     }
 
     /// Begins a transaction that excludes all other writers. Do not hold two transactions.
     pub(crate) async fn write(&self, actor: &Actor) -> Result<Tx> {
-        Ok(Tx::new(self.db.write().await?, actor.clone(), now(), self.signer.clone()))
+        Ok(Tx::new(self.db.write().await?, actor.clone(), now(), self))
     }
 
     pub(crate) fn client(&self, peer: IpAddr, headers: &HeaderMap) -> Client {
@@ -91,12 +98,21 @@ impl Portal {
             let mut tx = self.write(&Actor::portal()).await?;
             let tickets = tx.advance_due_tickets().await?;
             crate::api::idempotency::expire(&mut tx).await?;
+            tx.expire_messages().await?;
             tx.commit().await?;
             self.written.send_replace(Instant::now());
             if tickets == 0 {
                 return Ok(());
             }
             tracing::info!(tickets, "renewed or expired tickets");
+        }
+    }
+
+    pub(crate) async fn keep_giving_notices(&self) -> Infallible {
+        loop {
+            // A failure is already logged, and the next round retries.
+            let _ = self.give_expiry_notices().await;
+            tokio::time::sleep(NOTICE_INTERVAL).await;
         }
     }
 

@@ -39,7 +39,7 @@ pub(crate) async fn every_request(
     };
     if let Some(page) = response.extensions_mut().remove::<Page>() {
         let notice = visitor.as_ref().filter(|_| !is_update).and_then(|it| it.take_notice());
-        *response.body_mut() = page.in_layout(&site.application, visitor.as_ref(), notice).into();
+        *response.body_mut() = page.in_layout(&site, visitor.as_ref(), notice).into();
         response.headers_mut().remove(header::CONTENT_LENGTH);
     }
     let hsts = site.address.is_https() && !site.address.is_loopback();

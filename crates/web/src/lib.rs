@@ -13,6 +13,7 @@ mod guard;
 mod link;
 mod login;
 mod oidc;
+mod oidc_flags;
 mod page;
 mod roles;
 pub mod secret;
@@ -21,15 +22,16 @@ mod session;
 mod site;
 mod tls;
 
-pub use address::Address;
+pub use address::{Address, is_private};
 pub use form::Form;
 pub use link::LinkKey;
-pub use oidc::{Oidc, OidcConfig};
-pub use page::{Page, Problem, Prose, download};
+pub use oidc::{Identity, Oidc, OidcConfig};
+pub use oidc_flags::OidcFlags;
+pub use page::{Brand, Page, Problem, Prose, download};
 pub use roles::{Role, Roles};
 pub use server::{serve, with_health};
 pub use session::{Account, Visitor};
-pub use site::{Application, Login, Sections, Site};
+pub use site::{Admission, Application, Login, Sections, Site};
 pub use tls::Tls;
 
 /// A setting that the site cannot start with.

@@ -11,7 +11,7 @@ use axum::response::{AppendHeaders, IntoResponse, Redirect, Response};
 use serde::Deserialize;
 
 use crate::oidc::Attempt;
-use crate::{Account, Login, Page, Role, Site, secret, session};
+use crate::{Account, Brand, Identity, Login, Page, Role, Site, secret, session};
 
 pub(crate) const LOGOUT: &str = "/logout";
 pub(crate) const CALLBACK: &str = "/login/callback";
@@ -32,12 +32,13 @@ pub(crate) struct Parameters {
 #[template(path = "login.html")]
 struct LoginPage<'a> {
     site: &'a Site,
+    brand: Option<Brand>,
     next: &'a str,
     error: Option<&'a str>,
 }
 
 pub(crate) fn page(site: &Site, next: &str, error: Option<&str>) -> Response {
-    let page = Page::new("Sign in", &LoginPage { site, next, error });
+    let page = Page::new("Sign in", &LoginPage { site, brand: site.brand(), next, error });
     (StatusCode::UNAUTHORIZED, page).into_response()
 }
 
@@ -91,7 +92,7 @@ pub(crate) async fn from_provider(
         None => oidc.identify(&attempt, query.code).await,
     };
     let response = match person {
-        Ok((name, Ok(role))) => sign_in(&site, name, role, None, &attempt.next()),
+        Ok((_, Ok(identity))) => admit(&site, identity, &attempt.next()).await,
         Ok((name, Err(cause))) => {
             tracing::warn!(name, cause, "sign-in refused: no role");
             let error = format!("{name} has no role here. Ask an administrator for access.");
@@ -101,6 +102,16 @@ pub(crate) async fn from_provider(
     };
     let removal = site.address.set_cookie(ATTEMPT_COOKIE, "", Duration::ZERO);
     (AppendHeaders([(SET_COOKIE, removal)]), response).into_response()
+}
+
+async fn admit(site: &Site, identity: Identity, next: &str) -> Response {
+    let Some(find_account) = &site.accounts else {
+        return sign_in(site, identity.name, identity.role, None, next);
+    };
+    match find_account(identity).await {
+        Ok((name, account)) => site.sign_in(name, account, next),
+        Err(error) => (StatusCode::FORBIDDEN, page(site, next, Some(&error))).into_response(),
+    }
 }
 
 pub(crate) async fn logout(State(site): State<Arc<Site>>, headers: HeaderMap) -> Response {

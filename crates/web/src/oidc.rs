@@ -70,6 +70,20 @@ pub struct OidcConfig {
     pub roles: Roles,
 }
 
+/// A person who signed in at the provider and has a role.
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Identity {
+    /// With `subject`, the only identifier that is unique and never changes.
+    pub issuer: String,
+    pub subject: String,
+    /// An email address, or else a user name or the subject.
+    pub name: String,
+    /// Whether `name` is an email address that the provider has verified.
+    pub is_verified: bool,
+    pub role: Role,
+}
+
 /// An identity provider. It is contacted only when someone signs in.
 pub struct Oidc {
     config: OidcConfig,
@@ -107,12 +121,12 @@ impl Oidc {
         Ok(url)
     }
 
-    /// Exchanges the code for the person's name and role, or the reason for having none.
+    /// Exchanges the code for the person's name and identity, or the reason for having no role.
     pub(crate) async fn identify(
         &self,
         attempt: &Attempt,
         code: String,
-    ) -> Result<(String, Result<Role, String>), String> {
+    ) -> Result<(String, Result<Identity, String>), String> {
         let client = self.client().await?;
         let exchange = client.exchange_code(AuthorizationCode::new(code)).map_err(describe)?;
         let exchange = exchange.set_pkce_verifier(attempt.verifier());
@@ -138,6 +152,7 @@ impl Oidc {
             }
         }
         let name = roles::name(&claims).unwrap_or(subject).to_owned();
+        let is_verified = roles::claim(&claims, "email").is_some_and(|email| *email == name);
         // By default, Keycloak puts roles in the access token only.
         if !has_role(&claims)
             && let Some(other) = access_claims(&client, access_token, subject).filter(has_role)
@@ -151,7 +166,15 @@ impl Oidc {
             tracing::warn!(name, error, "signing in without UserInfo");
         }
         let roles = &self.config.roles;
-        Ok((name, roles.of(&claims).ok_or_else(|| roles.why_none(&claims))))
+        let (issuer, subject) = (self.config.issuer.clone(), subject.as_str().to_owned());
+        let identity = roles.of(&claims).map(|role| Identity {
+            issuer,
+            subject,
+            name: name.clone(),
+            is_verified,
+            role,
+        });
+        Ok((name, identity.ok_or_else(|| roles.why_none(&claims))))
     }
 
     /// Failures are cached too, so anonymous visitors cannot flood the provider's discovery.

@@ -8,7 +8,7 @@ use axum::Extension;
 use axum::http::{StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 
-use crate::{Application, Sections, Visitor, assets};
+use crate::{Application, Sections, Site, Visitor, assets};
 
 /// A page's content. The site adds the layout.
 #[derive(Clone)]
@@ -19,11 +19,27 @@ pub struct Page {
     content: String,
 }
 
+/// The name and logo of whoever runs a site.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct Brand {
+    pub(crate) name: String,
+    logo: Option<String>,
+}
+
+impl Brand {
+    /// `logo` is the path of an image on the site.
+    pub fn new(name: String, logo: Option<String>) -> Self {
+        Self { name, logo }
+    }
+}
+
 #[derive(Template)]
 #[template(path = "layout.html")]
 struct Layout<'a> {
     page: &'a Page,
     application: &'a Application,
+    brand: Option<Brand>,
     visitor: Option<&'a Visitor>,
     sections: Sections,
     notice: Option<String>,
@@ -49,14 +65,15 @@ impl Page {
 
     pub(crate) fn in_layout(
         &self,
-        application: &Application,
+        site: &Site,
         visitor: Option<&Visitor>,
         notice: Option<String>,
     ) -> String {
+        let (application, brand) = (&site.application, site.brand());
         let account = visitor.and_then(|visitor| visitor.account.as_ref());
         let sections = account.map_or(application.sections, |account| account.sections);
-        Layout { page: self, application, visitor, sections, notice, version: &assets::VERSION }
-            .to_string()
+        let version = &assets::VERSION;
+        Layout { page: self, application, brand, visitor, sections, notice, version }.to_string()
     }
 }
 

@@ -1,6 +1,7 @@
 //! A site: an application's routes behind the login.
 
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, SystemTime};
 
 use axum::Router;
@@ -13,10 +14,17 @@ use axum::routing::{get, post};
 
 use crate::link::Links;
 use crate::session::{self, Sessions};
-use crate::{Account, Address, LinkKey, Oidc, Problem, Role, Visitor, assets, form, guard, login};
+use crate::{
+    Account, Address, Brand, Identity, LinkKey, Oidc, Problem, Role, Visitor, assets, form, guard,
+    login,
+};
 
 /// The label and path of each entry in the navigation.
 pub type Sections = &'static [(&'static str, &'static str)];
+
+/// The name and account for a person from the identity provider, or why there is none.
+#[doc(hidden)]
+pub type Admission = Pin<Box<dyn Future<Output = Result<(String, Account), String>> + Send>>;
 
 /// How people sign in without an identity provider.
 #[derive(Debug, Clone)]
@@ -52,6 +60,9 @@ pub struct Site {
     pub(crate) now: fn() -> SystemTime,
     pub(crate) links: Links,
     pub(crate) sessions: Sessions,
+    pub(crate) accounts: Option<Box<dyn Fn(Identity) -> Admission + Send + Sync>>,
+    pub(crate) password_reset: Option<&'static str>,
+    brand: RwLock<Option<Brand>>,
 }
 
 impl Site {
@@ -63,7 +74,34 @@ impl Site {
         now: fn() -> SystemTime,
     ) -> Self {
         let links = Links::new(address.to_string());
-        Self { application, address, oidc, now, links, sessions: Sessions::default() }
+        let (sessions, brand) = Default::default();
+        let (accounts, password_reset) = (None, None);
+        Self { application, address, oidc, now, links, sessions, accounts, password_reset, brand }
+    }
+
+    /// Gives each person from the identity provider one of the application's accounts.
+    #[doc(hidden)]
+    pub fn with_accounts(
+        self,
+        find: impl Fn(Identity) -> Admission + Send + Sync + 'static,
+    ) -> Self {
+        Self { accounts: Some(Box::new(find)), ..self }
+    }
+
+    /// Links the login page to the application's form for a forgotten password.
+    #[doc(hidden)]
+    pub fn with_password_reset(self, path: Option<&'static str>) -> Self {
+        Self { password_reset: path, ..self }
+    }
+
+    /// Shows another name and logo than Trine's from now on.
+    #[doc(hidden)]
+    pub fn set_brand(&self, brand: Option<Brand>) {
+        *self.brand.write().unwrap_or_else(PoisonError::into_inner) = brand;
+    }
+
+    pub(crate) fn brand(&self) -> Option<Brand> {
+        self.brand.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The key that makes this site's login links.

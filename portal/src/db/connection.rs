@@ -69,6 +69,18 @@ impl Source {
         Ok(Self::Postgres(options.into()))
     }
 
+    pub(super) fn in_memory() -> Self {
+        Self::Sqlite(SqliteConnectOptions::new().in_memory(true).into())
+    }
+
+    /// Connects for a command.
+    pub(super) async fn open(&self) -> Result<Connection, Failure> {
+        self.connect().await.map_err(|error| {
+            Failure::failed(format!("cannot open the database: {error}"))
+                .next("check --dir, or --database and its server")
+        })
+    }
+
     pub(super) async fn connect(&self) -> sqlx::Result<Connection> {
         let connect = async {
             Ok(match self {
@@ -98,6 +110,7 @@ macro_rules! either {
         }
     };
 }
+pub(super) use either;
 
 impl Connection {
     pub(super) fn begin_statement(&self, access: Access) -> &'static str {
@@ -131,6 +144,19 @@ impl Connection {
 
     /// Applies the missing `migrations`, all or none, under the lock that writers take.
     pub(super) async fn migrate(&mut self, migrations: &[&str]) -> Result<(), MigrateError> {
+        self.begin(Access::Write).await?;
+        self.apply(migrations).await?;
+        Ok(self.execute("COMMIT").await?)
+    }
+
+    /// Begins a transaction that sqlx knows of, so that the migrator nests its own in it.
+    /// It lasts until a COMMIT or the end of the connection.
+    pub(super) async fn begin(&mut self, access: Access) -> sqlx::Result<()> {
+        let begin = self.begin_statement(access);
+        either!(self, it => within(CONNECT_TIMEOUT, it.begin_with(begin)).await.map(std::mem::forget))
+    }
+
+    pub(super) async fn apply(&mut self, migrations: &[&str]) -> Result<(), MigrateError> {
         let serial = match self {
             Self::Sqlite(_) => "INTEGER PRIMARY KEY AUTOINCREMENT",
             Self::Postgres(_) => "BIGSERIAL PRIMARY KEY",
@@ -142,12 +168,7 @@ impl Connection {
         let mut migrator = Migrator::with_migrations(migrations.collect());
         // Its own lock belongs to the session.
         migrator.set_locking(false);
-        let begin = self.begin_statement(Access::Write);
-        either!(self, it => {
-            let mut transaction = within(CONNECT_TIMEOUT, it.begin_with(begin)).await?;
-            migrator.run(&mut *transaction).await?;
-            Ok(transaction.commit().await?)
-        })
+        either!(self, it => migrator.run(it).await)
     }
 
     pub(super) async fn ping(&mut self) -> sqlx::Result<()> {

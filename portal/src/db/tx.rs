@@ -2,7 +2,7 @@
 //!
 //! The two databases share only integers and text. A field `x` is therefore stored in the
 //! column `x_flag` if it is a boolean, and in `x_json` if it is an object or an array.
-//! SQL text is built from constants and integers only; all other values are bound.
+//! SQL text is built from constants, integers and days only; all other values are bound.
 
 use std::sync::Arc;
 
@@ -13,9 +13,10 @@ use sqlx::any::AnyRow;
 use sqlx::{Column, Row};
 
 use super::Transaction;
-use crate::domain::{Actor, Day};
+use crate::domain::{Actor, Day, Mailer};
 use crate::error::{Error, Result};
 use crate::issuing::Signer;
+use crate::portal::Portal;
 
 /// What one actor does at one time. Dropping it rolls back.
 pub(crate) struct Tx {
@@ -23,6 +24,7 @@ pub(crate) struct Tx {
     pub actor: Actor,
     pub now: WallTime,
     pub signer: Arc<Signer>,
+    pub mailer: Option<Arc<Mailer>>,
 }
 
 impl Tx {
@@ -30,9 +32,15 @@ impl Tx {
         transaction: Transaction,
         actor: Actor,
         now: WallTime,
-        signer: Arc<Signer>,
+        portal: &Portal,
     ) -> Self {
-        Self { transaction, actor, now, signer }
+        Self {
+            transaction,
+            actor,
+            now,
+            signer: portal.signer.clone(),
+            mailer: portal.mailer.clone(),
+        }
     }
 
     pub(crate) fn today(&self) -> Day {
@@ -116,13 +124,18 @@ fn columns(fields: Value) -> (Vec<String>, Vec<String>, Vec<Value>) {
     (columns, values, args)
 }
 
+/// Null, an integer or text.
+pub(super) fn cell(row: &AnyRow, index: usize) -> sqlx::Result<Value> {
+    Ok(match row.try_get_unchecked::<Option<i64>, _>(index) {
+        Ok(number) => number.into(),
+        Err(_) => row.try_get::<String, _>(index)?.into(),
+    })
+}
+
 fn fields(row: &AnyRow) -> Result<Value> {
     let mut fields = Map::new();
     for (index, column) in row.columns().iter().enumerate() {
-        let value: Value = match row.try_get_unchecked::<Option<i64>, _>(index) {
-            Ok(number) => number.into(),
-            Err(_) => row.try_get::<String, _>(index)?.into(),
-        };
+        let value = cell(row, index)?;
         let (name, value) = match column.name().rsplit_once('_') {
             Some((name, "flag")) => (name, (value == 1).into()),
             Some((name, "json")) => {

@@ -31,7 +31,8 @@ impl Tx {
             .await
     }
 
-    /// Records `action`, which is NOUN.VERB. `detail` is an object without secrets.
+    /// Records `action`, which is NOUN.VERB. `detail` is an object without secrets:
+    /// webhooks receive it.
     pub(crate) async fn audit(&mut self, action: &str, id: i64, detail: Value) -> Result<()> {
         self.audit_as(self.actor.name.clone(), action, id, detail).await
     }
@@ -44,11 +45,14 @@ impl Tx {
         detail: Value,
     ) -> Result<()> {
         let noun = action.split('.').next().unwrap_or_default();
-        let entry = json!({
-            "created_at": show_date(self.now), "actor": actor, "action": action,
-            "subject": format!("{noun}/{id}"), "detail": detail,
+        let (created_at, subject) = (show_date(self.now), format!("{noun}/{id}"));
+        let row = json!({
+            "created_at": created_at, "actor": actor, "action": action, "subject": subject,
+            "detail": detail,
         });
-        self.insert("audit_log", entry).await.map(drop)
+        let id = self.insert("audit_log", row).await?;
+        let action = action.to_owned();
+        self.queue_event(&AuditEntry { id, created_at, actor, action, subject, detail }).await
     }
 
     /// Creates or updates a row and records that. The table is the plural of `noun`.

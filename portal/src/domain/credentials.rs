@@ -4,16 +4,17 @@ use argon2::Argon2;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use common::dates::show_date;
-use license::product::WallTime;
 use serde::Serialize;
 use serde_json::json;
 use utoipa::ToSchema;
 use web::secret;
 
-use super::{Actor, DAY_MS, Role, normal_email};
+use super::{Actor, HOUR, Role, User, normal_email};
 use crate::db::Tx;
 use crate::error::{Error, Result, parse};
 use crate::portal::{Client, Portal};
+
+pub(super) const INVITATION_HOURS: i64 = 7 * 24;
 
 /// A one-time link that sets a user's password. It replaces any earlier one.
 #[derive(Serialize, ToSchema)]
@@ -71,10 +72,11 @@ impl Portal {
         self.write(actor).await?.commit_password(hash).await
     }
 
-    /// The first administrator's address and a link for them, until one has a password.
+    /// The first administrator's address and a link for them, until one can sign in.
     pub(crate) async fn setup_invitation(&self) -> Result<Option<(String, Invitation)>> {
         let mut tx = self.write(&Actor::portal()).await?;
-        let sql = "SELECT id FROM users WHERE role = 'admin' AND password_hash IS NOT NULL";
+        let sql = "SELECT id FROM users WHERE role = 'admin' \
+                   AND (password_hash IS NOT NULL OR sso_subject IS NOT NULL)";
         if tx.number(sql, json!([])).await?.is_some() {
             return Ok(None);
         }
@@ -148,14 +150,30 @@ impl Portal {
 
 impl Tx {
     pub(crate) async fn invite(&mut self, user: i64) -> Result<Invitation> {
-        if self.managed_user(user).await?.disabled {
-            return Err(Error::Conflict("This user is disabled. Enable the user first.".into()));
-        }
-        let (token, expires_at) = (secret::random(), show_date(WallTime(self.now.0 + 7 * DAY_MS)));
+        self.invitee(user).await?;
+        self.withdraw_links(user).await?;
+        self.audit("user.invite", user, json!({})).await?;
+        self.password_link(user, INVITATION_HOURS).await
+    }
+
+    /// A user whom the actor may send a password link.
+    pub(super) async fn invitee(&mut self, id: i64) -> Result<User> {
+        let user = Some(self.managed_user(id).await?).filter(|user| !user.disabled);
+        user.ok_or(Error::Conflict("This user is disabled. Enable the user first.".into()))
+    }
+
+    /// Ends the user's open link, and any that is still to be mailed.
+    pub(super) async fn withdraw_links(&mut self, user: i64) -> Result<()> {
+        self.update("users", user, json!({"invitation_hash": null})).await?;
+        let sql = "DELETE FROM messages WHERE user_id = $1 AND due_at IS NOT NULL";
+        self.execute(sql, json!([user])).await
+    }
+
+    pub(super) async fn password_link(&mut self, user: i64, hours: i64) -> Result<Invitation> {
+        let (token, expires_at) = (secret::random(), self.after(hours * HOUR));
         let fields =
             json!({"invitation_hash": secret::hash(&token), "invitation_expires_at": expires_at});
         self.update("users", user, fields).await?;
-        self.audit("user.invite", user, json!({})).await?;
         Ok(Invitation { path: format!("/invite?token={token}"), secret: token, expires_at })
     }
 
@@ -184,13 +202,14 @@ impl Tx {
     async fn invited(&mut self, token: &str) -> Result<Actor> {
         let sql = "SELECT id FROM users WHERE invitation_hash = $1 AND invitation_expires_at > $2";
         let user = self.number(sql, json!([secret::hash(token), show_date(self.now)])).await?;
-        let message = "This link was used or has expired. Ask your administrator for a new one.";
+        let message = "This link was used or has expired. Ask for a new one.";
         self.enabled_actor(user.ok_or(Error::Unauthorized(message.into()))?).await
     }
 
     async fn commit_password(mut self, hash: String) -> Result<Actor> {
         let user = self.actor.user.id;
-        self.update("users", user, json!({"password_hash": hash, "invitation_hash": null})).await?;
+        self.update("users", user, json!({"password_hash": hash})).await?;
+        self.withdraw_links(user).await?;
         self.audit("user.set_password", user, json!({})).await?;
         let actor = self.enabled_actor(user).await?;
         self.commit().await?;

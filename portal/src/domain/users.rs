@@ -186,7 +186,7 @@ impl Tx {
             // An open link may have gone to the wrong address, or be known to a lesser manager.
             if input.disabled || input.email != before.email || privileged != before.is_privileged()
             {
-                self.update("users", id, json!({"invitation_hash": null})).await?;
+                self.withdraw_links(id).await?;
             }
         }
         self.user(id).await

@@ -8,14 +8,24 @@ use super::visit::{Reply, Visit};
 use crate::domain::{KeyInput, Scope};
 use crate::error::Error;
 
+pub(super) fn settings_tabs(visit: &Visit) -> Vec<(String, String, bool)> {
+    let tabs = [
+        ("API keys", "/keys"),
+        ("Webhooks", "/webhooks"),
+        ("Outbox", "/messages"),
+        ("Name and logo", "/branding"),
+    ];
+    tabs.map(|(label, path)| (label.into(), path.into(), path == visit.uri.path())).into()
+}
+
 pub(super) async fn keys(visit: Visit) -> Reply {
     let keys = visit.begin().await?.keys(&visit.filter).await?;
     let columns =
         &[("Name", "name"), ("Acts as", "user"), ("Scopes", "scopes"), ("Created", "created_at")];
-    View::list(&visit, "API keys", Table::new(&visit, keys, columns, "/keys/{id}/delete"))
-        .action(true, "OpenAPI", "/v1/openapi.json")
-        .action(true, "New key", "/keys/new")
-        .reply()
+    let table = Table::new(&visit, keys, columns, "/keys/{id}/delete");
+    let mut view = View::list(&visit, "API keys", table);
+    view.tabs = settings_tabs(&visit);
+    view.action(true, "OpenAPI", "/v1/openapi.json").action(true, "New key", "/keys/new").reply()
 }
 
 #[derive(serde::Deserialize)]

@@ -7,22 +7,24 @@ use axum::extract::{Query, State};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Form};
 use serde::Deserialize;
-use web::{Account, Page, Site};
+use web::{Account, Identity, Page, Site};
 
 use super::editor::{Editor, Field, Kind};
+use super::view::View;
 use super::visit::{Reply, Visit};
 use crate::domain::{Actor, Role};
 use crate::error::Error;
 use crate::portal::{Client, Portal};
 
-/// Each role sees a prefix of this list.
+/// Each role sees a part of this list.
 const SECTIONS: web::Sections = &[
-    ("Tickets", "/"),
+    ("Home", "/"),
+    ("Tickets", "/tickets"),
     ("Reports", super::reports::FIRST),
     ("Users", "/users"),
     ("Customers", "/customers"),
     ("Products", "/products"),
-    ("API keys", "/keys"),
+    ("Settings", "/keys"),
     ("Audit log", "/audit"),
 ];
 
@@ -48,15 +50,24 @@ pub(super) fn stamp(actor: &Actor) -> String {
     format!("{} {}", actor.user.role, actor.stamp)
 }
 
-fn start_session(site: &Site, actor: Actor, next: &str) -> Response {
+fn account(actor: &Actor) -> Account {
     let sections = match actor.user.role {
-        Role::CustomerUser => &SECTIONS[..2],
-        Role::CustomerAdmin => &SECTIONS[..3],
-        Role::Reseller | Role::Staff => &SECTIONS[..5],
+        Role::CustomerUser => &SECTIONS[1..3],
+        Role::CustomerAdmin => &SECTIONS[1..4],
+        Role::Reseller | Role::Staff => &SECTIONS[..6],
         Role::Admin => SECTIONS,
     };
-    let account = Account { id: actor.user.id, stamp: stamp(&actor), sections };
+    Account { id: actor.user.id, stamp: stamp(actor), sections }
+}
+
+fn start_session(site: &Site, actor: Actor, next: &str) -> Response {
+    let account = account(&actor);
     site.sign_in(actor.user.email, account, next)
+}
+
+pub(super) async fn admit(portal: Portal, person: Identity) -> Result<(String, Account), String> {
+    let actor = portal.log_in_by_provider(person).await.map_err(|error| error.to_string())?;
+    Ok((actor.user.email.clone(), account(&actor)))
 }
 
 pub(super) async fn log_in(
@@ -96,6 +107,11 @@ async fn invitation_form(portal: &Portal, token: &str, error: Option<Error>) -> 
 }
 
 pub(super) async fn change_password(client: Client, visit: Visit) -> Reply {
+    if !visit.actor.user.has_password {
+        let mut view = View::new(&visit, "Your account");
+        view.notes.push("You use single sign-on, so you have no password here.".into());
+        return view.reply();
+    }
     let mut editor = Editor::new(&visit, "Change your password", "/");
     editor.explanation = "This signs you out in all other browsers.".into();
     let new = Field::new(Kind::Password, "password", "New password").hint("At least 12 characters");

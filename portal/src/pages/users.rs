@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::editor::{Editor, Field, Kind, menu};
-use super::view::{Table, View};
+use super::view::{Table, View, time};
 use super::visit::{Reply, Visit};
 use crate::db::Tx;
 use crate::domain::{Group, List, MemberInput, Right, Role, User};
@@ -66,7 +66,7 @@ pub(super) async fn edit(visit: Visit) -> Reply {
     let input = editor.input()?;
     let user = editor.check(tx.save_user(visit.id, input).await)?;
     if visit.id.is_none() && !user.disabled {
-        return commit_invitation(&visit, tx, &user).await;
+        return commit_invitation(&visit, tx, &user, &mut editor, false).await;
     }
     visit.commit(tx, "/users", "Saved the user.").await
 }
@@ -78,18 +78,31 @@ pub(super) async fn invite(visit: Visit) -> Reply {
     editor.explanation =
         "Whoever opens it can set the password. Earlier links stop working.".into();
     editor.button = "Create link";
-    editor.input::<Value>()?;
-    commit_invitation(&visit, tx, &user).await
+    if visit.portal.mailer.is_some() {
+        editor.add("", vec![Field::new(Kind::Flag, "show", "Show the link instead of mailing it")]);
+    }
+    let show = editor.input::<Value>()?["show"] == true;
+    commit_invitation(&visit, tx, &user, &mut editor, show).await
 }
 
-async fn commit_invitation(visit: &Visit, mut tx: Tx, user: &User) -> Reply {
+async fn commit_invitation(
+    visit: &Visit,
+    mut tx: Tx,
+    user: &User,
+    editor: &mut Editor<'_>,
+    show: bool,
+) -> Reply {
+    let back = user.customer_id.map_or("/users".into(), |id| format!("/customers/{id}"));
+    if visit.portal.mailer.is_some() && !show {
+        editor.check(tx.mail_invitation(user.id).await)?;
+        return visit.commit(tx, &back, &format!("A link is on its way to {}.", user.email)).await;
+    }
     let invitation = tx.invite(user.id).await?;
     tx.commit().await?;
     let mut view = View::new(visit, &format!("Send this link to {}", user.email));
-    view.notes
-        .push(format!("It is shown only now, and works once until {}.", invitation.expires_at));
+    let end = time(&invitation.expires_at);
+    view.notes.push(format!("It is shown only now, and works once until {end}."));
     view.copies.push(("Password link", format!("{}{}", visit.site.address(), invitation.path)));
-    let back = user.customer_id.map_or("/users".into(), |id| format!("/customers/{id}"));
     view.action(true, "Done", &back).reply()
 }
 
@@ -105,9 +118,9 @@ pub(super) async fn show_group(visit: Visit) -> Reply {
     let (group, members) = (tx.group(id).await?, tx.members(id, &visit.filter).await?);
     let columns = &[("Email", "email"), ("Name", "name"), ("Group admin", "admin")];
     View::new(&visit, &format!("{} at {}", group.name, group.customer))
-        .action(true, "Its tickets", &format!("/?group_id={id}"))
+        .action(true, "Its tickets", &format!("/tickets?group_id={id}"))
         .action(manager, "Rename", &format!("/groups/{id}/edit"))
-        .action(manager, "Delete", &format!("/groups/{id}/delete"))
+        .danger(manager, "Delete", &format!("/groups/{id}/delete"))
         .action(manager, "Add or remove a member", &format!("/groups/{id}/members"))
         .table(Table::new(&visit, members, columns, "").titled("Members"))
         .reply()

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use axum::response::IntoResponse;
-use common::dates::{parse_date, show_end};
+use common::dates::{parse_date, show_date, show_end};
 use serde::Serialize;
 use serde_json::{Value, json};
 use web::{Page, Prose};
@@ -22,6 +22,7 @@ pub(super) struct View<'a> {
     /// The search box's placeholder, if there is one.
     pub search: &'static str,
     actions: Vec<(&'static str, String)>,
+    dangers: Vec<(&'static str, String)>,
     /// Label, address, and whether it is the current one.
     pub tabs: Vec<(String, String, bool)>,
     pub filters: Vec<Field>,
@@ -39,6 +40,7 @@ impl<'a> View<'a> {
             title: title.into(),
             search: "",
             actions: Vec::new(),
+            dangers: Vec::new(),
             tabs: Vec::new(),
             filters: Vec::new(),
             notes: Vec::new(),
@@ -56,6 +58,12 @@ impl<'a> View<'a> {
     /// Adds a button, if it `applies`.
     pub(super) fn action(mut self, applies: bool, label: &'static str, path: &str) -> Self {
         self.actions.extend(applies.then(|| (label, path.into())));
+        self
+    }
+
+    /// Adds a red button after all others, if it `applies`.
+    pub(super) fn danger(mut self, applies: bool, label: &'static str, path: &str) -> Self {
+        self.dangers.extend(applies.then(|| (label, path.into())));
         self
     }
 
@@ -78,7 +86,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// The first cell of each row leads to `link`, if given, in which `{id}` is the row's id.
+    /// The first cell of each row leads to `link`, if given, in which `{name}` is a field.
     pub(super) fn new(
         visit: &Visit,
         list: List<impl Serialize>,
@@ -87,8 +95,11 @@ impl Table {
     ) -> Self {
         let rows = list.items.iter().map(|item| {
             let row = json!(item);
-            let mut cells: Vec<_> = labels.iter().map(|it| Cell::new(it.1, &row[it.1])).collect();
-            cells[0].link = link.replace("{id}", &text(&row["id"]));
+            let mut cells: Vec<_> = labels.iter().map(|it| Cell::new(it.1, &row)).collect();
+            let parts = link.split(['{', '}']).enumerate();
+            cells[0].link = parts
+                .map(|(at, part)| if at % 2 == 0 { part.into() } else { text(&row[part]) })
+                .collect();
             cells
         });
         Self {
@@ -100,11 +111,13 @@ impl Table {
     }
 
     pub(super) fn of_report(report: &crate::reports::Table) -> Self {
-        let cells = |row| std::iter::zip(&report.columns, row).map(|it| Cell::new(it.0, it.1));
+        // Each amount names its currency.
+        let columns = report.columns.iter().filter(|name| **name != "currency");
+        let cells = |row: Value| columns.clone().map(|name| Cell::new(name, &row)).collect();
         Self {
             title: "",
-            columns: report.columns.iter().map(|name| name.replace('_', " ")).collect(),
-            rows: report.rows.iter().map(|row| cells(row).collect()).collect(),
+            columns: columns.clone().map(|name| name.replace('_', " ")).collect(),
+            rows: report.objects().map(cells).collect(),
             next: None,
         }
     }
@@ -130,13 +143,16 @@ pub(super) struct Cell {
 impl askama::filters::HtmlSafe for Cell {}
 
 impl Cell {
-    fn new(field: &str, value: &Value) -> Self {
-        let text = field_text(field, value);
+    fn new(field: &str, record: &Value) -> Self {
+        let text = field_text(field, record);
         let class = match (field, text.as_str()) {
-            ("status" | "delivery", "active" | "confirmed") => "badge good",
-            ("status" | "delivery", "canceled" | "issued") => "badge warn",
-            ("status", "revoked") => "badge bad",
-            ("status" | "delivery" | "role", _) => "badge",
+            ("status" | "delivery" | "state", "active" | "confirmed" | "delivered") => "badge good",
+            ("status" | "delivery" | "state", "canceled" | "issued" | "leaving" | "pending") => {
+                "badge warn"
+            }
+            ("status", "revoked" | "suspended" | "failed") => "badge bad",
+            (_, "") => "",
+            ("status" | "delivery" | "state" | "role", _) => "badge",
             _ => "",
         };
         Self { text, class, link: String::new() }
@@ -149,18 +165,35 @@ pub(super) fn facts(
     labels: impl IntoIterator<Item = (&'static str, &'static str)>,
 ) -> Vec<(&'static str, Cell)> {
     let record = json!(record);
-    let facts = labels.into_iter().map(|(label, field)| (label, Cell::new(field, &record[field])));
+    let facts = labels.into_iter().map(|(label, field)| (label, Cell::new(field, &record)));
     facts.filter(|(_, cell)| !cell.text.is_empty()).collect()
 }
 
-/// Like [`text`], but an end is shown as its last valid day, with the zone.
-fn field_text(field: &str, value: &Value) -> String {
+/// Like [`text`], but for money, times and ends. An end is shown as its last valid day.
+fn field_text(field: &str, record: &Value) -> String {
+    let value = &record[field];
+    if let ("royalty" | "amount" | "price", Some(amount), Some(currency)) =
+        (field, value.as_i64(), record["currency"].as_str())
+    {
+        return crate::money::show(amount.into(), currency);
+    }
     match (field, value.as_str()) {
         ("expiration" | "maintenance_until", Some(end)) => {
             parse_date(end).map_or_else(|_| end.to_owned(), show_end)
         }
         ("ends_on", Some(day)) => format!("{day} UTC"),
-        _ => text(value),
+        ("text" | "reference", _) | (_, None) => text(value),
+        (_, Some(stored)) => time(stored),
+    }
+}
+
+/// Shows `2027-01-31T18:00:00Z` as `2027-01-31 18:00 UTC`, and any other text as it is.
+pub(super) fn time(stored: &str) -> String {
+    match parse_date(stored) {
+        Ok(time) if show_date(time) == stored && stored.len() == 20 => {
+            format!("{} {} UTC", &stored[..10], &stored[11..16])
+        }
+        _ => stored.to_owned(),
     }
 }
 
@@ -172,9 +205,9 @@ pub(super) fn text(value: &Value) -> String {
         Value::String(text) => return text.clone(),
         Value::Array(items) => items.iter().map(text).collect(),
         Value::Object(fields) => {
-            let part = |(name, value): (&String, &Value)| match field_text(name, value) {
+            let part = |(name, inner): (&String, &Value)| match field_text(name, value) {
                 text if text.is_empty() => None,
-                text if value.is_object() => Some(format!("{name} ({text})")),
+                text if inner.is_object() => Some(format!("{name} ({text})")),
                 text => Some(format!("{}: {text}", name.replace('_', " "))),
             };
             fields.iter().filter_map(part).collect()

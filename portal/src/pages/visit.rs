@@ -122,17 +122,23 @@ impl Visit {
         format!("{}?{query}", self.uri.path())
     }
 
+    pub(super) fn is_home(&self) -> bool {
+        self.uri.path() == "/" && self.uri.query().is_none() && self.actor.is_seller()
+    }
+
     /// The navigation entry that this page belongs to.
     pub(super) fn section(&self) -> &'static str {
         match self.uri.path().split('/').nth(1).unwrap_or_default() {
             "products" | "product-groups" => "/products",
             "customers" | "resellers" => "/customers",
             "users" | "groups" => "/users",
-            "reports" => super::reports::FIRST,
-            "keys" => "/keys",
+            "reports" | "sales" => super::reports::FIRST,
+            "keys" | "webhooks" | "messages" | "branding" => "/keys",
             "audit" => "/audit",
             "account" => "",
-            _ => "/",
+            "overview" => "/",
+            _ if self.is_home() => "/",
+            _ => "/tickets",
         }
     }
 }

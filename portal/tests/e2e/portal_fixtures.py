@@ -93,7 +93,7 @@ class Api:
     def product(self, **fields):
         """Creates a product in a new group, by default with five seats."""
         group, name = self.post("product-groups", name=unique("group")), unique("cad")
-        usual = {"item": name, "name": name, "defaults": {"seats": 5}}
+        usual = {"item": name, "name": name, "defaults": {"seats": 5}, "unrestricted": True}
         return self.post("products", product_group_id=group["id"], **usual | fields)
 
     def customer(self, **fields):
@@ -117,8 +117,8 @@ class Portal:
     It trusts X-Forwarded-For, so a test can exhaust the rate limit of an address of its own.
     """
 
-    def __init__(self, home, database=None):
-        self.dir, self.database = Path(home) / "portal data", database
+    def __init__(self, home, database=None, flags=()):
+        self.dir, self.database, self.flags = Path(home) / "portal data", database, flags
         self.env = {name: it for name, it in os.environ.items() if not name.startswith("TRINE_")}
         self.env["TRINE_VENDOR_PASSPHRASE"] = "development"
         self.command = [PORTAL, "--json", "--dir", self.dir]
@@ -149,7 +149,7 @@ class Portal:
                 "TZ": "UTC",
             }
         flags = ["--listen", self.url.split("//")[1], "--trusted-proxy", "127.0.0.1", *flags]
-        command = [*self.command, "serve", *flags]
+        command = [*self.command, "serve", *self.flags, *flags]
         self.process = subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True)
         ready = read_json(self.process.stdout)
         self.url, self.setup_link = ready["url"], ready["setup_link"]

@@ -2,19 +2,27 @@
 
 import csv
 import json
+import re
+import subprocess
+from contextlib import ExitStack
 from datetime import date, datetime, timedelta, timezone
+from pathlib import Path
 
 import pytest
 from console_browser import new_link, new_tab, press
 from playwright.sync_api import expect
 from portal_fixtures import Portal
+from portal_receivers import Receiver, mail_server
+from standardwebhooks import Webhook
 
-from conftest import eventually
+from conftest import eventually, free_port
 
 pytest_plugins = ["console_browser"]
 
 PASSWORD = "a long enough password"
 CUSTOMER = '=Acme "><img src=x onerror=alert(1)>'
+LOGO = """<svg xmlns="http://www.w3.org/2000/svg" width="32" height="32">
+<circle cx="16" cy="16" r="14" fill="teal"/></svg>"""
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +57,7 @@ def accept(tab, link):
     tab.goto(link)
     tab.get_by_label("Password").fill(PASSWORD)
     press(tab, "Sign in")
-    expect(tab.get_by_role("heading", name="Tickets")).to_be_visible()
+    expect(tab.locator("h1")).to_have_text(re.compile("Home|Tickets"))
 
 
 def fact(tab, name):
@@ -114,12 +122,24 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
         renewed = expiration()
         assert renewed - before >= timedelta(days=365)
 
-        follow(tab, "Cancel subscription", "Cancel subscription")
+        expect(fact(tab, "Last contact")).to_have_text(re.compile(r"^[\d-]{10} \d\d:\d\d UTC$"))
+        shop.sql(f"""UPDATE activations SET contact_at = '2020-01-31T18:00:00Z'
+            WHERE ticket_id = {tab.url.rpartition("/")[2]}""")
+        follow(tab, "Suspend", "Suspend", "Home")
+        expect(tab.locator("section", has_text="no site has confirmed")).to_contain_text(CUSTOMER)
+        follow(tab, "CAD Pro", "Reinstate", "Reinstate", "Home")
+        expect(tab.locator("tbody tr")).to_have_text([re.compile("2020-01-31 18:00 UTC")])
+        cluster.run("license", "sync", "--portal", shop.url)
+        tab.reload()
+        expect(tab.locator("tbody tr")).to_have_count(0)
+
+        follow(tab, "Tickets", "CAD Pro", "Cancel subscription", "Cancel subscription")
         expect(fact(tab, "Status")).to_have_text("canceled")
         cluster.run("license", "sync", "--portal", shop.url)
         assert expiration() == renewed
         cluster.run(*acquire)
 
+        expect(tab.get_by_role("link", name="Revoke")).to_have_class(re.compile("danger"))
         follow(tab, "Revoke", "Revoke")
         expect(fact(tab, "Status")).to_have_text("revoked")
         cluster.run("license", "sync", "--portal", shop.url)
@@ -128,7 +148,7 @@ def test_from_product_to_billing_report(chromium, cluster, shop):
         press(tab, "History")
         for action in ("create", "renew", "cancel", "revoke"):
             expect(tab.get_by_role("cell", name=f"ticket.{action}", exact=True)).to_have_count(1)
-        press(tab, "Reports")
+        follow(tab, "Reports", "Renewed subscriptions")
         submit(tab, "Show", {"From": start, "To": str(later)})
         expect(tab.locator("tbody tr")).to_contain_text([CUSTOMER])
         [row] = csv.DictReader(download(tab, "CSV").read_text("utf-8-sig").splitlines())
@@ -170,7 +190,8 @@ def test_a_customer_assigns_a_ticket_and_activates_it_offline(chromium, cluster,
 
 
 def test_all_pages_and_commands_agree_on_an_end_and_a_revocation(chromium, cluster, shop):
-    product, customer = shop.api.product(), shop.api.customer()
+    product = shop.api.product(defaults={"seats": 5, "units": 9}, royalty=123450, currency="EUR")
+    customer = shop.api.customer()
     name, console_url = product["name"], cluster.ready["console"]["url"]
     with new_tab(chromium, shop.url) as tab, new_tab(chromium, console_url) as console:
         accept(tab, shop.api.post(f"users/{shop.api.user('admin')['id']}/invitation")["path"])
@@ -180,6 +201,10 @@ def test_all_pages_and_commands_agree_on_an_end_and_a_revocation(chromium, clust
         end = "2099-06-26 23:59:59 UTC"
         expect(fact(tab, "Valid through")).to_have_text(end)
         activated = cluster.json("license", "activate", secret(tab), "--portal", shop.url)
+        page, today = tab.url, datetime.now(timezone.utc).date()
+        tab.goto(f"/reports/royalties?from={today}&to={today + timedelta(days=1)}")
+        expect(tab.locator("tbody")).to_contain_text("1,234.50 EUR")
+        tab.goto(page)
         press(tab, "Change terms")
         expect(tab.get_by_label("Valid through")).to_have_value("2099-06-26")
         press(tab, "Save")
@@ -234,3 +259,61 @@ def test_saving_a_form_changes_only_what_was_edited(chromium, shop):
         expect(fact(tab, "Units")).to_have_text("15")
         terms = shop.api.get(f"tickets/{ticket['id']}")["terms"]
         assert terms == {"seats": 3, "units": 15, "trial_days": 60, "text": "42"} | dates
+
+
+def test_branding_single_sign_on_mail_and_webhooks(chromium, cluster, tmp_path):
+    provider = Path(__file__).parents[3] / "console/tests/e2e/provider"
+    if not (provider / "node_modules").exists():
+        subprocess.run(["npm", "ci", "--ignore-scripts"], cwd=provider, check=True)
+    logo, secret_file, port = tmp_path / "logo.svg", tmp_path / "secret", str(free_port())
+    logo.write_text(LOGO)
+    secret_file.write_text("s3cret+/")
+    flags = ["--oidc-issuer", f"https://localhost:{port}", "--oidc-ca", cluster.ca]
+    flags += ["--oidc-client-id", "trine", "--oidc-secret-file", secret_file]
+    flags += ["--oidc-scope", "teams", "--oidc-claim", "teams", "--oidc-admin", "admins"]
+    with ExitStack() as stack:
+        inbox, receiver = stack.enter_context(mail_server()), stack.enter_context(Receiver())
+        portal = stack.enter_context(Portal(tmp_path, flags=flags + inbox.flags))
+        pair = [cluster.dir / f"pki/node-1.{kind}" for kind in ("pem", "key")]
+        command = ["node", provider / "server.js", port, *pair, portal.url, "userinfo"]
+        node = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
+        stack.callback(node.terminate)
+        assert b"listening\n" in node.stdout
+        tab, buyer = (stack.enter_context(new_tab(chromium, portal.url)) for _ in "ab")
+
+        tab.goto("/")
+        press(tab, "Staff: continue with single sign-on")
+        tab.get_by_role("textbox").fill("olga")
+        follow(tab, "Log in", "Settings", "Name and logo")
+        submit(tab, "Save", {"Company name": CUSTOMER, "Logo": secret_file})
+        expect(tab.get_by_label("Logo", exact=True)).to_have_attribute("aria-invalid", "true")
+        expect(tab.locator(".brand")).to_have_text("Trine")
+        submit(tab, "Save", {"Logo": logo})
+        expect(tab.locator(".brand")).to_have_text(CUSTOMER)
+        submit(tab, "Save", {"Company name": "Acme"})
+        assert "sandbox" in tab.request.get("/logo").headers["content-security-policy"]
+
+        follow(tab, "Settings", "Webhooks", "New webhook")
+        submit(tab, "Save", {"Address": "nowhere"})
+        expect(tab.get_by_label("Address")).to_have_accessible_description(re.compile("Enter an"))
+        submit(tab, "Save", {"Address": receiver.url})
+        verifier = Webhook(secret(tab))
+        eventually(lambda: portal.api.get("messages", q="delivered")["items"])
+        follow(tab, "Done", "webhook.create", "Send again", "Send again")
+        _, again = eventually(lambda: len(it := receiver.of_type("webhook.create")) > 1 and it)
+        assert verifier.verify(*again)["data"]["actor"] == "olga@example.com"
+
+        end = datetime.now(timezone.utc).date() + timedelta(days=10)
+        ticket = portal.api.ticket(terms={"expiration": str(end)})
+        follow(tab, "Home", ticket["item"], "Send by mail", "Send")
+        expect(tab.get_by_label("Send to")).to_have_attribute("aria-invalid", "true")
+        submit(tab, "Send", {"Send to": "purchasing@example.com"})
+        assert ticket["code"] in inbox.take("purchasing@example.com").get_content()
+        follow(tab, "Customers", ticket["customer"], "New user")
+        submit(tab, "Save", {"Email": "it@example.com", "Role": "customer-admin"})
+        accept(buyer, inbox.link("it@example.com"))
+        follow(buyer, "Sign out", "Forgot your password?")
+        expect(buyer).to_have_title("Reset your password · Acme")
+        expect(buyer.locator(".brand img")).to_have_js_property("naturalWidth", 32)
+        submit(buyer, "Send a link", {"Email": "it@example.com"})
+        accept(buyer, inbox.link("it@example.com"))

@@ -1,0 +1,109 @@
+//! What needs a seller's attention.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use utoipa::ToSchema;
+
+use super::{Day, HOUR, Status};
+use crate::db::Tx;
+use crate::error::Result;
+
+const ENDING_DAYS: i64 = 30;
+const GRACE_DAYS_MAX: i64 = 90;
+const SILENT_DAYS: i64 = 7;
+pub(crate) const OVERVIEW_ROWS_MAX: usize = 1_000;
+
+const TICKET: &str = "t.id AS ticket_id, t.reference, t.status, \
+    (SELECT item FROM products WHERE id = t.product_id) AS item, \
+    (SELECT name FROM customers WHERE id = t.customer_id) AS customer";
+
+/// Each list has the 1,000 most urgent entries.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Overview {
+    /// Tickets that end within 30 days unless somebody acts, soonest first.
+    pub ending: Vec<Ending>,
+    /// Revoked or suspended tickets whose site has sent no receipt, oldest first.
+    pub unconfirmed: Vec<Unconfirmed>,
+    /// Sites that used to sync and have not for 7 days, most recent first.
+    pub silent: Vec<SilentSite>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct Ending {
+    ticket_id: i64,
+    item: String,
+    customer: String,
+    reference: Option<String>,
+    status: Status,
+    /// Includes any grace period.
+    last_day: Day,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct Unconfirmed {
+    ticket_id: i64,
+    item: String,
+    customer: String,
+    reference: Option<String>,
+    status: Status,
+    since: Option<Day>,
+}
+
+#[derive(Serialize, Deserialize, ToSchema)]
+pub(crate) struct SilentSite {
+    customer_id: i64,
+    customer: String,
+    cluster: String,
+    /// The number of its valid tickets.
+    tickets: u64,
+    contact_at: String,
+}
+
+/// An SQL condition on `tickets t`: it ends within `days` unless somebody acts. A monthly
+/// subscription always does, so it counts only once its payment is overdue.
+pub(super) fn ending_tickets(today: Day, days: i64) -> String {
+    // The first condition selects the index.
+    format!(
+        r#"t.due_on <= '{}' AND {} AND t.cancel_by IS NULL
+        AND (t.status || '') IN ('active', 'canceled') AND (t.status = 'canceled'
+        OR t.terms_json NOT LIKE '%"subscription":"monthly"%' OR t.ends_on < '{today}')"#,
+        today.plus(days + GRACE_DAYS_MAX),
+        ends_by(today.plus(days)),
+    )
+}
+
+/// An SQL condition on `tickets t`: what was paid for is over on `day`. Grace may remain.
+pub(super) fn ends_by(day: Day) -> String {
+    format!("COALESCE(t.ends_on < '{day}', t.due_on <= '{day}')")
+}
+
+impl Tx {
+    pub(crate) async fn overview(&mut self, rows_max: usize) -> Result<Overview> {
+        let (visible, today) = (self.actor.visible_tickets(), self.today());
+        let sql = format!(
+            "SELECT {TICKET}, t.due_on AS last_day FROM tickets t WHERE {} AND ({visible}) \
+             ORDER BY t.due_on, t.id LIMIT {rows_max}",
+            ending_tickets(today, ENDING_DAYS),
+        );
+        let mut ending: Vec<Ending> = self.all(&sql, json!([])).await?;
+        ending.iter_mut().for_each(|it| it.last_day = it.last_day.plus(-1));
+
+        let sql = format!(
+            "SELECT {TICKET}, COALESCE(t.revoked_on, t.suspended_on) AS since FROM tickets t \
+             WHERE t.status IN ('revoked', 'suspended') AND t.delivery = 'issued' AND ({visible}) \
+             ORDER BY since, t.id LIMIT {rows_max}"
+        );
+        let unconfirmed = self.all(&sql, json!([])).await?;
+
+        let sql = format!(
+            "SELECT t.customer_id, a.cluster, COUNT(*) AS tickets, MAX(a.contact_at) AS contact_at, \
+             (SELECT name FROM customers WHERE id = t.customer_id) AS customer \
+             FROM activations a JOIN tickets t ON t.id = a.ticket_id \
+             WHERE a.state = 'active' AND a.contact_at < $1 AND a.kind IN ('cluster', 'server') \
+             AND (t.status || '') IN ('active', 'canceled') AND ({visible}) \
+             GROUP BY t.customer_id, a.cluster ORDER BY MAX(a.contact_at) DESC LIMIT {rows_max}"
+        );
+        let silent = self.all(&sql, json!([self.after(-SILENT_DAYS * 24 * HOUR)])).await?;
+        Ok(Overview { ending, unconfirmed, silent })
+    }
+}

@@ -1,0 +1,132 @@
+"""`trine-portal backup` and `restore`, also between the two kinds of database."""
+
+import gzip
+import json
+import sqlite3
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+from threading import Event
+
+from portal_fixtures import Api, Portal
+
+pytest_plugins = ["portal_fixtures"]
+
+RELEASED = Path(__file__).parents[3] / "cli/tests/fixtures/0.1.1"
+
+
+def released(home):
+    """A portal with the SQLite database that release 0.1.1 wrote."""
+    portal = Portal(home)
+    portal.dir.mkdir(parents=True)
+    packed = (RELEASED / "portal/portal.sqlite.gz").read_bytes()
+    (portal.dir / "portal.sqlite").write_bytes(gzip.decompress(packed))
+    return portal
+
+
+def contents(portal):
+    """Every table of an SQLite portal, without what backups and restores add."""
+    with closing(sqlite3.connect(portal.dir / "portal.sqlite")) as db:
+        names = db.execute("SELECT name FROM sqlite_master WHERE type = 'table'").fetchall()
+        rows = {name: db.execute(f"SELECT * FROM {name}").fetchall() for (name,) in names}
+    del rows["_sqlx_migrations"], rows["sqlite_sequence"]
+    return {name: [it for it in rows[name] if "portal/0" not in it] for name in rows}
+
+
+def test_every_row_moves_to_postgresql_and_back(tmp_path, postgres):
+    first, second = released(tmp_path / "first"), Portal(tmp_path, postgres())
+    third = Portal(tmp_path / "third")
+    with first:
+        api = first.api
+        hook = api.post("webhooks", url=f"{first.url}/unused", disabled=True)
+        api.put("branding", name="Acme")
+        ticket = api.ticket(customer=api.customer(name="007 '\"\\ $1 ü 🙂"), reference="12")
+        api.post(f"tickets/{ticket['id']}/suspend")
+    first.sql("""WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000)
+        INSERT INTO customers (name) SELECT i FROM n""")
+    before = contents(first)
+    first.sql("CREATE TABLE of_another_program (x REAL)")
+
+    first.run("backup", tmp_path / "one")
+    assert (tmp_path / "one").stat().st_mode & 0o077 == 0
+    second.run("restore", tmp_path / "one")
+    second.run("backup", tmp_path / "two")
+    third.run("restore", tmp_path / "two")
+    assert contents(third) == before
+
+    keys = """SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint
+        WHERE contype = 'f' ORDER BY 1"""
+    with second, Portal(tmp_path, postgres()) as fresh:
+        assert second.sql(keys) == fresh.sql(keys)
+        moved = Api(second, api.key)
+        assert moved.ticket()["id"] == ticket["id"] + 1
+        assert moved.get(f"webhooks/{hook['id']}")["pending"]
+        actions = [it["action"] for it in moved.get("audit-log", subject="portal/0")["items"]]
+        assert actions == ["portal.backup", "portal.restore"]
+
+
+def test_a_database_of_the_last_release_migrates(tmp_path, new_database):
+    old, new = released(tmp_path / "old"), Portal(tmp_path, new_database())
+    before = contents(old)
+    assert old.json("backup", tmp_path / "backup")["schema"] == 2
+    assert contents(old) == before
+    new.run("restore", tmp_path / "backup")
+    with new:
+        api = Api(new, (RELEASED / "portal.key").read_text().strip())
+        [ticket] = api.get("tickets", reference="activated")["items"]
+        signed = api.post(f"tickets/{ticket['id']}/license")["license"]
+        assert signed == (RELEASED / "portal.license").read_text()
+        api.post(f"tickets/{ticket['id']}/revoke")
+        assert api.post(f"tickets/{ticket['id']}/license")["license"] != signed
+        unconfirmed = new.api.get("overview")["unconfirmed"]
+        assert [it["ticket_id"] for it in unconfirmed] == [ticket["id"]]
+
+
+def test_a_backup_during_sales_is_one_snapshot(portal, tmp_path):
+    product, customer, done = portal.api.product(), portal.api.customer(), Event()
+    portal.api.ticket(product, customer)
+
+    def sell():
+        while not done.is_set():
+            portal.api.ticket(product, customer)
+
+    with ThreadPoolExecutor() as pool:
+        selling = [pool.submit(sell) for _ in "ab"]
+        try:
+            portal.run("backup", tmp_path / "backup")
+        finally:
+            done.set()
+        assert [it.result() for it in selling] == [None, None]
+    copy = Portal(tmp_path)
+    copy.run("restore", tmp_path / "backup")
+    rows = contents(copy)
+    created = [it for it in rows["audit_log"] if "ticket.create" in it]
+    assert len(created) == len(rows["tickets"]) == len(rows["sales"]) > 0
+
+
+def test_a_damaged_file_or_a_used_target_is_refused(portal, tmp_path, new_database):
+    portal.api.customer(name="Example")
+    good, bad = tmp_path / "good", tmp_path / "bad"
+    portal.run("backup", good)
+    whole = good.read_bytes()
+    assert "--force" in portal.run("backup", good, code=2).stderr and good.read_bytes() == whole
+    portal.run("backup", good, "--force")
+
+    target, lines = Portal(tmp_path, new_database()), whole.splitlines(keepends=True)
+    for content, message in [
+        (b"", "not a portal backup"),
+        (gzip.compress(whole), "not a portal backup"),
+        (whole[: len(whole) // 2], "damaged"),
+        (b"".join(lines[:-1]), "damaged"),
+        (whole.replace(b"Example", b"Exbmple"), "damaged"),
+        (whole + whole, "damaged"),
+    ]:
+        bad.write_bytes(content)
+        assert message in json.loads(target.run("restore", bad, code=2).stderr)["error"]["message"]
+    assert not target.dir.exists()
+    assert "no portal" in target.run("backup", tmp_path / "none", code=2).stderr
+
+    before = portal.api.get("audit-log")
+    assert "not empty" in portal.run("restore", good, code=2).stderr
+    assert portal.api.get("audit-log") == before
+    target.run("restore", good)
