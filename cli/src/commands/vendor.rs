@@ -29,8 +29,8 @@ use crate::passphrase::{self, Typing};
 /// A vendor has two keys, both encrypted under a passphrase: the root key, which
 /// certifies the firm key and can then be stored offline, and the firm key, which signs
 /// licenses. Customers trust vendor.root, name it in their nodes' configuration, and
-/// send a request made by `trine license request`; the answer is a package for that one
-/// cluster, split so that no single node can use it. Nothing here uses the network.
+/// send a request made by `trine license request` or `trine local request`; the answer
+/// works only where the request was made. Nothing here uses the network.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

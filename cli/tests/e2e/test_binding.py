@@ -84,6 +84,29 @@ def test_everyday_changes_keep_the_license_and_the_machines_identity(site):
     assert site.activate()["reinstall"]
 
 
+def test_added_disks_do_not_displace_the_first(site):
+    site.laptop.remove("class/net/eth0")
+    site.activate()
+    for name in ("hda", "hdb", "hdc"):
+        site.laptop.disk(name, f"volume-{name}")
+    site.serves()
+    site.request()
+    assert site.issue("--product", "cad")["serial"] == 2
+    for name in ("hda", "hdb", "hdc"):
+        site.laptop.remove(f"block/{name}")
+    site.serves()
+
+
+def test_a_first_use_in_the_future_is_not_believed(site):
+    site.activate("--trial", "10d")
+    future = [*USER, "faketime", "-f", "+3000d"]
+    site.serves(who=future)
+    site.request(who=future)
+    site.issue("--product", "cad")
+    line = json.loads((site.vendor / "issued.jsonl").read_text().splitlines()[-1])
+    assert line["placement"]["used"]["first_use"] == line["issued_ms"]
+
+
 def test_a_copy_is_refused_with_the_cause_and_gets_a_license_of_its_own(site):
     other = Machine(site.home, "other")
     for machine in (site.laptop, other):
@@ -155,7 +178,7 @@ def test_a_license_moves_with_its_drive_and_a_copy_is_refused(site, key):
 
 def test_a_tpm_binds_the_license_and_its_absence_destroys_nothing(site):
     laptop = site.laptop
-    with laptop.tpm():
+    with laptop.tpm(mode=0o660):
         site.activate()
         [file] = (site.home / "store").glob("*.licenses")
         site.serves()
@@ -174,9 +197,12 @@ def test_a_tpm_binds_the_license_and_its_absence_destroys_nothing(site):
     assert "no TPM 2.0 was found" in site.refusal()
 
 
-def test_root_does_not_bind_to_a_tpm_that_users_cannot_open(site):
+@pytest.mark.parametrize(("who", "mode"), [(ROOT, 0o700), (USER, 0o777)])
+def test_a_tpm_that_other_users_cannot_open_is_left_out(site, who, mode):
+    (site.home / "store").mkdir()
+    (site.home / "store").chmod(mode)
     with site.laptop.tpm(mode=0o660):
-        site.activate(who=ROOT)
+        site.activate(who=who)
         site.laptop.adapter("eth0", "3c:52:82:00:00:02")
         site.serves(who=ROOT)
     site.serves()

@@ -57,7 +57,7 @@ impl Fingerprint {
     /// # Errors
     /// The machine has neither a machine id nor a serial number.
     pub fn machine() -> Result<Self, HostError> {
-        let machine = Self { traits: Traits::of(system::machine()), is_drive: false };
+        let machine = Self { traits: Traits::all(system::machine()), is_drive: false };
         if machine.threshold() == 0 {
             let why = "this machine has no machine id or serial number to bind a license to; \
                        in a container, mount the host's /etc/machine-id";
@@ -86,13 +86,13 @@ impl Fingerprint {
         Ok(Self { traits: Traits::of([only]), is_drive: true })
     }
 
-    /// Makes a container and its sealed file. A machine's is also bound to its TPM, unless that
-    /// would lock out ordinary users.
+    /// Makes a container and its sealed file, which will be kept in `dir`. A machine's is also
+    /// bound to its TPM, unless that would lock out some users of `dir`.
     ///
     /// # Errors
     /// The machine has a usable TPM, but it does not answer now.
-    pub fn create(&self) -> Result<(Container, Vec<u8>), HostError> {
-        let tpm = match (!self.is_drive && system::tpm_is_for_users()).then(tpm::key) {
+    pub fn create(&self, dir: &Path) -> Result<(Container, Vec<u8>), HostError> {
+        let tpm = match (!self.is_drive && system::tpm_is_for_users(dir)).then(tpm::key) {
             Some(Ok(key)) => Some(key),
             Some(Err(error @ TpmError::Failed(_))) => {
                 return Err(HostError::TpmUnavailable(format!("{error}; try again")));
@@ -100,9 +100,13 @@ impl Fingerprint {
             Some(Err(_)) | None => None,
         };
         let container = Container::create(ActId(0), &mut UnwrapErr(SysRng));
-        let file = self.seal(&container, self.threshold(), tpm).ok_or_else(|| {
-            HostError::Damaged("cannot seal the keys: the system's randomness is broken".to_owned())
-        })?;
+        let file = seal(&container, &self.traits.counted(&[]), self.threshold(), tpm).ok_or_else(
+            || {
+                HostError::Damaged(
+                    "cannot seal the keys: the system's randomness is broken".to_owned(),
+                )
+            },
+        )?;
         Ok((container, file))
     }
 
@@ -117,8 +121,10 @@ impl Fingerprint {
             tpm::open(&sealed, &self.traits).map_err(|error| self.explain(error))?;
         // The threshold and the TPM binding never change. Hardware that is only missing may return.
         let (_, threshold) = sealed.threshold();
-        let reseals = !opened.new.is_empty() && self.threshold() >= threshold;
-        let resealed = reseals.then(|| self.seal(&opened.container, threshold, tpm)).flatten();
+        let traits = self.traits.counted(&opened.new);
+        let has_new = traits.iter().any(|it| opened.new.iter().any(|new| new == it.label()));
+        let reseals = has_new && self.threshold() >= threshold;
+        let resealed = reseals.then(|| seal(&opened.container, &traits, threshold, tpm)).flatten();
         Ok(Opened { container: opened.container, resealed, tpm: tpm.is_some() })
     }
 
@@ -134,14 +140,11 @@ impl Fingerprint {
         traits::local_threshold(self.traits.iter().map(Trait::kind))
     }
 
-    fn seal(&self, container: &Container, threshold: u16, tpm: Option<TpmKey>) -> Option<Vec<u8>> {
-        let (needs, rng) = ((Tolerance::default(), threshold), &mut UnwrapErr(SysRng));
-        Some(SealedContainer::seal_bound(container, &self.traits, needs, tpm, rng)?.encode())
-    }
-
     fn explain(&self, error: OpenError) -> HostError {
         match error {
-            OpenError::Tpm(_) => HostError::TpmUnavailable(error.to_string()),
+            OpenError::Tpm(_) => HostError::TpmUnavailable(format!(
+                "{error}; if the TPM is gone for good, delete the file and activate again"
+            )),
             OpenError::Seal(SealRefusal::Damaged) => HostError::Damaged(error.to_string()),
             OpenError::Seal(SealRefusal::OtherHost(other)) => {
                 HostError::OtherHost(if self.is_drive {
@@ -155,6 +158,16 @@ impl Fingerprint {
             }
         }
     }
+}
+
+fn seal(
+    container: &Container,
+    traits: &Traits,
+    threshold: u16,
+    tpm: Option<TpmKey>,
+) -> Option<Vec<u8>> {
+    let (needs, rng) = ((Tolerance::default(), threshold), &mut UnwrapErr(SysRng));
+    Some(SealedContainer::seal_bound(container, traits, needs, tpm, rng)?.encode())
 }
 
 #[cfg(test)]
@@ -172,7 +185,7 @@ mod tests {
 
     fn sealed_to(machine: &Fingerprint) -> Vec<u8> {
         let container = Container::create(ActId(0), &mut UnwrapErr(SysRng));
-        machine.seal(&container, machine.threshold(), None).unwrap()
+        seal(&container, &machine.traits, machine.threshold(), None).unwrap()
     }
 
     #[test]

@@ -63,6 +63,10 @@ impl TraitKind {
 /// Longest name of a trait, in bytes.
 pub const LABEL_MAX: usize = 64;
 
+/// The most traits of one kind that are compared for a node-locked license.
+#[doc(hidden)]
+pub const SHOWN_MAX: usize = 32;
+
 /// One trait of one host.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Trait {
@@ -111,11 +115,30 @@ impl Traits {
     pub fn of(shown: impl IntoIterator<Item = Trait>) -> Self {
         let mut shown: Vec<Trait> = shown.into_iter().collect();
         shown.sort_by(|one, other| (one.kind, &one.label).cmp(&(other.kind, &other.label)));
+        Self::first(shown, TraitKind::count_max)
+    }
+
+    /// Up to [`SHOWN_MAX`] of each kind, in the given order. For opening, not for sealing.
+    #[doc(hidden)]
+    pub fn all(shown: Vec<Trait>) -> Self {
+        Self::first(shown, |_| SHOWN_MAX)
+    }
+
+    /// As many of each kind as count. Those with a label in `last` are taken last.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn counted(&self, last: &[String]) -> Self {
+        let mut shown = self.0.clone();
+        shown.sort_by_key(|it| last.contains(&it.label));
+        Self::first(shown, TraitKind::count_max)
+    }
+
+    fn first(shown: Vec<Trait>, count_max: fn(TraitKind) -> usize) -> Self {
         let mut counted: Vec<Trait> = Vec::new();
         for found in shown {
             let same_kind = counted.iter().filter(|counted| counted.kind == found.kind);
             let is_double = same_kind.clone().any(|counted| counted.value == found.value);
-            if !is_double && same_kind.count() < found.kind.count_max() {
+            if !is_double && same_kind.count() < count_max(found.kind) {
                 counted.push(found);
             }
         }
@@ -139,7 +162,15 @@ impl Traits {
 pub fn local_threshold(kinds: impl Iterator<Item = TraitKind>) -> u16 {
     let required = kinds.filter(|kind| *kind != TraitKind::Network);
     let enough = TraitKind::MachineId.weight() + TraitKind::Disk.weight();
-    required.map(|kind| u16::from(kind.weight())).sum::<u16>().min(enough.into())
+    counted_weight(required).min(enough.into())
+}
+
+/// The weight of as many traits of each kind as count.
+pub(crate) fn counted_weight(kinds: impl Iterator<Item = TraitKind>) -> u16 {
+    let kinds: Vec<TraitKind> = kinds.collect();
+    let counted =
+        |kind: TraitKind| kinds.iter().filter(move |it| **it == kind).take(kind.count_max());
+    TraitKind::ALL.into_iter().flat_map(counted).map(|kind| u16::from(kind.weight())).sum()
 }
 
 /// How much of a host may change before a container no longer opens on it.

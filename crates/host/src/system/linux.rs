@@ -19,7 +19,11 @@ pub(crate) fn machine() -> Vec<Trait> {
         ["/etc/machine-id", "/var/lib/dbus/machine-id"].iter().find_map(|it| value(it.as_ref()));
     let built_in =
         |folder: &str| devices(folder.as_ref()).into_iter().filter(|(_, dir)| !is_detachable(dir));
-    let disks = built_in("/sys/block").filter_map(|(name, dir)| {
+    // The root file system's disk comes first, because other disks may be detached.
+    let root = fs::metadata("/").ok().and_then(|root| volume(&root)).unwrap_or_default();
+    let mut disks: Vec<_> = built_in("/sys/block").collect();
+    disks.sort_by_key(|(name, _)| !root.iter().any(|part| part == name.as_str()));
+    let disks = disks.into_iter().filter_map(|(name, dir)| {
         Some(Trait::new(TraitKind::Disk, &format!("disk {name}"), disk_serial(&dir)?))
     });
     let networks = built_in("/sys/class/net").filter_map(|(name, dir)| {
@@ -52,13 +56,18 @@ fn is_detachable(device: &Path) -> bool {
 
 /// The name and value of what identifies the drive that holds `dir`.
 pub(crate) fn drive(dir: &Path) -> io::Result<Option<(&'static str, Vec<u8>)>> {
-    let number = fs::metadata(dir)?.dev();
+    let Some(volume) = volume(&fs::metadata(dir)?) else { return Ok(None) };
+    let serial = drive_serial(&volume).map(|serial| ("serial number", serial));
+    Ok(serial.or_else(|| Some(("volume id", volume_id(&volume)?))))
+}
+
+/// The block device that holds a file.
+fn volume(file: &fs::Metadata) -> Option<PathBuf> {
+    let number = file.dev();
     // The layout of `dev_t` in makedev(3).
     let major = ((number >> 8) & 0xfff) | ((number >> 32) & 0xffff_f000);
     let minor = (number & 0xff) | ((number >> 12) & 0xffff_ff00);
-    let Some(volume) = block_device(&format!("{major}:{minor}")) else { return Ok(None) };
-    let serial = drive_serial(&volume).map(|serial| ("serial number", serial));
-    Ok(serial.or_else(|| Some(("volume id", volume_id(&volume)?))))
+    block_device(&format!("{major}:{minor}"))
 }
 
 fn block_device(number: &str) -> Option<PathBuf> {
@@ -95,9 +104,11 @@ pub fn drives() -> Vec<PathBuf> {
     String::from_utf8_lossy(&mounts).lines().filter_map(removable).collect()
 }
 
-/// False for root, unless everybody may use the TPM: what root activates, others will run.
-pub(crate) fn tpm_is_for_users() -> bool {
-    fs::metadata("/proc/self").is_ok_and(|process| process.uid() != 0)
+/// Whether `dir` is this user's alone, or everybody may use the TPM. What root activates, other
+/// users will run.
+pub(crate) fn tpm_is_for_users(dir: &Path) -> bool {
+    let is_user = fs::metadata("/proc/self").is_ok_and(|process| process.uid() != 0);
+    (is_user && fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o077 == 0))
         || fs::metadata(TPM_DEVICE).is_ok_and(|device| device.mode() & 0o006 == 0o006)
 }
 

@@ -64,7 +64,7 @@ pub fn drives() -> Vec<PathBuf> {
     paths.filter(|path| path.starts_with("/Volumes")).collect()
 }
 
-pub(crate) fn tpm_is_for_users() -> bool {
+pub(crate) fn tpm_is_for_users(_dir: &Path) -> bool {
     false
 }
 

@@ -142,7 +142,7 @@ pub fn drives() -> Vec<PathBuf> {
 }
 
 /// False for an elevated process, which may send commands that Windows blocks for other users.
-pub(crate) fn tpm_is_for_users() -> bool {
+pub(crate) fn tpm_is_for_users(_dir: &Path) -> bool {
     // What the inline function `GetCurrentProcessToken` returns.
     let token = std::ptr::without_provenance_mut(-4_isize as usize);
     let (mut elevated, mut length) = (1_u32, 0);

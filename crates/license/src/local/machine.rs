@@ -10,7 +10,7 @@ use crate::codec;
 use crate::hosting::{Hosting, Used};
 use crate::key::{self, Bytes};
 use crate::product::{LicenseId, LicenseSerial};
-use crate::traits::{self, LABEL_MAX, TraitKind, Traits};
+use crate::traits::{self, LABEL_MAX, SHOWN_MAX, TraitKind, Traits};
 use crate::trust::{FirmCertificate, VendorRoot};
 
 /// The most licenses in one request or answer.
@@ -52,7 +52,7 @@ impl Machine {
 
     pub(crate) fn is_valid(&self) -> bool {
         let count = |kind| self.id.traits.iter().filter(|(it, _)| *it == kind).count();
-        TraitKind::ALL.into_iter().all(|kind| count(kind) <= kind.count_max())
+        TraitKind::ALL.into_iter().all(|kind| count(kind) <= SHOWN_MAX)
             && self.id.threshold() > 0
             && self.clone().within_limits() == *self
     }
@@ -109,7 +109,7 @@ impl MachineId {
             return before == now;
         }
         let kinds = self.traits.iter().filter(|it| now.traits.contains(it)).map(|it| it.0);
-        let weight: u16 = kinds.clone().map(|kind| u16::from(kind.weight())).sum();
+        let weight = traits::counted_weight(kinds.clone());
         weight >= self.threshold().max(1) || kinds.collect::<BTreeSet<_>>().len() >= 2
     }
 
