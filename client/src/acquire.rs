@@ -18,6 +18,7 @@ use crate::time::millis;
 
 pub mod attempt;
 mod borrowed;
+mod local;
 pub(crate) mod request;
 mod waiting;
 mod withdrawal;
@@ -159,10 +160,20 @@ impl Acquire {
         Ok(self.send_all().await?.swap_remove(0))
     }
 
-    async fn send_all(self) -> Result<Vec<Seat>, AcquireError> {
+    async fn send_all(mut self) -> Result<Vec<Seat>, AcquireError> {
         self.validate()?;
         // A chosen id names a lease in the cluster.
-        if self.lease.is_some() || self.core.borrowed.is_none() {
+        if self.lease.is_some() {
+            return self.ask_cluster().await;
+        }
+        match self.core.local.as_ref().filter(|store| !store.is_empty()).cloned() {
+            Some(store) => Box::pin(self.send_with_local(&store)).await,
+            None => self.send_floating().await,
+        }
+    }
+
+    async fn send_floating(&mut self) -> Result<Vec<Seat>, AcquireError> {
+        if self.core.borrowed.is_none() {
             return self.ask_cluster().await;
         }
         Box::pin(self.send_with_borrowed()).await
@@ -180,6 +191,10 @@ impl Acquire {
 
     pub(crate) async fn ask_cluster(&self) -> Result<Vec<Seat>, AcquireError> {
         let core = &self.core;
+        if !core.has_server {
+            let product = &self.request.items[0].product;
+            return Err(AcquireError::Refused(crate::local::no_server(product)));
+        }
         let mut attempts = self.attempts();
         loop {
             let (lease, request) = self.complete(&attempts).await.map_err(never_asked)?;

@@ -150,7 +150,7 @@ impl Client {
         let (slot, verifier) = (store.shared(product)?, self.core.verifier());
         let (claim, record) = (slot.check(verifier)?.claim, slot.read()?);
         self.require_borrower(product, &record).await?;
-        let start_ms = record::now_ms();
+        let start_ms = crate::offline::now_ms();
         let call = Call::Renew(v2::RenewRequest {
             request: Some(renewal(&claim)),
             nonce: record.nonce(start_ms).to_vec(),

@@ -159,7 +159,8 @@ impl Client {
         }
     }
 
-    /// Every licensed product with its seats and terms, sorted by name.
+    /// Every licensed product with its seats and terms, sorted by name. While the server is
+    /// unreachable, a machine with node-locked licenses lists only those.
     ///
     /// # Errors
     /// No answer before the retry deadline. Release 0.1.0 answers `UNKNOWN_CALL`.

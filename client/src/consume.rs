@@ -8,10 +8,11 @@ use wire::v2;
 
 use crate::acquire::request::validate_product;
 use crate::core::Core;
-use crate::error::{CallError, Failure};
+use crate::error::CallError::{self, NotDone, Refused, Unknown};
+use crate::error::{Failure, Reason};
 use crate::lease::{LeaseId, LogPlace};
 use crate::protocol::{Answer, Call};
-use crate::{requester, retry};
+use crate::{local, offline, requester, retry};
 
 /// A request to consume units, not sent yet. Made by [`Client::consume`](crate::Client::consume).
 #[must_use = "the request is not sent until `send` is called"]
@@ -64,7 +65,8 @@ impl Consume {
         self
     }
 
-    /// Consumes all of the units or none. Retries across a failover use the same request id.
+    /// Consumes all of the units or none, from a [node-locked license](crate::local) if one has
+    /// enough. Retries across a failover use the same request id.
     ///
     /// # Errors
     /// Nothing was consumed, except possibly in [`CallError::Unknown`].
@@ -72,6 +74,35 @@ impl Consume {
         validate_product(&self.product)
             .and_then(|()| requester::validate(&self.requester))
             .map_err(Failure::invalid)?;
+        let cause = match self.consume_local().await {
+            Ok(Some(consumed)) => return Ok(consumed),
+            Err(cause) if cause.reason == Reason::IdReused => return Err(cause.into()),
+            local => local.err(),
+        };
+        let mut sent = self.ask_server().await;
+        if let (Some(cause), Err(Refused(failure) | NotDone(failure) | Unknown(failure))) =
+            (cause, &mut sent)
+        {
+            local::explain(failure, cause);
+        }
+        sent
+    }
+
+    async fn consume_local(&self) -> Result<Option<Consumed>, Failure> {
+        let Some(store) = self.core.local.as_ref().filter(|store| !store.is_empty()) else {
+            return Ok(None);
+        };
+        let (core, product) = (Arc::clone(&self.core), self.product.clone());
+        let (units, id) = (self.units, self.id);
+        let remaining = store.run(move |store| store.consume(&core, &product, units, id)).await?;
+        let at = LogPlace { epoch: 0, index: 0, position: 0, stamp_ms: offline::now_ms() };
+        Ok(remaining.map(|remaining| Consumed { remaining, at }))
+    }
+
+    async fn ask_server(&self) -> Result<Consumed, CallError> {
+        if !self.core.has_server {
+            return Err(local::no_server(&self.product).into());
+        }
         let id = self.id.unwrap_or_else(|| self.core.mint());
         match self.send_as(id).await {
             Err(error) if retry::is_wrong_time(error.reason()) => {

@@ -48,6 +48,8 @@ pub(crate) struct Core {
     pub(crate) waits: Semaphore,
     pub(crate) proofs: Option<Proofs>,
     pub(crate) borrowed: Option<crate::borrow::Store>,
+    pub(crate) local: Option<crate::local::Store>,
+    pub(crate) has_server: bool,
     /// How long a seat call waits for the reply to a liveness probe.
     probe_limit: Option<Duration>,
     sessions: bool,
@@ -87,6 +89,8 @@ impl Core {
             probe_limit: can_move.then(|| (options.answer_within / 4).max(nudge::PROBE_MIN)),
             proofs: secret.map(|secret| Proofs::new(options.vendor_roots, secret)),
             borrowed: options.borrowed,
+            local: options.local,
+            has_server: options.has_server,
             clock: options.clock,
             patience: options.patience,
             extension: options.extension,

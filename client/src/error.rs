@@ -241,6 +241,24 @@ reasons! {
     LineNotAllowed "LINE_NOT_ALLOWED",
     /// A draw, reconciliation or device report is refused; the message says why.
     DeviceRefused "DEVICE_REFUSED",
+    /// This machine's clock is behind a time that a node-locked license has seen.
+    ClockSetBack "CLOCK_SET_BACK",
+    /// A node-locked license was not synchronized within its contact interval.
+    ContactOverdue "CONTACT_OVERDUE",
+    /// The node-locked license was deactivated.
+    Deactivated "DEACTIVATED",
+    /// The node-locked license is bound to another machine or drive.
+    OtherMachine "OTHER_MACHINE",
+    /// A file of node-locked licenses is damaged.
+    LocalDamaged "LOCAL_DAMAGED",
+    /// The directory of node-locked licenses, or the TPM, cannot be used now.
+    LocalStore "LOCAL_STORE",
+    /// A program is using the node-locked license.
+    LocalInUse "LOCAL_IN_USE",
+    /// The vendor's portal refuses; the message says why.
+    PortalRefused "PORTAL_REFUSED",
+    /// The vendor's portal cannot be reached.
+    PortalUnavailable "PORTAL_UNAVAILABLE",
 }
 
 impl Reason {

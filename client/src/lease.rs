@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use wire::v1;
 
+use crate::proof::{Claim, Terms};
+
 /// A request that breaks a rule; it was not sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{what} {value:?} is not valid: {rule}")]
@@ -130,6 +132,20 @@ impl Grant {
     /// For how long its seat stays taken after its holder died.
     pub(crate) fn ttl(&self) -> Duration {
         Duration::from_millis(self.deadline_ms.saturating_sub(self.at.stamp_ms))
+    }
+
+    /// A grant that this machine made or saved, which has no place in a cluster's history.
+    pub(crate) fn signed(terms: &Terms, claim: &Claim) -> Self {
+        Self {
+            lease: LeaseId(u128::from_be_bytes(claim.lease)),
+            token: claim.token,
+            product: terms.name.to_string(),
+            license: terms.license.to_string(),
+            at: LogPlace { epoch: 0, index: 0, position: 0, stamp_ms: claim.stamp_ms },
+            deadline_ms: claim.deadline_ms,
+            feature_map: terms.feature.map,
+            feature_text: terms.feature.text.clone(),
+        }
     }
 
     pub(crate) fn from_wire(lease: LeaseId, granted: v1::Granted) -> Option<Self> {

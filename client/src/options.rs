@@ -10,9 +10,11 @@
 //! | `TRINE_TOKEN_FILE` | or a file with our bearer token |
 //! | `TRINE_USER`, `TRINE_MACHINE` | instead of the login name and the host name |
 //! | `TRINE_PROXY` | an [HTTP proxy](Options::proxy) to connect through |
+//! | `TRINE_LOCAL_DIR` | another directory of [node-locked licenses](crate::local) |
 //!
 //! The files are read again whenever a connection is made anew. While this machine has a valid
-//! [borrowed seat](crate::borrow), they may be missing at the start.
+//! [borrowed seat](crate::borrow) or a node-locked license, no server needs to be named, and the
+//! files may be missing at the start.
 //!
 //! A local `trine agent` needs only `TRINE_HOST`: `unix:PATH`, or a loopback address with no
 //! CA or credentials set.
@@ -27,6 +29,7 @@ use crate::connect::{Connector, OnlyNode, Proxy, Tls, local};
 use crate::endpoints::{Endpoint, InvalidEndpoint};
 use crate::identity::{Bearer, Files, Named};
 use crate::observe::Observer;
+use crate::offline::data_dir;
 use crate::proof::{ReleaseSecret, VendorRoot};
 use crate::random::{Random, Seeded};
 
@@ -64,6 +67,8 @@ pub struct Options {
     pub(crate) user: Option<String>,
     pub(crate) machine: Option<String>,
     pub(crate) borrowed: Option<Store>,
+    pub(crate) local: Option<crate::local::Store>,
+    pub(crate) has_server: bool,
     pub(crate) sessions: bool,
     pub(crate) vendor_roots: Vec<VendorRoot>,
     pub(crate) release_secret: Option<ReleaseSecret>,
@@ -74,7 +79,7 @@ pub struct Options {
 pub enum OptionsError {
     /// Nobody says where the servers are.
     #[error(
-        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450, or TRINE_CREDENTIALS to a credentials file"
+        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450, or TRINE_CREDENTIALS to a credentials file; or activate a node-locked license"
     )]
     NoHost,
     /// The list of servers cannot be read.
@@ -147,6 +152,8 @@ impl Options {
             user: None,
             machine: None,
             borrowed: None,
+            local: None,
+            has_server: true,
             sessions: true,
             vendor_roots: Vec::new(),
             release_secret: None,
@@ -182,12 +189,24 @@ impl Options {
         self
     }
 
+    /// Where to look for [node-locked licenses](crate::local) before anything else.
+    /// [`from_env`](Self::from_env) selects [`Store::from_env`](crate::local::Store::from_env).
+    pub fn local_licenses(mut self, store: Option<crate::local::Store>) -> Self {
+        self.local = store;
+        self
+    }
+
+    /// Options that name no server, for [node-locked licenses](Self::local_licenses) alone.
+    pub fn without_server() -> Self {
+        Self { has_server: false, ..Self::deferred(|| Err(OptionsError::NoHost.to_string())) }
+    }
+
     /// Reads the environment (see the table above).
     ///
     /// # Errors
     /// A variable is missing or does not hold.
     pub fn from_env() -> Result<Self, OptionsError> {
-        Self::from_vars(|name| std::env::var(name).ok())
+        Self::from_vars_with(|name| std::env::var(name).ok(), crate::local::Store::from_env().ok())
     }
 
     /// Reads variables from wherever `var` finds them; an empty one counts as
@@ -196,6 +215,18 @@ impl Options {
     /// # Errors
     /// A variable is missing or does not hold.
     pub fn from_vars(var: impl Fn(&str) -> Option<String>) -> Result<Self, OptionsError> {
+        // A caller that names only a server does not want this machine's licenses.
+        let is_local = data_dir(&var).is_some() || var("TRINE_LOCAL_DIR").is_some();
+        let local = is_local.then(|| crate::local::Store::from_vars(&var)).flatten();
+        Self::from_vars_with(var, local)
+    }
+
+    /// Like [`from_vars`](Self::from_vars), with these node-locked licenses.
+    #[doc(hidden)]
+    pub fn from_vars_with(
+        var: impl Fn(&str) -> Option<String>,
+        local: Option<crate::local::Store>,
+    ) -> Result<Self, OptionsError> {
         let [user, machine, proxy] = ["TRINE_USER", "TRINE_MACHINE", "TRINE_PROXY"]
             .map(|name| var(name).filter(|value| !value.trim().is_empty()));
         let (borrowed, values) =
@@ -203,14 +234,16 @@ impl Options {
         let load = move || {
             Self::connection_from_vars(|name| values.iter().find(|it| it.0 == name)?.1.clone())
         };
+        let has_local = || local.as_ref().is_some_and(crate::local::Store::has_licenses);
         let options = match load() {
+            Err(OptionsError::NoHost) if has_local() => Self::without_server(),
             Err(
                 OptionsError::NoHost
                 | OptionsError::NoCa
                 | OptionsError::File { .. }
                 | OptionsError::Token
                 | OptionsError::Credential(_),
-            ) if borrowed.as_ref().is_some_and(Store::has_valid_borrow) => {
+            ) if borrowed.as_ref().is_some_and(Store::has_valid_borrow) || has_local() => {
                 Self::deferred(move || load().map_err(|error| error.to_string()))
             }
             options => options?,
@@ -218,7 +251,7 @@ impl Options {
         proxy
             .as_deref()
             .into_iter()
-            .try_fold(Self { user, machine, borrowed, ..options }, Self::proxy)
+            .try_fold(Self { user, machine, borrowed, local, ..options }, Self::proxy)
     }
 
     /// Connects through an HTTP proxy with `CONNECT`: `http://HOST:PORT`, or

@@ -6,10 +6,33 @@ use wire::v2::{Page, Product, ProductsReply, ProductsRequest};
 
 use crate::core::{Core, origin};
 use crate::error::CallError;
+use crate::local::Store;
 use crate::paging::{self, REPLY_BYTES_MAX};
 
-/// The product `name`, or all if it is empty.
+/// The product `name`, or all if it is empty. As in an acquire, a node-locked license that serves
+/// comes first.
 pub(crate) async fn list(core: &Core, name: &str) -> Result<Vec<Product>, CallError> {
+    let Some(store) = core.local.as_ref().filter(|store| !store.is_empty()) else {
+        return of_server(core, name).await;
+    };
+    let mut products = store.run(Store::products).await;
+    products.retain(|product, _| name.is_empty() || product.eq_ignore_ascii_case(name));
+    let serves = |product: &Product| product.state == "serving";
+    if core.has_server && (name.is_empty() || !products.values().any(serves)) {
+        let listed = match of_server(core, name).await {
+            Err(error) if error.reason().is_outage() && products.values().any(serves) => Vec::new(),
+            listed => listed?,
+        };
+        for product in listed {
+            if !products.get(&product.name).is_some_and(serves) {
+                products.insert(product.name.clone(), product);
+            }
+        }
+    }
+    Ok(products.into_values().collect())
+}
+
+async fn of_server(core: &Core, name: &str) -> Result<Vec<Product>, CallError> {
     let mut products = paging::all(name, |it| page(core, it)).await?.products;
     // Release 0.1.1 sends all.
     products.retain(|product| name.is_empty() || product.name.eq_ignore_ascii_case(name));

@@ -3,6 +3,7 @@
 mod borrowed;
 mod combined;
 mod keeper;
+mod local;
 mod state;
 
 use std::fmt;
@@ -139,9 +140,14 @@ impl Seat {
 
     fn start(core: Arc<Core>, source: Source, state: State) -> Self {
         let (tell, standing) = watch::channel(Standing::Held { until: state.hold.until() });
+        let is_local = state.local.is_some();
         let (grant, state) = (Arc::clone(&state.grant), watch::Sender::new(state));
         let keeper = Keeper { core: Arc::clone(&core), source, state: state.clone(), tell };
-        let keeper = Some(core.spawn(keeper.keep()));
+        let keeper = Some(if is_local {
+            core.spawn(keeper.keep_local())
+        } else {
+            core.spawn(keeper.keep())
+        });
         Self { core, grant, standing, state, keeper, owed: true, part: None }
     }
 
@@ -182,7 +188,8 @@ impl Seat {
     }
 
     /// The grant of the latest lease. A seat gets a new lease, possibly of another license,
-    /// when it is [reacquired](crate::Acquire::reacquire) and when its borrow ends.
+    /// when it is [reacquired](crate::Acquire::reacquire) and when its borrow or node-locked
+    /// license ends.
     pub fn current_grant(&self) -> Grant {
         Grant::clone(&self.state.borrow().grant)
     }
@@ -218,11 +225,15 @@ impl Seat {
     }
 
     /// Fetches the key of the product's [protected files](crate::content) from two nodes. A
-    /// borrowed seat has the key offline if its license allows that.
+    /// node-locked seat has the key offline, and so has a borrowed one if its license allows that.
     ///
     /// # Errors
     /// The lease has ended, the license carries no key, or two nodes do not respond.
     pub async fn content_key(&self) -> Result<ContentKey, CallError> {
+        let local = self.state.borrow().local.clone();
+        if let Some(lease) = local {
+            return Ok(crate::local::blocking(move || lease.content_key()).await?);
+        }
         let offline = self.state.borrow().offline.clone();
         let slot =
             offline.as_ref().filter(|_| self.standing().is_usable()).and_then(|it| it.slot());
@@ -362,6 +373,9 @@ impl Seat {
         let state = self.state.borrow().clone();
         if let Some(offline) = &state.offline {
             offline.unlock();
+        }
+        if let Some(lease) = &state.local {
+            lease.release();
         }
         state
     }

@@ -1,7 +1,6 @@
 //! `trine products`: what is licensed, and how much of it is free.
 
-use admin::connection::{self, Connection};
-use admin::context::Purpose;
+use admin::connection;
 use admin::terminal::{Cell, Page};
 use admin::validity::REVOKED;
 use clap::Args;
@@ -12,6 +11,8 @@ use license::product::WallTime;
 use rest::{Product, Seconds};
 
 use super::Call;
+use super::proof::Pinned;
+use super::run::connect::connect;
 
 /// List the licensed products and their free seats
 ///
@@ -31,7 +32,7 @@ pub struct Products {
 impl Products {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         let products = connection::runtime()?.block_on(async {
-            let connection = Connection::find(&call.global, Purpose::Application).await?;
+            let connection = connect(call, &Pinned::default(), &[]).await?;
             let listed =
                 connection.client.products_named(self.product.as_deref().unwrap_or("")).await;
             listed.map_err(|error| connection.unread(&error))

@@ -4,7 +4,7 @@
 //! and receives signals. Its child, the supervisor, starts the program and tracks the
 //! job: the program and all its descendants. Each kills the job if the other dies.
 
-mod connect;
+pub(super) mod connect;
 mod lease;
 mod protected;
 
@@ -50,8 +50,8 @@ const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 ///
 /// Signals are forwarded to the program. Ctrl-C, Ctrl-Z and nohup work as usual.
 /// A job that was stopped for longer than the TTL continues once it has a seat
-/// again. Borrowed seats are used first, and move to an ordinary lease when the
-/// borrow ends.
+/// again. Node-locked licenses and borrowed seats are used first, and the job moves
+/// to an ordinary lease when they end.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -108,7 +108,7 @@ impl Run {
             self.on_loss = OnLoss::Suspend;
         }
         connection::runtime()?.block_on(async {
-            let connection = connect::connect(call, &self.wish).await?;
+            let connection = connect::connect(call, &self.wish.pinned, &self.wish.products).await?;
             let signals = Signals::block()?;
             let result = self.with_seat(&connection, &signals, call.console).await;
             // A shell leaves a loop or script only if its child died by SIGINT.

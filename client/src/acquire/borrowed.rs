@@ -14,7 +14,7 @@ struct Share {
 }
 
 impl Acquire {
-    pub(super) async fn send_with_borrowed(mut self) -> Result<Vec<Seat>, AcquireError> {
+    pub(super) async fn send_with_borrowed(&mut self) -> Result<Vec<Seat>, AcquireError> {
         let items = self.request.items.clone();
         let mut unusable = None;
         let mut shares = Vec::new();

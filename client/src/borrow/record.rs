@@ -5,22 +5,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use license::content::Recipient;
 use license::proof::read_unverified;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use wire::v2;
 
 use super::{BorrowError, Borrowed};
 use crate::lease::LeaseId;
+use crate::offline::{SKEW_MS_MAX, Stored, is_set_back, now_ms};
 use crate::proof::{Claim, Terms, Verified, Verifier};
 use crate::protocol::Call;
 use crate::time::millis;
-
-/// How far time synchronization may step the clock back.
-const SET_BACK_MS_MAX: u64 = 5 * 60 * 1_000;
-/// How far the clock may differ from the cluster's date at the borrow. Without a limit,
-/// a clock set ahead would collect proofs for future periods.
-const SKEW_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
 /// Times are milliseconds since 1970 by this machine's clock.
 #[derive(Serialize, Deserialize)]
@@ -152,7 +146,7 @@ impl Record {
         if self.seen_ms >= end_ms {
             return Err(BorrowError::Expired { product });
         }
-        if self.seen_ms - now_ms > SET_BACK_MS_MAX {
+        if is_set_back(self.seen_ms, now_ms) {
             return Err(BorrowError::ClockSetBack { product });
         }
         let until = UNIX_EPOCH.checked_add(Duration::from_millis(end_ms));
@@ -201,29 +195,13 @@ impl Record {
         } else if !claim.checkout.borrowed || Some(period) > terms.model().borrow_max_ms {
             "its proof does not allow offline use"
         } else if start_ms.abs_diff(claim.date.0.unsigned_abs()) > SKEW_MS_MAX {
+            // Without a limit, a clock set ahead would collect proofs for future periods.
             "this machine's clock and the cluster's date differ by more than a day; correct the wrong one"
         } else {
             let end_ms = start_ms.saturating_add(period);
             return Ok(Period { terms, claim, proof, start_ms, end_ms });
         };
         Err(why.to_owned())
-    }
-}
-
-/// The contents of a file: magic, value and checksum.
-pub(super) trait Stored: Serialize + DeserializeOwned {
-    const MAGIC: &[u8];
-    /// Follows the product's name.
-    const SUFFIX: &str;
-
-    fn encode(&self) -> Vec<u8> {
-        let file = postcard::to_extend(self, Self::MAGIC.to_vec()).expect("it is plain data");
-        [&file[..], &Sha256::digest(&file)].concat()
-    }
-
-    fn decode(file: &[u8]) -> Option<Self> {
-        let value: Self = postcard::from_bytes(file.strip_prefix(Self::MAGIC)?).ok()?;
-        (value.encode() == file).then_some(value)
     }
 }
 
@@ -235,9 +213,4 @@ impl Stored for Record {
 impl Stored for Supplement {
     const MAGIC: &[u8] = b"TRINEV\x01\x00";
     const SUFFIX: &str = ".supplement";
-}
-
-#[expect(clippy::disallowed_methods, reason = "only the wall clock outlasts a reboot")]
-pub(super) fn now_ms() -> u64 {
-    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

@@ -1,22 +1,21 @@
 //! The directory of borrowed seats: a record, its supplement and a lock file for each product.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Mutex;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use license::content::ContentKey;
 
-use super::record::{Checked, Record, Stored, Supplement};
+use super::record::{Checked, Record, Supplement};
 use super::{BorrowError, Borrowed};
 use crate::acquire::request::validate_product;
+use crate::offline::{self, Stored, data_dir, path_in};
 use crate::proof::{VendorRoot, Verifier};
 use crate::protocol::Call;
 
 const RECORD_BYTES_MAX: u64 = 128 * 1_024;
-/// On Windows, how often a file is replaced again while another process has it open.
-const RENAME_RETRIES: usize = if cfg!(windows) { 8 } else { 0 };
 
 /// Where borrowed seats are saved.
 #[derive(Debug, Clone)]
@@ -41,10 +40,8 @@ impl Store {
     }
 
     pub(crate) fn from_vars(var: impl Fn(&str) -> Option<String>) -> Option<Self> {
-        let path = |name| var(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let data = path(if cfg!(windows) { "LOCALAPPDATA" } else { "XDG_DATA_HOME" });
-        let data = data.or_else(|| Some(path("HOME")?.join(".local/share")));
-        path("TRINE_BORROW_DIR").or_else(|| Some(data?.join("trine/borrowed"))).map(Self::at)
+        let dir = path_in(&var, "TRINE_BORROW_DIR");
+        dir.or_else(|| Some(data_dir(&var)?.join("borrowed"))).map(Self::at)
     }
 
     /// Checks a borrowed product offline, against the vendor's root.
@@ -192,19 +189,8 @@ impl Slot {
     }
 
     pub(super) fn write<T: Stored>(&self, value: &T) -> Result<(), BorrowError> {
-        let replace = || {
-            let mut file = tempfile::NamedTempFile::new_in(&self.store.dir)?;
-            file.write_all(&value.encode())?;
-            file.as_file().sync_all()?;
-            // `persist` cannot replace a file that is open on Windows.
-            let written = file.into_temp_path().keep()?;
-            rename(&written, &self.store.path::<T>(&self.product))
-                .inspect_err(|_| _ = fs::remove_file(&written))?;
-            #[cfg(unix)]
-            File::open(&self.store.dir)?.sync_all()?;
-            Ok(())
-        };
-        replace().map_err(|error| self.store.failed(error))
+        offline::replace(&self.store.path::<T>(&self.product), &value.encode(), None)
+            .map_err(|error| self.store.failed(error))
     }
 
     pub(super) fn remove(&self) -> Result<(), BorrowError> {
@@ -212,15 +198,5 @@ impl Slot {
         let _ = fs::remove_file(self.store.path::<Supplement>(&self.product));
         let record = self.store.path::<Record>(&self.product);
         fs::remove_file(record).map_err(|error| self.store.failed(error))
-    }
-}
-
-/// Windows 10 replaces a file that another Trine program is reading. A virus scanner or an
-/// older file system still prevents it, for a moment.
-fn rename(from: &Path, to: &Path) -> io::Result<()> {
-    let mut pauses = (0..).map(|retry| Duration::from_millis(1 << retry)).take(RENAME_RETRIES);
-    loop {
-        let Err(error) = fs::rename(from, to) else { return Ok(()) };
-        std::thread::sleep(pauses.next().ok_or(error)?);
     }
 }

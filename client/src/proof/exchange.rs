@@ -136,6 +136,8 @@ impl Exchange<'_> {
         let verifier = self.proofs.verifier.as_ref().ok_or(ProofError::Malformed)?;
         let proof = verifier.lock().unwrap_or_else(PoisonError::into_inner).verify(proof)?;
         let claim = proof.claim();
+        // Its keys are on one machine, whose owner could serve any number of others.
+        require(!proof.terms().hosting().is_local(), "machine")?;
         require(claim.lease == lease && claim.token == token, "lease")?;
         require(claim.nonce == self.nonce, "nonce")?;
         require(claim.release_lock == self.proofs.secret.lock(lease), "release lock")?;

@@ -13,7 +13,7 @@ use crate::clock::Moment;
 use crate::core::Core;
 use crate::error::{Failure, Outcome, Reason};
 use crate::hold::Hold;
-use crate::lease::{Grant, LeaseId, LogPlace};
+use crate::lease::Grant;
 use crate::patience::Patience;
 use crate::proof::{Counting, covers};
 use crate::protocol::Call;
@@ -85,16 +85,7 @@ impl State {
             let why = "it does not cover this count, version or release date".to_owned();
             return Err(BorrowError::Invalid { product: terms.name.to_string(), why });
         }
-        let grant = Grant {
-            lease: LeaseId(u128::from_be_bytes(claim.lease)),
-            token: claim.token,
-            product: terms.name.to_string(),
-            license: terms.license.to_string(),
-            at: LogPlace { epoch: 0, index: 0, position: 0, stamp_ms: claim.stamp_ms },
-            deadline_ms: claim.deadline_ms,
-            feature_map: borrowed.feature_map,
-            feature_text: borrowed.feature_text,
-        };
+        let grant = Grant::signed(&terms, &claim);
         // A hold is usable for nine tenths of its length, a borrowed seat to its end.
         let now = core.now();
         let hold = |usable: Duration| Hold::counted(now, 0, millis(usable / 9 * 10));
@@ -128,11 +119,11 @@ impl Keeper {
     }
 
     /// An application that did not ask to reacquire goes on using the features that it read
-    /// at the start, so a move to or from a borrow must keep them.
+    /// at the start, so a move to or from a seat on this machine must keep them.
     pub(super) fn suits(&self, next: &State) -> bool {
         let now = self.state.borrow();
         self.source.reacquire
-            || (now.offline.is_none() && next.offline.is_none())
+            || (now.offline.is_none() && now.local.is_none() && next.offline.is_none())
             || (now.grant.feature_map & !next.grant.feature_map == 0
                 && now.grant.feature_text == next.grant.feature_text)
     }

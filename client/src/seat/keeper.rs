@@ -120,7 +120,7 @@ impl Keeper {
 
     /// Tells the standing while a renewal is under way: a machine that sleeps then
     /// may wake when the hold has long run out, and the answer is late or never comes.
-    async fn tell_on(&self) -> Infallible {
+    pub(super) async fn tell_on(&self) -> Infallible {
         loop {
             self.nap(NAP_MAX).await;
             self.tell_standing();
@@ -268,7 +268,7 @@ impl Keeper {
         replaced.map_err(|why| self.lose(Loss::Ended(why))).is_err()
     }
 
-    fn lose(&self, loss: Loss) {
+    pub(super) fn lose(&self, loss: Loss) {
         self.state.send_modify(|state| {
             if let Loss::Ended(why) = &loss {
                 state.failed(why.clone());

@@ -11,6 +11,7 @@ use crate::clock::Moment;
 use crate::error::{Failure, Outcome, Reason};
 use crate::hold::Hold;
 use crate::lease::{Grant, Place};
+use crate::local::Lease;
 use crate::proof::{Claim, Terms, Verified};
 
 /// A lease and its license. With a pinned vendor root, all of it comes from the proof.
@@ -47,6 +48,8 @@ pub(super) struct State {
     refused: bool,
     /// Set if the lease comes from this machine's borrowed seats.
     pub(super) offline: Option<Arc<Offline>>,
+    /// Set if the lease comes from a node-locked license.
+    pub(super) local: Option<Arc<Lease>>,
     /// The lease has ended, and a new one is being acquired.
     pub(super) is_vacant: bool,
     pub(super) lost: Option<Loss>,
@@ -75,6 +78,7 @@ impl State {
             why: None,
             refused: false,
             offline: None,
+            local: None,
             is_vacant: false,
             lost: None,
             is_closed: false,
@@ -89,7 +93,7 @@ impl State {
 
     /// Whether there may be an ordinary lease to release.
     pub(super) fn is_releasable(&self) -> bool {
-        self.offline.is_none() && !self.is_vacant
+        self.offline.is_none() && self.local.is_none() && !self.is_vacant
     }
 
     /// Call it after accepting the renewal's proof.
@@ -205,6 +209,7 @@ mod tests {
             why: None,
             refused: false,
             offline: None,
+            local: None,
             is_vacant: false,
             lost: None,
             is_closed: false,

@@ -5,6 +5,7 @@
 pub mod dates;
 pub mod exit;
 pub mod failure;
+#[cfg(unix)]
 pub mod files;
 pub mod terms;
 pub mod text;

@@ -84,6 +84,13 @@ typedef int32_t trine_state;
 // Connections to one cluster, and the thread that renews its seats.
 typedef struct trine_client trine_client;
 
+// Manages node-locked licenses, for an activation dialog. Seats come from trine_acquire() and
+// clients, as always. If a setter fails, later calls fail with the same error.
+typedef struct trine_local trine_local;
+
+// A list of node-locked licenses, sorted by product.
+typedef struct trine_local_licenses trine_local_licenses;
+
 // Client settings. If a setter fails, trine_client_new() fails with the same error.
 typedef struct trine_options trine_options;
 
@@ -113,6 +120,42 @@ typedef struct {
   // The vendor's feature text.
   const char *feature_text;
 } trine_borrowed;
+
+// The contents of a file for the vendor.
+typedef struct {
+  // Binary data.
+  const uint8_t *data;
+  // Its length.
+  size_t size;
+} trine_bytes;
+
+// A node-locked license, for display.
+typedef struct {
+  // The product, in lower case; empty for a file that is damaged.
+  const char *product;
+  // The license id.
+  const char *license;
+  // The vendor's name.
+  const char *vendor;
+  // Why it does not serve, such as "CONTACT_OVERDUE"; empty if it does.
+  const char *reason;
+  // The same for people.
+  const char *problem;
+  // Pay-per-use units left; 0 without a counter.
+  uint64_t units_left;
+  // The end date in seconds since 1970; 0 for never.
+  int64_t ends;
+  // When it stops serving without trine_local_sync(), in seconds since 1970; 0 for never.
+  int64_t contact_due;
+  // How many instances may run at once; UINT32_MAX for unlimited.
+  uint32_t seats;
+  // How many run now.
+  uint32_t seats_used;
+  // The license is a trial.
+  bool trial;
+  // It is bound to a drive instead of this machine.
+  bool on_drive;
+} trine_local_license;
 
 // The sum of one product's licenses.
 typedef struct {
@@ -306,6 +349,54 @@ const char *trine_error_reason(void);
 
 // Whether that failed request may have taken effect.
 bool trine_error_outcome_unknown(void);
+
+// Creates a handle for this machine's licenses. Never returns NULL.
+trine_local *trine_local_new(void);
+
+// Sets "portal" (the vendor's URL), "portal_ca" (a PEM file that replaces the system's CAs) or
+// "drive" (the mount point of a removable drive to use instead of this machine).
+trine_status trine_local_set(trine_local *local, const char *name, const char *value);
+
+// Frees the handle. The licenses stay installed.
+void trine_local_free(trine_local *local);
+
+// Redeems a ticket at the "portal", installs its licenses, and saves the portal's address.
+trine_status trine_local_activate(const trine_local *local, const char *ticket);
+
+// Fetches renewals and revocations from the vendor of `product`, or from all if it is NULL.
+trine_status trine_local_sync(const trine_local *local, const char *product);
+
+// Ends a license that is not in use, and frees its activation for another machine.
+trine_status trine_local_deactivate(const trine_local *local, const char *product);
+
+// Makes the request to send to the vendor from a machine without a network. `root` is the
+// contents of its vendor.root file. Free the result with trine_bytes_free().
+trine_status trine_local_request(const trine_local *local,
+                                 const void *root,
+                                 size_t root_size,
+                                 trine_bytes **request);
+
+// Installs the vendor's answer to a request.
+trine_status trine_local_install(const trine_local *local, const void *answer, size_t answer_size);
+
+// Ends a license that is not in use, and makes the receipt to send to the vendor. Free the
+// result with trine_bytes_free().
+trine_status trine_local_deactivate_offline(const trine_local *local,
+                                            const char *product,
+                                            trine_bytes **receipt);
+
+// Frees a request or a receipt.
+void trine_bytes_free(trine_bytes *bytes);
+
+// Lists the licenses, valid or not. Free the list with trine_local_licenses_free().
+trine_status trine_local_status(const trine_local *local, trine_local_licenses **licenses);
+
+// The license at `index`, valid as long as the list. NULL past the end, or for a NULL list.
+const trine_local_license *trine_local_licenses_get(const trine_local_licenses *licenses,
+                                                    size_t index);
+
+// Frees a list and its licenses.
+void trine_local_licenses_free(trine_local_licenses *licenses);
 
 // Lists the licensed products. Free the list with trine_products_free().
 trine_status trine_client_products(const trine_client *client, trine_products **products);

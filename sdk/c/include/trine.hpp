@@ -34,7 +34,10 @@ inline void check(trine_status status) {
 
 struct Deleter {
   void operator()(trine_borrowed *p) const { trine_borrowed_free(p); }
+  void operator()(trine_bytes *p) const { trine_bytes_free(p); }
   void operator()(trine_client *p) const { trine_client_free(p); }
+  void operator()(trine_local *p) const { trine_local_free(p); }
+  void operator()(trine_local_licenses *p) const { trine_local_licenses_free(p); }
   void operator()(trine_options *p) const { trine_options_free(p); }
   void operator()(trine_products *p) const { trine_products_free(p); }
   void operator()(trine_proof *p) const { trine_proof_free(p); }
@@ -225,6 +228,47 @@ class Client {
 
  private:
   Owned<trine_client> handle_;
+};
+
+// Manages node-locked licenses. Seats come from Client and Seat, as always.
+class Local {
+ public:
+  Local &set(const std::string &name, const std::string &value) {
+    check(trine_local_set(get(), detail::text(name), detail::text(value)));
+    return *this;
+  }
+  void activate(const std::string &ticket) const {
+    check(trine_local_activate(get(), detail::text(ticket)));
+  }
+  // Contacts the vendor of this product, or all vendors.
+  void sync(const std::string &product = "") const {
+    check(trine_local_sync(get(), detail::text(product)));
+  }
+  void deactivate(const std::string &product) const {
+    check(trine_local_deactivate(get(), detail::text(product)));
+  }
+  // Read it with trine_local_licenses_get().
+  Owned<trine_local_licenses> status() const {
+    return make<trine_local_licenses>(trine_local_status, get());
+  }
+  std::string request(const void *root, size_t size) const {
+    return copy(make<trine_bytes>(trine_local_request, get(), root, size));
+  }
+  void install(const std::string &file) const {
+    check(trine_local_install(get(), file.data(), file.size()));
+  }
+  // Returns the receipt.
+  std::string deactivate_offline(const std::string &product) const {
+    return copy(make<trine_bytes>(trine_local_deactivate_offline, get(), detail::text(product)));
+  }
+  trine_local *get() const { return handle_.get(); }
+
+ private:
+  static std::string copy(const Owned<trine_bytes> &bytes) {
+    return std::string(reinterpret_cast<const char *>(bytes->data), bytes->size);
+  }
+
+  Owned<trine_local> handle_{trine_local_new()};
 };
 
 }  // namespace trine

@@ -9,7 +9,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::mpsc;
 use trine_client::borrow::{Borrow, Store};
 use trine_client::proof::VendorRoot;
-use trine_client::{LeaseId, Options};
+use trine_client::{LeaseId, Options, local};
 
 use crate::executor::Executor;
 use crate::{Borrowed, Error, ProcessLocal, Product, Request, Result, Seat, Task};
@@ -47,12 +47,13 @@ impl Settings {
         // An explicit token must not conflict with a certificate in the environment.
         let has_identity = IDENTITY.iter().any(|name| self.variables.contains_key(*name));
         let has_file = self.variables.contains_key("TRINE_CREDENTIALS");
-        let mut options = Options::from_vars(|name| match self.variables.get(name) {
+        let var = |name: &str| match self.variables.get(name) {
             Some(value) => Some(value.clone()),
             None if (has_identity || has_file) && IDENTITY.contains(&name) => None,
             None if has_file && CLUSTER.contains(&name) => None,
             None => std::env::var(name).ok(),
-        })?;
+        };
+        let mut options = Options::from_vars_with(var, local::Store::from_env().ok())?;
         if let Some(timeout) = self.timeout {
             if timeout.is_zero() || timeout > Duration::from_hours(24) {
                 return Err(Error::invalid("the timeout must be above zero and at most 24 h"));
@@ -75,7 +76,11 @@ struct Started {
 impl Client {
     /// Reads the credentials and starts the thread. The first call connects.
     pub fn new(settings: &Settings) -> Result<Self> {
-        let (executor, client, thread) = Executor::start(settings.options()?)?;
+        Self::start(settings.options()?)
+    }
+
+    pub(crate) fn start(options: Options) -> Result<Self> {
+        let (executor, client, thread) = Executor::start(options)?;
         Ok(Self(ProcessLocal::new(Started { client, executor, thread: Mutex::new(Some(thread)) })))
     }
 
@@ -152,7 +157,7 @@ impl Client {
         }
     }
 
-    fn open(&self) -> Result<(trine_client::Client, Executor)> {
+    pub(crate) fn open(&self) -> Result<(trine_client::Client, Executor)> {
         let Started { client, executor, .. } = self.0.get()?;
         if executor.closing.is_cancelled() {
             return Err(Error::canceled("the client is closed; create a new one"));

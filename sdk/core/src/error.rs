@@ -81,6 +81,7 @@ impl Error {
             | Reason::QueueFull => Kind::NoSeat,
             Reason::Invalid => Kind::Invalid,
             Reason::ProofRefused => Kind::Proof,
+            Reason::LocalStore => Kind::Config,
             Reason::LeaseEnded | Reason::NoSuchLease | Reason::SeatRevoked => Kind::SeatLost,
             Reason::LevelTooLow | Reason::UnknownCall | Reason::UnknownProduct => Kind::Refused,
             Reason::SharesMissing | Reason::NotFormed | Reason::Restoring | Reason::Restored => {

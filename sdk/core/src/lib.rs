@@ -9,6 +9,7 @@ mod client;
 mod error;
 mod executor;
 mod fork;
+pub mod local;
 mod offline;
 mod request;
 mod seat;

@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
+use trine_sdk::local::License;
 use trine_sdk::{Borrowed, Error, Info, Kind, Product, Verified, unix_seconds};
 
 pub(crate) type Object = PyResult<Py<PyAny>>;
@@ -111,6 +112,23 @@ pub(crate) fn product(py: Python<'_>, product: Product) -> Object {
         ends: ends.and_then(|ends| UNIX_EPOCH.checked_add(ends)).map(datetime),
         trial: product.trial,
         emergency: product.emergency,
+    }}
+}
+
+pub(crate) fn local_license(py: Python<'_>, license: License) -> Object {
+    dataclass! { py, LocalLicense {
+        product: license.product,
+        license: license.license,
+        vendor: license.vendor,
+        seats: license.seats,
+        seats_used: license.seats_used,
+        units_left: license.units_left,
+        ends: license.end.map(datetime),
+        contact_due: license.contact_due.map(datetime),
+        trial: license.trial,
+        on_drive: license.on_drive,
+        reason: license.problem.as_ref().map(|problem| problem.reason.as_str()),
+        problem: license.problem.map(|problem| problem.message),
     }}
 }
 

@@ -5,6 +5,7 @@
 
 mod client;
 mod convert;
+mod local;
 mod seat;
 mod task;
 
@@ -12,6 +13,8 @@ mod task;
 mod _native {
     #[pymodule_export]
     use crate::client::{Client, check_borrowed, verify_proof};
+    #[pymodule_export]
+    use crate::local::Local;
     #[pymodule_export]
     use crate::seat::{ContentKey, Losses, Reader, Seat};
     #[pymodule_export]

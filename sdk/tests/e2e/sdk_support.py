@@ -83,6 +83,26 @@ def license_suite(cluster):
     )
 
 
+def answer_single(cluster, request):
+    """Issues a node-locked license of `single`, with 10 units."""
+    answer = request.with_name("answer")
+    cluster.run(
+        *("vendor", "issue", "--dir", cluster.dir / "vendor", "--product", "single"),
+        *("--hosting", "machine", "--feature-map", 5, "--units", 10),
+        *("--request", request, "-o", answer),
+    )
+    return answer
+
+
+def sell_node_locked(cluster, portal):
+    """Returns a ticket's code and product, from a new vendor."""
+    vendor = portal.dir.with_name("vendor")
+    cluster.run("vendor", "init", "--dir", vendor, "--name", "ACME", "--firm", 6000043)
+    portal.run("import", vendor)
+    product = portal.api.product(defaults={"hosting": "machine"})
+    return portal.api.ticket(product)["code"], product["name"]
+
+
 def other_vendor_root(cluster):
     cluster.run("vendor", "init", "--dir", "other", "--name", "Other", "--firm", 6000999)
     return cluster.home / "other/vendor.root"
@@ -90,7 +110,7 @@ def other_vendor_root(cluster):
 
 def protected_file(cluster):
     """A file of several chunks, and its protected form for `single`."""
-    plain = cluster.home / "weights.bin"
+    plain = cluster.home / f"weights-{os.urandom(4).hex()}.bin"
     plain.write_bytes(os.urandom(200_000))
     cluster.run("vendor", "protect", plain, "--dir", cluster.dir / "vendor", "--product", "single")
     return plain, Path(f"{plain}.protected")

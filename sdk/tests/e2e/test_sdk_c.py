@@ -2,6 +2,7 @@
 
 import pytest
 import sdk_support as sdk
+from portal_fixtures import Portal
 
 
 @pytest.fixture(scope="module")
@@ -60,3 +61,16 @@ def test_license_models(cluster, scenario):
 def test_borrow_check_and_return(cluster, scenario):
     cluster.license("field", "--seats", 2, "--borrow", "1d")
     scenario("borrow", cluster.vendor_root)
+
+
+def test_a_node_locked_license_from_a_file_and_from_the_portal(cluster, program, tmp_path):
+    def run(*arguments):
+        env = cluster.bare_env | {"TRINE_LOCAL_DIR": str(tmp_path / "local")}
+        assert sdk.run([*program, *arguments], env).stderr == ""
+
+    request = tmp_path / "request"
+    run("local_request", cluster.vendor_root, request)
+    answer = sdk.answer_single(cluster, request)
+    run("local_install", *sdk.protected_file(cluster), cluster.vendor_root, answer)
+    with Portal(tmp_path) as portal:
+        run("local_portal", portal.url, *sdk.sell_node_locked(cluster, portal))

@@ -12,6 +12,7 @@ from unittest import mock
 
 import pytest
 import sdk_support as sdk
+from portal_fixtures import Portal
 
 from conftest import eventually
 
@@ -311,3 +312,48 @@ def test_an_outage_stops_only_seats_without_tolerance(cluster, client):
             trine.Client(timeout=0.5).seat("demo")
         assert losses.empty()
     eventually(lambda: tolerant.state is trine.State.HELD)
+
+
+@pytest.fixture
+def no_server(cluster, tmp_path):
+    env = cluster.bare_env | {"TRINE_LOCAL_DIR": str(tmp_path / "local")}
+    with mock.patch.dict("os.environ", env, clear=True):
+        yield
+
+
+def test_a_node_locked_license_from_a_file_needs_no_server(cluster, tmp_path, no_server):
+    local, root = trine.Local(), Path(cluster.vendor_root).read_bytes()
+    (tmp_path / "request").write_bytes(local.request(root))
+    answer = sdk.answer_single(cluster, tmp_path / "request").read_bytes()
+    with raises(trine.RefusedError, "PACKAGE_REFUSED"):
+        local.install(answer[:-1])
+    [installed] = local.install(answer)
+    assert (installed.product, installed.seats, installed.reason) == ("single", 1, None)
+    plain, protected = sdk.protected_file(cluster)
+    with trine.Client(vendor_root=root) as client, client.seat("single") as seat:
+        proof = trine.verify_proof(seat.info.proof.data, vendor_root=root, product="single")
+        assert (proof.feature_map, proof.subject) == (5, "node-locked")
+        assert seat.open(protected).read() == plain.read_bytes()
+        assert [client.consume("single", 3, id="job") for _ in range(2)] == [7, 7]
+        [product] = client.products()
+        assert (product.total, product.free, product.units_left) == (1, 0, 7)
+        with raises(trine.NoSeatError, "NO_SEAT_FREE"):
+            client.seat("single")
+    assert local.deactivate_offline("single")
+    assert [license.reason for license in local.status()] == ["DEACTIVATED"]
+
+
+def test_asyncio_activates_a_ticket(cluster, tmp_path, no_server):
+    async def activate(url, ticket, product):
+        local = trine.aio.Local(url)
+        with raises(trine.RefusedError, "PORTAL_REFUSED"):
+            await local.activate("WRONG")
+        assert await local.activate(ticket) == await local.status() == await local.sync(product)
+        async with trine.aio.Client() as client, client.seat(product):
+            with raises(trine.RefusedError, "LOCAL_IN_USE"):
+                await local.deactivate(product)
+        await local.deactivate(product)
+        assert await local.status() == []
+
+    with Portal(tmp_path) as portal:
+        asyncio.run(activate(portal.url, *sdk.sell_node_locked(cluster, portal)))

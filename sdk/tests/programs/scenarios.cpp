@@ -162,6 +162,52 @@ static void content() {
   EXPECT(plain == contents(files[0]));
 }
 
+// Files: the vendor's root, and a path for the request.
+static void local_request() {
+  std::string root = contents(files[0]);
+  THROWS(TRINE_INVALID, trine::Local().request("root", 4));
+  THROWS(TRINE_INVALID, trine::Local().set("host", ""));
+  EXPECT(trine_local_sync(nullptr, nullptr) == TRINE_INVALID);
+  THROWS(TRINE_CONFIG, Client());
+  std::ofstream(files[1], std::ios::binary) << trine::Local().request(root.data(), root.size());
+}
+
+// Files: a plain file, its protected form, the vendor's root and its answer.
+static void local_install() {
+  trine::Local local;
+  std::string root = contents(files[2]), answer = contents(files[3]);
+  THROWS(TRINE_REFUSED, local.install(answer.substr(0, answer.size() - 1)));
+  local.install(answer);
+  content();
+  Client client(Options().vendor_root(root.data(), root.size()));
+  Seat seat = client.acquire(Request("single"));
+  EXPECT(seat.info()->feature_map == 5 && seat.info()->proof_size > 0);
+  THROWS(TRINE_NO_SEAT, Seat("single"));
+  EXPECT(client.consume("single", 3) == 7);
+  auto licenses = local.status();
+  auto *license = trine_local_licenses_get(licenses.get(), 0);
+  EXPECT(license->product == "single"s && license->reason == ""s && license->units_left == 7);
+  EXPECT(license->seats == 1 && license->seats_used == 1 && license->ends == 0);
+  EXPECT(!trine_local_licenses_get(licenses.get(), 1));
+  THROWS(TRINE_REFUSED, local.deactivate_offline("single"));
+  seat.release();
+  EXPECT(!local.deactivate_offline("single").empty());
+  THROWS(TRINE_REFUSED, Seat("single"));
+  EXPECT(trine_error_reason() == "DEACTIVATED"s);
+}
+
+// Arguments: the portal, a ticket and its product.
+static void local_portal() {
+  THROWS(TRINE_INVALID, trine::Local().activate(files[1]));
+  THROWS(TRINE_REFUSED, trine::Local().set("portal", files[0]).activate("WRONG"));
+  trine::Local().set("portal", files[0]).activate(files[1]);
+  EXPECT(Seat(files[2]).usable());
+  // Another vendor's license is installed too.
+  trine::Local().set("portal", files[0]).sync();
+  trine::Local().deactivate(files[2]);
+  THROWS(TRINE_REFUSED, Seat(files[2]));
+}
+
 static void models() {
   Client client;
   THROWS(TRINE_REFUSED, client.acquire(Request("suite").release_date(1700000000)));
@@ -285,6 +331,7 @@ int main(int, char **argv) {
       SCENARIO(arguments), SCENARIO(ownership),    SCENARIO(threads),
       SCENARIO(cancel),    SCENARIO(proofs),       SCENARIO(content),
       SCENARIO(models),    SCENARIO(borrow),       SCENARIO(release_in_callback),
+      SCENARIO(local_request), SCENARIO(local_install), SCENARIO(local_portal),
 #ifndef _WIN32
       SCENARIO(unix_fork), SCENARIO(unix_daemon), SCENARIO(unix_signals), SCENARIO(unix_reacquire),
 #endif

@@ -274,6 +274,10 @@ fn lost(product: &str, standing: &Standing) -> Failure {
             | Reason::NoSeatFree
             | Reason::LicenseExpired
             | Reason::LicenseGone
+            | Reason::ContactOverdue
+            | Reason::Deactivated
+            | Reason::OtherMachine
+            | Reason::LocalDamaged
             | Reason::UsagePeriodOver => why,
             reason => {
                 return Failure::unreachable(reason.as_str(), format!("{late}: {}", why.message));

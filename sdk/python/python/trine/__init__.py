@@ -22,8 +22,8 @@ from ._errors import (
     UnavailableError,
 )
 from ._native import check_borrowed, verify_proof
-from ._sync import Client, Seat, Seats, held, seat, seats
-from ._types import Borrowed, Item, Product, Proof, SeatInfo, SeatOptions, State
+from ._sync import Client, Local, Seat, Seats, held, seat, seats
+from ._types import Borrowed, Item, LocalLicense, Product, Proof, SeatInfo, SeatOptions, State
 
 __version__ = _native.VERSION
 __all__ = [
@@ -36,6 +36,8 @@ __all__ = [
     "Error",
     "InvalidError",
     "Item",
+    "Local",
+    "LocalLicense",
     "NoSeatError",
     "NotBorrowedError",
     "Product",

@@ -102,6 +102,24 @@ class BaseClient:
         _held.remove_all(self)
 
 
+class BaseLocal:
+    def __init__(
+        self,
+        portal: str | None = None,
+        *,
+        portal_ca: FilePath | None = None,
+        drive: FilePath | None = None,
+    ) -> None:
+        """`portal` is the vendor's address. Only `activate` needs it, and saves it.
+
+        `portal_ca` is a PEM file that replaces the system's CAs. `drive` is the mount point of a
+        removable drive to use instead of this machine.
+        """
+        given = {"portal": portal, "portal_ca": portal_ca, "drive": drive}
+        options = [(name, os.fspath(value)) for name, value in given.items() if value is not None]
+        self._local = _native.Local(options)
+
+
 class BaseSeat:
     def __init__(self, owner: BaseClient, seat: _native.Seat) -> None:
         self._owner = owner

@@ -7,10 +7,10 @@ import io
 from typing import TYPE_CHECKING
 
 from . import _held
-from ._base import BaseClient, BaseSeat, ProtectedFile, logging_failed_release
+from ._base import BaseClient, BaseLocal, BaseSeat, ProtectedFile, logging_failed_release
 from ._blocking import wait, watch
 from ._errors import SeatLostError
-from ._types import Borrowed, Duration, FilePath, Item, Product, SeatOptions
+from ._types import Borrowed, Duration, FilePath, Item, LocalLicense, Product, SeatOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -136,6 +136,38 @@ class Seats(tuple[Seat, ...]):
     def __exit__(self, *exception: object) -> None:
         with logging_failed_release():
             self.release()
+
+
+class Local(BaseLocal):
+    """Manages node-locked licenses. Seats come from `seat`, as always."""
+
+    def activate(self, ticket: str) -> list[LocalLicense]:
+        """Redeems a ticket at the portal, and returns that vendor's licenses."""
+        return wait(self._local.activate(ticket))
+
+    def status(self) -> list[LocalLicense]:
+        """Lists the installed licenses, valid or not."""
+        return wait(self._local.status())
+
+    def sync(self, product: str | None = None) -> list[LocalLicense]:
+        """Fetches renewals and revocations from the vendor of `product`, or from all."""
+        return wait(self._local.sync(product))
+
+    def deactivate(self, product: str) -> None:
+        """Ends a license, and frees its activation for another machine."""
+        wait(self._local.deactivate(product))
+
+    def request(self, vendor_root: bytes) -> bytes:
+        """The request to send to the vendor from a machine without a network."""
+        return wait(self._local.request(vendor_root))
+
+    def install(self, data: bytes) -> list[LocalLicense]:
+        """Installs the vendor's answer to a request."""
+        return wait(self._local.install(data))
+
+    def deactivate_offline(self, product: str) -> bytes:
+        """Ends a license, and returns the receipt to send to the vendor."""
+        return wait(self._local.deactivate_offline(product))
 
 
 _default_client = functools.cache(Client)

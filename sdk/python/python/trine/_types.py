@@ -125,3 +125,25 @@ class Borrowed:
     remaining: timedelta
     feature_map: int
     feature_text: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class LocalLicense:
+    """A node-locked license, for display. `product` is empty for a file that is damaged."""
+
+    product: str
+    license: str
+    vendor: str
+    seats: int | None
+    """How many instances may run at once; None is unlimited."""
+    seats_used: int
+    units_left: int | None
+    ends: datetime | None
+    contact_due: datetime | None
+    """When it stops serving unless it is synchronized."""
+    trial: bool
+    on_drive: bool
+    reason: str | None
+    """Why it does not serve, such as "CONTACT_OVERDUE"; None if it does."""
+    problem: str | None
+    """The same for people."""

@@ -9,14 +9,14 @@ from collections.abc import Coroutine, Generator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._asyncio import wait, watch
-from ._base import BaseClient, BaseSeat, ProtectedFile, logging_failed_release
+from ._base import BaseClient, BaseLocal, BaseSeat, ProtectedFile, logging_failed_release
 from ._errors import SeatLostError
-from ._types import Borrowed, Duration, FilePath, Item, Product, SeatOptions
+from ._types import Borrowed, Duration, FilePath, Item, LocalLicense, Product, SeatOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
 
-__all__ = ["Acquiring", "Client", "Seat", "Seats", "seat", "seats"]
+__all__ = ["Acquiring", "Client", "Local", "Seat", "Seats", "seat", "seats"]
 
 _Held = TypeVar("_Held", bound="Seat | Seats")
 
@@ -150,6 +150,38 @@ class Acquiring(Coroutine[Any, Any, _Held]):
 
     def close(self) -> None:
         self._acquire.close()
+
+
+class Local(BaseLocal):
+    """Manages node-locked licenses. Seats come from `seat`, as always."""
+
+    async def activate(self, ticket: str) -> list[LocalLicense]:
+        """Redeems a ticket at the portal, and returns that vendor's licenses."""
+        return await wait(self._local.activate(ticket))
+
+    async def status(self) -> list[LocalLicense]:
+        """Lists the installed licenses, valid or not."""
+        return await wait(self._local.status())
+
+    async def sync(self, product: str | None = None) -> list[LocalLicense]:
+        """Fetches renewals and revocations from the vendor of `product`, or from all."""
+        return await wait(self._local.sync(product))
+
+    async def deactivate(self, product: str) -> None:
+        """Ends a license, and frees its activation for another machine."""
+        await wait(self._local.deactivate(product))
+
+    async def request(self, vendor_root: bytes) -> bytes:
+        """The request to send to the vendor from a machine without a network."""
+        return await wait(self._local.request(vendor_root))
+
+    async def install(self, data: bytes) -> list[LocalLicense]:
+        """Installs the vendor's answer to a request."""
+        return await wait(self._local.install(data))
+
+    async def deactivate_offline(self, product: str) -> bytes:
+        """Ends a license, and returns the receipt to send to the vendor."""
+        return await wait(self._local.deactivate_offline(product))
 
 
 _default_client = functools.cache(Client)

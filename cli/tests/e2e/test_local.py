@@ -1,0 +1,324 @@
+"""Node-locked licenses from a file, with real processes, kills and wrong clocks."""
+
+import hashlib
+import itertools
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+from hosts import Machine
+from local_support import User, Vendor, at, echoes
+
+from conftest import TRINE, eventually
+
+
+@pytest.fixture(scope="module")
+def vendor(cluster):
+    return Vendor(cluster.home / "acme", cluster.dir / "vendor")
+
+
+@pytest.fixture
+def user(tmp_path):
+    return User(tmp_path / "home")
+
+
+def day(offset):
+    return str(datetime.now(UTC).date() + timedelta(offset))
+
+
+def test_a_pinned_program_gets_its_terms_with_no_server(vendor, user):
+    terms = ["--seats", 2, "--text", "gold", "--version-max", 3, "--units", 10, "--armor"]
+    vendor.license(user, "Cad", *terms, "--maintenance-until", "2020-01-01")
+    assert user.uses("cad@3:2", *vendor.pin) == "gold"
+    assert user.refusal("cad@3.1", *vendor.pin) == "VERSION_TOO_HIGH"
+    assert user.refusal("cad", "--release-date", "2021-01-01") == "MAINTENANCE_EXPIRED"
+    assert user.refusal("cad:3") == "COUNT_TOO_HIGH"
+    assert user.refusal("cad", "other") == "UNKNOWN_PRODUCT"
+
+    script = user.home / "solver"
+    script.write_text("#!/bin/sh\necho solved\n")
+    vendor.run("vendor", "protect", script, "--dir", vendor.keys, "--product", "cad")
+    done = user.run("run", "cad", *vendor.pin, "--protected", "--", f"{script}.protected")
+    assert done.stdout == "solved\n"
+
+    consume = ["units", "consume", "cad"]
+    assert [user.json(*consume, 7, "--id", "job")["remaining"] for _ in range(2)] == [3, 3]
+    assert user.error(*consume, 1, "--id", "job")["reason"] == "ID_REUSED"
+    assert user.error(*consume, 4)["reason"] == "UNITS_EXHAUSTED"
+    top_up = vendor.license(user, "cad", "--units", 5)
+    user.run("local", "install", top_up)
+    [product] = user.json("products")["products"]
+    assert (product["free"], product["units_left"]) == (2, 8)
+    assert "8 units left" in user.run("local", "status").stdout
+
+
+def test_instances_are_counted_across_processes_and_freed_by_a_kill(vendor, user, tmp_path):
+    vendor.license(user, "counted", "--seats", 3)
+    copy = User(shutil.copytree(user.home, tmp_path / "copy"))
+    with user.job("counted:2") as killed, copy.job("counted"):
+        assert user.refusal("counted") == user.refusal("counted", "--wait", "1s") == "NO_SEAT_FREE"
+        assert user.status()[0]["seats_used"] == 3
+        assert user.error("local", "deactivate", "counted", "--receipt", "r")["reason"] == (
+            "LOCAL_IN_USE"
+        )
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(user.uses, "counted:2", "--wait", "1m")
+            killed.kill()
+            waiting.result()
+    assert user.status()[0]["seats_used"] == 0
+
+
+def test_racing_processes_get_each_seat_and_unit_once(vendor, user):
+    vendor.license(user, "raced", "--units", 6)
+    alone = ["sh", "-c", "mkdir inside && sleep 0.05 && rmdir inside"]
+
+    def work(_):
+        user.run("run", "raced", "--wait", "1m", "--", *alone)
+        return user.run("units", "consume", "raced", 1, code=None).returncode
+
+    with ThreadPoolExecutor(8) as pool:
+        assert sorted(pool.map(work, range(8))) == [0] * 6 + [3] * 2
+
+
+@pytest.mark.skipif(os.getuid() != 0, reason="changing the user needs root")
+def test_ordinary_users_share_one_license(vendor):
+    def as_user(uid):
+        return {"via": ["setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups"]}
+
+    with tempfile.TemporaryDirectory() as home:
+        user, first, second = User(Path(home)), as_user(60001), as_user(60002)
+        user.trine, shared = shutil.copy(TRINE, home), user.home / "shared"
+        user.env["TRINE_LOCAL_DIR"] = str(shared)
+        shared.mkdir()
+        for directory in (shared, user.home):
+            directory.chmod(0o777)
+        user.run("local", "request", "--vendor-root", shutil.copy(vendor.root, home), **first)
+        user.run("local", "install", vendor.answer(user, "family", "--units", 5), **first)
+        with user.job("family", **first) as job:
+            assert user.refusal("family", **second) == "NO_SEAT_FREE"
+            job.kill()
+        user.uses("family", "--wait", "1m", **second)
+        consume = ["units", "consume", "family", 2]
+        assert [user.json(*consume, **who)["remaining"] for who in (second, first)] == [3, 1]
+
+
+def test_dates_and_a_clock_that_is_set_back_or_forward(vendor, user):
+    vendor.license(user, "forever")
+    first = vendor.license(user, "dated", "--activation", day(2), "--expiration", day(30))
+    assert user.refusal("dated") == "NOT_YET_ACTIVE"
+    user.uses("dated", via=at("+72h"))
+    user.uses("dated", via=at("+4318m"))
+    assert user.refusal("dated", via=at("+71h")) == "CLOCK_SET_BACK"
+
+    assert user.refusal("dated", via=at("+20y")) == "LICENSE_EXPIRED"
+    user.uses("forever", via=at("+20y"))
+    user.uses("forever")
+    user.run("local", "install", first)
+    assert user.refusal("dated", via=at("+3d")) == "CLOCK_SET_BACK"
+    vendor.license(user, "dated")
+    user.uses("dated", via=at("+3d"))
+
+
+def test_a_trial_starts_at_its_first_seat_and_a_contact_is_required(vendor, user):
+    vendor.license(user, "tried", "--trial", "10d")
+    assert user.refusal("tried:2") == "COUNT_TOO_HIGH"
+    assert user.status()[0]["ends"] is None
+    done = user.run("run", "tried", "--", "printenv", "TRINE_TRIAL", via=at("+5d"))
+    assert done.stdout == "1\n"
+    user.uses("tried", via=at("+14d"))
+    assert user.refusal("tried", via=at("+16d")) == "USAGE_PERIOD_OVER"
+    vendor.license(user, "tried", "--trial", "none", "--contact-every", "30d")
+    user.uses("tried", via=at("+29d"))
+    assert user.refusal("tried", via=at("+31d")) == "CONTACT_OVERDUE"
+    assert "installed from a file" in user.error("local", "sync", code=2)["message"]
+
+
+def test_an_unusable_license_does_not_hide_the_server(cluster, vendor, user):
+    def with_server(**changes):
+        connected = User(user.home)
+        connected.env = cluster.app_env | {"HOME": str(user.home)} | changes
+        return connected
+
+    cluster.license("both", "--seats", 2, "--text", "server", "--units", 100)
+    online = with_server()
+    other = Vendor(user.home / "other")
+    other.license(user, "both", "--text", "local", "--units", 1, "--expiration", day(2))
+    other.license(user, "only-local")
+    assert online.uses("both", "demo") == "local"
+    assert online.uses("both", *vendor.pin) == "server"
+    assert user.refusal("both", *vendor.pin) == "PROOF_REFUSED"
+    assert [online.json("units", "consume", "both", 1)["remaining"] for _ in range(2)] == [0, 99]
+    assert {"demo", "only-local"} <= {it["name"] for it in online.json("products")["products"]}
+    with online.job("both", "only-local"):
+        assert online.uses("both") == "server"
+        assert online.refusal("only-local") == "NO_SEAT_FREE"
+    assert online.uses("both", via=at("+3d")) == "server"
+    assert user.refusal("both", via=at("+3d")) == "LICENSE_EXPIRED"
+    broken = with_server(TRINE_CERT="missing").error("run", "both", "--", "true", code=5)
+    assert "cannot read missing" in broken["message"] and "the clock" in broken["message"]
+    for file in user.store.glob("*.licenses"):
+        file.write_bytes(b"")
+    assert online.uses("both") == "server"
+    assert user.refusal("both") == "LOCAL_DAMAGED"
+
+
+def test_a_running_job_moves_to_the_server_or_stops_when_its_license_ends(cluster, vendor, user):
+    cluster.license("moving", "--seats", 1)
+    vendor.license(user, "moving", "--seats", 2, "--usage-period", "3s")
+    online = User(user.home)
+    online.env = cluster.app_env | {"HOME": str(user.home)}
+    wish = ["moving", "--ttl", "3s", *vendor.pin]
+    with online.job(*wish) as moved, user.job(*wish) as stopped:
+        assert stopped.wait(60) == 3 and "USAGE_PERIOD_OVER" in stopped.stderr.read()
+        eventually(lambda: cluster.json("seats", "moving")["seats"])
+        assert echoes(moved) and user.status()[0]["seats_used"] == 0
+    assert not cluster.json("seats", "moving")["seats"]
+
+
+def test_a_seat_outlasts_a_sleep_and_a_cleaner_of_temporary_files(vendor, user):
+    vendor.license(user, "sleepy")
+    with user.job("sleepy", "--ttl", "1s") as job:
+        job.send_signal(signal.SIGSTOP)
+        assert user.refusal("sleepy", "--wait", "2s") == "NO_SEAT_FREE"
+        assert echoes(job)
+        job.send_signal(signal.SIGCONT)
+        license = user.status()[0]["license"].replace(":", "-")
+        opened = [link.resolve() for link in Path(f"/proc/{job.pid}/fd").iterdir()]
+        [instance] = [file for file in opened if f"{license}+" in file.name]
+        instance.unlink()
+        eventually(instance.exists)
+        assert echoes(job) and user.refusal("sleepy") == "NO_SEAT_FREE"
+
+
+def test_bad_files_are_refused_and_change_nothing(cluster, vendor, user, tmp_path):
+    old = vendor.license(user, "strict")
+    good = vendor.license(user, "strict", "--seats", 2).read_bytes()
+    foreign = vendor.answer(User(tmp_path / "other", Machine(tmp_path, "other")), "strict")
+    bad = [b"", b"hello", good[:-1], good + b"x", (user.home / "request").read_bytes()]
+    for position in range(0, len(good), len(good) // 12):
+        bad.append(good[:position] + bytes([good[position] ^ 1]) + good[position + 1 :])
+    before, file = user.files(), tmp_path / "bad"
+    for contents in bad:
+        file.write_bytes(contents)
+        assert user.error("local", "install", file)["reason"] == "PACKAGE_REFUSED"
+    floating = cluster.issue("strict", "--seats", 1)
+    for path, cause in [(old, "updated"), (foreign, "another machine"), (floating, "cluster")]:
+        assert cause in user.error("local", "install", path)["message"]
+    os.truncate(file, 1 << 30)
+    assert "larger than" in user.error("local", "install", file, code=2)["message"]
+    assert user.files() == before
+
+
+def test_an_edited_or_copied_store_is_refused_and_kept(vendor, user, tmp_path):
+    vendor.license(user, "kept", "--units", 9)
+    # The same home directory on a new laptop.
+    elsewhere, before = User(user.home, Machine(tmp_path, "new")), user.files()
+    assert elsewhere.refusal("kept") == "OTHER_MACHINE"
+    vendor.license(elsewhere, "kept", "--text", "new")
+    assert (elsewhere.uses("kept"), user.uses("kept")) == ("new", "")
+    assert before.items() < user.files().items()
+
+    [file] = [Path(it["file"]) for it in user.status() if not it["reason"]]
+    edited = file.read_bytes()[:-32].replace(b"kept", b"kelp", 1)
+    file.write_bytes(edited + hashlib.sha256(edited).digest())
+    assert user.refusal("kelp") == "LOCAL_DAMAGED"
+    os.truncate(file, 1 << 30)
+    assert {it["reason"] for it in user.status()} == {"LOCAL_DAMAGED", "OTHER_MACHINE"}
+
+
+def test_a_receipt_ends_the_license_for_good(vendor, user):
+    installed = vendor.license(user, "returned")
+    update = vendor.answer(user, "returned", "--seats", 2)
+    deactivate = ["local", "deactivate", "returned", "--receipt"]
+    user.run(*deactivate, "missing/receipt", code=1)
+    user.uses("returned")
+    user.run(*deactivate, "receipt")
+    user.run(*deactivate, "again")
+    assert "deactivated" in vendor.run("vendor", "inspect", user.home / "again").stdout
+    for file in (installed, update):
+        assert "deactivated" in user.error("local", "install", file)["message"]
+    assert user.refusal("returned") == "DEACTIVATED"
+    vendor.license(user, "returned")
+    user.uses("returned")
+
+
+def test_a_drive_carries_its_license_and_counters(vendor, tmp_path):
+    office, home = (User(tmp_path / name, Machine(tmp_path, name)) for name in ("office", "home"))
+    drive = tmp_path / "stick"
+    for user in (office, home):
+        user.machine.plug(drive, "STICK-1")
+    (drive / "folder").mkdir()
+    wrong = office.error("local", "request", *vendor.pin, "--drive", drive / "folder", code=2)
+    assert "no removable drive" in wrong["message"]
+    vendor.license(office, "mobile", "--units", 5, drive=drive)
+    consume = ["units", "consume", "mobile", 2]
+    assert [user.json(*consume)["remaining"] for user in (office, home)] == [3, 1]
+    with home.job("mobile", "--ttl", "2s", *vendor.pin) as job:
+        # As if the drive were mounted at another path.
+        [file] = drive.glob(".trine/*.licenses")
+        file.rename(file.with_stem("moved"))
+        with pytest.raises(subprocess.TimeoutExpired):
+            job.wait(3)
+        assert home.refusal("mobile") == "NO_SEAT_FREE"
+        (drive / ".trine").rename(drive / "unplugged")
+        assert job.wait(60) == 3 and "LICENSE_GONE" in job.stderr.read()
+
+
+def test_a_job_stops_when_its_license_cannot_be_read(vendor, user):
+    vendor.license(user, "unread")
+    with user.job("unread", "--ttl", "1s") as job:
+        (user.store / "lock").unlink()
+        (user.store / "lock").symlink_to("nowhere")
+        assert job.wait(60) == 4 and "cannot use" in job.stderr.read()
+
+
+def kills(user, *args):
+    """Runs a command from the same state again and again, and kills it at each system call that
+    changes a file. Yields after each kill."""
+    before = user.files()
+    for call in ("flock", "fchmod", "write", "fsync", "/^rename"):
+        for count in itertools.count(1):
+            shutil.rmtree(user.store)
+            user.store.mkdir()
+            for name, contents in before.items():
+                (user.store / name).write_bytes(contents)
+            inject = f"inject={call}:signal=KILL:when={count}"
+            strace = ["strace", "-fo", os.devnull, "-e", f"trace={call}", "-e", inject]
+            if user.run(*args, via=strace, code=None).returncode != -signal.SIGKILL:
+                assert count > 1, call
+                break
+            yield
+
+
+def test_a_kill_during_any_write_keeps_the_license_and_its_counters(vendor, user):
+    def after_each_kill(args, field):
+        seen = set()
+        for _ in kills(user, *args):
+            [license] = user.status()
+            seen.add(license[field])
+            user.run(*args)
+            assert len(user.files()) == 2, "no draft is left"
+            assert user.status()[0]["units_left"] == 7
+        return seen
+
+    vendor.license(user, "robust", "--units", 10)
+    assert after_each_kill(["units", "consume", "robust", 3, "--id", 1], "units_left") == {10, 7}
+    update = vendor.answer(user, "robust", "--seats", 2)
+    assert after_each_kill(["local", "install", update], "seats") == {1, 2}
+    deactivate = ["local", "deactivate", "robust", "--receipt", "receipt", "--force"]
+    assert after_each_kill(deactivate, "reason") == {None, "DEACTIVATED"}
+
+
+def test_a_full_disk_refuses_units_and_keeps_the_license(vendor, user):
+    vendor.license(user, "full", "--units", 10)
+    before = user.files()
+    full = ["sh", "-c", 'trap "" XFSZ; ulimit -f 1; exec "$@"', "sh"]
+    assert user.error("units", "consume", "full", 1, via=full)["reason"] == "LOCAL_STORE"
+    assert user.files() == before
+    user.uses("full", via=full)

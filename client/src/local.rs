@@ -1,0 +1,70 @@
+//! Node-locked licenses, which live on this machine or on a removable drive.
+//!
+//! A client made with [`Options::from_env`](crate::Options::from_env) serves seats, units and
+//! content keys from them before it asks a server, and needs no server. An application uses
+//! this module only for an activation dialog of its own:
+//!
+//! ```no_run
+//! use trine_client::local::{Portal, Store};
+//!
+//! # async fn activate(ticket: &str) -> Result<(), trine_client::CallError> {
+//! let store = Store::from_env()?;
+//! if !store.status().iter().any(|it| it.product == "cad-pro" && it.problem.is_none()) {
+//!     store.activate(ticket, &Portal::new("https://portal.example.com")).await?;
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//! Functions that are not `async` block on the disk and the TPM.
+
+mod activation;
+mod entry;
+mod installation;
+mod instances;
+mod lease;
+mod portal;
+mod status;
+mod store;
+mod units;
+
+pub(crate) use self::lease::{Granted, Lease};
+pub use self::portal::Portal;
+pub use self::status::License;
+pub use self::store::Store;
+use crate::error::{Failure, Outcome, Reason};
+
+/// Runs file and TPM access on a thread where it cannot delay the renewal of other seats.
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops this task too.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+/// The answer of a client that has no server to ask.
+pub(crate) fn no_server(product: &str) -> Failure {
+    let message = format!(
+        "this machine has no license for {product}, and no server is configured; activate a ticket (`trine local activate`), or set TRINE_CREDENTIALS"
+    );
+    refused(Reason::UnknownProduct, message)
+}
+
+/// Adds why the node-locked license did not serve. That is the whole cause if no server has
+/// the product.
+pub(crate) fn explain(server: &mut Failure, local: Failure) {
+    if server.reason == Reason::UnknownProduct {
+        *server = local;
+    } else {
+        server.message = format!("{} (on this machine: {})", server.message, local.message);
+    }
+}
+
+fn refused(reason: Reason, message: impl Into<String>) -> Failure {
+    Failure::new(Outcome::Refused, reason, message)
+}
+
+fn invalid(message: impl Into<String>) -> Failure {
+    Failure::new(Outcome::NotDone, Reason::Invalid, message)
+}

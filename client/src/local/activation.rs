@@ -1,0 +1,204 @@
+//! The two files of an activation: the machine's request and the vendor's answer.
+
+use std::path::{Path, PathBuf};
+
+use license::local::{ANSWER_BYTES_MAX, Answer, Keys, LICENSES_MAX, LocalRefusal, Machine};
+use license::package::Package;
+
+use super::entry::{Entry, Phase};
+use super::installation::{State, fingerprint, not_opened};
+use super::instances::Instances;
+use super::store::name_of;
+use super::{License, Portal, Store, invalid, refused};
+use crate::error::{CallError, Failure, Reason};
+use crate::proof::VendorRoot;
+
+const REQUEST_AGAIN: &str = "send the vendor a new request (`trine local request`)";
+
+impl Store {
+    /// The request to send to the vendor from a machine without a network. The answer activates
+    /// or updates its licenses, and counts as a contact.
+    ///
+    /// # Errors
+    /// The store cannot be written, or the machine or drive has nothing to bind to.
+    pub fn request(&self, root: &VendorRoot) -> Result<Vec<u8>, CallError> {
+        Ok(self.request_of(&self.installation(root)?)?)
+    }
+
+    /// Installs the vendor's answer to a [`request`](Self::request), in binary or text form.
+    /// Returns that vendor's licenses.
+    ///
+    /// # Errors
+    /// The file is damaged, outdated, or for another machine. Nothing has changed.
+    pub fn install(&self, file: &[u8]) -> Result<Vec<License>, CallError> {
+        if file.len() as u64 > 2 * ANSWER_BYTES_MAX {
+            return Err(rejected("it is too large to be a license file").into());
+        }
+        let file = input::to_binary(file).map_err(rejected)?;
+        let answer = Answer::decode(&file).map_err(rejected)?;
+        let first = answer.packages.first().map(|it| Package::decode(it)).transpose();
+        let terms = first.map_err(rejected)?.map(|it| it.claimed_terms().clone());
+        if terms.as_ref().is_some_and(|terms| !terms.hosting().is_local()) {
+            return Err(rejected(LocalRefusal::NotLocal).into());
+        }
+        let addressee = terms.map(|terms| terms.cluster.to_string()).unwrap_or_default();
+        let mut failure = rejected(LocalRefusal::OtherInstallation);
+        for path in self.files().iter().filter(|path| name_of(path).starts_with(&addressee)) {
+            match self.accept(path, &file, None) {
+                Ok(_) => return Ok(self.status_of(path)),
+                Err(refusal) => failure = refusal,
+            }
+        }
+        Err(failure.into())
+    }
+
+    /// Ends the licenses of a product, or the one with this id, without a network. Returns the
+    /// receipt with which the vendor frees the activation. A second call returns it again.
+    ///
+    /// # Errors
+    /// There is no such license, or a program is using it.
+    pub fn deactivate_offline(&self, product: &str) -> Result<Vec<u8>, CallError> {
+        let path = self.only_file_with(product)?;
+        self.end(&path, product)?;
+        Ok(self.request_of(&path)?)
+    }
+
+    pub(super) fn request_of(&self, path: &Path) -> Result<Vec<u8>, Failure> {
+        self.update(path, |state, keys| {
+            let dir = path.parent().unwrap_or(path);
+            let host = fingerprint(state.on_drive, dir).map_err(|why| not_opened(path, &why))?;
+            let drive = || name_of(dir.parent().unwrap_or(dir)).to_owned();
+            let machine = Machine {
+                id: host.id(&state.root),
+                name: if state.on_drive { drive() } else { whoami::hostname().unwrap_or_default() },
+                nonce: state.nonce,
+                licenses: state.entries.iter().map(Entry::state).collect(),
+            };
+            Ok(keys.request(machine).encode())
+        })
+    }
+
+    /// Applies an answer, and remembers the portal that gave it. True if it had a new revision.
+    pub(super) fn accept(
+        &self,
+        path: &Path,
+        answer: &[u8],
+        portal: Option<Portal>,
+    ) -> Result<bool, Failure> {
+        let serials = |state: &State| Vec::from_iter(state.entries.iter().map(|it| it.serial));
+        self.update(path, |state, keys| {
+            state.portal = portal.or(state.portal.take());
+            let before = serials(state);
+            state.accept(keys, &Answer::decode(answer).map_err(rejected)?)?;
+            Ok(serials(state) != before)
+        })
+    }
+
+    /// The file that opens here and has a license of this product or id.
+    pub(super) fn only_file_with(&self, name: &str) -> Result<PathBuf, Failure> {
+        let mut failure = not_installed(name);
+        let mut found = Vec::new();
+        for path in self.files_with(name).flatten() {
+            let is_active = |it: &Entry| it.is_named(name) && it.phase == Phase::Active;
+            match self.update(&path, |state, _| Ok(state.entries.iter().any(is_active))) {
+                Ok(is_active) => found.push((is_active, path)),
+                Err(cause) => failure = cause,
+            }
+        }
+        found.sort();
+        match &found[..] {
+            [] => Err(failure),
+            [.., (true, one), (true, other)] => Err(invalid(format!(
+                "both {} and {} have a license for {name}; name the license id or the drive",
+                one.display(),
+                other.display()
+            ))),
+            [.., (_, path)] => Ok(path.clone()),
+        }
+    }
+
+    /// Ends licenses before any receipt exists, so that none is both returned and usable.
+    pub(super) fn end(&self, path: &Path, name: &str) -> Result<(), Failure> {
+        self.update(path, |state, keys| {
+            for index in 0..state.entries.len() {
+                let entry = &state.entries[index];
+                if !entry.is_named(name) || entry.phase != Phase::Active {
+                    continue;
+                }
+                if Instances::of(path, state, keys, entry.license)?.used() > 0 {
+                    let why = "is in use; close the programs that use it first";
+                    return Err(entry.refusal(Reason::LocalInUse, why));
+                }
+                state.entries[index].phase = Phase::Deactivated;
+                state.next_nonce(keys);
+            }
+            Ok(())
+        })
+    }
+}
+
+impl State {
+    fn accept(&mut self, keys: &Keys, answer: &Answer<'_>) -> Result<(), Failure> {
+        let roots = [self.root.clone()];
+        let confirmation = answer.confirmation.map(|signed| keys.confirmation(signed, &roots));
+        let confirmation = confirmation.transpose().map_err(rejected)?;
+        // It answers a request made since the last such answer or deactivation.
+        let is_fresh = confirmation.as_ref().is_some_and(|it| it.nonce == self.nonce);
+        let mut outdated = 0;
+        for package in &answer.packages {
+            let license = keys.verify(package, &roots).map_err(rejected)?;
+            let terms = license.terms();
+            let Some(old) = self.entries.iter_mut().find(|it| it.license == terms.license) else {
+                self.entries.push(Entry::new(package, terms, None));
+                continue;
+            };
+            // An update that was issued before a deactivation must not undo it.
+            let may_serve = old.phase == Phase::Active || (is_fresh && !terms.is_revocation());
+            if may_serve && terms.serial > old.serial {
+                *old = Entry::new(package, terms, Some(old));
+            } else if !may_serve || terms.serial < old.serial {
+                outdated += 1;
+            }
+        }
+        if !is_fresh && outdated > 0 && outdated == answer.packages.len() {
+            return Err(rejected(format!("it was since updated or deactivated; {REQUEST_AGAIN}")));
+        }
+        if self.entries.len() > LICENSES_MAX {
+            return Err(rejected(format!("a machine holds {LICENSES_MAX} licenses of a vendor")));
+        }
+        let Some(confirmation) = confirmation else { return Ok(()) };
+        for entry in &mut self.entries {
+            let told = confirmation.licenses.iter().find(|it| it.license == entry.license);
+            if let Some(told) = told.filter(|it| it.serial <= entry.serial && !it.deactivated) {
+                entry.confirm(confirmation.date, told.used);
+            }
+            if is_fresh {
+                entry.reset_clock(confirmation.date);
+            }
+            if is_fresh
+                && entry.phase == Phase::Deactivated
+                && told.is_some_and(|it| it.deactivated)
+            {
+                entry.phase = Phase::Returned;
+            }
+        }
+        if is_fresh {
+            self.next_nonce(keys);
+        }
+        Ok(())
+    }
+
+    fn next_nonce(&mut self, keys: &Keys) {
+        self.nonce = keys.mac(&[b"next nonce", &self.nonce[..]].concat());
+    }
+}
+
+pub(super) fn not_installed(name: &str) -> Failure {
+    let message =
+        format!("there is no node-locked license for {name:.80}; `trine local status` lists them");
+    refused(Reason::UnknownProduct, message)
+}
+
+fn rejected(why: impl std::fmt::Display) -> Failure {
+    refused(Reason::PackageRefused, format!("the license file is refused: {why}"))
+}

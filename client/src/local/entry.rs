@@ -1,0 +1,176 @@
+//! One installed license: its counters, and whether it serves at a given time.
+
+use license::hosting::Used;
+use license::local::LicenseState;
+use license::package::Package;
+use license::product::{LicenseId, LicenseSerial, WallTime};
+use serde::{Deserialize, Serialize};
+
+use super::refused;
+use crate::error::{Failure, Reason};
+use crate::offline::{SKEW_MS_MAX, is_set_back};
+use crate::proof::Terms;
+
+/// The clock's reading is saved at most this often, so most requests write nothing.
+const SAVE_EVERY_MS: u64 = 60_000;
+pub(super) const SYNC: &str = "contact the vendor's portal (`trine local sync`)";
+
+/// Times are milliseconds since 1970.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) license: LicenseId,
+    pub(super) serial: LicenseSerial,
+    pub(super) product: String,
+    pub(super) package: Vec<u8>,
+    pub(super) phase: Phase,
+    pub(super) units_used: u64,
+    first_use_ms: Option<u64>,
+    /// The latest date that the vendor signed for this license.
+    contact_ms: u64,
+    /// The latest reading of this machine's clock.
+    seen_ms: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    Active,
+    /// The vendor may not know yet.
+    Deactivated,
+    /// Kept only to refuse the old license file.
+    Returned,
+}
+
+impl Entry {
+    /// The entry for a verified package, with the counters of the one that it replaces.
+    pub(super) fn new(package: &[u8], terms: &Terms, old: Option<&Self>) -> Self {
+        let mut entry = Self {
+            license: terms.license,
+            serial: terms.serial,
+            product: terms.name.to_string(),
+            package: package.to_vec(),
+            phase: Phase::Active,
+            units_used: old.map_or(0, |old| old.units_used),
+            first_use_ms: old.and_then(|old| old.first_use_ms),
+            contact_ms: 0,
+            seen_ms: old.map_or(0, |old| old.seen_ms),
+        };
+        entry.confirm(terms.issued, terms.placement().used);
+        entry
+    }
+
+    /// Notes that the vendor vouched for the license on `date`, and what use it knows of.
+    pub(super) fn confirm(&mut self, date: WallTime, used: Used) {
+        let used = self.state().used.merge(used);
+        (self.units_used, self.first_use_ms) = (used.units, used.first_use.map(unsigned));
+        self.contact_ms = self.contact_ms.max(unsigned(date));
+        self.seen_ms = self.seen_ms.max(unsigned(date).saturating_sub(SKEW_MS_MAX));
+    }
+
+    /// Forgets the readings of a clock that was ahead of the vendor's fresh `date`.
+    pub(super) fn reset_clock(&mut self, date: WallTime) {
+        self.seen_ms = unsigned(date).saturating_sub(SKEW_MS_MAX);
+        self.first_use_ms = self.first_use_ms.map(|first| first.min(unsigned(date)));
+    }
+
+    /// What the vendor is told.
+    pub(super) fn state(&self) -> LicenseState {
+        LicenseState {
+            license: self.license,
+            serial: self.serial,
+            used: Used::new(self.units_used, self.first_use_ms.map(wall)),
+            deactivated: self.phase != Phase::Active,
+        }
+    }
+
+    /// Whether `name` is its product or its license id.
+    pub(super) fn is_named(&self, name: &str) -> bool {
+        self.phase != Phase::Returned
+            && (self.product.eq_ignore_ascii_case(name) || self.license.to_string() == name)
+    }
+
+    pub(super) fn terms(&self) -> Result<Terms, Failure> {
+        let package = Package::decode(&self.package);
+        let package = package.map_err(|why| refused(Reason::LocalDamaged, why.to_string()))?;
+        Ok(package.claimed_terms().clone())
+    }
+
+    /// When the license or its usage period ends.
+    pub(super) fn end_ms(&self, terms: &Terms) -> Option<u64> {
+        let usage = self.first_use_ms.zip(terms.model().usage_period_ms);
+        let usage = usage.map(|(first, period)| first.saturating_add(period));
+        usage.into_iter().chain(terms.expiration.map(unsigned)).min()
+    }
+
+    pub(super) fn contact_due_ms(&self, terms: &Terms) -> Option<u64> {
+        Some(self.contact_ms.saturating_add(terms.placement().contact_ms?))
+    }
+
+    /// When it stops serving, unless the vendor is heard from.
+    pub(super) fn limit_ms(&self, terms: &Terms) -> Option<u64> {
+        self.end_ms(terms).into_iter().chain(self.contact_due_ms(terms)).min()
+    }
+
+    pub(super) fn units_left(&self, terms: &Terms) -> Option<u64> {
+        Some(terms.model().units?.saturating_sub(self.units_used))
+    }
+
+    /// Saves the clock's reading. A license without dates needs no clock.
+    pub(super) fn observe(&mut self, terms: &Terms, now_ms: u64) {
+        let Some(limit_ms) = self.limit_ms(terms) else { return };
+        if now_ms.saturating_sub(self.seen_ms) >= SAVE_EVERY_MS
+            || (self.seen_ms < limit_ms && limit_ms <= now_ms)
+        {
+            self.seen_ms = now_ms;
+        }
+    }
+
+    /// Starts the usage period, if there is one.
+    pub(super) fn start(&mut self, terms: &Terms, date_ms: u64) {
+        if terms.model().usage_period_ms.is_some() && self.first_use_ms.is_none() {
+            (self.first_use_ms, self.seen_ms) = (Some(date_ms), self.seen_ms.max(date_ms));
+        }
+    }
+
+    /// The date to count from, or why the license does not serve.
+    pub(super) fn check(&self, terms: &Terms, now_ms: u64) -> Result<u64, Failure> {
+        let is_dated = self.limit_ms(terms).is_some() || terms.model().usage_period_ms.is_some();
+        let date_ms = if is_dated { now_ms.max(self.seen_ms) } else { now_ms };
+        let passed = |time_ms: Option<u64>| time_ms.filter(|it| *it <= date_ms).map(wall);
+        let start = terms.activation.filter(|it| unsigned(*it) > date_ms.max(self.contact_ms));
+        let (reason, why) = if self.phase != Phase::Active {
+            let next = "send the vendor its receipt (`trine local deactivate`)";
+            (Reason::Deactivated, format!("was deactivated; if you have not done so, {next}"))
+        } else if terms.is_revocation() {
+            let next = "activate a ticket again (`trine local activate`)";
+            (Reason::LicenseExpired, format!("was revoked, or this machine was freed; {next}"))
+        } else if is_set_back(date_ms, now_ms) {
+            let (seen, now) = (wall(date_ms), wall(now_ms));
+            let next = format!("correct the clock; if it is right, {SYNC}");
+            (Reason::ClockSetBack, format!("has seen {seen}, but the clock shows {now}; {next}"))
+        } else if let Some(start) = start {
+            (Reason::NotYetActive, format!("starts at {start}"))
+        } else if let Some(end) = passed(terms.expiration.map(unsigned)) {
+            (Reason::LicenseExpired, format!("expired at {end}; renew it, then {SYNC}"))
+        } else if let Some(end) = passed(self.end_ms(terms)) {
+            let next = format!("buy a license, then {SYNC}");
+            (Reason::UsagePeriodOver, format!("reached the end of its period at {end}; {next}"))
+        } else if let Some(due) = passed(self.contact_due_ms(terms)) {
+            (Reason::ContactOverdue, format!("had to be confirmed by {due}; {SYNC}"))
+        } else {
+            return Ok(date_ms);
+        };
+        Err(self.refusal(reason, &why))
+    }
+
+    pub(super) fn refusal(&self, reason: Reason, why: &str) -> Failure {
+        refused(reason, format!("the node-locked license of {} {why}", self.product))
+    }
+}
+
+pub(super) fn wall(time_ms: u64) -> WallTime {
+    WallTime(time_ms.try_into().unwrap_or(i64::MAX))
+}
+
+fn unsigned(time: WallTime) -> u64 {
+    time.0.try_into().unwrap_or(0)
+}

@@ -1,0 +1,94 @@
+//! The file with one vendor's licenses, their counters and the key that they are sealed to.
+//!
+//! It is one file so that each change is atomic, and so that deleting the counters also deletes
+//! the key.
+
+use std::path::Path;
+
+use license::local::Keys;
+use serde::{Deserialize, Serialize};
+use trine_host::{Fingerprint, HostError};
+
+use super::entry::Entry;
+use super::portal::Portal;
+use super::refused;
+use super::units::Charge;
+use crate::error::{Failure, Outcome, Reason};
+use crate::offline::Stored;
+use crate::proof::VendorRoot;
+
+pub(super) const BYTES_MAX: u64 = 16 << 20;
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Installation {
+    /// The container, sealed to the machine or drive.
+    pub(super) sealed: Vec<u8>,
+    pub(super) state: State,
+    /// Of `state`, under the container's key.
+    mac: [u8; 32],
+}
+
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct State {
+    pub(super) root: VendorRoot,
+    pub(super) on_drive: bool,
+    /// For display. The seal decides, and never changes it.
+    pub(super) tpm: bool,
+    /// Every request carries it, until an answer repeats it.
+    pub(super) nonce: [u8; 32],
+    pub(super) portal: Option<Portal>,
+    pub(super) entries: Vec<Entry>,
+    /// Oldest first.
+    pub(super) charges: Vec<Charge>,
+}
+
+impl Stored for Installation {
+    const MAGIC: &[u8] = b"TRINEI\x01\x00";
+    const SUFFIX: &str = ".licenses";
+}
+
+impl Installation {
+    pub(super) fn new(sealed: Vec<u8>, state: State, keys: &Keys) -> Self {
+        Self { sealed, mac: state.mac(keys), state }
+    }
+
+    pub(super) fn is_authentic(&self, keys: &Keys) -> bool {
+        self.mac == self.state.mac(keys)
+    }
+}
+
+impl State {
+    fn mac(&self, keys: &Keys) -> [u8; 32] {
+        keys.mac(&postcard::to_stdvec(self).expect("it is plain data"))
+    }
+}
+
+/// Of this machine, or of the drive that holds `path`.
+pub(super) fn fingerprint(on_drive: bool, path: &Path) -> Result<Fingerprint, HostError> {
+    if on_drive { Fingerprint::drive(path) } else { Fingerprint::machine() }
+}
+
+pub(super) fn not_opened(path: &Path, error: &HostError) -> Failure {
+    let message = format!("{} cannot be used here: {error}", path.display());
+    match error {
+        HostError::Damaged(_) => damaged(path),
+        HostError::TpmUnavailable(_) if path.is_file() => {
+            let next = "if the TPM will not return, delete that file and activate again";
+            Failure::new(Outcome::NotDone, Reason::LocalStore, format!("{message}; {next}"))
+        }
+        HostError::TpmUnavailable(_) => Failure::new(Outcome::NotDone, Reason::LocalStore, message),
+        HostError::OtherHost(_) => refused(
+            Reason::OtherMachine,
+            format!("{message}; activate a ticket on this machine (`trine local activate`)"),
+        ),
+        _ => refused(Reason::OtherMachine, message),
+    }
+}
+
+pub(super) fn damaged(path: &Path) -> Failure {
+    let message = format!(
+        "{} is damaged or from a later release; activate the ticket again (`trine local activate`), then delete that file",
+        path.display()
+    );
+    refused(Reason::LocalDamaged, message)
+}

@@ -1,0 +1,103 @@
+//! Counts the running instances of a license, across the processes and users of a machine.
+//!
+//! Each lease locks a file whose name has its count. The system unlocks it when the process
+//! dies. The files are outside the store, so a copy of the store shares the count.
+
+use std::fs::{self, File, TryLockError};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use license::local::Keys;
+use license::product::LicenseId;
+
+use super::installation::State;
+use super::store::{Lock, create_readable, failed, list, mode, name_of, open_existing};
+use crate::error::Failure;
+use crate::lease::LeaseId;
+use crate::offline::{now_ms, path_in};
+
+/// The instances of one license. No other process adds one while this exists.
+pub(super) struct Instances {
+    dir: PathBuf,
+    prefix: String,
+    _lock: Lock,
+}
+
+/// Counts until it is dropped.
+pub(super) struct Instance {
+    path: PathBuf,
+    file: File,
+}
+
+impl Instances {
+    /// `path` is the installation's file, beside which a sandboxed program counts.
+    pub(super) fn of(
+        path: &Path,
+        state: &State,
+        keys: &Keys,
+        license: LicenseId,
+    ) -> Result<Self, Failure> {
+        // Two drives may carry the same license id, and two users of a machine the same license.
+        let owner =
+            if state.on_drive { keys.cluster().to_string() } else { state.root.fingerprint() };
+        let prefix = format!("{owner}-{}", license.to_string().replace(':', "-"));
+        let dir = machine_dir().unwrap_or_else(|| path.with_file_name(""));
+        let _lock = Lock::take(&dir.join(format!("{prefix}.lock")))?;
+        Ok(Self { dir, prefix: format!("{prefix}+"), _lock })
+    }
+
+    /// The seats in use. Removes the files of processes that have died.
+    pub(super) fn used(&self) -> u32 {
+        let count = |path: PathBuf| {
+            let (count, _) = name_of(&path).strip_prefix(&self.prefix)?.split_once('+')?;
+            let (count, file) = (count.parse().ok()?, open_existing(&path, false).ok()?);
+            if let Err(TryLockError::WouldBlock) = file.try_lock_shared() {
+                return Some(count);
+            }
+            // Only its owner can.
+            let _ = fs::remove_file(path);
+            None
+        };
+        list(&self.dir).filter_map(count).fold(0, u32::saturating_add)
+    }
+
+    pub(super) fn add(&self, count: u32, lease: LeaseId) -> Result<Instance, Failure> {
+        let path = self.dir.join(format!("{}{count}+{lease}", self.prefix));
+        let locked = create_readable(&path).and_then(|file| Ok(file.try_lock().map(|()| file)?));
+        let file = locked.map_err(|error| failed(&path, &error))?;
+        Ok(Instance { path, file })
+    }
+}
+
+impl Instance {
+    /// Keeps cleaners of temporary files away. False if the file is gone already.
+    pub(super) fn touch(&self) -> bool {
+        let _ = self.file.set_modified(UNIX_EPOCH + Duration::from_millis(now_ms()));
+        self.path.exists()
+    }
+}
+
+impl Drop for Instance {
+    fn drop(&mut self) {
+        let _ = self.file.unlock();
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// A directory that every user can write without an installer. `TMPDIR` differs between users.
+fn machine_dir() -> Option<PathBuf> {
+    let dir = if cfg!(windows) {
+        path_in(|name| std::env::var(name).ok(), "ProgramData")?.join("Trine").join("instances")
+    } else {
+        "/tmp/.trine-instances".into()
+    };
+    if dir.symlink_metadata().is_err() {
+        fs::create_dir_all(&dir).ok()?;
+        if let Some(permissions) = mode(0o1777) {
+            let _ = fs::set_permissions(&dir, permissions);
+        }
+    }
+    #[cfg(unix)]
+    nix::unistd::access(&dir, nix::unistd::AccessFlags::all()).ok()?;
+    Some(dir)
+}

@@ -1,0 +1,217 @@
+//! Activates, synchronizes and deactivates at the vendor's portal.
+
+use std::path::{Path, PathBuf};
+
+use common::exit::Exit;
+use serde::{Deserialize, Serialize};
+use trine_activation::{Activate, CheckIn, File};
+
+use super::activation::not_installed;
+use super::entry::Phase;
+use super::store::read;
+use super::{License, Store, blocking, invalid, refused};
+use crate::error::{CallError, Failure, Outcome, Reason};
+use crate::proof::{self, VendorRoot};
+
+const TICKET_BYTES_MAX: usize = 128;
+const URL_BYTES_MAX: usize = 2_048;
+const CA_BYTES_MAX: usize = 1 << 20;
+
+/// The address of a vendor's portal. `HTTPS_PROXY` applies.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Portal {
+    url: String,
+    ca: Option<String>,
+}
+
+impl Portal {
+    /// The portal at `url`, which must use HTTPS except on loopback.
+    pub fn new(url: &str) -> Self {
+        Self { url: url.to_owned(), ca: None }
+    }
+
+    /// Trusts these PEM certificates instead of the system's.
+    #[must_use]
+    pub fn ca(self, pem: &str) -> Self {
+        Self { ca: Some(pem.to_owned()), ..self }
+    }
+
+    fn client(&self) -> Result<trine_activation::Portal, Failure> {
+        if self.url.len() > URL_BYTES_MAX || self.ca.as_ref().map(String::len) > Some(CA_BYTES_MAX)
+        {
+            return Err(invalid("a portal's address has at most 2,048 bytes, and its CA 1 MiB"));
+        }
+        trine_activation::Portal::new(&self.url, self.ca.as_deref()).map_err(failed)
+    }
+}
+
+impl Store {
+    /// Redeems a ticket and installs its licenses. Returns that vendor's licenses. Repeating it
+    /// on the same machine uses no further activation, even after a reinstallation.
+    ///
+    /// # Errors
+    /// The portal refuses or cannot be reached, or the store cannot be written.
+    pub async fn activate(&self, ticket: &str, portal: &Portal) -> Result<Vec<License>, CallError> {
+        if !(1..=TICKET_BYTES_MAX).contains(&ticket.trim().len()) {
+            return Err(invalid("enter the ticket's code, as the vendor sent it").into());
+        }
+        let client = portal.client()?;
+        let root = root_of(&client).await?;
+        let path = self.run(move |store| store.installation(&root)).await?;
+        let activate = Activate { ticket: ticket.to_owned(), request: self.send(&path).await? };
+        let answer = client.activate(&activate).await.map_err(failed)?.license;
+        Ok(self.receive(&path, answer, portal).await?)
+    }
+
+    /// Fetches renewals and revocations, reports used units, and starts the next contact
+    /// interval. It also repairs the effect of a clock that was set forward by mistake.
+    ///
+    /// With `product` or `portal`, only its vendor is contacted. `portal` replaces the address
+    /// that the activation saved. Returns the licenses of the vendors that were contacted.
+    ///
+    /// # Errors
+    /// A portal refuses or cannot be reached. The others are contacted all the same.
+    pub async fn sync(
+        &self,
+        product: Option<&str>,
+        portal: Option<&Portal>,
+    ) -> Result<Vec<License>, CallError> {
+        let product = product.map(str::to_owned);
+        let (mut licenses, mut failure) = (Vec::new(), None);
+        let only = match portal {
+            Some(portal) => Some((portal.clone(), root_of(&portal.client()?).await?)),
+            None => None,
+        };
+        for path in self.run(move |store| store.to_sync(product.as_deref(), only)).await? {
+            match self.check_in(&path, portal).await {
+                Ok(synced) => licenses.extend(synced),
+                Err(cause) => failure = failure.or(Some(cause)),
+            }
+        }
+        failure.map_or(Ok(licenses), |failure| Err(failure.into()))
+    }
+
+    /// Ends the licenses of a product, or the one with this id, and frees the activation for
+    /// another machine. `portal` is as for [`sync`](Self::sync).
+    ///
+    /// # Errors
+    /// A program is using the license, or the portal cannot be reached. The license then stays
+    /// usable, except after [`CallError::Unknown`]. The call can be repeated.
+    pub async fn deactivate(
+        &self,
+        product: &str,
+        portal: Option<&Portal>,
+    ) -> Result<(), CallError> {
+        let name = product.to_owned();
+        let path = self.run(move |store| store.only_file_with(&name)).await?;
+        // Offline, this fails while the license is still usable.
+        self.check_in(&path, portal).await?;
+        let (file, name) = (path.clone(), product.to_owned());
+        self.run(move |store| store.end(&file, &name)).await?;
+        self.check_in(&path, portal).await.map(drop).map_err(|failure| {
+            let message = format!("{}; repeat the deactivation", failure.message);
+            CallError::Unknown(Failure { outcome: Outcome::Unknown, message, ..failure })
+        })
+    }
+
+    /// The files that open here, have licenses, and have a portal to ask.
+    fn to_sync(
+        &self,
+        name: Option<&str>,
+        only: Option<(Portal, VendorRoot)>,
+    ) -> Result<Vec<PathBuf>, Failure> {
+        let vendor = if only.is_some() { " of this portal's vendor" } else { "" };
+        let mut failure = not_installed(&[name.unwrap_or("any product"), vendor].concat());
+        let mut paths = Vec::new();
+        for path in self.files() {
+            let Ok(file) = read(&path) else { continue };
+            let mut listed = file.state.entries.iter().filter(|it| it.phase != Phase::Returned);
+            if !listed.any(|entry| name.is_none_or(|name| entry.is_named(name))) {
+                continue;
+            }
+            // A portal must not learn of other vendors' licenses.
+            if only.as_ref().is_some_and(|(portal, root)| {
+                file.state.root.key != root.key && file.state.portal.as_ref() != Some(portal)
+            }) {
+                continue;
+            }
+            match self.update(&path, |state, _| Ok(state.portal.is_some())) {
+                Ok(is_known) if is_known || only.is_some() => paths.push(path),
+                Ok(_) => failure = no_portal(),
+                Err(cause) => failure = cause,
+            }
+        }
+        if paths.is_empty() { Err(failure) } else { Ok(paths) }
+    }
+
+    async fn check_in(
+        &self,
+        path: &Path,
+        portal: Option<&Portal>,
+    ) -> Result<Vec<License>, Failure> {
+        let file = path.to_owned();
+        let saved = self.run(move |store| store.update(&file, |state, _| Ok(state.portal.clone())));
+        let portal = portal.cloned().or(saved.await?).ok_or_else(no_portal)?;
+        self.receive(path, self.ask(path, &portal).await?, &portal).await
+    }
+
+    async fn ask(&self, path: &Path, portal: &Portal) -> Result<File, Failure> {
+        let check_in = CheckIn { request: self.send(path).await? };
+        Ok(portal.client()?.check_in(&check_in).await.map_err(failed)?.license)
+    }
+
+    async fn send(&self, path: &Path) -> Result<File, Failure> {
+        let path = path.to_owned();
+        self.run(move |store| store.request_of(&path)).await.map(File)
+    }
+
+    /// Installs an answer, and reports any new revision, so that the portal shows it as delivered.
+    async fn receive(
+        &self,
+        path: &Path,
+        answer: File,
+        portal: &Portal,
+    ) -> Result<Vec<License>, Failure> {
+        let accept = |File(answer)| {
+            let (path, portal) = (path.to_owned(), portal.clone());
+            self.run(move |store| store.accept(&path, &answer, Some(portal)))
+        };
+        // If this fails, the next sync reports it.
+        if accept(answer).await?
+            && let Ok(answer) = self.ask(path, portal).await
+        {
+            let _ = accept(answer).await;
+        }
+        let path = path.to_owned();
+        Ok(self.run(move |store| store.status_of(&path)).await)
+    }
+
+    /// Runs `work` on a thread that may block.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        let store = self.clone();
+        blocking(move || work(&store)).await
+    }
+}
+
+async fn root_of(portal: &trine_activation::Portal) -> Result<VendorRoot, Failure> {
+    let root = proof::vendor_root(&portal.vendor_root().await.map_err(failed)?);
+    root.map_err(|why| failed(portal.invalid_reply(why)))
+}
+
+fn no_portal() -> Failure {
+    invalid(
+        "the license was installed from a file; name the vendor's portal, or exchange files (`trine local request`, `trine local deactivate --receipt`)",
+    )
+}
+
+fn failed(failure: common::failure::Failure) -> Failure {
+    let message = failure.to_string().replace("\n  ", "; ");
+    match failure.exit() {
+        Exit::Usage => invalid(message),
+        Exit::Refused => refused(Reason::PortalRefused, message),
+        _ => Failure::new(Outcome::NotDone, Reason::PortalUnavailable, message),
+    }
+}

@@ -1,0 +1,171 @@
+//! Lists node-locked licenses.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use wire::v2::{Product, ProductLicense};
+
+use super::Store;
+use super::entry::{Entry, Phase, wall};
+use super::installation::State;
+use super::instances::Instances;
+use super::store::read;
+use crate::error::{Failure, Reason};
+use crate::offline::now_ms;
+use crate::proof::{Counting, Terms};
+use crate::time::millis;
+
+/// A node-locked license, for display. To enforce one, acquire a seat with a pinned root.
+///
+/// Of a file that cannot be read, only `file` and `problem` are set.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct License {
+    /// The product, in lower case.
+    pub product: String,
+    /// The license id: `FIRM:PRODUCT:TMR`.
+    pub license: String,
+    /// The name in the vendor's root.
+    pub vendor: String,
+    /// How many instances may run at once; `None` is unlimited.
+    pub seats: Option<u32>,
+    /// How many run now.
+    pub seats_used: u32,
+    /// `None` without a unit counter.
+    pub units_left: Option<u64>,
+    /// When the license or its usage period ends.
+    pub end: Option<SystemTime>,
+    /// When it stops serving unless it is [synchronized](Store::sync).
+    pub contact_due: Option<SystemTime>,
+    /// The license is a trial.
+    pub trial: bool,
+    /// It is bound to a drive instead of this machine.
+    pub on_drive: bool,
+    /// It is also bound to this machine's TPM.
+    pub tpm: bool,
+    /// The file that holds it.
+    pub file: PathBuf,
+    /// Why it does not serve now.
+    pub problem: Option<Failure>,
+    terms: Option<Terms>,
+}
+
+impl Store {
+    /// The installed licenses, valid or not, sorted by product.
+    pub fn status(&self) -> Vec<License> {
+        let mut all: Vec<_> = self.files().iter().flat_map(|path| self.status_of(path)).collect();
+        all.sort_by(|one, other| one.product.cmp(&other.product));
+        all
+    }
+
+    /// Whether [`status`](Self::status) would list anything. Opens no seal.
+    #[doc(hidden)]
+    pub fn has_licenses(&self) -> bool {
+        let is_unused = |state: State| state.entries.iter().all(|it| it.phase == Phase::Returned);
+        self.files().iter().any(|path| !read(path).is_ok_and(|file| is_unused(file.state)))
+    }
+
+    pub(super) fn status_of(&self, path: &Path) -> Vec<License> {
+        let opened = self.update(path, |state, keys| {
+            let used = |entry: &Entry| {
+                Instances::of(path, state, keys, entry.license).map_or(0, |it| it.used())
+            };
+            Ok(describe(path, state, used))
+        });
+        opened.unwrap_or_else(|failure| {
+            let listed = match read(path) {
+                Ok(file) => describe(path, &file.state, |_| 0),
+                Err(_) => vec![License { file: path.to_owned(), ..License::default() }],
+            };
+            listed.into_iter().map(|it| License { problem: Some(failure.clone()), ..it }).collect()
+        })
+    }
+
+    /// The licenses as a server would list them, by name. Those that do not serve are left out
+    /// unless none of the product does.
+    pub(crate) fn products(&self) -> BTreeMap<String, Product> {
+        let mut licenses = self.status();
+        licenses.sort_by_key(|license| (license.problem.is_some(), license.trial));
+        let mut products = BTreeMap::new();
+        for license in &licenses {
+            let Some(terms) = &license.terms else { continue };
+            let first = products.entry(license.product.clone());
+            let product = first.or_insert_with(|| empty_product(license, terms));
+            if license.problem.is_none() {
+                add(product, license, terms);
+            }
+        }
+        products
+    }
+}
+
+fn describe(path: &Path, state: &State, used: impl Fn(&Entry) -> u32) -> Vec<License> {
+    let time = |time_ms| UNIX_EPOCH.checked_add(Duration::from_millis(time_ms));
+    let license = |entry: &Entry| {
+        let terms = entry.terms().ok()?;
+        Some(License {
+            product: entry.product.clone(),
+            license: entry.license.to_string(),
+            vendor: state.root.name.clone(),
+            seats: Some(terms.seats).filter(|_| terms.counting != Counting::Unlimited),
+            seats_used: used(entry),
+            units_left: entry.units_left(&terms),
+            end: entry.end_ms(&terms).and_then(time),
+            contact_due: entry.contact_due_ms(&terms).and_then(time),
+            trial: terms.model().trial,
+            on_drive: state.on_drive,
+            tpm: state.tpm,
+            file: path.to_owned(),
+            problem: entry.check(&terms, now_ms()).err(),
+            terms: Some(terms),
+        })
+    };
+    state.entries.iter().filter(|it| it.phase != Phase::Returned).filter_map(license).collect()
+}
+
+/// A product without seats, with the terms of its first license.
+fn empty_product(license: &License, terms: &Terms) -> Product {
+    let state = match license.problem.as_ref().map(|problem| problem.reason) {
+        None => "serving",
+        Some(Reason::NotYetActive) => "not-yet-active",
+        Some(_) => "expired",
+    };
+    Product {
+        name: license.product.clone(),
+        display_name: terms.display_name(),
+        state: state.to_owned(),
+        total: Some(0),
+        free: Some(0),
+        starts_ms: terms.activation.map(|start| start.0),
+        ends_ms: end_ms(license),
+        version: terms.version_max.map(|version| version.to_string()).unwrap_or_default(),
+        feature_map: terms.feature.map,
+        feature_text: terms.feature.text.clone(),
+        trial: license.trial,
+        revoked: terms.is_revocation(),
+        usage_period_ms: terms.model().usage_period_ms.filter(|_| license.end.is_none()),
+        ..Product::default()
+    }
+}
+
+fn add(product: &mut Product, license: &License, terms: &Terms) {
+    let (seats, used) = (license.seats.map(u64::from), u64::from(license.seats_used));
+    product.total = product.total.zip(seats).map(|(total, seats)| total + seats);
+    product.used += used;
+    product.free = product.total.map(|total| total.saturating_sub(product.used));
+    product.ends_ms = product.ends_ms.zip(end_ms(license)).map(|(one, other)| one.max(other));
+    if let Some((sold, left)) = terms.model().units.zip(license.units_left) {
+        *product.units_total.get_or_insert(0) += sold;
+        *product.units_left.get_or_insert(0) += left;
+    }
+    product.licenses.push(ProductLicense {
+        seats: seats.unwrap_or(0),
+        version: terms.version_max.map(|version| version.to_string()).unwrap_or_default(),
+        ends_ms: end_ms(license),
+    });
+}
+
+fn end_ms(license: &License) -> Option<i64> {
+    Some(wall(millis(license.end?.duration_since(UNIX_EPOCH).ok()?)).0)
+}

@@ -1,0 +1,56 @@
+//! Managing node-locked licenses.
+
+use pyo3::IntoPyObjectExt;
+use pyo3::prelude::*;
+use trine_sdk::local::License;
+
+use crate::convert::{self, Object, exception};
+use crate::task::Task;
+
+#[pyclass(frozen)]
+pub(crate) struct Local(trine_sdk::local::Local);
+
+#[pymethods]
+impl Local {
+    #[new]
+    fn new(options: Vec<(String, String)>) -> PyResult<Self> {
+        let mut local = trine_sdk::local::Local::default();
+        for (name, value) in options {
+            local.set(&name, &value).map_err(exception)?;
+        }
+        Ok(Self(local))
+    }
+
+    fn activate(&self, ticket: &str) -> PyResult<Task> {
+        Task::new(self.0.activate(ticket), licenses)
+    }
+
+    fn status(&self) -> PyResult<Task> {
+        Task::new(self.0.status(), licenses)
+    }
+
+    fn sync(&self, product: Option<&str>) -> PyResult<Task> {
+        Task::new(self.0.sync(product.unwrap_or("")), licenses)
+    }
+
+    fn deactivate(&self, product: &str) -> PyResult<Task> {
+        Task::new(self.0.deactivate(product), |py, ()| Ok(py.None()))
+    }
+
+    fn request(&self, vendor_root: &[u8]) -> PyResult<Task> {
+        Task::new(self.0.request(vendor_root), |py, file| file.into_py_any(py))
+    }
+
+    fn install(&self, data: &[u8]) -> PyResult<Task> {
+        Task::new(self.0.install(data), licenses)
+    }
+
+    fn deactivate_offline(&self, product: &str) -> PyResult<Task> {
+        Task::new(self.0.deactivate_offline(product), |py, file| file.into_py_any(py))
+    }
+}
+
+fn licenses(py: Python<'_>, licenses: Vec<License>) -> Object {
+    let licenses = licenses.into_iter().map(|license| convert::local_license(py, license));
+    licenses.collect::<PyResult<Vec<_>>>()?.into_py_any(py)
+}
