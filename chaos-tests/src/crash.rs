@@ -51,13 +51,15 @@ pub struct Plan {
     pub rounds: u32,
     /// `embedded` or `rocksdb`.
     pub engine: String,
+    /// Whether to test a single server, whose only trouble is power cuts.
+    pub single: bool,
     /// Derives every choice of the test. What the machine's scheduler does, it does not derive.
     pub seed: u64,
     /// Whether the disks lie about syncs once the cluster is up: the test must fail.
     pub ignore_syncs: bool,
     /// Where the cluster lives.
     pub dir: PathBuf,
-    /// A binary that understands `node` and `balancer`.
+    /// A binary that understands `node`, `balancer` and `serve`.
     pub program: PathBuf,
 }
 
@@ -96,8 +98,15 @@ pub async fn run(
     let mut random = StdRng::seed_from_u64(plan.seed);
     let began = BootClock.now();
     let history = Arc::new(History::new(move || BootClock.now().since(began)));
-    let rig =
-        Rig::start(&plan.dir, plan.program.clone(), &plan.engine, PRODUCT, SEATS, world).await?;
+    let rig = Rig::start(
+        &plan.dir,
+        plan.program.clone(),
+        (&plan.engine, plan.single),
+        PRODUCT,
+        SEATS,
+        world,
+    )
+    .await?;
     if plan.ignore_syncs {
         rig.ignore_syncs();
         history.note("from here on the disks lie about syncs");
@@ -198,6 +207,7 @@ struct Test {
 impl Test {
     async fn rounds(&mut self, rounds: u32, tell: &impl Fn(&str)) -> Result<(), Stop> {
         for (round, trouble) in (1..).zip(Trouble::deal(rounds, &mut self.random)) {
+            let trouble = if self.rig.is_single() { Trouble::PowerCut } else { trouble };
             let calm = self.random.random_range(CALM);
             tokio::time::sleep(calm).await;
             self.history.note(trouble.to_string());
@@ -275,7 +285,9 @@ impl Test {
         let deadline = Instant::now() + HEALED_WITHIN;
         loop {
             let mut states = self.states().await;
-            if states.len() == Server::NODES.len() && states.iter().all(|one| *one == states[0]) {
+            // Only a single server's leader answers; its other ledgers are read from the disk.
+            let expected = if self.rig.is_single() { 1 } else { Server::NODES.len() };
+            if states.len() == expected && states.iter().all(|one| *one == states[0]) {
                 self.history.note("three equal ledgers");
                 return Ok(states.swap_remove(0));
             }

@@ -43,7 +43,7 @@ pub struct Rig {
 impl Rig {
     /// Starts a cluster in `dir` with a license of `seats` seats of `product`.
     ///
-    /// `program` is a binary that understands `node` and `balancer` as `trine` does.
+    /// `program` is a binary that runs the servers as `trine` does.
     ///
     /// # Errors
     /// It does not come up, or there can be no lossy disk here: then the chain
@@ -51,7 +51,7 @@ impl Rig {
     pub async fn start(
         dir: &Path,
         program: PathBuf,
-        engine: &str,
+        (engine, single): (&str, bool),
         product: &str,
         seats: u32,
         world: World,
@@ -63,12 +63,20 @@ impl Rig {
             engine: Some(engine.to_owned()),
         };
         let cluster = DevCluster::prepare(plan, world)?;
+        let cluster = if single { cluster.into_single() } else { cluster };
         let mut disks = BTreeMap::new();
-        for server in Server::NODES {
-            let mountpoint = cluster.layout().home(server).join("data");
+        for server in cluster.layout().servers().filter(|it| Server::NODES.contains(it)) {
+            let mountpoint = cluster.layout().data(server);
             std::fs::create_dir_all(&mountpoint)?;
             disks.insert(server, LossyDisk::mount(&mountpoint, SYNC_TIME)?);
-            keep_whole_logs(&cluster.layout().config(server))?;
+            if single {
+                let settings = mountpoint.join("settings.toml");
+                std::fs::write(&settings, "[storage]\n")?;
+                keep_whole_logs(&settings)?;
+                std::fs::File::open(settings)?.sync_all()?;
+            } else {
+                keep_whole_logs(&cluster.layout().config(server))?;
+            }
         }
         let mut rig = Self { cluster, disks, program };
         rig.cluster.bring_up(START_MAX).await?;
@@ -105,6 +113,11 @@ impl Rig {
             _ => None,
         })?;
         Ok(Client::connect(options.observer(observer).random(random)).await?)
+    }
+
+    /// Whether it is a single server, which runs as the first node on one disk.
+    pub fn is_single(&self) -> bool {
+        self.cluster.is_single()
     }
 
     /// Where a node takes operators' calls.
@@ -247,8 +260,11 @@ impl Rig {
         self.cluster.stop_all().await?;
         let engine = self.cluster.engine().parse().map_err(anyhow::Error::msg)?;
         let mut left = Vec::new();
-        for node in self.disks.keys() {
-            let data = self.cluster.layout().home(*node).join("data");
+        for node in Server::NODES {
+            let data = match self.is_single() {
+                true => self.cluster.layout().data(Server::Node(1)).join(node.to_string()),
+                false => self.cluster.layout().data(node),
+            };
             // The disk's server threads need no help from this one.
             let disk = tokio::task::block_in_place(|| node::store::open(&data, engine))?;
             let mut writes = Writes::new();

@@ -14,6 +14,7 @@ const AFTER_HELP: &str = "\
 Examples:
   trine demo                               show a failover on a local cluster
   trine up                                 run a development cluster until Ctrl-C
+  trine serve                              run a single license server
   trine cluster status                     show the leader, nodes and shares
   trine run cad-pro -- ./render scene.cad  hold a seat while a program runs
   trine acquire cad-pro --wait 5m          acquire a seat, queueing if necessary
@@ -26,7 +27,8 @@ default port.
 Identity: TRINE_CA with TRINE_CERT and TRINE_KEY, or with TRINE_TOKEN_FILE; else
 the context. The context is the file named by --context, TRINE_CREDENTIALS or
 TRINE_CONTEXT, else trine/context.toml in the user's configuration directory;
-`trine up` writes one.";
+`trine up` writes one. Without that, the context of a `trine serve`
+in its default directory.";
 
 /// A high-availability floating-license server
 #[derive(Debug, Parser)]
@@ -88,4 +90,6 @@ pub enum Verb {
     Agent(commands::agent::Agent),
     Console(Box<commands::console::Console>),
     Device(Box<commands::device::Device>),
+    Local(commands::local::Local),
+    Serve(Box<commands::serve::Serve>),
 }

@@ -10,6 +10,7 @@ pub(crate) mod console;
 pub(crate) mod device;
 pub mod license;
 pub mod lmstat;
+pub(crate) mod local;
 pub(crate) mod man;
 pub mod pki;
 pub mod policy;
@@ -20,6 +21,7 @@ pub mod release;
 pub mod renew;
 pub mod run;
 pub mod seats;
+pub(crate) mod serve;
 pub mod token;
 pub mod trust;
 pub mod units;
@@ -52,6 +54,8 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Bench(bench) => bench.run(&call),
         Verb::Up(up) => up.run(&call),
         Verb::Console(console) => console.run(&call),
+        Verb::Serve(serve) => serve.run(&call),
+        Verb::Local(local) => local.run(&call),
         Verb::Node(node) => node.run(&call),
         Verb::Balancer(balancer) => balancer.run(&call),
         Verb::Agent(agent) => agent.run(&call),

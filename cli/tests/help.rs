@@ -137,7 +137,14 @@ fn typed_in_tests() -> Vec<String> {
 #[test]
 fn every_verb_and_flag_is_used_by_some_test() {
     const BY_HAND: &str = "by hand: it leaves something running or a file to look at";
-    const ELSEWHERE: [(&str, &str); 10] = [
+    const SHARED: &str = "the same flag of `trine cluster`";
+    const ELSEWHERE: [(&str, &str); 15] = [
+        ("trine serve backup --passphrase", SHARED),
+        ("trine serve backup --passphrase-file", SHARED),
+        ("trine serve restore --passphrase", SHARED),
+        ("trine serve restore --passphrase-file", SHARED),
+        ("trine serve restore --epoch", SHARED),
+
         ("trine demo", ".ci/run runs it"),
         ("trine demo --keep", BY_HAND),
         ("trine demo --dir", BY_HAND),

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use admin::doctor::diagnose::{Thresholds, diagnose, is_about_terms};
 use admin::doctor::finding::{Finding, Severity};
 use admin::doctor::gather::gather;
 use admin::doctor::observations::{Observations, Seen, name};
+use admin::doctor::single_server;
 use common::failure::Failure;
 use futures_util::future::join_all;
 use license::product::WallTime;
@@ -29,6 +31,8 @@ pub(crate) struct Monitor {
     balancers: Vec<Endpoint>,
     /// The last known members by address, to ask and name them when no leader lists them.
     members: Mutex<BTreeMap<String, u64>>,
+    /// Whether it was a single server when it last answered.
+    is_single: AtomicBool,
     cache: Cache<Health>,
 }
 
@@ -39,6 +43,7 @@ pub(crate) struct Health {
     /// Licenses that end soon, have ended or were revoked. They do not affect the verdict.
     pub(crate) notices: Vec<(Label, Finding)>,
     pub(crate) has_balancers: bool,
+    pub(crate) is_single: bool,
     licenses: usize,
 }
 
@@ -59,7 +64,7 @@ impl Monitor {
     pub(crate) fn new(balancers: Vec<Endpoint>) -> Self {
         let cache = Cache::<Health>::new(Pace { stale_after: STALE_AFTER, ..Pace::LIVE });
         let cache = cache.with_pause(|health| pause_for(health.licenses));
-        Self { balancers, members: Mutex::default(), cache }
+        Self { balancers, members: Mutex::default(), is_single: AtomicBool::new(false), cache }
     }
 }
 
@@ -76,7 +81,12 @@ impl Health {
             return Err(Failure::not_allowed(refused.reason.as_str(), &refused.message)
                 .next("give the console a valid operator certificate"));
         }
-        let mut servers: Vec<_> = seen.nodes.iter().map(|it| node(&seen, it)).collect();
+        if seen.answering().next().is_some() {
+            app.monitor.is_single.store(single_server::is_seen(&seen), Ordering::Relaxed);
+        }
+        let is_single = app.monitor.is_single.load(Ordering::Relaxed);
+        let tile = if is_single { single } else { node };
+        let mut servers: Vec<_> = seen.nodes.iter().map(|it| tile(&seen, it)).collect();
         for (index, (balancer, virtual_ip)) in seen.balancers.iter().zip(virtual_ips).enumerate() {
             let (role, route) = match &balancer.answer {
                 Ok(status) if status.ready => {
@@ -93,13 +103,14 @@ impl Health {
             let facts = [route].into_iter().chain(virtual_ip).collect();
             servers.push(Server { name, address, role, facts });
         }
-        if balancers.is_empty() {
+        if balancers.is_empty() && !is_single {
             servers.extend(seen.doors.iter().enumerate().map(endpoint));
         }
+        let mut findings = diagnose(&seen, &THRESHOLDS, WallTime(app.now_ms()));
+        // The doctor cannot recognize one that is down.
+        findings.iter_mut().filter(|_| is_single).for_each(single_server::reword);
         let (notices, findings): (Vec<_>, Vec<_>) =
-            diagnose(&seen, &THRESHOLDS, WallTime(app.now_ms()))
-                .into_iter()
-                .partition(|it| is_about_terms(&seen, it));
+            findings.into_iter().partition(|it| is_about_terms(&seen, it));
         let verdict = match findings.first() {
             _ if seen.is_nobody_there() => Label::new("bad", "Unreachable"),
             None => Label::new("good", "Healthy"),
@@ -113,7 +124,7 @@ impl Health {
         let [findings, notices] = [findings, notices]
             .map(|all| all.into_iter().map(|it| (severity(it.severity), it)).collect::<Vec<_>>());
         let (has_balancers, licenses) = (!balancers.is_empty(), seen.validity.len());
-        Ok(Self { verdict, servers, findings, notices, has_balancers, licenses })
+        Ok(Self { verdict, servers, findings, notices, has_balancers, is_single, licenses })
     }
 }
 
@@ -162,6 +173,20 @@ fn node(seen: &Observations, node: &Seen<v1::NodeStatusReply>) -> Server {
     });
     let facts = [detail].into_iter().chain(shares).collect();
     Server { name: Observations::name_of(node), address: node.address.clone(), role, facts }
+}
+
+fn single(seen: &Observations, server: &Seen<v1::NodeStatusReply>) -> Server {
+    let status = seen.cluster.as_ref().ok();
+    let (role, detail) = match (&server.answer, status) {
+        (Ok(own), Some(_)) => (
+            Label::new("accent", "Serving"),
+            Label::new("good", format!("Version {}", own.version)),
+        ),
+        (Ok(_), None) => (Label::new("warn", "Waiting"), Label::new("warn", "Up, but not serving")),
+        (Err(_), _) => no_answer(),
+    };
+    let address = status.and_then(single_server::address).unwrap_or(&server.address).to_owned();
+    Server { name: "server".to_owned(), address, role, facts: vec![detail] }
 }
 
 /// A client address that is no node: a balancer or the virtual IP.

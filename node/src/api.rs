@@ -162,9 +162,7 @@ pub(crate) fn routes(
         ))
         .merge(reporting::routes(service.clone(), reporter))
         .merge(rest::routes(seats, catalog, entropy));
-    let calls = Calls::new(limits.request_bytes)
-        .expect("the stubs were generated from the same descriptors");
-    let calls = Arc::new(calls);
+    let calls = Arc::new(Calls::new(limits.request_bytes));
     let tokens = service.clone();
     let find_token = move |digest: &[u8; 32]| tokens.peek(|ledger| ledger.find_token(digest));
     let revoked = service.clone();

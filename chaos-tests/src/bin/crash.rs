@@ -1,6 +1,6 @@
 //! `cargo crash`: the crash test as a command.
 //!
-//! The same binary is also the servers: started with `node` or `balancer` it
+//! The same binary is also the servers: started as a server it
 //! is `trine`, so that nothing else needs to be built.
 
 use std::path::PathBuf;
@@ -28,6 +28,9 @@ struct Arguments {
     /// Storage engine of the nodes: embedded, or rocksdb in builds that have it
     #[arg(long, default_value = "embedded")]
     engine: String,
+    /// Cut the power of a single server (`trine serve`) instead
+    #[arg(long, conflicts_with = "engine")]
+    single: bool,
     /// Derives the choices; drawn from the clock and printed if not given
     #[arg(long)]
     seed: Option<u64>,
@@ -58,6 +61,7 @@ struct ServerArguments {
 enum Server {
     Node(server::node::Node),
     Balancer(server::balancer::Balancer),
+    Serve(server::serve::ServeArgs),
 }
 
 const BROKEN_LAW: u8 = 1;
@@ -70,7 +74,7 @@ const TEST_FAILED: u8 = 4;
 )]
 fn main() -> ExitCode {
     let world = World { wall: std::time::SystemTime::now, monotonic: std::time::Instant::now };
-    if matches!(std::env::args().nth(1).as_deref(), Some("node" | "balancer")) {
+    if matches!(std::env::args().nth(1).as_deref(), Some("node" | "balancer" | "serve")) {
         return serve(world);
     }
     let arguments = Arguments::parse();
@@ -93,13 +97,14 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs `trine node` or `trine balancer`, with the same errors and exit codes.
+/// Runs one of `trine`'s servers, with the same errors and exit codes.
 fn serve(world: World) -> ExitCode {
     let ServerArguments { global, server } = ServerArguments::parse();
     let call = Call { console: Console::of_process(global.json), global, world };
     let ended = match server {
         Server::Node(node) => node.run(&call),
         Server::Balancer(balancer) => balancer.run(&call),
+        Server::Serve(serve) => serve.run(&call).map(|()| common::exit::Exit::Done),
     };
     let exit = ended.unwrap_or_else(|failure| {
         call.console.failure(&failure);
@@ -112,15 +117,20 @@ async fn test(arguments: &Arguments, world: World) -> anyhow::Result<ExitCode> {
     let seed = arguments.seed.unwrap_or_else(|| world.wall_time().0.unsigned_abs());
     let folder = tempfile::Builder::new().prefix("trine-crash-").tempdir()?;
     let again = format!(
-        "cargo crash --rounds {} --engine {} --seed {seed}{}",
+        "cargo crash --rounds {} {} --seed {seed}{}",
         arguments.rounds,
-        arguments.engine,
+        if arguments.single {
+            "--single".to_owned()
+        } else {
+            format!("--engine {}", arguments.engine)
+        },
         if arguments.ignore_syncs { " --ignore-syncs" } else { "" },
     );
     eprintln!("crash: {again}");
     let plan = Plan {
         rounds: arguments.rounds,
         engine: arguments.engine.clone(),
+        single: arguments.single,
         seed,
         ignore_syncs: arguments.ignore_syncs,
         dir: folder.path().to_owned(),

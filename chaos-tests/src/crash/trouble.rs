@@ -132,6 +132,9 @@ impl Test {
 
     /// One node, two, all, or a balancer with or without one.
     fn victims(&mut self) -> Vec<Server> {
+        if self.rig.is_single() {
+            return vec![Server::Node(1)];
+        }
         let nodes = match self.random.random_range(0..20) {
             0..12 => 1,
             12..15 => 2,

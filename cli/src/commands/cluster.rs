@@ -1,16 +1,17 @@
 //! `trine cluster`: forming a cluster, seeing how it is, backing it up.
 
-mod backup;
+pub(super) mod backup;
 mod backup_key;
 mod clock_reset;
 mod credentials;
 mod doctor;
 mod enroll;
 mod form;
+mod grow;
 mod install;
 mod plan;
 mod replace;
-mod restore;
+pub(super) mod restore;
 mod status;
 mod transfer_leader;
 mod upgrade;
@@ -48,6 +49,7 @@ enum Action {
     Plan(plan::Plan),
     Install(install::Install),
     Form(form::Form),
+    Grow(grow::Grow),
     Credentials(credentials::Credentials),
     Init(Init),
     Status(status::Status),
@@ -90,14 +92,15 @@ impl Cluster {
             // Not before it is known that there is somebody to ask.
             let target = || Target::resolve(&call.global, Purpose::Operator);
             match self.action {
-                Action::Plan(plan) => plan.run(call),
+                Action::Plan(plan) => plan.run(call).await,
                 Action::Install(install) => install.run(call),
                 Action::Form(form) => form.run(call).await,
+                Action::Grow(grow) => grow.run(call).await,
                 Action::Credentials(credentials) => credentials.run(call),
                 Action::Init(Init {}) => init(call, target()?).await,
                 Action::Status(status) => status.run(call, target()?).await,
                 Action::Backup(backup) if backup.is_offline() => backup.check(call),
-                Action::Backup(backup) => backup.run(call, target()?).await,
+                Action::Backup(backup) => backup.run(call, target()?, &[]).await,
                 Action::BackupKey(key) => key.run(call),
                 Action::Restore(restore) => restore.run(call, target()?).await,
                 Action::ClockReset(reset) => reset.run(call, target()?).await,

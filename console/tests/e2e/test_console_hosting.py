@@ -46,10 +46,10 @@ class Handler(BaseHTTPRequestHandler):
 class Provider(HTTPServer):
     """Sends any claims, also those that a conforming library such as oidc-provider would not."""
 
-    def __init__(self, cluster):
+    def __init__(self, home):
         super().__init__(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
-        self.key, self.log = cluster.home / "provider.key", cluster.home / "console.log"
+        self.key, self.log = home / "provider.key", home / "console.log"
         subprocess.run(["openssl", "genrsa", "-out", self.key], check=True)
         modulus = subprocess.check_output(["openssl", "rsa", "-in", self.key, "-modulus", "-noout"])
         modulus = encode(bytes.fromhex(modulus.decode().partition("=")[2]))
@@ -66,6 +66,8 @@ class Provider(HTTPServer):
                 "id_token_signing_alg_values_supported": ["RS256"],
             },
         }
+
+    def start_consoles(self, cluster):
         self.consoles = {
             claim: start(
                 *(cluster, self.log.with_suffix(f".{claim}"), "--oidc-issuer", self.url),
@@ -102,7 +104,8 @@ class Provider(HTTPServer):
 
 @pytest.fixture(scope="module")
 def provider(cluster):
-    with Provider(cluster) as server:
+    with Provider(cluster.home) as server:
+        server.start_consoles(cluster)
         Thread(target=server.serve_forever).start()
         yield server
         server.shutdown()

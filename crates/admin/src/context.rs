@@ -245,10 +245,21 @@ fn read_context(global: &Global, environment: Environment<'_>) -> Result<Context
     if let Some(path) = environment("TRINE_CONTEXT") {
         return load(Path::new(&path)).map_err(|failure| failure.during("TRINE_CONTEXT"));
     }
-    match default_path(environment) {
-        Some(path) if path.exists() => load(&path),
-        _ => Ok(ContextFile::default()),
-    }
+    let servers = [user_server_dir(environment), Some(SYSTEM_SERVER_DIR.into())];
+    let servers = servers.into_iter().flatten().map(|dir| dir.join("context.toml"));
+    let found = default_path(environment).into_iter().chain(servers).find(|path| path.exists());
+    found.map_or_else(|| Ok(ContextFile::default()), |path| load(&path))
+}
+
+/// The directory of the single server that systemd or root runs.
+#[doc(hidden)]
+pub const SYSTEM_SERVER_DIR: &str = "/var/lib/trine/server";
+
+/// The default directory of a single server that this user runs.
+#[doc(hidden)]
+pub fn user_server_dir(environment: Environment<'_>) -> Option<PathBuf> {
+    let home = || environment("HOME").map(|home| Path::new(&home).join(".local/state"));
+    Some(environment("XDG_STATE_HOME").map(PathBuf::from).or_else(home)?.join("trine/server"))
 }
 
 /// Where the current context is kept: `trine/context.toml` in the user's

@@ -9,4 +9,6 @@ pub mod lost_share;
 pub mod observations;
 pub mod other_cluster;
 pub mod settling;
+#[doc(hidden)]
+pub mod single_server;
 pub mod stale_groups;

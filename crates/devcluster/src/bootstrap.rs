@@ -51,6 +51,14 @@ impl DevCluster {
     /// balancers are ready. Gives its virtual container. `patience` is for each wait.
     pub async fn bring_up(&mut self, patience: Duration) -> Result<String, Failure> {
         self.start_all()?;
+        if self.is_single() {
+            // It forms itself, and trusts no vendor yet.
+            self.until_healthy(&[Server::Node(1)], "/readyz", patience).await?;
+            let connection = self.operate().await?;
+            Self::trust(&connection, &VendorDir::new(self.layout().vendor())).await?;
+            let status = connection.operator().status().await;
+            return Ok(status.map_err(|error| connection.unread(&error))?.virtual_container);
+        }
         self.until_healthy(&Server::NODES, "/livez", patience).await?;
         let container = self.ensure_formed().await?;
         self.until_healthy(&Server::BALANCERS, "/readyz", patience).await?;
@@ -159,15 +167,17 @@ impl DevCluster {
         if !dir.root_file().exists() {
             dir.create("The customer", FirmCode(FIRM.0 + 1), PASSPHRASE, Existing::Replace)?;
         }
-        let root = common::files::read(
-            "vendor root",
-            &dir.root_file(),
-            license::codec::LENGTH_MAX as u64,
-        )?;
         let connection = self.operate().await?;
-        connection.operator().add_trust(root).await.map_err(|error| connection.failed(&error))?;
+        Self::trust(&connection, &dir).await?;
         let installed = self.issue(&connection, &dir, product, seats).await?;
         Self::until_serving(&connection, installed).await
+    }
+
+    async fn trust(connection: &Connection, dir: &VendorDir) -> Result<(), Failure> {
+        let bytes_max = license::codec::LENGTH_MAX as u64;
+        let root = common::files::read("vendor root", &dir.root_file(), bytes_max)?;
+        let added = connection.operator().add_trust(root).await;
+        added.map(drop).map_err(|error| connection.failed(&error))
     }
 
     async fn until_serving(
@@ -232,7 +242,7 @@ impl DevCluster {
         name: ProductName,
         seats: u32,
     ) -> Terms {
-        Terms {
+        let mut terms = Terms {
             license,
             serial,
             act: request.act(),
@@ -246,7 +256,11 @@ impl DevCluster {
             feature: Feature { map: 0, text: String::new() },
             issued: self.world.wall_time(),
             extensions: Vec::new(),
-        }
+        };
+        let mut placement = terms.placement();
+        placement.hosting = request.hosting();
+        terms.set_placement(&placement);
+        terms
     }
 }
 

@@ -1,5 +1,6 @@
 //! Where a development cluster keeps what: directories, ports, config files.
 
+use std::ffi::OsString;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4, TcpListener};
@@ -191,12 +192,14 @@ impl Made {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Layout {
     dir: PathBuf,
+    /// If set, `trine serve` runs in the place of the first node, and nothing else does.
+    pub(crate) single: Option<NodePorts>,
 }
 
 impl Layout {
     /// A development cluster in `dir`, which is absolute.
     pub fn new(dir: PathBuf) -> Self {
-        Self { dir }
+        Self { dir, single: None }
     }
 
     /// Everything is below here.
@@ -216,7 +219,31 @@ impl Layout {
 
     /// The cluster CA and all certificates.
     pub fn pki(&self) -> PathBuf {
-        self.dir.join("pki")
+        if self.single.is_some() {
+            self.data(Server::Node(1)).join("pki")
+        } else {
+            self.dir.join("pki")
+        }
+    }
+
+    /// A node's data directory, or the single server's directory.
+    pub fn data(&self, server: Server) -> PathBuf {
+        self.home(server).join("data")
+    }
+
+    /// The servers that make it up.
+    pub fn servers(&self) -> impl Iterator<Item = Server> + use<> {
+        Server::all().take(if self.single.is_some() { 1 } else { usize::MAX })
+    }
+
+    /// The command line of one server.
+    pub(crate) fn arguments(&self, server: Server) -> Vec<OsString> {
+        let Some(NodePorts { client, health, .. }) = self.single else {
+            return vec![server.verb().into(), "--config".into(), self.config(server).into()];
+        };
+        let listen = format!("--listen=127.0.0.1:{client}");
+        let health = format!("--health=127.0.0.1:{health}");
+        vec!["serve".into(), listen.into(), health.into(), "--dir".into(), self.data(server).into()]
     }
 
     /// The development vendor.

@@ -122,6 +122,18 @@ impl DevCluster {
         })
     }
 
+    /// Makes it a single server instead, which runs as `Server::Node(1)`. Call this before a start.
+    pub fn into_single(mut self) -> Self {
+        self.layout.single = Some(self.made.ports.nodes[0]);
+        "embedded".clone_into(&mut self.made.engine);
+        self
+    }
+
+    /// Whether it is a single server.
+    pub fn is_single(&self) -> bool {
+        self.layout.single.is_some()
+    }
+
     /// Where it keeps what.
     pub fn layout(&self) -> &Layout {
         &self.layout
@@ -154,9 +166,9 @@ impl DevCluster {
         Ok(())
     }
 
-    /// Starts all five.
+    /// Starts all its servers.
     pub fn start_all(&mut self) -> Result<(), Failure> {
-        Server::all().try_for_each(|server| self.start(server))
+        self.layout.servers().try_for_each(|server| self.start(server))
     }
 
     /// Lets a server drain, and waits until it has ended.
@@ -257,13 +269,18 @@ impl DevCluster {
     pub fn target(&self, purpose: Purpose) -> Target {
         let endpoint =
             |server| trine_client::Endpoint::new("127.0.0.1", self.made.ports.client(server));
+        let name = |name| if self.is_single() { server::serve::ADMIN } else { name }.to_owned();
         let pair = match purpose {
-            Purpose::Application => self.pair(&Certificate::Application(APPLICATION.to_owned())),
-            Purpose::Operator => self.pair(&Certificate::Operator(OPERATOR.to_owned())),
+            Purpose::Application => self.pair(&Certificate::Application(name(APPLICATION))),
+            Purpose::Operator => self.pair(&Certificate::Operator(name(OPERATOR))),
+        };
+        let (hosts, nodes) = match self.is_single() {
+            true => (&Server::NODES[..1], &Server::NODES[..1]),
+            false => (&Server::BALANCERS[..], &Server::NODES[..]),
         };
         Target {
-            hosts: Server::BALANCERS.map(endpoint).to_vec(),
-            nodes: Server::NODES.map(endpoint).to_vec(),
+            hosts: hosts.iter().copied().map(endpoint).collect(),
+            nodes: nodes.iter().copied().map(endpoint).collect(),
             ca: self.layout.pki().join("ca.pem"),
             credential: Credential::Certificate(pair),
             development: Some(self.layout.dir().to_owned()),

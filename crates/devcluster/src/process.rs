@@ -43,9 +43,7 @@ impl Process {
             Failure::failed(format!("cannot start {server} ({}): {error}", program.display()))
         };
         let child = Command::new(program)
-            .arg(server.verb())
-            .arg("--config")
-            .arg(layout.config(server))
+            .args(layout.arguments(server))
             .arg("--while-stdin-open")
             .stdin(Stdio::piped())
             .stdout(output)

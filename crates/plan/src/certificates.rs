@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use admin::certificates::PemFile;
+use admin::certificates::{self, PemFile};
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::WallTime;
@@ -97,6 +97,37 @@ impl Certificates {
         draft.write("ca", "pem", &authority.pem().certificate_pem)?;
         std::fs::rename(&draft.dir, &self.dir)
             .map_err(|error| Failure::writing("directory", &self.dir, &error))
+    }
+
+    /// Takes over a single server's CA and its applications' files. Its other client
+    /// certificates are kept as superseded, so that all can be revoked by name.
+    pub(crate) fn adopt(&self, pki: &Path) -> Result<(), Failure> {
+        self.use_ca(&read_ca(&pki.join("ca.pem"))?)?;
+        let copy = |stem: &str, extension: &str| {
+            let file = PemFile::read("file", &pki.join(format!("{stem}.{extension}")))?;
+            self.write(stem, extension, &text(&file))
+        };
+        copy("ca", "key")?;
+        let known = certificates::all(&self.dir)?;
+        for filed in certificates::all(pki)? {
+            let Ok(role) = filed.certificate.identity.as_ref().map(Identity::role) else {
+                continue;
+            };
+            if filed.revoked {
+                certificates::note_revoked(&self.dir, &filed)?;
+            }
+            if role == Role::Peer || known.iter().any(|it| it.certificate == filed.certificate) {
+                continue;
+            }
+            let is_in_use = role == Role::Application && !filed.superseded && !filed.revoked;
+            if is_in_use && !self.path(&filed.name, "pem").exists() {
+                copy(&filed.name, "key")?;
+                copy(&filed.name, "pem")?;
+            } else {
+                certificates::keep(&self.dir, &filed)?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn use_ca(&self, ca: &PemFile) -> Result<(), Failure> {

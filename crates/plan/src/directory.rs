@@ -14,6 +14,7 @@ use trine_client::credentials::CredentialsFile;
 
 use crate::bundle::{Bundle, checksum};
 use crate::certificates::{Certificates, Request, Signed, Subject, read_ca};
+use crate::growth::ServerChange;
 use crate::render;
 use crate::spec::{Host, Inputs, Port, Spec};
 
@@ -54,13 +55,28 @@ pub struct PlanDir<'a>(pub &'a Path);
 impl PlanDir<'_> {
     /// Creates or updates the plan. Existing keys and certificates are kept.
     pub fn plan(self, inputs: Inputs, now: WallTime) -> Result<Planned, Failure> {
+        self.plan_with(inputs, ServerChange::None, now)
+    }
+
+    /// Like [`PlanDir::plan`], for a plan that may grow from a single server.
+    #[doc(hidden)]
+    pub fn plan_with(
+        self,
+        inputs: Inputs,
+        server: ServerChange,
+        now: WallTime,
+    ) -> Result<Planned, Failure> {
         let external = inputs.ca.as_deref().map(read_ca).transpose()?;
-        let old: Option<Spec> = read_json(&self.0.join(SPEC))?;
+        let server_pki = match &server {
+            ServerChange::From(origin) => Some(origin.dir.join("pki")),
+            _ => None,
+        };
+        let old = self.spec()?;
         let new_id = checksum(format!("{} {} {:?}", now.0, std::process::id(), self.0));
-        let spec = Spec::new(inputs, old.as_ref(), new_id)?;
+        let spec = Spec::new(inputs, server, old.as_ref(), new_id)?;
         let node =
             |(id, host)| Subject::new(Role::Peer, &format!("node-{id}"), &spec.names_of(host));
-        let nodes = (1..).zip(&spec.nodes).map(node).collect::<Result<Vec<_>, _>>()?;
+        let nodes = spec.numbered_nodes().map(node).collect::<Result<Vec<_>, _>>()?;
         let operator = Subject::new(Role::Operator, &spec.operator, &[])?;
         let application = Subject::new(Role::Application, &spec.application, &[])?;
         if old.is_none() && self.context().exists() {
@@ -74,10 +90,11 @@ impl PlanDir<'_> {
             self.write(".gitignore", "*.key\n*.bundle\n*.credentials\n")?;
         }
         let certificates = Certificates::new(self.pki(), now);
-        match external {
-            Some(ca) => certificates.use_ca(&ca)?,
-            None if old.is_none() => certificates.create_ca()?,
-            None => {}
+        match (external, server_pki) {
+            (_, Some(pki)) => certificates.adopt(&pki)?,
+            (Some(ca), _) => certificates.use_ca(&ca)?,
+            _ if old.is_none() => certificates.create_ca()?,
+            _ => {}
         }
         let enroller = (!certificates.has_ca_key()).then(Subject::enroller);
         let mut planned = Planned::default();
@@ -89,7 +106,7 @@ impl PlanDir<'_> {
             return Ok(planned);
         }
 
-        for ((id, host), subject) in (1..).zip(&spec.nodes).zip(&nodes) {
+        for ((id, host), subject) in spec.numbered_nodes().zip(&nodes) {
             let bundle = render::node(&spec, id, host, &certificates.load(subject)?);
             planned.bundles.push(self.write_bundle(host, &bundle)?);
         }
@@ -106,7 +123,7 @@ impl PlanDir<'_> {
 
     /// Writes the credentials file of an application, with its existing certificate if any.
     pub fn credentials(self, name: &str, now: WallTime) -> Result<Planned, Failure> {
-        let spec: Spec = read_json(&self.0.join(SPEC))?.ok_or_else(|| self.missing())?;
+        let spec = self.spec()?.ok_or_else(|| self.missing())?;
         let subject = Subject::new(Role::Application, name, &[])?;
         let _lock = lock(self.0)?;
         let certificates = Certificates::new(self.pki(), now);
@@ -115,6 +132,10 @@ impl PlanDir<'_> {
         }
         let file = self.write_credentials(&spec, name, certificates.load(&subject)?)?;
         Ok(Planned { credentials: Some(file), ..Planned::default() })
+    }
+
+    pub(crate) fn spec(self) -> Result<Option<Spec>, Failure> {
+        read_json(&self.0.join(SPEC))
     }
 
     /// Whether it holds a plan.

@@ -58,6 +58,10 @@ impl Forming<'_> {
         if !matches!(self.expected.len(), 0 | 3) {
             return Err(Failure::usage("--expect takes the fingerprints of all three nodes"));
         }
+        if PlanDir(self.dir).spec()?.is_some_and(|spec| spec.origin.is_some()) {
+            return Err(Failure::usage("this plan continues the cluster of a single server")
+                .next("run `trine cluster grow` instead"));
+        }
         // A balancer has no leader to route to yet.
         self.target.hosts = self.target.nodes.clone();
         let started = Instant::now();
@@ -113,7 +117,9 @@ impl Forming<'_> {
         result
     }
 
-    async fn enroll(&self) -> Result<Vec<Enrolled>, Failure> {
+    /// Certifies the containers of `target.nodes`.
+    #[doc(hidden)]
+    pub async fn enroll(&self) -> Result<Vec<Enrolled>, Failure> {
         let plan = Some(PlanDir(self.dir)).filter(|plan| plan.exists());
         let keys = plan.map_or(self.dir.to_owned(), PlanDir::pki);
         let enroller = enroll::open_enroller(&keys, self.now)?;

@@ -8,6 +8,7 @@ mod bundle;
 mod certificates;
 mod directory;
 mod form;
+mod growth;
 mod install;
 mod render;
 mod spec;
@@ -16,5 +17,7 @@ pub use bundle::Bundle;
 pub use certificates::Request;
 pub use directory::{PlanDir, Planned, PlannedHost};
 pub use form::{Formed, Forming};
+#[doc(hidden)]
+pub use growth::{Origin, PlannedGrowth, PlannedNode, ServerChange};
 pub use install::{Installed, Installer};
 pub use spec::Inputs;

@@ -1,5 +1,6 @@
 //! The files of each host. The installer fills in `@ROOT@`, `@USER@` and `@INTERFACE@`.
 
+use std::net::SocketAddr;
 use std::path::Path;
 
 use common::failure::Failure;
@@ -14,13 +15,25 @@ const HEADER: &str =
 pub(crate) fn node(spec: &Spec, id: u64, host: &Host, own: &Signed) -> Bundle {
     let [client, peer, health] =
         [Port::Client, Port::Peer, Port::NodeHealth].map(|port| spec.socket(host, port));
-    let members = node_tables(spec, "members", "peer", Port::Peer);
-    let [first, second] = spec.balancers.each_ref().map(|host| host.address);
+    let mut members = node_tables(spec, "members", "peer", Port::Peer);
+    let act = spec.origin.as_ref().map(|origin| format!("act = {}\n", origin.act));
+    let act = act.unwrap_or_default();
+    if let Some((origin, source)) = spec.origin.as_ref().zip(spec.source) {
+        for (id, port) in origin.nodes.into_iter().zip(origin.peer_ports) {
+            let (client, peer) = (&origin.address, SocketAddr::new(source, port));
+            members +=
+                &format!("\n[[replaces]]\nid = {id}\nclient = \"{client}\"\npeer = \"{peer}\"\n");
+        }
+    }
+    // A single server that has grown is one more balancer.
+    let trusted = spec.balancers.iter().map(|host| host.address).chain(spec.source);
+    let trusted = trusted.map(|address| format!("\"{address}\"")).collect::<Vec<_>>().join(", ");
+    let roots = if spec.vendor_root.is_empty() { "" } else { "\"trust/vendor.root\"" };
     let config = format!(
         r#"{HEADER}
 id = {id}
 data = "@ROOT@/var/lib/trine/node"
-
+{act}
 [listen]
 client = "{client}"
 peer = "{peer}"
@@ -32,10 +45,10 @@ cert = "tls/node.pem"
 key = "tls/node.key"
 
 [proxy]
-trusted = ["{first}", "{second}"]
+trusted = [{trusted}]
 
 [trust]
-vendor_roots = ["trust/vendor.root"]
+vendor_roots = [{roots}]
 "#
     );
     let files = [
@@ -100,7 +113,7 @@ fn node_tables(spec: &Spec, table: &str, key: &str, port: Port) -> String {
         let (client, other) = (spec.socket(host, Port::Client), spec.socket(host, port));
         format!("\n[[{table}]]\nid = {id}\nclient = \"{client}\"\n{key} = \"{other}\"\n")
     };
-    (1..).zip(&spec.nodes).map(one).collect()
+    spec.numbered_nodes().map(one).collect()
 }
 
 fn pack(manifest: Manifest, files: &[(&str, &str)]) -> Bundle {

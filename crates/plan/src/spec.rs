@@ -10,6 +10,8 @@ use common::files;
 use license::trust::VendorRoot;
 use serde::{Deserialize, Serialize};
 
+use crate::growth::{Origin, ServerChange};
+
 const NAMES_MAX: usize = 32;
 
 /// The operator's input. What is omitted keeps its value from the previous run.
@@ -97,15 +99,38 @@ pub(crate) struct Spec {
     pub(crate) application: String,
     /// In the text form.
     pub(crate) vendor_root: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) origin: Option<Origin>,
+    /// The origin's address as the nodes see it, until it is retired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) source: Option<IpAddr>,
 }
 
 impl Spec {
-    pub(crate) fn new(inputs: Inputs, old: Option<&Self>, new_id: String) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        inputs: Inputs,
+        server: ServerChange,
+        old: Option<&Self>,
+        new_id: String,
+    ) -> Result<Self, Failure> {
         let old_or = |flag: &str| {
             old.ok_or_else(|| {
                 Failure::usage(format!("{flag} is missing"))
                     .next("a new plan needs --nodes, --balancers, --virtual-ip and --vendor-root")
             })
+        };
+        let known = old.and_then(|old| old.origin.as_ref());
+        if let ServerChange::From(origin) = &server
+            && old.is_some()
+            && known.is_none_or(|known| known.cluster != origin.cluster)
+        {
+            return Err(
+                Failure::usage("this plan is for another cluster").next("use another --dir")
+            );
+        }
+        let origin = match &server {
+            ServerChange::From(origin) => Some((**origin).clone()),
+            _ => known.cloned(),
         };
         let (virtual_ip, prefix) = match &inputs.virtual_ip {
             Some(text) => virtual_ip(text)?,
@@ -115,7 +140,7 @@ impl Spec {
             IpAddr::V4(address) => address.octets()[3],
             IpAddr::V6(address) => address.octets()[15],
         };
-        let spec = Self {
+        let mut spec = Self {
             id: old.map_or(new_id, |old| old.id.clone()),
             nodes: match &inputs.nodes {
                 Some(list) => hosts("--nodes", list, &virtual_ip)?,
@@ -132,6 +157,8 @@ impl Spec {
                         .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))?;
                     input::to_armor(&root)
                 }
+                // The server's ledger has its vendors.
+                None if origin.is_some() => String::new(),
                 None => old_or("--vendor-root")?.vendor_root.clone(),
             },
             virtual_ip,
@@ -150,8 +177,20 @@ impl Spec {
                 .application
                 .or(old.map(|old| old.application.clone()))
                 .unwrap_or("app".into()),
+            origin,
+            source: old
+                .and_then(|old| old.source)
+                .filter(|_| !matches!(server, ServerChange::Retired)),
         };
         spec.check()?;
+        if let ServerChange::From(origin) = server {
+            let source = origin.source(spec.socket(&spec.nodes[0], Port::Peer))?;
+            if spec.nodes.iter().any(|node| node.address == source) {
+                return Err(Failure::usage(format!("{source} is the single server's own address"))
+                    .next("name three other machines; this one can replace a node later"));
+            }
+            spec.source = Some(source);
+        }
         Ok(spec)
     }
 
@@ -181,6 +220,11 @@ impl Spec {
         Ok(())
     }
 
+    /// The nodes with their ids.
+    pub(crate) fn numbered_nodes(&self) -> impl Iterator<Item = (u64, &Host)> {
+        (self.origin.as_ref().map_or(1, |origin| origin.first_node)..).zip(&self.nodes)
+    }
+
     /// The hosts through which clients reach any node.
     fn front(&self) -> impl Iterator<Item = &Host> {
         self.balancers.iter().chain([&self.virtual_ip])
@@ -190,7 +234,8 @@ impl Spec {
     pub(crate) fn names_of(&self, node: &Host) -> Vec<String> {
         let hosts = std::iter::once(node).chain(self.front());
         let names = hosts.flat_map(|host| [host.name.clone(), Some(host.address.to_string())]);
-        names.flatten().chain(self.names.clone()).collect()
+        let earlier = self.origin.iter().flat_map(|origin| origin.names.clone());
+        names.flatten().chain(self.names.clone()).chain(earlier).collect()
     }
 
     pub(crate) fn socket(&self, host: &Host, port: Port) -> SocketAddr {

@@ -149,7 +149,7 @@ fn tell(track_file: &Path, weight: i32) -> io::Result<()> {
 }
 
 /// Listens at an address of the configuration; `key` names it in a failure.
-fn listen(key: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
+pub(crate) fn listen(key: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
     balancer::net::listen(address).map_err(|error| {
         Failure::failed(format!("cannot listen on {key} = {address}: {error}"))
             .next("stop what uses the port, or change the configuration")

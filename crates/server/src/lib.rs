@@ -1,4 +1,4 @@
-//! `trine node` and `trine balancer`, and the process setup that all servers share.
+//! `trine node`, `trine balancer`, `trine serve`, and the process setup that all servers share.
 //!
 //! This crate is internal to Trine. Its API may change in any release.
 
@@ -9,4 +9,5 @@ pub mod balancer;
 pub mod node;
 pub mod open_files;
 pub mod process;
+pub mod serve;
 pub mod version;

@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
 pub use enroll::ask;
+pub(crate) use enroll::ask_with_extras;
 use node::clearance::Denial;
 use node::clock::SystemClock;
 use node::config::{Config, Format};
@@ -88,32 +89,35 @@ impl Node {
                 reload: process::reload_wishes()?,
             };
             let running = node::host::run_with_extras(config, extras, machine, ending.wanted());
-            running.await.map_err(|error| match error {
-                // What --check would have said, with its exit code.
-                HostError::Config { .. } => Failure::usage(error),
-                HostError::Node(NodeError::Denied(
-                    Denial::LostData { .. } | Denial::Rewrote { .. },
-                )) => Failure::must_not_run("LOST_DATA", error),
-                HostError::Node(NodeError::Denied(Denial::BeforeRestore { .. })) => {
-                    Failure::must_not_run("BEFORE_RESTORE", error)
-                }
-                HostError::Node(NodeError::Denied(Denial::RunsElsewhere { .. })) => {
-                    Failure::must_not_run("RUNS_ELSEWHERE", error)
-                }
-                HostError::OtherHost { .. } => Failure::must_not_run("OTHER_HOST", error),
-                HostError::Node(NodeError::TooOld { .. }) => {
-                    Failure::must_not_run("BUILD_TOO_OLD", error)
-                }
-                HostError::Node(NodeError::Gone { .. }) => Failure::must_not_run("REPLACED", error),
-                _ => Failure::failed(error),
-            })
+            running.await.map_err(failure_of)
         })?;
         Ok(Exit::Done)
     }
 }
 
+/// Chooses the exit code.
+pub(crate) fn failure_of(error: HostError) -> Failure {
+    match error {
+        // What --check would have said, with its exit code.
+        HostError::Config { .. } => Failure::usage(error),
+        HostError::Node(NodeError::Denied(Denial::LostData { .. } | Denial::Rewrote { .. })) => {
+            Failure::must_not_run("LOST_DATA", error)
+        }
+        HostError::Node(NodeError::Denied(Denial::BeforeRestore { .. })) => {
+            Failure::must_not_run("BEFORE_RESTORE", error)
+        }
+        HostError::Node(NodeError::Denied(Denial::RunsElsewhere { .. })) => {
+            Failure::must_not_run("RUNS_ELSEWHERE", error)
+        }
+        HostError::OtherHost { .. } => Failure::must_not_run("OTHER_HOST", error),
+        HostError::Node(NodeError::TooOld { .. }) => Failure::must_not_run("BUILD_TOO_OLD", error),
+        HostError::Node(NodeError::Gone { .. }) => Failure::must_not_run("REPLACED", error),
+        _ => Failure::failed(error),
+    }
+}
+
 /// The operating system's randomness, asked each time.
-struct SystemEntropy;
+pub(crate) struct SystemEntropy;
 
 impl Entropy for SystemEntropy {
     fn fill(&self, bytes: &mut [u8]) {

@@ -27,7 +27,7 @@ use clap::{Args, Subcommand};
 use common::dates::show_date;
 use common::exit::Exit;
 use common::failure::Failure;
-use devcluster::{PRODUCT, Ports};
+use devcluster::PRODUCT;
 use tokio_util::sync::CancellationToken;
 use trine_client::{Endpoint, Ticket};
 
@@ -61,6 +61,7 @@ use self::workstations::Workstations;
 Examples:
   trine bench --spawn                             start a temporary local cluster
   trine bench --spawn pair renew --clients 64 --secs 10
+  trine bench --spawn --single                    the same for `trine serve`
   trine bench --spawn --alone pair rest           compare unary gRPC with REST
   trine bench --spawn expire --leases 20000 --clients 16
   trine bench --spawn --dir /var/lib              keep its data on this disk
@@ -89,6 +90,9 @@ pub struct Bench {
     /// Measure a temporary cluster: five local processes with TLS, removed afterwards
     #[arg(long)]
     spawn: bool,
+    /// With --spawn: measure a single server (`trine serve`) instead
+    #[arg(long, requires = "spawn", conflicts_with = "engine")]
+    single: bool,
     /// The product whose seats are taken [default: demo]
     #[arg(long, conflicts_with = "spawn", value_parser = common::text::product_name)]
     product: Option<String>,
@@ -242,8 +246,8 @@ impl Bench {
             let report = self.measure_on(call, stop, ground, &steps).await?;
             return tell(call, &report);
         }
-        let ports = Ports::free()?;
-        let mut cluster = Spawned::prepare(self.dir.as_deref(), ports, self.engine.clone(), call)?;
+        let mut cluster =
+            Spawned::prepare(self.dir.as_deref(), self.single, self.engine.clone(), call)?;
         let measured = async {
             let starting = cluster.start(&steps, call.console);
             let Some(started) = stop.run_until_cancelled(starting).await else {
@@ -333,6 +337,8 @@ impl Bench {
         let most = steps.iter().map(|step| step.clients).max().unwrap_or(1);
         let connections = self.connections.unwrap_or(CONNECTIONS_DEFAULT).min(most);
         workstations::require_open_files(connections)?;
+        let idle =
+            if self.single { Some(cost::idle_memory(&ground.tellers[0]).await?) } else { None };
         let root = ground.spawned.filter(|_| self.proofs).map(Spawned::vendor_root).transpose()?;
         let hosts = ground.spawned.map(|_| Workstations::new(&ground.application)).transpose()?;
         let crowd =
@@ -351,6 +357,7 @@ impl Bench {
             engine: ground.spawned.map(|cluster| cluster.engine().to_owned()),
             data_in_memory: ground.spawned.is_some_and(Spawned::is_in_memory),
             policy_rules: self.policy_rules.unwrap_or(0),
+            idle_memory_bytes: idle,
             interrupted: false,
             runs: Vec::new(),
         };

@@ -2,8 +2,6 @@
 //!
 //! The record is a log entry of its own, committed after the change and before the reply.
 
-use std::sync::LazyLock;
-
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -11,11 +9,12 @@ use axum::response::Response;
 use http_body_util::BodyExt as _;
 use ledger::command::{Action, Command};
 use ledger::level::Level;
-use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor};
+use prost_reflect::{DynamicMessage, MessageDescriptor, MethodDescriptor};
 use serde_json::{Value, json};
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
+use super::json::DESCRIPTORS;
 use super::roles::Call;
 use crate::net::identity::Caller;
 use crate::raft::service::Service;
@@ -150,10 +149,7 @@ fn to_json(descriptor: MessageDescriptor, framed: &Bytes) -> Value {
 }
 
 fn method(call: &Call) -> MethodDescriptor {
-    static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-        DescriptorPool::decode(wire::DESCRIPTORS).expect("the stubs were generated from them")
-    });
-    let service = POOL.get_service_by_name(call.service);
+    let service = DESCRIPTORS.get_service_by_name(call.service);
     let method = service.and_then(|it| it.methods().find(|method| method.name() == call.name));
     method.expect("every call in the table of roles is declared")
 }

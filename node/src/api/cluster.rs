@@ -258,6 +258,9 @@ impl cluster_server::Cluster for Cluster {
         let read = Package::decode(&package).map_err(|refusal| {
             self.answers.tell(error::refused_here(&Refusal::Package(refusal)))
         })?;
+        if self.formation.shares.needs_cluster(read.claimed_terms()) {
+            return Err(self.answers.tell(error::needs_cluster()));
+        }
         let (license, serial) = (read.claimed_terms().license, read.claimed_terms().serial);
         let reply = self.command(Command::Install(Install { package, by: by.clone() })).await?;
         tracing::info!(%by, %license, serial = serial.0, "license installed");

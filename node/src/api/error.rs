@@ -166,6 +166,12 @@ pub(super) fn refused_here(refusal: &Refusal) -> No {
     No::new(verdict(refusal), refusal.to_string(), NOT_DONE, [])
 }
 
+/// A single server does not install a cluster's license.
+pub(super) fn needs_cluster() -> No {
+    let message = crate::licensing::shares::NEEDS_CLUSTER;
+    No::new((Code::FailedPrecondition, "PACKAGE_REFUSED"), message, NOT_DONE, [])
+}
+
 /// There is no reply of the ledger.
 pub(super) fn not_answered(why: &NotAnswered) -> No {
     let message = why.to_string();

@@ -6,7 +6,7 @@
 //! reason. It becomes that very call before the gate, so that who may make it, what
 //! it means and what became of it are the same.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Request, State};
@@ -19,8 +19,7 @@ use http::{HeaderValue, Method, StatusCode};
 use http_body_util::BodyExt as _;
 use prost_reflect::prost::Message as _;
 use prost_reflect::{
-    DescriptorError, DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor,
-    SerializeOptions,
+    DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions,
 };
 use serde_json::{Map, Value};
 use tonic::{Code, Status};
@@ -34,17 +33,20 @@ use ::rest::SharedBody;
 /// In front of each message of gRPC: whether it is compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 
+/// The descriptions that the stubs were generated from. They take 2 MiB, so there is one copy.
+pub(super) static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
+    DescriptorPool::decode(wire::DESCRIPTORS).expect("the stubs were generated from them")
+});
+
 /// Every call there is, as its messages are described.
 pub(super) struct Calls {
-    described: DescriptorPool,
     /// Longest request in JSON of any call.
     request_bytes: u32,
 }
 
 impl Calls {
-    /// Reads the descriptions that the stubs were generated from.
-    pub(super) fn new(request_bytes: u32) -> Result<Self, DescriptorError> {
-        Ok(Self { described: DescriptorPool::decode(wire::DESCRIPTORS)?, request_bytes })
+    pub(super) fn new(request_bytes: u32) -> Self {
+        Self { request_bytes }
     }
 
     fn bytes_max(&self, path: &str) -> usize {
@@ -55,7 +57,7 @@ impl Calls {
     /// The call of a path such as `/trine.v1.Licensing/Acquire`.
     fn call(&self, path: &str) -> Option<MethodDescriptor> {
         let (service, name) = path.strip_prefix('/')?.split_once('/')?;
-        let service = self.described.get_service_by_name(service)?;
+        let service = DESCRIPTORS.get_service_by_name(service)?;
         service.methods().find(|call| call.name() == name)
     }
 }
@@ -235,7 +237,7 @@ mod tests {
 
     /// How long a refusal that does not read `body` takes, in simulated time.
     async fn time_to_refuse(body: Body) -> Duration {
-        let calls = Arc::new(Calls::new(4_096).expect("descriptors"));
+        let calls = Arc::new(Calls::new(4_096));
         let routes = axum::Router::new()
             .fallback(async || Status::unauthenticated("").into_http::<Body>())
             .layer(axum::middleware::from_fn_with_state(calls, pass));
@@ -263,7 +265,7 @@ mod tests {
 
     #[test]
     fn every_call_is_there_and_no_other() {
-        let calls = Calls::new(0).expect("descriptors");
+        let calls = Calls::new(0);
         for call in super::super::roles::CALLS {
             let path = format!("/{}/{}", call.service, call.name);
             let described = calls.call(&path).expect("a call");

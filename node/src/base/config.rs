@@ -15,6 +15,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 pub use check::Checked;
+#[doc(hidden)]
+pub use file::single::SingleServer;
 pub use input::place;
 use license::product::{ActId, NodeId};
 use license::traits::Tolerance;
@@ -67,12 +69,22 @@ pub struct Extras {
     pub service_accounts: Option<PathBuf>,
     /// TLS handshakes that the client listener starts in a second.
     pub handshakes_per_second: NonZeroU32,
+    /// Whether the container is bound to a TPM. `None` leaves that to its creation.
+    pub tpm: Option<bool>,
+    /// The nodes of the single server that the members replace.
+    pub replaces: Vec<MemberConfig>,
 }
 
 impl Default for Extras {
     fn default() -> Self {
         let handshakes_per_second = const { NonZeroU32::new(2_000).unwrap() };
-        Self { allow_tls12: false, service_accounts: None, handshakes_per_second }
+        Self {
+            allow_tls12: false,
+            service_accounts: None,
+            handshakes_per_second,
+            tpm: None,
+            replaces: Vec::new(),
+        }
     }
 }
 

@@ -21,7 +21,7 @@ pub enum NotAnswered {
     #[error("the leader changed while the request was on its way; nothing was done, ask again")]
     LeaderChanged,
     /// Definitely not done: only the leader answers this.
-    #[error("this node does not lead{}", leader.as_ref().map(|l| format!("; node-{} at {} does", l.node, l.client_address)).unwrap_or_default())]
+    #[error("this node does not lead{}", leader.as_ref().filter(|l| !l.client_address.is_empty()).map(|l| format!("; node-{} at {} does", l.node, l.client_address)).unwrap_or_default())]
     NotLeader {
         /// Who does, if known.
         leader: Option<LeaderHint>,

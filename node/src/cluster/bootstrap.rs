@@ -9,6 +9,7 @@ use ledger::command::{Command, Genesis, GenesisRefusal, Member, Outcome, Refusal
 use ledger::level::{HIGHEST, Level};
 use ledger::{CodecError, Ledger};
 use license::container::{ContainerIdentity, VirtualSerial};
+use license::hosting::Hosting;
 use license::product::{ClusterId, NodeId, WallTime};
 use license::request::{ClusterRequest, ContainerRequest};
 use license::trust::VendorRoot;
@@ -24,9 +25,9 @@ use crate::base::outcome::NotAnswered;
 use crate::licensing::shares::Shares;
 use crate::peer::fencing::{Clearance, WAITS};
 use crate::peer::pool::{Client, Peers};
-use crate::raft::Raft;
 use crate::raft::membership::Roster;
 use crate::raft::service::Service;
+use crate::raft::{Endpoints, Raft};
 use enrollment::{self, NotVouched};
 
 /// How long a member may take to show its container.
@@ -207,8 +208,13 @@ impl Formation {
 
     /// Gives Raft its first members.
     async fn start_raft(&self) -> Result<(), FormationError> {
+        // A single server's address may change at any start, and clients would follow the logged one.
+        let logged = |found: &Endpoints| match self.shares.hosting() {
+            Hosting::Cluster => found.clone(),
+            _ => Endpoints::default(),
+        };
         let nodes: std::collections::BTreeMap<_, _> =
-            self.roster.configured().iter().map(|(node, found)| (node.0, found.clone())).collect();
+            self.roster.configured().iter().map(|(node, found)| (node.0, logged(found))).collect();
         match self.raft.initialize(nodes).await {
             // Someone began before and did not finish.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),

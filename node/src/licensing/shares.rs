@@ -12,6 +12,7 @@ use ledger::command::Attest;
 use ledger::view::{AttestationNeed, PackageView, RepairNeed, SignatureNeed};
 use license::container::{Container, ContainerIdentity, ContainerSerial, NodeTerm};
 use license::device::Chain;
+use license::hosting::Hosting;
 use license::key::PublicKey;
 use license::package::{License, Package};
 use license::product::{ClusterId, Epoch, LicenseId, LicenseSerial, NodeId};
@@ -20,6 +21,7 @@ use license::proof::paired::Delegation;
 use license::repair::{self, Contribution, Half, RepairedShare};
 use license::request::ContainerRequest;
 use license::share::{Commitment, Nonces, Share, ShareProof, ShareRefusal};
+use license::terms::Terms;
 use openraft::async_runtime::WatchReceiver as _;
 use sha2::{Digest, Sha256};
 use tonic::Status;
@@ -34,6 +36,10 @@ use enrollment::Enrolled;
 /// How many editions stay open after their share was proved. Others are opened on first use.
 const KEPT_OPEN_MAX: usize = 8_192;
 
+/// Why a single server refuses a license.
+pub(crate) const NEEDS_CLUSTER: &str = "this license is for a cluster of three nodes, and this is a \
+    single server; ask the vendor to issue it with `--hosting server`";
+
 /// One edition of one license.
 pub(crate) type Edition = (LicenseId, LicenseSerial);
 
@@ -45,6 +51,7 @@ pub(crate) struct Shares {
 
 struct Inner {
     node: NodeId,
+    hosting: Hosting,
     container: Container,
     enrolled: Arc<dyn Enrolled>,
     boot: [u8; 32],
@@ -122,6 +129,8 @@ pub(crate) enum Unusable {
     NotInstalled,
     #[error("the package is invalid: {0}")]
     Package(#[from] license::package::PackageRefusal),
+    #[error("{NEEDS_CLUSTER}")]
+    NeedsCluster,
     #[error("a repaired share does not match the package")]
     Repaired,
     #[error("the share does not open: {0}")]
@@ -132,7 +141,7 @@ pub(crate) enum Unusable {
 
 impl Shares {
     pub(crate) fn new(
-        node: NodeId,
+        (node, hosting): (NodeId, Hosting),
         container: Container,
         enrolled: Arc<dyn Enrolled>,
         boot: [u8; 32],
@@ -142,6 +151,7 @@ impl Shares {
     ) -> Self {
         let inner = Inner {
             node,
+            hosting,
             container,
             enrolled,
             boot,
@@ -164,8 +174,24 @@ impl Shares {
             return Err(format!("{} belongs to cluster {ours}, not {cluster}", inner.node));
         }
         let chain = inner.enrolled.chain()?;
-        ContainerRequest::make(&inner.container, cluster, inner.node, inner.boot, chain)
-            .map_err(|refusal| refusal.to_string())
+        ContainerRequest::make_for(
+            inner.hosting,
+            &inner.container,
+            cluster,
+            inner.node,
+            inner.boot,
+            chain,
+        )
+        .map_err(|refusal| refusal.to_string())
+    }
+
+    pub(crate) fn hosting(&self) -> Hosting {
+        self.inner.hosting
+    }
+
+    /// Whether this node is part of a single server, which the terms do not allow.
+    pub(crate) fn needs_cluster(&self, terms: &Terms) -> bool {
+        self.inner.hosting == Hosting::Server && terms.hosting() == Hosting::Cluster
     }
 
     pub(crate) fn enrolled(&self) -> &dyn Enrolled {
@@ -331,6 +357,10 @@ impl Shares {
             let package = Package::decode(&package)?;
             if package.claimed_terms().serial != serial {
                 continue;
+            }
+            // It may have come with a restore, or through a leader on another machine.
+            if self.needs_cluster(package.claimed_terms()) {
+                return Err(Unusable::NeedsCluster);
             }
             let license = package.verify(&charter.vendor_roots, &charter.cluster, &containers)?;
             let reseated = repaired.iter().try_fold(license, |license, repaired| {

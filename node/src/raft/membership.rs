@@ -20,13 +20,20 @@ use crate::store::state_machine::View;
 #[derive(Clone)]
 pub(crate) struct Roster {
     configured: Vec<(NodeId, Endpoints)>,
+    /// Peers that the configuration names too, but forms no cluster with.
+    replaces: Vec<(NodeId, Endpoints)>,
     raft: Raft,
     view: View,
 }
 
 impl Roster {
-    pub(crate) fn new(configured: Vec<(NodeId, Endpoints)>, raft: Raft, view: View) -> Self {
-        Self { configured, raft, view }
+    pub(crate) fn new(
+        configured: Vec<(NodeId, Endpoints)>,
+        replaces: Vec<(NodeId, Endpoints)>,
+        raft: Raft,
+        view: View,
+    ) -> Self {
+        Self { configured, replaces, raft, view }
     }
 
     /// The members of the configuration, which the cluster is formed of.
@@ -42,7 +49,7 @@ impl Roster {
         let current = |id, logged| (id, self.configured_for(id).unwrap_or(logged));
         let logged: Vec<_> =
             logged.map(|(id, found)| current(NodeId(*id), found.clone())).collect();
-        if logged.is_empty() { self.configured.clone() } else { logged }
+        if logged.is_empty() { [&self.configured[..], &self.replaces].concat() } else { logged }
     }
 
     /// Where a node is found.
@@ -52,7 +59,8 @@ impl Roster {
 
     /// Takes precedence over the log, as it does for dialing: the node may have been renamed.
     fn configured_for(&self, node: NodeId) -> Option<Endpoints> {
-        self.configured.iter().find(|(id, _)| *id == node).map(|(_, endpoints)| endpoints.clone())
+        let mut named = self.configured.iter().chain(&self.replaces);
+        named.find(|(id, _)| *id == node).map(|(_, endpoints)| endpoints.clone())
     }
 
     fn logged(&self, node: u64) -> Option<Endpoints> {
@@ -75,8 +83,7 @@ impl Roster {
         if let Some((ours, departure)) = departed {
             return Err(send_away(ours, gone(node, departure)));
         }
-        let is_configured = self.configured.iter().any(|(id, _)| *id == node);
-        if belongs || is_configured || self.logged(node.0).is_some() {
+        if belongs || self.endpoints(node).is_some() {
             return Ok(());
         }
         Err(Status::permission_denied("only this cluster's nodes are served here"))

@@ -7,6 +7,8 @@ mod container;
 mod dial;
 mod reload;
 mod seal;
+#[doc(hidden)]
+pub mod single;
 pub mod traits;
 
 use std::path::PathBuf;
@@ -30,11 +32,11 @@ use self::seal::Host;
 pub use self::seal::{Seal, Standing, look};
 use crate::base::certificates::{Certificates, Refused};
 use crate::base::clock::Clock;
-use crate::base::config::{Checked, Config, ConfigError, Extras};
+use crate::base::config::{Checked, Config, ConfigError, Extras, Limits};
 use crate::base::entropy::Entropy;
 use crate::base::telemetry::{Listener, Metrics};
-use crate::net::listener::{Door, LateListener, PlainIncoming, Slots, TlsIncoming};
-use crate::server::node::{NodeError, Setup, World};
+use crate::net::listener::{ClientThreads, Door, LateListener, PlainIncoming, Slots, TlsIncoming};
+use crate::server::node::{Additions, NodeError, Setup, World, run_with};
 use crate::store;
 
 /// How long a node that starts for the first time may take to make its container,
@@ -146,93 +148,148 @@ pub async fn run_with_extras(
     machine: Machine,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), HostError> {
-    let Checked { client: clients, peer: peers, vendor_roots } = check(&config, &*machine.clock)?;
-    if let Err(error) = peers.check_peer_name() {
-        tracing::error!(%error, "the other nodes cannot connect to this one");
-    }
-    let setup = setup(&config, clients.ca(), vendor_roots);
+    let Config { listen, limits, engine, .. } = &config;
+    let metrics = Arc::new(Metrics::new(engine.name()));
     let accounts = account_verifier(&config, &extras, machine.clock.clone())?;
-    // The lock on the directory comes first: a second process changes nothing.
-    let disk = store::open(&config.data, config.engine)?;
-    let act = config.act.unwrap_or_else(|| container::first_act(clients.ca()));
-    let container =
-        container::open(&config.data, act, &*disk, &Host::of(&config)?, &machine.entropy).await?;
-    let chain = ChainFile(config.tls.container.clone());
-    chain.warn_if_absent(config.id);
-    let metrics = Arc::new(Metrics::new(setup.engine));
+    let Prepared { setup, world, client_door, peer_door, reloading: _reloading, seed } =
+        Prepared::new(&config, &extras, &machine, &metrics).await?;
+    let threads = client_threads()?;
+    let world = world.listening(
+        TlsIncoming::new(bind("listen.client", listen.client)?, client_door)
+            .on(&threads)
+            .handshakes_per_second(extras.handshakes_per_second),
+        TlsIncoming::new(bind("listen.peer", listen.peer)?, peer_door),
+        health_listener("listen.health", listen.health, limits, &metrics)?,
+    );
+    let _following_accounts = accounts.clone().map(keep_current);
+    let replaces = extras.replaces.into_iter().map(|member| (member.id, member.endpoints));
+    let additions = Additions { accounts, replaces: replaces.collect(), ..Additions::default() };
+    crate::raft::seeded(seed, run_with(setup, world, additions, shutdown)).await?;
+    Ok(())
+}
 
-    let limits = &config.limits;
-    let slots =
-        |listener, total, per_address| Slots::new(listener, total, per_address, metrics.clone());
-    let trust = Trust::new(&peers.cluster_cas())?;
-    let client_shown = Shown::new(&clients)?;
-    let peer_shown = Shown::new(&peers)?;
-    let client_door = Door {
-        tls: match extras.allow_tls12 {
-            true => pki::server_config_with_tls12(&trust, &client_shown)?,
-            false => pki::server_config(&trust, &client_shown, ClientAuth::Optional)?,
-        },
-        proxies: config.proxies.clone().into(),
-        handshake: limits.handshake,
-        trust: trust.clone(),
-        nodes_only: false,
-        slots: slots(Listener::Client, limits.connections, limits.connections_per_address),
-    };
-    let peer_door = Door {
-        tls: pki::server_config(&trust, &peer_shown, ClientAuth::Required)?,
-        // Peers dial one another directly.
-        proxies: Arc::new([]),
-        handshake: limits.handshake,
-        trust: trust.clone(),
-        nodes_only: true,
-        slots: slots(Listener::Peer, PEER_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX / 4),
-    };
-    let dial = TlsDial::new(pki::client_config(&trust, Some(&peer_shown))?, trust.clone());
-    let certificates = Certificates {
-        trust,
-        shown: vec![("client", client_shown.clone()), ("peer", peer_shown.clone())],
-        refused: Refused::default(),
-    };
-    let reload = Reload {
-        config: config.clone(),
-        certificates: certificates.clone(),
-        client: client_shown,
-        peer: peer_shown,
-        clock: machine.clock.clone(),
-        metrics: metrics.clone(),
-        wished: machine.reload,
-    };
+/// A node with its files open, which lacks only its listeners.
+struct Prepared {
+    setup: Setup,
+    world: World<(), (), ()>,
+    client_door: Door,
+    peer_door: Door,
+    /// Reloads its certificates until it is dropped.
+    reloading: AbortOnDropHandle<()>,
+    /// For Raft's timeouts.
+    seed: u64,
+}
+
+impl Prepared {
+    async fn new(
+        config: &Config,
+        extras: &Extras,
+        machine: &Machine,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Self, HostError> {
+        let Checked { client: clients, peer: peers, vendor_roots } =
+            check(config, &*machine.clock)?;
+        if let Err(error) = peers.check_peer_name() {
+            tracing::error!(%error, "the other nodes cannot connect to this one");
+        }
+        let setup = setup(config, clients.ca(), vendor_roots);
+        // The lock on the directory comes first: a second process changes nothing.
+        let disk = store::open(&config.data, config.engine)?;
+        let act = config.act.unwrap_or_else(|| container::first_act(clients.ca()));
+        let container = container::open(
+            &config.data,
+            act,
+            &*disk,
+            &Host::of(config, extras.tpm)?,
+            &machine.entropy,
+        )
+        .await?;
+        let chain = ChainFile(config.tls.container.clone());
+        chain.warn_if_absent(config.id);
+
+        let limits = &config.limits;
+        let slots = |listener, total, per_address| {
+            Slots::new(listener, total, per_address, metrics.clone())
+        };
+        let trust = Trust::new(&peers.cluster_cas())?;
+        let client_shown = Shown::new(&clients)?;
+        let peer_shown = Shown::new(&peers)?;
+        let client_door = Door {
+            tls: match extras.allow_tls12 {
+                true => pki::server_config_with_tls12(&trust, &client_shown)?,
+                false => pki::server_config(&trust, &client_shown, ClientAuth::Optional)?,
+            },
+            proxies: config.proxies.clone().into(),
+            handshake: limits.handshake,
+            trust: trust.clone(),
+            nodes_only: false,
+            slots: slots(Listener::Client, limits.connections, limits.connections_per_address),
+        };
+        let peer_door = Door {
+            tls: pki::server_config(&trust, &peer_shown, ClientAuth::Required)?,
+            // Peers dial one another directly.
+            proxies: Arc::new([]),
+            handshake: limits.handshake,
+            trust: trust.clone(),
+            nodes_only: true,
+            slots: slots(Listener::Peer, PEER_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX / 4),
+        };
+        let dial = TlsDial::new(pki::client_config(&trust, Some(&peer_shown))?, trust.clone());
+        let certificates = Certificates {
+            trust,
+            shown: vec![("client", client_shown.clone()), ("peer", peer_shown.clone())],
+            refused: Refused::default(),
+        };
+        let reload = Reload {
+            config: config.clone(),
+            certificates: certificates.clone(),
+            client: client_shown,
+            peer: peer_shown,
+            clock: machine.clock.clone(),
+            metrics: metrics.clone(),
+            wished: machine.reload.clone(),
+        };
+        let mut seed = [0; 8];
+        machine.entropy.fill(&mut seed);
+        let world = World {
+            clock: machine.clock.clone(),
+            entropy: machine.entropy.clone(),
+            boot: boot_id(),
+            disk,
+            container,
+            enrolled: Arc::new(chain),
+            dial: Arc::new(dial),
+            clients: (),
+            peers: (),
+            health: (),
+            metrics: metrics.clone(),
+            certificates,
+            onlooker: Box::new(drop),
+        };
+        let reloading = AbortOnDropHandle::new(tokio::spawn(reload.run()));
+        Ok(Self { setup, world, client_door, peer_door, reloading, seed: u64::from_le_bytes(seed) })
+    }
+}
+
+fn client_threads() -> Result<ClientThreads, NodeError> {
+    ClientThreads::start()
+        .map_err(|error| NodeError::Part(format!("cannot start threads for clients: {error}")))
+}
+
+fn health_listener(
+    key: &'static str,
+    address: std::net::SocketAddr,
+    limits: &Limits,
+    metrics: &Arc<Metrics>,
+) -> Result<PlainIncoming, HostError> {
     // Balancers, kubelet and Prometheus are few, and one of them must not keep out the rest.
     let from_one = (limits.health_connections / 4).max(1);
-    let health_slots =
-        Slots::new(Listener::Health, limits.health_connections, from_one, metrics.clone());
-    let listen = &config.listen;
-    let mut seed = [0; 8];
-    machine.entropy.fill(&mut seed);
-    let world = World {
-        clock: machine.clock,
-        entropy: machine.entropy,
-        boot: boot_id(),
-        disk,
-        container,
-        enrolled: Arc::new(chain),
-        dial: Arc::new(dial),
-        clients: TlsIncoming::new(bind("listen.client", listen.client)?, client_door)
-            .handshakes_per_second(extras.handshakes_per_second),
-        peers: TlsIncoming::new(bind("listen.peer", listen.peer)?, peer_door),
-        health: PlainIncoming::new(bind("listen.health", listen.health)?, health_slots)
-            .header_timeout(limits.header),
-        metrics,
-        certificates,
-        onlooker: Box::new(drop),
-    };
-    let _reloading = AbortOnDropHandle::new(tokio::spawn(reload.run()));
-    let _following_accounts = accounts
-        .clone()
-        .map(|verifier| AbortOnDropHandle::new(tokio::spawn(verifier.keep_current())));
-    let running = crate::server::node::run_with_accounts(setup, world, accounts, shutdown);
-    crate::raft::seeded(u64::from_le_bytes(seed), running).await?;
-    Ok(())
+    let slots = Slots::new(Listener::Health, limits.health_connections, from_one, metrics.clone());
+    Ok(PlainIncoming::new(bind(key, address)?, slots).header_timeout(limits.header))
+}
+
+fn keep_current(verifier: Arc<Verifier>) -> AbortOnDropHandle<()> {
+    AbortOnDropHandle::new(tokio::spawn(verifier.keep_current()))
 }
 
 fn account_verifier(
@@ -271,7 +328,20 @@ pub async fn enroll(
     config: &Config,
     entropy: &Arc<dyn Entropy>,
 ) -> Result<EnrollmentRequest, HostError> {
-    let host = Host::of(config)?;
+    enroll_with_extras(config, &Extras::default(), entropy).await
+}
+
+/// Like [`enroll`], with the configuration's [`Extras`].
+///
+/// # Errors
+/// See [`enroll`].
+#[doc(hidden)]
+pub async fn enroll_with_extras(
+    config: &Config,
+    extras: &Extras,
+    entropy: &Arc<dyn Entropy>,
+) -> Result<EnrollmentRequest, HostError> {
+    let host = Host::of(config, extras.tpm)?;
     let give_up = Instant::now() + FIRST_START_MAX;
     let container = loop {
         if let Some(opened) = container::read(&config.data, &host)? {

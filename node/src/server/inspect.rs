@@ -52,6 +52,11 @@ impl Window {
         }
     }
 
+    /// The leader that the node knows of.
+    pub(crate) fn leader(&self) -> Option<u64> {
+        self.raft.server_metrics().borrow_watched().current_leader
+    }
+
     /// Its ledger.
     pub fn view(&self) -> &View {
         &self.view

@@ -8,6 +8,7 @@ use ledger::Event;
 use ledger::level::Level;
 use license::build::Build;
 use license::container::Container;
+use license::hosting::Hosting;
 use license::product::NodeId;
 use license::trust::VendorRoot;
 use openraft::async_runtime::WatchReceiver as _;
@@ -112,6 +113,37 @@ pub struct World<C, P, H> {
     pub onlooker: Box<dyn FnOnce(Window) + Send>,
 }
 
+impl World<(), (), ()> {
+    pub(super) fn listening<C, P, H>(self, clients: C, peers: P, health: H) -> World<C, P, H> {
+        World {
+            clock: self.clock,
+            entropy: self.entropy,
+            boot: self.boot,
+            disk: self.disk,
+            container: self.container,
+            enrolled: self.enrolled,
+            dial: self.dial,
+            clients,
+            peers,
+            health,
+            metrics: self.metrics,
+            certificates: self.certificates,
+            onlooker: self.onlooker,
+        }
+    }
+}
+
+/// What was added to [`Setup`] after release 0.1.0 fixed its fields.
+#[derive(Default)]
+pub(super) struct Additions {
+    /// Admits Kubernetes service accounts.
+    pub(super) accounts: Option<Arc<service_accounts::Verifier>>,
+    /// [`Hosting::Server`] for a node that shares its process with the others.
+    pub(super) hosting: Hosting,
+    /// The nodes of the single server that this node helps to replace.
+    pub(super) replaces: Vec<(NodeId, Endpoints)>,
+}
+
 /// Why a node stopped, or did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
@@ -189,14 +221,14 @@ where
     P: Incoming + 'static,
     H: Incoming + 'static,
 {
-    run_with_accounts(setup, world, None, shutdown).await
+    run_with(setup, world, Additions::default(), shutdown).await
 }
 
-/// Like [`run`], and also admits Kubernetes service accounts.
-pub(super) async fn run_with_accounts(
+/// Like [`run`], with the later settings.
+pub(super) async fn run_with(
     setup: Setup,
     world: World<impl Incoming + 'static, impl Incoming + 'static, impl Incoming + 'static>,
-    accounts: Option<Arc<service_accounts::Verifier>>,
+    Additions { accounts, hosting, replaces }: Additions,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
     let World {
@@ -222,7 +254,7 @@ pub(super) async fn run_with_accounts(
     let view = machine.view();
     let reach = Reach::new();
     let events = view.events();
-    let configured = setup.members.iter();
+    let configured = setup.members.iter().chain(&replaces);
     let configured = configured.map(|(node, endpoints)| (node.0, endpoints.peer.clone()));
     let mut incarnation = Incarnation([0; 16]);
     entropy.fill(&mut incarnation.0);
@@ -271,7 +303,7 @@ pub(super) async fn run_with_accounts(
     );
     let identity = container.identity();
     let shares = Shares::new(
-        setup.id,
+        (setup.id, hosting),
         container,
         enrolled,
         fingerprint(&boot),
@@ -279,7 +311,7 @@ pub(super) async fn run_with_accounts(
         view.clone(),
         entropy.clone(),
     );
-    let roster = Roster::new(setup.members.clone(), raft.clone(), view.clone());
+    let roster = Roster::new(setup.members.clone(), replaces, raft.clone(), view.clone());
     let repairs = Repairs::new(setup.id, shares.clone(), links.clone());
     let witness = Arc::new(Witness::new(shares.clone(), view.clone(), clock.clone()));
     let formation = Arc::new(Formation {
@@ -356,7 +388,11 @@ pub(super) async fn run_with_accounts(
         acquaintances: acquaintances.clone(),
     };
     let routes = api::routes(sources, accounts, &setup.limits);
-    let serving_clients = spawn(serve(clients, routes, bounds, closing_clients));
+    let serving_clients = {
+        let runtime = clients.runtime();
+        let _there = runtime.enter();
+        spawn(serve(clients, routes, bounds, closing_clients))
+    };
     let door = PeerDoor {
         raft: raft.clone(),
         service: service.clone(),
@@ -404,7 +440,10 @@ pub(super) async fn run_with_accounts(
     tracing::info!(node = %setup.id, "draining");
     service.start_draining();
     if ended.is_ok() {
-        if let Err(why) = leader_transfer::hand_over(&raft, &service, None).await {
+        // A single server's nodes stop together.
+        if hosting == Hosting::Cluster
+            && let Err(why) = leader_transfer::hand_over(&raft, &service, None).await
+        {
             tracing::info!(%why, "leadership transfer failed");
         }
     } else {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ledger::command::{
-    Acquire, AcquireOption, AcquireWith, Batch, Cancel, Command, Genesis, Install, Member, Release,
-    Unlock,
+    Acquire, AcquireOption, AcquireWith, Anchor, Batch, Cancel, Command, Genesis, Install, Member,
+    Release, Trust, Unlock,
 };
 use ledger::policy::{Effect, Policy};
 use license::container::ContainerIdentity;
@@ -278,6 +278,10 @@ impl Cluster {
                 {
                     self.apply_policy(&policy)?;
                 }
+            }
+            // A single server is formed without any vendor.
+            Command::Trust(Trust { anchor: Anchor::Vendor(root), .. }) => {
+                self.roots.push(root.clone());
             }
             // They have nothing to do with seats.
             Command::IssueToken(_)

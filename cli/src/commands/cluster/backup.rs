@@ -18,6 +18,7 @@ use ledger::backup::{Backup as Read, Front, HEADER_BYTES_MAX, Header};
 use ledger::limits::RESTORE_BYTES_MAX;
 use license::keyfile::PASSPHRASE_MIN;
 use serde::Serialize;
+use server::serve::Keys;
 use sha2::{Digest, Sha256};
 use trine_client::Operator;
 
@@ -26,7 +27,7 @@ use crate::passphrase::{self, Typing};
 use crate::sealed::{self, Key, Lock};
 
 /// Every byte of a backup, and a little more.
-const FILE_BYTES_MAX: u64 = RESTORE_BYTES_MAX + (HEADER_BYTES_MAX as u64) + 64;
+const FILE_BYTES_MAX: u64 = RESTORE_BYTES_MAX + (HEADER_BYTES_MAX + Keys::BYTES_MAX) as u64 + 64;
 
 /// How long the leader may take to write its ledger down.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
@@ -49,7 +50,7 @@ Examples:
   trine cluster backup today.backup --recipient backup.pub
   trine cluster backup --verify today.backup --identity backup.key
   trine cluster backup today.backup --passphrase-file secret.txt")]
-pub(super) struct Backup {
+pub(crate) struct Backup {
     /// Backup file
     file: PathBuf,
     /// Encrypt to this recipient: age1…, or a file of them. May be repeated
@@ -127,12 +128,13 @@ pub(super) struct Contents {
 
 impl Opening {
     /// Reads and checks a whole backup.
-    pub(super) fn read(&self, file: &Path) -> Result<Read, Failure> {
+    pub(super) fn read(&self, file: &Path) -> Result<(Read, Keys), Failure> {
         let key = match &self.identity {
             Some(path) => Key::Identity(path.clone()),
             None => Key::Passphrase(self.find_passphrase(Typing::Once)?),
         };
-        let bytes = key.open(file, FILE_BYTES_MAX)?;
+        let mut bytes = key.open(file, FILE_BYTES_MAX)?;
+        let keys = Keys::take_from(&mut bytes)?;
         let read = Read::decode(bytes).map_err(|error| {
             let what = format!("{} was decrypted but failed verification: {error}", file.display());
             Failure::refused("BACKUP_REFUSED", what)
@@ -146,7 +148,7 @@ impl Opening {
                 );
                 Err(Failure::refused("BACKUP_REFUSED", what))
             }
-            _ => Ok(read),
+            _ => Ok((read, keys)),
         }
     }
 
@@ -164,13 +166,13 @@ impl Opening {
 
 impl Backup {
     /// Whether nobody is to be asked.
-    pub(super) fn is_offline(&self) -> bool {
+    pub(crate) fn is_offline(&self) -> bool {
         self.verify
     }
 
     /// Checks a backup to the last byte.
-    pub(super) fn check(self, call: &Call) -> Result<Exit, Failure> {
-        let read = self.opening.read(&self.file)?;
+    pub(crate) fn check(self, call: &Call) -> Result<Exit, Failure> {
+        let (read, _) = self.opening.read(&self.file)?;
         let contents = Contents {
             licenses: read.ledger.license_ids(None).count(),
             seats: read.ledger.live(),
@@ -185,7 +187,13 @@ impl Backup {
         Ok(Exit::Done)
     }
 
-    pub(super) async fn run(self, call: &Call, target: Target) -> Result<Exit, Failure> {
+    /// Writes `keys` in front of the ledger: a single server's encoded [`Keys`], or nothing.
+    pub(crate) async fn run(
+        self,
+        call: &Call,
+        target: Target,
+        keys: &[u8],
+    ) -> Result<Exit, Failure> {
         let existing = Existing::forced(self.force);
         files::must_be_new("backup", &self.file, existing)?;
         let lock = self.lock()?;
@@ -195,7 +203,7 @@ impl Backup {
         };
         let connection = Connection::patient(target, ANSWER_MAX).await?;
         let part = Unfinished::create(&self.file)?;
-        let header = match part.fill(&lock, &connection, call).await {
+        let header = match part.fill(&lock, keys, &connection, call).await {
             Ok(header) => header,
             Err(failure) => {
                 part.discard();
@@ -205,10 +213,12 @@ impl Backup {
         part.keep(existing)?;
         let report = Report::of(&header, self.file, None);
         call.console.result(&report, |page| {
-            page.line("The cluster is backed up");
+            let (what, command) =
+                if keys.is_empty() { ("cluster", "cluster") } else { ("server", "serve") };
+            page.line(format_args!("The {what} is backed up"));
             report.show(page);
             page.line(format_args!(
-                "Next: trine cluster backup --verify {} {opens}",
+                "Next: trine {command} backup --verify {} {opens}",
                 report.file.display()
             ));
         })?;
@@ -315,6 +325,7 @@ impl<'a> Unfinished<'a> {
     async fn fill(
         &self,
         lock: &Lock,
+        keys: &[u8],
         connection: &Connection,
         call: &Call,
     ) -> Result<Header, Failure> {
@@ -322,6 +333,7 @@ impl<'a> Unfinished<'a> {
         let operator: Operator = connection.operator();
         let mut chunks = operator.backup().await.map_err(|error| connection.failed(&error))?;
         let mut output = lock.seal(BufWriter::new(&self.file))?;
+        output.write_all(keys).map_err(unwritten)?;
         let mut front: Option<Front> = None;
         let (mut checksum, mut arrived) = (Sha256::new(), 0_u64);
         loop {

@@ -52,6 +52,8 @@ struct Report {
     verdict: &'static str,
     /// How many nodes answered.
     nodes_answering: usize,
+    /// Whether it is a single server, which answers as one node.
+    single_server: bool,
     /// The worst first.
     findings: Vec<Finding>,
 }
@@ -84,7 +86,9 @@ impl Doctor {
             Some(Severity::NotKnownYet) => ("not_known_yet", Exit::Warnings),
             Some(Severity::Error) => ("errors", Exit::Broken),
         };
-        let report = Report { verdict, nodes_answering: seen.answering().count(), findings };
+        let single_server = admin::doctor::single_server::is_seen(&seen);
+        let report =
+            Report { verdict, nodes_answering: seen.answering().count(), single_server, findings };
         call.console.result(&report, |page| report.show(page))?;
         Ok(exit)
     }
@@ -94,7 +98,12 @@ impl Report {
     fn show(&self, page: &mut Page) {
         let nodes = self.nodes_answering;
         if self.findings.is_empty() {
-            let line = page.tone(Tone::Good, &format!("Healthy: {nodes} nodes, nothing to do"));
+            let what = if self.single_server {
+                "a single server".to_owned()
+            } else {
+                format!("{nodes} nodes")
+            };
+            let line = page.tone(Tone::Good, &format!("Healthy: {what}, nothing to do"));
             return page.line(line);
         }
         for finding in &self.findings {

@@ -6,7 +6,7 @@ use admin::terminal::Page;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use plan::{Inputs, PlanDir, Request};
+use plan::{Inputs, PlanDir, Request, ServerChange};
 
 use super::Call;
 
@@ -54,10 +54,21 @@ pub(super) struct Plan {
     /// VRRP router id, unique in the subnet [default: the virtual IP's last byte]
     #[arg(long, value_name = "ID", value_parser = clap::value_parser!(u8).range(1..))]
     router_id: Option<u8>,
+    /// Continue the single server on this machine, with its CA and vendors; see `trine cluster grow`
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["ca", "vendor_root"])]
+    from_server: Option<Option<PathBuf>>,
+    /// Stop trusting that server's address, once it has grown and is retired
+    #[arg(long, conflicts_with = "from_server")]
+    without_server: bool,
 }
 
 impl Plan {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+    pub(super) async fn run(self, call: &Call) -> Result<Exit, Failure> {
+        let server = match &self.from_server {
+            Some(dir) => ServerChange::From(super::grow::origin(dir.as_deref()).await?.into()),
+            None if self.without_server => ServerChange::Retired,
+            None => ServerChange::None,
+        };
         let inputs = Inputs {
             nodes: self.nodes,
             balancers: self.balancers,
@@ -70,7 +81,7 @@ impl Plan {
             application: self.application,
             ca: self.ca,
         };
-        let planned = PlanDir(&self.dir).plan(inputs, call.world.wall_time())?;
+        let planned = PlanDir(&self.dir).plan_with(inputs, server, call.world.wall_time())?;
         call.console.result(&planned, |page| {
             let (Some(context), Some(credentials)) = (&planned.context, &planned.credentials)
             else {
@@ -81,6 +92,12 @@ impl Plan {
             for one in &planned.bundles {
                 let (host, bundle) = (&one.host, quoted(&one.bundle));
                 page.line(format_args!("  ssh {host} sudo trine cluster install - < {bundle}"));
+            }
+            if self.without_server {
+                return;
+            }
+            if PlanDir(&self.dir).growth().is_ok() {
+                return page.line(format_args!("  trine cluster grow --dir {dir}"));
             }
             page.line(format_args!("  trine cluster form --dir {dir}"));
             page.line(format_args!("  trine --context {} license request", quoted(context)));

@@ -88,6 +88,10 @@ struct Replaced {
 }
 
 impl Replace {
+    pub(super) fn of(old: u64, new: u64, at: String) -> Self {
+        Self { old, new, at: Some(at), repair_shares: false, undo: false, status: false }
+    }
+
     pub(super) async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
         if self.status {
             return self.show(call, connection).await;
@@ -129,7 +133,11 @@ impl Replace {
     }
 
     /// Asks for one step after another until nothing is left.
-    async fn drive(&self, call: &Call, connection: &Connection) -> Result<String, Failure> {
+    pub(super) async fn drive(
+        &self,
+        call: &Call,
+        connection: &Connection,
+    ) -> Result<String, Failure> {
         let request = v1::ReplaceNodeRequest {
             old_node: self.old,
             new_node: self.new,

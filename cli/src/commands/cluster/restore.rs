@@ -18,6 +18,7 @@ use ledger::time::Ttl;
 use license::container::ContainerSerial;
 use license::product::WallTime;
 use serde::Serialize;
+use server::serve::Keys;
 use trine_client::{CallError, Endpoint, Outcome, Reason};
 use wire::v1;
 
@@ -56,7 +57,7 @@ Examples:
   trine --host node1,node2,node3 cluster restore today.backup --identity backup.key --quiet 10m
 
 If interrupted, run the same command again to resume or to see the result.")]
-pub(super) struct Restore {
+pub(crate) struct Restore {
     /// Backup file
     file: PathBuf,
     /// Freeze grants for this long; use the longest TTL that any application requests [default:
@@ -76,7 +77,7 @@ pub(super) struct Restore {
 
 /// `trine cluster restore --json`
 #[derive(Debug, Serialize)]
-struct Restored {
+pub(crate) struct Restored {
     /// 32 hexadecimal digits; the same as before.
     cluster: String,
     /// The new restore epoch.
@@ -108,35 +109,49 @@ struct Token {
 }
 
 impl Restore {
-    pub(super) async fn run(self, call: &Call, mut target: Target) -> Result<Exit, Failure> {
+    pub(super) async fn run(self, call: &Call, target: Target) -> Result<Exit, Failure> {
+        let restored = self.apply(call, target, &self.read(call)?.0).await?;
+        call.console.result(&restored, |page| restored.show(page))?;
+        Ok(Exit::Done)
+    }
+
+    /// Checks the flags and the backup, and has the grant freeze confirmed.
+    pub(crate) fn read(&self, call: &Call) -> Result<(Backup, Keys), Failure> {
         let longest = Duration::from_millis(Ttl::MILLIS_MAX);
         if self.quiet.is_some_and(|quiet| quiet > longest) {
             return Err(Failure::usage("--quiet is longer than the longest TTL, 24h")
                 .next("give 24h or less, or leave it out"));
         }
-        let backup = self.opening.read(&self.file)?;
+        let (backup, keys) = self.opening.read(&self.file)?;
         if self.quiet.is_none() && !self.yes {
             confirm(call, &backup)?;
         }
+        Ok((backup, keys))
+    }
+
+    pub(crate) async fn apply(
+        &self,
+        call: &Call,
+        mut target: Target,
+        backup: &Backup,
+    ) -> Result<Restored, Failure> {
         // Balancers lead to whoever leads, and nobody does yet.
         target.hosts = nodes(&target, call);
         let connection = Connection::patient(target, ANSWER_MAX).await?;
         let request = self.request(&backup.header);
         let already = match begin(&connection, request).await {
             Ok(begun) => {
-                hand_over(&connection, call, &backup, &begun).await?;
+                hand_over(&connection, call, backup, &begun).await?;
                 finish(&connection, backup.header.digest).await?;
                 false
             }
             // Interrupted after its end: what it would have said is said now.
-            Err(refused) if was_restored(&connection, &refused, &backup).await => true,
+            Err(refused) if was_restored(&connection, &refused, backup).await => true,
             Err(failure) => return Err(failure),
         };
-        let restored = self.restored(&connection, &backup).await;
+        let restored = self.restored(&connection, backup).await;
         let restored = restored.map_err(|failure| failure.after("the cluster is restored"))?;
-        let restored = Restored { already, ..restored };
-        call.console.result(&restored, |page| restored.show(page))?;
-        Ok(Exit::Done)
+        Ok(Restored { already, ..restored })
     }
 
     fn request(&self, header: &Header) -> v1::BeginRestoreRequest {
@@ -324,7 +339,7 @@ async fn finish(connection: &Connection, backup: [u8; 32]) -> Result<(), Failure
 }
 
 impl Restored {
-    fn show(&self, page: &mut admin::terminal::Page) {
+    pub(crate) fn show(&self, page: &mut admin::terminal::Page) {
         let title = if self.already {
             "The cluster was already restored from this backup; nothing was changed"
         } else {

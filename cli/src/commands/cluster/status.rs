@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin::connection::Connection;
 use admin::context::Target;
 use admin::doctor::before_restore::FromBefore;
-use admin::doctor::other_cluster;
 use admin::doctor::settling::is_unheard;
+use admin::doctor::{other_cluster, single_server};
 use admin::report;
 use admin::terminal::{Cell, Page, Tone};
 use admin::validity::{self, PendingUpdate};
@@ -79,6 +79,8 @@ struct Whole {
     virtual_container: String,
     /// What the members' containers have in common; a node that joins is given it.
     activation_id: u32,
+    /// The address of a single server, whose three nodes share one process; else null.
+    single_server: Option<String>,
     /// The leading node.
     leader: u64,
     /// Raft's term.
@@ -246,11 +248,13 @@ impl Report {
         status: v1::StatusReply,
         validity: Vec<wire::v2::Validity>,
     ) -> Self {
-        let endpoints: Vec<Endpoint> = status
-            .nodes
-            .iter()
-            .filter_map(|node| Endpoint::parse(&node.client_address).ok())
-            .collect();
+        let single_server = single_server::address(&status).map(str::to_owned);
+        let addresses: Vec<String> =
+            status.nodes.iter().map(|it| it.client_address.clone()).collect();
+        let endpoints: Vec<Endpoint> = match single_server {
+            Some(_) => connection.target.hosts.clone(),
+            None => addresses.iter().filter_map(|address| Endpoint::parse(address).ok()).collect(),
+        };
         let own_words = in_own_words(connection, &endpoints).await;
         let from_before = from_before(&own_words);
         let other_cluster = other_cluster::among(said(&own_words), &status.cluster_id);
@@ -271,6 +275,7 @@ impl Report {
             id: status.cluster_id,
             virtual_container: status.virtual_container,
             activation_id: status.act,
+            single_server,
             leader: status.leader,
             term: status.term,
             level: status.level,
@@ -295,9 +300,12 @@ impl Report {
             withheld: status.withheld,
         };
         let node = |seen: v1::Node| {
+            // Only one of a single server's nodes answers at its address.
+            let is_shared = addresses.iter().filter(|it| **it == seen.client_address).count() > 1;
+            let role = if is_shared && seen.alive { "follower" } else { "unreachable" };
             let own = by_id
                 .remove(&seen.id)
-                .unwrap_or_else(|| Node { role: "unreachable".to_owned(), ..Node::default() });
+                .unwrap_or_else(|| Node { role: role.to_owned(), ..Node::default() });
             Node {
                 id: Some(seen.id),
                 address: seen.client_address,
@@ -361,13 +369,16 @@ impl Report {
                 page.line("Status reported by each node:");
             }
         }
-        page.table(
-            &[
-                "node", "address", "role", "term", "alive", "log", "applied", "heard", "offset",
-                "version",
-            ],
-            self.nodes.iter().map(Node::row),
-        );
+        let is_single = self.cluster.as_ref().is_some_and(|whole| whole.single_server.is_some());
+        if !is_single || self.nodes.iter().any(|node| node.alive == Some(false)) {
+            page.table(
+                &[
+                    "node", "address", "role", "term", "alive", "log", "applied", "heard",
+                    "offset", "version",
+                ],
+                self.nodes.iter().map(Node::row),
+            );
+        }
         if self.withholds() {
             let line = format!(
                 "Nothing is granted or renewed now; releases work, and queued requests keep their positions: {}",
@@ -391,7 +402,7 @@ impl Report {
         let unheard =
             self.nodes.iter().filter(|node| node.alive.is_none()).filter_map(|node| node.id);
         let unheard: Vec<String> = unheard.map(|id| format!("node-{id}")).collect();
-        if self.quorum && !unheard.is_empty() {
+        if self.quorum && !is_single && !unheard.is_empty() {
             let line = format!(
                 "Not known yet whether {} is up: no heartbeat since the cluster was formed or \
                  restored, or since it joined; check again in 10 s",
@@ -433,11 +444,15 @@ impl Report {
 
 impl Whole {
     fn show(&self, page: &mut Page) {
+        let serving = match &self.single_server {
+            Some(address) => ("single server", address.clone()),
+            None => ("leader", format!("node-{} in term {}", self.leader, self.term)),
+        };
         page.facts(&[
             ("cluster", self.id.clone()),
             ("virtual container", self.virtual_container.clone()),
             ("activation id", self.activation_id.to_string()),
-            ("leader", format!("node-{} in term {}", self.leader, self.term)),
+            serving,
             ("feature level", self.level.to_string()),
             ("cluster time", show_millis(self.cluster_time_ms)),
             ("date", self.wall_floor.clone().unwrap_or_else(|| "not known yet".to_owned())),

@@ -71,7 +71,10 @@ fn server_lines(text: &str) -> Vec<String> {
 }
 
 /// The nodes, as the leader sees them.
-pub(super) fn of_nodes(nodes: Vec<v1::Node>) -> Vec<Server> {
+pub(super) fn of_nodes(mut nodes: Vec<v1::Node>) -> Vec<Server> {
+    // A single server's nodes have one address.
+    let leader = nodes.iter().find(|node| node.leader).map(|node| node.client_address.clone());
+    nodes.retain(|node| node.leader || Some(&node.client_address) != leader.as_ref());
     let server = |node: v1::Node| Server {
         address: Endpoint::parse(&node.client_address)
             .unwrap_or_else(|_| Endpoint::new(format!("node-{}", node.id), wire::CLIENT_PORT)),

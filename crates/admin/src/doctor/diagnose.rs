@@ -15,6 +15,7 @@ use license::product::WallTime;
 pub use self::licenses::is_about_terms;
 use super::finding::Finding;
 use super::observations::Observations;
+use super::single_server;
 
 /// What counts as too little.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +33,10 @@ pub fn diagnose(seen: &Observations, thresholds: &Thresholds, now: WallTime) -> 
     findings.extend(certificates::findings(seen, now));
     findings.extend(disks::findings(seen, thresholds));
     findings.extend(doors::findings(seen));
+    if single_server::is_seen(seen) {
+        findings.extend(single_server::findings(seen));
+        findings.iter_mut().for_each(single_server::reword);
+    }
     // Stable: within a severity, what explains most stays first.
     findings.sort_by_key(|finding| finding.severity);
     findings

@@ -8,6 +8,7 @@ use trine_client::{CallError, Endpoint, Reason};
 use wire::{v1, v2};
 
 use super::observations::{BalancerStatus, Observations, Problem, Seen};
+use super::single_server;
 use crate::connection::Connection;
 use crate::{health, validity};
 
@@ -31,6 +32,25 @@ pub async fn gather(
         Ok(_) => revoked(connection).await,
         Err(_) => BTreeSet::new(),
     };
+    let answering = first.iter().find_map(|(asked, answer)| Some((asked, answer.as_ref().ok()?)));
+    if let Some((asked, node)) = answering
+        && let Some(address) = single_server::address_in(node)
+    {
+        // The address in credentials files may differ from the one that was asked.
+        let public = Endpoint::parse(address).ok().filter(|public| public != asked);
+        let doors = ways_in(connection, public.as_slice()).await.into_iter();
+        let doors = doors.map(|(at, answer)| Seen { id: None, address: at.to_string(), answer });
+        let nodes =
+            vec![Seen { id: Some(node.id), address: asked.to_string(), answer: Ok(node.clone()) }];
+        return Observations {
+            cluster,
+            validity,
+            nodes,
+            doors: doors.collect(),
+            balancers: Vec::new(),
+            revoked,
+        };
+    }
     let members = members(cluster.as_ref().ok(), &first);
     let is_member = |address: &Endpoint| members.is_empty() || members.contains_key(address);
     // With no member known, who was named as a node is taken for one.

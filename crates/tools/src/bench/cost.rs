@@ -91,6 +91,13 @@ impl Teller {
     }
 }
 
+/// A server's resident memory after a pause of a few heartbeats.
+pub(super) async fn idle_memory(server: &Teller) -> Result<u64, Failure> {
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    let told = server.ask().await.map(|told| told.usage.memory_bytes);
+    told.ok_or_else(|| Failure::failed("the server does not report its memory use"))
+}
+
 impl Told {
     /// What is on the page of a node or a balancer.
     fn on(page: &str) -> Option<Self> {

@@ -37,6 +37,8 @@ pub(super) struct Report {
     pub(super) data_in_memory: bool,
     /// Rules applied by `--policy-rules`.
     pub(super) policy_rules: u32,
+    /// With `--single`: its resident memory when licensed, before any client has connected.
+    pub(super) idle_memory_bytes: Option<u64>,
     /// Ctrl-C ended it early.
     pub(super) interrupted: bool,
     pub(super) runs: Vec<Run>,
@@ -348,6 +350,12 @@ impl Report {
             }
         }
         self.show_cost(page);
+        if let Some(bytes) = self.idle_memory_bytes {
+            page.line(format_args!(
+                "Idle memory of the single server: {:.1} MiB",
+                bytes as f64 / f64::from(1 << 20)
+            ));
+        }
     }
 
     fn show_cost(&self, page: &mut Page) {

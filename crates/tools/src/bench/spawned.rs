@@ -43,8 +43,7 @@ impl ClusterArgs {
         seats: u32,
         measure: impl AsyncFnOnce(&mut Spawned) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
-        let mut spawned =
-            Spawned::prepare(self.dir.as_deref(), Ports::free()?, self.engine.clone(), call)?;
+        let mut spawned = Spawned::prepare(self.dir.as_deref(), false, self.engine.clone(), call)?;
         let measuring = async {
             spawned.cluster.bring_up(START_MAX).await?;
             spawned.cluster.ensure_license(PRODUCT, Some(seats), seats).await?;
@@ -73,7 +72,7 @@ impl Spawned {
     /// Makes it in a new folder, below `parent` if one is named.
     pub(super) fn prepare(
         parent: Option<&Path>,
-        ports: Ports,
+        single: bool,
         engine: Option<String>,
         call: &Call,
     ) -> Result<Self, Failure> {
@@ -90,8 +89,13 @@ impl Spawned {
         let program = std::env::current_exe().map_err(|error| {
             Failure::failed(format!("cannot find this program's file: {error}"))
         })?;
-        let plan = Plan { dir: dir.path().join("cluster"), program, ports: Some(ports), engine };
+        let plan =
+            Plan { dir: dir.path().join("cluster"), program, ports: Some(Ports::free()?), engine };
         let cluster = DevCluster::prepare(plan, call.world)?;
+        if single {
+            call.console.progress("Starting a single server");
+            return Ok(Self { cluster: cluster.into_single(), dir, in_memory });
+        }
         let engine = cluster.engine();
         call.console.progress(format_args!("Starting 3 nodes ({engine} engine) and 2 balancers"));
         Ok(Self { cluster, dir, in_memory })
@@ -144,10 +148,10 @@ impl Spawned {
     /// Its servers, each of which tells what it uses.
     pub(super) fn tellers(&self) -> Vec<Teller> {
         let teller = |server: Server| Teller {
-            name: server.to_string(),
+            name: if self.cluster.is_single() { "server".to_owned() } else { server.to_string() },
             health: Endpoint::new("127.0.0.1", self.cluster.ports().health(server)),
         };
-        Server::NODES.into_iter().chain(Server::BALANCERS).map(teller).collect()
+        self.cluster.layout().servers().map(teller).collect()
     }
 
     /// Stops and removes it. Where something failed its logs stay, and are named.

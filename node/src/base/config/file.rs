@@ -1,5 +1,7 @@
 //! The rule of every key of the configuration file.
 
+pub(super) mod single;
+
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
@@ -26,16 +28,15 @@ pub(super) fn parse(text: &str, file: &Path) -> Result<(Config, Extras), ConfigE
         file: file.to_owned(),
         problem: one_line(&error, text),
     })?;
-    let accounts_path = |path| Reader { file }.path("trust.service_accounts", path);
+    let reader = Reader { file };
     let rate = read.limits.as_ref().and_then(|limits| limits.handshakes_per_second);
-    let default = Extras::default().handshakes_per_second.get();
-    let rate = Reader { file }.count("handshakes_per_second", rate, default, 1..=1_000_000)?;
     let extras = Extras {
-        handshakes_per_second: NonZeroU32::new(rate).expect("its range starts at 1"),
         allow_tls12: read.tls.allow_tls12.unwrap_or(false),
-        service_accounts: read.trust.service_accounts.clone().map(accounts_path).transpose()?,
+        tpm: read.container.as_ref().and_then(|container| container.tpm),
+        replaces: reader.replaces(&read)?,
+        ..reader.extras(rate, read.trust.service_accounts.clone())?
     };
-    Ok((Reader { file }.config(read)?, extras))
+    Ok((reader.config(read)?, extras))
 }
 
 /// The parser's message and place, without its drawing of the line.
@@ -52,6 +53,35 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
+    fn extras(&self, rate: Option<u64>, accounts: Option<PathBuf>) -> Result<Extras, ConfigError> {
+        let default = Extras::default();
+        let usual = default.handshakes_per_second.get();
+        let rate = self.count("handshakes_per_second", rate, usual, 1..=1_000_000)?;
+        let accounts = accounts.map(|path| self.path("trust.service_accounts", path));
+        Ok(Extras {
+            handshakes_per_second: NonZeroU32::new(rate).expect("its range starts at 1"),
+            service_accounts: accounts.transpose()?,
+            ..default
+        })
+    }
+
+    fn replaces(&self, file: &File) -> Result<Vec<MemberConfig>, ConfigError> {
+        let mut nodes = Vec::new();
+        for (at, node) in file.replaces.iter().enumerate() {
+            let key = |name: &str| format!("replaces[{at}].{name}");
+            let mut others = file.members.iter().chain(&file.replaces[..at]);
+            if at >= 3 || node.id == 0 || others.any(|other| other.id == node.id) {
+                let rule = "name the single server's three nodes, each once and not in [[members]]";
+                return Err(self.wrong(&key("id"), node.id, rule));
+            }
+            self.endpoint(&key("peer"), &node.peer)?;
+            self.endpoint(&key("client"), &node.client)?;
+            let endpoints = Endpoints { peer: node.peer.clone(), client: node.client.clone() };
+            nodes.push(MemberConfig { id: NodeId(node.id), endpoints });
+        }
+        Ok(nodes)
+    }
+
     fn config(&self, file: File) -> Result<Config, ConfigError> {
         let members = self.members(&file)?;
         let listen = self.listen(&file.listen)?;
@@ -70,7 +100,7 @@ impl Reader<'_> {
             snapshots: self.snapshots(&storage)?,
             engine: self.engine(storage)?,
             container: self.container(file.container.unwrap_or_default())?,
-            vendor_roots: self.vendor_roots(file.trust)?,
+            vendor_roots: self.vendor_roots(file.trust, file.act.is_some())?,
             limits: self.limits(file.limits.unwrap_or_default())?,
             log: self.log(file.log.unwrap_or_default())?,
         };
@@ -243,8 +273,9 @@ impl Reader<'_> {
         Ok(ContainerSeal { tolerance, key_file })
     }
 
-    fn vendor_roots(&self, table: TrustTable) -> Result<Vec<PathBuf>, ConfigError> {
-        if table.vendor_roots.is_empty() {
+    /// A node that joins a formed cluster needs none.
+    fn vendor_roots(&self, table: TrustTable, joins: bool) -> Result<Vec<PathBuf>, ConfigError> {
+        if table.vendor_roots.is_empty() && !joins {
             let rule = "name the trust root of at least one vendor; get the file from your license \
                         vendor";
             return Err(self.wrong("trust.vendor_roots", "[]", rule));
@@ -433,6 +464,7 @@ mod tests {
         // What is not for everybody stands there as a comment.
         let all = EXAMPLE.replace("\n# act = ", "\nact = ");
         let all = all.replace("\n# key_file = ", "\nkey_file = ");
+        let all = all.replace("\n# tpm = ", "\ntpm = ");
         let all = all.replace("\n# service_accounts = ", "\nservice_accounts = ");
         let file: File = toml::from_str(&all).expect("the example parses");
         parse(&all, Path::new("/etc/trine/node.toml")).expect("the whole example holds");

@@ -14,6 +14,8 @@ pub(super) struct File {
     pub(super) act: Option<u32>,
     pub(super) listen: ListenTable,
     pub(super) members: Vec<MemberTable>,
+    #[serde(default)]
+    pub(super) replaces: Vec<MemberTable>,
     pub(super) tls: TlsTable,
     pub(super) proxy: Option<ProxyTable>,
     pub(super) storage: Option<StorageTable>,
@@ -76,6 +78,7 @@ pub(super) struct StorageTable {
 pub(super) struct ContainerTable {
     pub(super) tolerance: Option<String>,
     pub(super) key_file: Option<PathBuf>,
+    pub(super) tpm: Option<bool>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

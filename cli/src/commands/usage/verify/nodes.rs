@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use admin::connection::Connection;
 use admin::context::Purpose;
+use admin::doctor::single_server;
 use admin::usage::source::{Dates, Source};
 use common::exit::Exit;
 use common::failure::Failure;
@@ -47,7 +48,14 @@ pub(super) struct Node {
 /// Asks every member of the cluster.
 pub(super) async fn ask(connection: &Connection) -> Result<Vec<Asked>, Failure> {
     let status = connection.operator().status_without_licenses().await;
-    let status = status.map_err(|error| connection.unread(&error))?;
+    let mut status = status.map_err(|error| connection.unread(&error))?;
+    if single_server::address(&status).is_some() {
+        // Only its leader answers. Its nodes compare their ledgers among themselves.
+        status.nodes.retain(|node| node.leader);
+        for node in &mut status.nodes {
+            node.client_address = connection.target.hosts[0].to_string();
+        }
+    }
     let asked = status.nodes.into_iter().map(|member| async move {
         let (id, address) = (member.id, member.client_address);
         let reach = reach(connection, id, &address).await;

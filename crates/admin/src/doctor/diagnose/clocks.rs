@@ -37,7 +37,9 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
     };
     let clocks: Vec<Clock> = seen.answering().filter_map(clock).collect();
     let mut findings = disagreement(&clocks, now);
-    findings.extend(date(&clocks));
+    // A single server's one clock is that of all its nodes.
+    let copies = if crate::doctor::single_server::is_seen(seen) { 3 } else { 1 };
+    findings.extend(date(&clocks.repeat(copies)));
     findings.extend(here(&clocks, now));
     findings
 }

@@ -1,0 +1,172 @@
+//! `trine serve`: a single server, its credentials files, backup and restore.
+
+use std::path::PathBuf;
+
+use admin::context::Target;
+use clap::{Args, Subcommand};
+use common::dates::show_date;
+use common::exit::Exit;
+use common::failure::Failure;
+use common::files::{self, Access, Existing};
+use serde_json::json;
+use server::process::{self, LogStyle};
+use server::serve::{self, DirArg, ServeArgs};
+
+use super::Call;
+use super::cluster::{backup, restore};
+
+/// Run a single license server: one process, one port, one directory
+///
+/// The first start creates the directory and all certificates, which then renew
+/// themselves. Operator commands on this machine find a server in the default directory;
+/// otherwise pass --context DIR/context.toml. Only licenses that the vendor issued for a
+/// single server install here. It can grow into a cluster later: see `trine cluster grow`.
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "\
+Examples:
+  trine serve
+  trine serve --dir /srv/trine --address licenses.acme.example --health 127.0.0.1:22452
+  trine license activate TICKET --portal https://portal.example.com
+  trine serve credentials alice")]
+pub struct Serve {
+    #[command(subcommand)]
+    action: Option<Action>,
+    #[command(flatten)]
+    server: ServeArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    Credentials(WriteCredentials),
+    Backup(BackUpServer),
+    Restore(RestoreServer),
+}
+
+/// Write an application's credentials file: address, CA, certificate and key
+///
+/// The application sets TRINE_CREDENTIALS to the file. Running this again for the same name
+/// writes the current address, and reuses the certificate unless it expires within 90
+/// days or was revoked.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine serve credentials alice
+  trine serve credentials contractor --days 90 -o /tmp/contractor.credentials")]
+struct WriteCredentials {
+    /// The application's name: 1 to 120 letters, digits and -._~!$&'()*+,;=:@
+    name: String,
+    /// Where to write the file [default: NAME.credentials]
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+    /// Issue a new certificate that lasts so long [default: 3650]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    days: Option<u32>,
+    /// Overwrite an existing file
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    dir: DirArg,
+}
+
+/// Write an encrypted backup of the running server: ledger, CA, containers and settings
+///
+/// The containers stay bound to this machine, or to the key file that the settings name.
+/// The usage history is not included; use `trine usage export`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine cluster backup-key -o backup.key > backup.pub
+  trine serve backup today.backup --recipient backup.pub
+  trine serve backup --verify today.backup --identity backup.key")]
+struct BackUpServer {
+    #[command(flatten)]
+    backup: backup::Backup,
+    #[command(flatten)]
+    dir: DirArg,
+}
+
+/// Restore a backup into a new directory, for `trine serve` to start
+///
+/// Applications keep their credentials files. On another machine the vendor must reissue
+/// the licenses, unless the server had a key file. Seats granted after the backup may
+/// still be in use, so nothing is granted for 24h, or for --quiet.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine serve restore today.backup --identity backup.key --quiet 10m
+
+If interrupted, run the same command again.")]
+struct RestoreServer {
+    #[command(flatten)]
+    restore: restore::Restore,
+    #[command(flatten)]
+    dir: DirArg,
+}
+
+impl Serve {
+    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        if call.global.host.is_some() || call.global.context.is_some() {
+            return Err(Failure::usage("`trine serve` takes neither --host nor --context")
+                .next("name the server's directory with --dir, and its address with --address"));
+        }
+        match self.action {
+            None => self.server.run(call).map(|()| Exit::Done),
+            Some(Action::Credentials(credentials)) => credentials.run(call),
+            Some(Action::Backup(command)) => command.run(call),
+            Some(Action::Restore(command)) => command.run(call),
+        }
+    }
+}
+
+impl WriteCredentials {
+    fn run(self, call: &Call) -> Result<Exit, Failure> {
+        let Self { name, output, days, force, dir } = self;
+        let output = output.unwrap_or_else(|| format!("{name}.credentials").into());
+        let (what, existing) = ("credentials file", Existing::forced(force));
+        files::must_be_new(what, &output, existing)?;
+        let (file, expires) = dir.resolve()?.credentials(&name, days, &call.world)?;
+        files::write(what, &output, file.encode().as_bytes(), Access::Secret, existing)?;
+        let expires = show_date(expires);
+        let path = output.display().to_string();
+        let result = json!({ "credentials": path, "address": file.hosts, "expires": expires });
+        call.console.result(&result, |page| {
+            page.line(format_args!(
+                "Wrote {path} for the server at {}, valid until {expires}.",
+                file.hosts
+            ));
+            page.line("Keep it secret; the application sets TRINE_CREDENTIALS to it.");
+        })?;
+        Ok(Exit::Done)
+    }
+}
+
+impl BackUpServer {
+    fn run(self, call: &Call) -> Result<Exit, Failure> {
+        if self.backup.is_offline() {
+            return self.backup.check(call);
+        }
+        let dir = self.dir.resolve()?;
+        let keys = dir.keys()?.encode()?;
+        let target = Target::operator_of(&dir.context())?;
+        admin::connection::runtime()?.block_on(self.backup.run(call, target, &keys))
+    }
+}
+
+impl RestoreServer {
+    fn run(self, call: &Call) -> Result<Exit, Failure> {
+        let dir = self.dir.resolve()?;
+        let (backup, keys) = self.restore.read(call)?;
+        let (state, _lock) = dir.begin_restore(&backup, &keys)?;
+        process::log_to_stderr(LogStyle { level: "error", json: call.console.json() })?;
+        let restoring = async |target| self.restore.apply(call, target, &backup).await;
+        let restoring = serve::while_restoring(&dir, &state, &call.world, restoring);
+        let restored = process::runtime()?.block_on(restoring)?;
+        dir.finish_restore(state, &backup)?;
+        call.console.result(&restored, |page| {
+            restored.show(page);
+            page.line(format_args!("Start the server: trine serve --dir {}", dir.path().display()));
+        })?;
+        Ok(Exit::Done)
+    }
+}

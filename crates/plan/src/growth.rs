@@ -1,0 +1,114 @@
+//! A plan whose nodes replace those of a single server.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::path::PathBuf;
+
+use common::failure::Failure;
+use license::product::WallTime;
+use serde::{Deserialize, Serialize};
+
+use crate::certificates::Certificates;
+use crate::directory::PlanDir;
+use crate::spec::{Port, Spec};
+
+/// What a run changes about the plan's single server.
+#[derive(Debug)]
+pub enum ServerChange {
+    /// Nothing.
+    None,
+    /// The plan grows from this one.
+    From(Box<Origin>),
+    /// It has grown and no longer forwards connections.
+    Retired,
+}
+
+/// The single server that a plan grows from.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct Origin {
+    /// Its directory.
+    pub dir: PathBuf,
+    /// Its cluster's id.
+    pub cluster: String,
+    /// Its containers' activation id.
+    pub act: u32,
+    /// Its nodes.
+    pub nodes: [u64; 3],
+    /// Their peer ports.
+    pub peer_ports: [u16; 3],
+    /// The id of the first planned node.
+    pub first_node: u64,
+    /// Where it listens.
+    pub listen: SocketAddr,
+    /// Where clients connect to it.
+    pub address: String,
+    /// The names in its certificates.
+    pub names: Vec<String>,
+}
+
+impl Origin {
+    /// The server's address as `node` sees it. Must run on the server's machine.
+    pub(crate) fn source(&self, node: SocketAddr) -> Result<IpAddr, Failure> {
+        let own = match (self.listen.ip(), node) {
+            (IpAddr::V6(Ipv6Addr::UNSPECIFIED), SocketAddr::V4(_)) => Ipv4Addr::UNSPECIFIED.into(),
+            (own, _) => own,
+        };
+        // Connecting a UDP socket only selects a route; nothing is sent.
+        let socket = UdpSocket::bind((own, 0)).and_then(|it| it.connect(node).map(|()| it));
+        socket.and_then(|it| it.local_addr()).map(|it| it.ip()).map_err(|error| {
+            Failure::usage(format!(
+                "the server at {} has no route to {}: {error}",
+                self.listen,
+                node.ip()
+            ))
+            .next("restart it with a --listen address that the nodes can reach")
+        })
+    }
+}
+
+/// What `trine cluster grow` needs from a plan.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct PlannedGrowth {
+    /// The server.
+    pub origin: Origin,
+    /// Its address as the nodes see it.
+    pub source: IpAddr,
+    /// The new nodes.
+    pub nodes: Vec<PlannedNode>,
+}
+
+/// A planned node and its listeners.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct PlannedNode {
+    /// Its id.
+    pub id: u64,
+    /// For clients.
+    pub client: SocketAddr,
+    /// For the other nodes.
+    pub peer: SocketAddr,
+    /// For balancers.
+    pub health: SocketAddr,
+}
+
+impl PlanDir<'_> {
+    /// Copies the certificates that the server has issued since the plan was made.
+    pub fn adopt(self, origin: &Origin, now: WallTime) -> Result<(), Failure> {
+        Certificates::new(self.pki(), now).adopt(&origin.dir.join("pki"))
+    }
+
+    /// Reads a plan that was made from a single server.
+    pub fn growth(self) -> Result<PlannedGrowth, Failure> {
+        let spec: Spec = self.spec()?.ok_or_else(|| self.missing())?;
+        let (origin, source) = spec.origin.clone().zip(spec.source).ok_or_else(|| {
+            Failure::usage(format!("the plan in {} has no single server", self.0.display()))
+                .next("create one with `trine cluster plan --from-server` and another --dir")
+        })?;
+        let nodes = spec.numbered_nodes().map(|(id, host)| {
+            let [client, peer, health] =
+                [Port::Client, Port::Peer, Port::NodeHealth].map(|port| spec.socket(host, port));
+            PlannedNode { id, client, peer, health }
+        });
+        Ok(PlannedGrowth { origin, source, nodes: nodes.collect() })
+    }
+}

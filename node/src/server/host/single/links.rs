@@ -1,0 +1,85 @@
+//! Connections that reach a node from within its own process.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+use crate::net::identity::Peer;
+use crate::net::listener::{Connection, Incoming};
+use crate::peer::pool::{Dial, Dialing, Stream};
+
+/// Connections that a node has yet to accept.
+const BACKLOG: usize = 64;
+/// Bytes in flight in each direction between two nodes.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Takes connections for one listener of one node.
+pub(super) type Queue<S> = mpsc::Sender<Connection<S>>;
+
+/// Streams from memory and from TLS share a peer listener.
+pub(super) type PeerQueue = Queue<Box<dyn Stream>>;
+
+/// The listener behind a [`Queue`].
+pub(super) struct Queued<S>(mpsc::Receiver<Connection<S>>, Handle);
+
+/// The node serves its connections on `runtime`.
+pub(super) fn queue<S>(runtime: Handle) -> (Queue<S>, Queued<S>) {
+    let (sender, receiver) = mpsc::channel(BACKLOG);
+    (sender, Queued(receiver, runtime))
+}
+
+impl<S: Stream> Incoming for Queued<S> {
+    type Stream = S;
+
+    fn runtime(&self) -> Handle {
+        self.1.clone()
+    }
+
+    async fn accept(&mut self) -> Connection<S> {
+        match self.0.recv().await {
+            Some(connection) => connection,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+/// The peer listeners of the nodes in this process.
+#[derive(Clone, Default)]
+pub(super) struct Router(Arc<RwLock<BTreeMap<u64, PeerQueue>>>);
+
+impl Router {
+    pub(super) fn add(&self, node: u64, listener: PeerQueue) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).insert(node, listener);
+    }
+
+    /// How node `own` dials. Nodes on other machines are left to `remote`.
+    pub(super) fn dial_from(&self, own: u64, remote: Arc<dyn Dial>) -> Arc<dyn Dial> {
+        Arc::new(Dialer { own, router: self.clone(), remote })
+    }
+}
+
+struct Dialer {
+    own: u64,
+    router: Router,
+    remote: Arc<dyn Dial>,
+}
+
+impl Dial for Dialer {
+    fn dial(&self, id: u64, address: &str) -> Dialing {
+        let listener =
+            self.router.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
+        let Some(listener) = listener else { return self.remote.dial(id, address) };
+        let identity = pki::Identity::node(self.own).ok();
+        Box::pin(async move {
+            let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
+            let peer = Peer { address: Ipv4Addr::LOCALHOST.into(), identity, certificate: None };
+            let sent = listener.send(Connection::new(Box::new(theirs), peer)).await;
+            sent.map_err(|_| io::ErrorKind::ConnectionRefused)?;
+            Ok(Box::new(ours) as Box<dyn Stream>)
+        })
+    }
+}
