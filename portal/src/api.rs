@@ -2,10 +2,11 @@
 
 pub(crate) mod idempotency;
 mod openapi;
+mod outbound;
 mod reports;
 mod routes;
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
@@ -23,6 +24,7 @@ use crate::error::{Error, Result, parse};
 use crate::portal::Portal;
 
 const BODY_BYTES_MAX: usize = 64 << 10;
+const LOGO_BYTES_MAX: usize = 512 << 10;
 
 /// A route, from which both its handler and its OpenAPI description follow.
 struct Operation {
@@ -54,7 +56,7 @@ pub(crate) fn router(portal: Portal) -> Router {
         .route("/healthz", get(health))
         .route("/v1/openapi.json", get(async || Json(openapi::document())))
         .route("/v1/{*unknown}", any(async || Error::NotFound("route; see /v1/openapi.json")));
-    for operation in routes::OPERATIONS {
+    for operation in routes::OPERATIONS.iter().chain(outbound::OPERATIONS) {
         let method = operation.method.clone().try_into().expect("a standard method");
         let handler =
             move |State(portal), Caller(actor), request| operation.serve(portal, actor, request);
@@ -74,8 +76,8 @@ impl Operation {
     async fn serve(&self, portal: Portal, actor: Actor, request: Request) -> Result<Response> {
         actor.require(self.scope)?;
         let (head, body) = request.into_parts();
-        let body = axum::body::to_bytes(body, BODY_BYTES_MAX).await;
-        let body = body.map_err(|_| Error::field("body", "Send at most 64 KiB."))?;
+        let is_logo = self.path == "/v1/branding";
+        let body = read_body(body, if is_logo { LOGO_BYTES_MAX } else { BODY_BYTES_MAX }).await?;
         let call = self.call(&head, &body)?;
         let reply = if self.method == Method::GET {
             (self.run)(&mut portal.read(&actor).await?, call).await?
@@ -131,8 +133,12 @@ impl Operation {
 
 /// The input of a route that is not an [`Operation`].
 pub(crate) async fn read_json<T: DeserializeOwned>(body: Body, bytes_max: usize) -> Result<T> {
+    parse(json_object(&read_body(body, bytes_max).await?)?)
+}
+
+async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes> {
     let too_long = |_| Error::field("body", format!("Send at most {} KiB.", bytes_max >> 10));
-    parse(json_object(&axum::body::to_bytes(body, bytes_max).await.map_err(too_long)?)?)
+    axum::body::to_bytes(body, bytes_max).await.map_err(too_long)
 }
 
 fn json_object(body: &[u8]) -> Result<Value> {

@@ -26,23 +26,33 @@ macro_rules! keywords {
     };
 }
 
+mod activations;
 mod actor;
 mod allowed;
 mod audit;
+mod branding;
 mod calendar;
 mod catalog;
+mod changes;
 mod credentials;
 mod customers;
 mod groups;
 mod keys;
 mod lifecycle;
+mod mail;
+mod messages;
+mod overview;
 mod query;
 mod sales;
+mod sso;
+mod subscriptions;
 mod terms;
 mod tickets;
 mod users;
+mod webhooks;
 
 pub(crate) use self::{
-    actor::*, audit::*, calendar::*, catalog::*, credentials::*, customers::*, groups::*, keys::*,
-    lifecycle::*, query::*, sales::*, terms::*, tickets::*, users::*,
+    activations::*, actor::*, audit::*, branding::*, calendar::*, catalog::*, changes::*,
+    credentials::*, customers::*, groups::*, keys::*, lifecycle::*, mail::*, messages::*,
+    overview::*, query::*, sales::*, subscriptions::*, terms::*, tickets::*, users::*, webhooks::*,
 };

@@ -130,7 +130,8 @@ pub(crate) fn parse<T: DeserializeOwned>(input: Value) -> Result<T> {
         }
         let message = match message.rsplit_once(", expected ") {
             Some((_, "u32")) => "Enter a whole number from 0 to 4294967295.",
-            Some((_, "u64" | "i64")) => "Enter a whole number, 0 or more.",
+            Some((_, "u64")) => "Enter a whole number, 0 or more.",
+            Some((_, "i64")) => "Enter a whole number.",
             _ => &message,
         };
         Error::field(&error.path().to_string(), message)

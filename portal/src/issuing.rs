@@ -3,89 +3,109 @@
 //! Changing a ticket signs nothing. Whenever a license is fetched, the ticket's terms are
 //! compared with its latest revision, and an update is signed if they differ.
 
+mod clusters;
+mod delivery;
 mod import;
 mod keys;
+mod machines;
 mod revisions;
 pub(crate) mod site;
 mod upload;
 
+use common::dates::show_date;
+use common::failure::Failure;
 use license::request::ClusterRequest;
 use serde::Deserialize;
+use serde_json::json;
 use trine_activation::{Activated, File};
 use utoipa::ToSchema;
 
 pub(crate) use self::import::Import;
 pub(crate) use self::keys::{Passphrase, Signer};
+use self::revisions::Issued;
 pub(crate) use self::upload::Upload;
 use crate::db::Tx;
-use crate::domain::{Actor, Right, Status, Ticket};
+use crate::domain::{
+    Activation, ActivationState, Hosting, Right, Status, Ticket, among, cluster_spelling,
+};
 use crate::error::{Error, Result};
 use crate::portal::{Client, Portal};
-
-pub(crate) struct LicenseFile {
-    pub name: String,
-    pub bytes: Vec<u8>,
-}
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct ActivationInput {
-    /// The file from `trine license request`.
-    request: File,
+    /// The file from `trine license request` or `trine local request`.
+    pub request: File,
     /// Records that earlier containers which the request lacks were destroyed. Vendor only.
     #[serde(default)]
-    containers_gone: bool,
+    pub containers_gone: bool,
+    /// Activates again where the ticket was deactivated, or is being. Without it, a machine's
+    /// request that lists a deactivated license is only a receipt.
+    #[serde(default)]
+    pub reactivate: bool,
 }
 
 impl Portal {
     /// Activates a ticket for whoever knows its code.
-    pub(crate) async fn redeem(
+    ///
+    /// Release 0.1.1 takes no bundle here. Each of its calls gets the next license of a suite.
+    async fn redeem(
         &self,
         client: Client,
         code: &str,
-        request: &[u8],
-    ) -> Result<LicenseFile> {
+        request: &File,
+        takes_bundle: bool,
+    ) -> Result<Activated> {
+        let id = self.ticket_with_code(client, code).await?;
+        let request = read_request(request)?;
+        let mut tx = self.write(&site::actor(client)).await?;
+        let ticket = tx.current_ticket(id).await?;
+        if ticket.is_stopped() {
+            return Err(ended(&ticket));
+        }
+        let site = tx.bind(&ticket, &request, true).await?;
+        tx.record_contact(&[site.id]).await?;
+        let activated = if takes_bundle || site.kind.is_local() {
+            tx.license_file(&site, Some(&request), false).await?
+        } else {
+            let issued = tx.issue_all(&site, Some(&request), false).await?;
+            let next = issued.iter().find(|it| it.is_awaited).or(issued.first());
+            Activated { license: next.ok_or_else(|| ended(&ticket))?.package.clone() }
+        };
+        // A license leaves the portal only after it is on record.
+        tx.commit().await?;
+        Ok(activated)
+    }
+
+    /// Limits the guesses of each client.
+    async fn ticket_with_code(&self, client: Client, code: &str) -> Result<i64> {
         self.guesses.check(client)?;
-        let site = site::actor(client);
-        let found = self.read(&site).await?.ticket_by_code(code).await;
-        match found {
-            Ok(ticket) if ticket.status == Status::Revoked => Err(ended(&ticket)),
-            Ok(ticket) => self.activate_ticket(&site, ticket.id, request, false).await,
+        match self.read(&site::actor(client)).await?.ticket_by_code(code).await {
             Err(Error::NotFound(_)) => {
                 self.guesses.fail(client);
                 Err(Error::field("ticket", "No ticket has this code. Check it for typing errors."))
             }
-            Err(error) => Err(error),
+            found => Ok(found?.id),
         }
-    }
-
-    pub(crate) async fn activate_ticket(
-        &self,
-        actor: &Actor,
-        id: i64,
-        request: &[u8],
-        containers_gone: bool,
-    ) -> Result<LicenseFile> {
-        let mut tx = self.write(actor).await?;
-        let input = ActivationInput { request: File(request.into()), containers_gone };
-        let activated = tx.activate_ticket(id, input).await?;
-        tx.deliver(id, activated).await
-    }
-
-    pub(crate) async fn license_file(&self, actor: &Actor, id: i64) -> Result<LicenseFile> {
-        let mut tx = self.write(actor).await?;
-        let activated = tx.current_license(id).await?;
-        tx.deliver(id, activated).await
     }
 }
 
 impl Tx {
-    /// Binds a ticket to the cluster that sent the request, or reissues it for that cluster.
+    /// Binds a ticket to the site that sent the request, or reissues it for that site.
     pub(crate) async fn activate_ticket(
         &mut self,
         id: i64,
         input: ActivationInput,
     ) -> Result<Activated> {
+        Ok(self.take_request(id, input).await?.1)
+    }
+
+    /// Like [`Self::activate_ticket`], and also returns the site.
+    pub(crate) async fn take_request(
+        &mut self,
+        id: i64,
+        input: ActivationInput,
+    ) -> Result<(Activation, Activated)> {
         let ticket = self.current_ticket(id).await?;
         if input.containers_gone {
             // On their own word, customers could collect a license for each copy of a cluster.
@@ -97,35 +117,116 @@ impl Tx {
             self.actor.require_right(Right::Create, ticket.product_group_id)?;
         }
         let request = read_request(&input.request)?;
-        match &ticket.cluster {
-            None if matches!(ticket.status, Status::Expired | Status::Revoked) => {
-                Err(ended(&ticket))
-            }
-            Some(cluster) if *cluster != request.cluster().to_string() => Err(Error::Conflict(
-                "Another cluster has activated this ticket. Ask the vendor for a new one.".into(),
-            )),
-            _ => self.issue(&ticket, Some(&request), input.containers_gone).await,
+        let site = self.bind(&ticket, &request, input.reactivate).await?;
+        let activated = self.license_file(&site, Some(&request), input.containers_gone).await?;
+        Ok((site, activated))
+    }
+
+    /// The licenses for the ticket's present terms and its cluster's latest containers.
+    pub(crate) async fn current_license(&mut self, id: i64) -> Result<Activated> {
+        if self.ticket(id).await?.terms.is_node_locked() {
+            let why = "Each machine has a license of its own. Fetch that of its activation.";
+            return Err(Error::Conflict(why.into()));
+        }
+        let site = self.activations_in_use(id).await?.pop().ok_or_else(revisions::needs_request)?;
+        self.license_file(&site, None, false).await
+    }
+
+    /// The licenses for the ticket's present terms and the site's latest request.
+    pub(crate) async fn activation_license(&mut self, id: i64) -> Result<Activated> {
+        let site = self.activation(id).await?;
+        self.license_file(&site, None, false).await
+    }
+
+    async fn bind(
+        &mut self,
+        ticket: &Ticket,
+        request: &ClusterRequest,
+        reactivate: bool,
+    ) -> Result<Activation> {
+        vendor::hosting::check(ticket.terms.placement().hosting, request).map_err(refused)?;
+        match request.machine() {
+            Some(_) => self.bind_machine(ticket, request, reactivate).await,
+            None => self.bind_cluster(ticket, request, reactivate).await,
         }
     }
 
-    /// The license for the ticket's present terms and its latest containers.
-    pub(crate) async fn current_license(&mut self, id: i64) -> Result<Activated> {
-        let ticket = self.current_ticket(id).await?;
-        self.issue(&ticket, None, false).await
+    async fn add_activation(
+        &mut self,
+        ticket: &Ticket,
+        cluster: &str,
+        kind: Hosting,
+    ) -> Result<Activation> {
+        let row = json!({
+            "ticket_id": ticket.id, "customer_id": ticket.customer_id, "cluster": cluster,
+            "kind": kind, "state": ActivationState::Active, "activated_at": show_date(self.now),
+        });
+        let id = self.insert("activations", row).await?;
+        self.activation(id).await
     }
 
-    /// A license leaves the portal only after it is on record.
-    async fn deliver(mut self, id: i64, activated: Activated) -> Result<LicenseFile> {
-        let name = format!("{}.license", self.ticket(id).await?.product_name());
-        self.commit().await?;
-        Ok(LicenseFile { name, bytes: activated.license.0 })
+    async fn record_contact(&mut self, sites: &[i64]) -> Result<()> {
+        let sites = among("id", sites.iter().copied());
+        let sql = format!("UPDATE activations SET contact_at = $1 WHERE {sites}");
+        self.execute(&sql, json!([show_date(self.now)])).await
     }
-}
 
-impl Ticket {
-    /// The product's name as clusters spell it.
-    fn product_name(&self) -> String {
-        self.product.replace('*', ".").to_ascii_lowercase()
+    /// A machine's answer, or a cluster's package or bundle.
+    async fn license_file(
+        &mut self,
+        site: &Activation,
+        request: Option<&ClusterRequest>,
+        containers_gone: bool,
+    ) -> Result<Activated> {
+        let file = if site.kind.is_local() {
+            let why = "The portal needs a request from this machine. Run `trine local request`.";
+            let stored = site.request.as_ref().ok_or(Error::Conflict(why.into()))?;
+            let stored = ClusterRequest::decode(&stored.0).map_err(Error::internal)?;
+            self.answer(std::slice::from_ref(site), &stored).await?
+        } else {
+            let issued = self.issue_all(site, request, containers_gone).await?;
+            match Vec::from_iter(issued.iter().map(|it| it.package.0.as_slice())).as_slice() {
+                [package] => package.to_vec(),
+                packages => license::bundle::join(packages).map_err(Error::internal)?,
+            }
+        };
+        Ok(Activated { license: File(file) })
+    }
+
+    async fn issue_all(
+        &mut self,
+        site: &Activation,
+        request: Option<&ClusterRequest>,
+        containers_gone: bool,
+    ) -> Result<Vec<Issued>> {
+        let (ticket, mut issued) = (self.current_ticket(site.ticket_id).await?, Vec::new());
+        // A product that the ticket has gained has no request of its own yet.
+        let latest = self.latest_revisions(site).await?;
+        let stored = latest.iter().max_by_key(|it| it.id).map(revisions::Revision::request);
+        let stored = stored.transpose()?.flatten();
+        for product in self.products_at(&ticket, site).await? {
+            let is_new = latest.iter().all(|it| it.product != product);
+            let request = request.or(stored.as_ref().filter(|_| is_new));
+            issued.extend(self.issue(&ticket, site, &product, request, containers_gone).await?);
+        }
+        self.check_receipts(&ticket, site.clone()).await?;
+        self.summarize_delivery(ticket.id).await?;
+        Ok(issued)
+    }
+
+    /// The ticket's products as clusters spell them, and those that the site has yet to give up.
+    async fn products_at(&mut self, ticket: &Ticket, site: &Activation) -> Result<Vec<String>> {
+        let names = [&ticket.product].into_iter().chain(ticket.includes.iter().map(|it| &it.name));
+        let mut products: Vec<_> = names.map(|name| cluster_spelling(name)).collect();
+        let latest = self.latest_revisions(site).await?;
+        let has_own = latest.iter().any(|it| products.contains(&it.product));
+        for last in latest {
+            let is_settled = has_own && last.revoked && last.confirmed_at.is_some();
+            if !is_settled && !products.contains(&last.product) {
+                products.push(last.product);
+            }
+        }
+        Ok(products)
     }
 }
 
@@ -139,5 +240,15 @@ fn read_request(File(file): &File) -> Result<ClusterRequest> {
 }
 
 fn ended(ticket: &Ticket) -> Error {
-    Error::Conflict(format!("This ticket is {}. Ask the vendor for a new one.", ticket.status))
+    let remedy = match ticket.status {
+        Status::Suspended => "to reinstate it",
+        Status::Expired => "to renew it",
+        _ => "for a new one",
+    };
+    Error::Conflict(format!("This ticket is {}. Ask the vendor {remedy}.", ticket.status))
+}
+
+/// A request that the ticket's terms do not allow.
+fn refused(why: Failure) -> Error {
+    Error::Conflict(format!("This ticket cannot be issued: {}.", why.message()))
 }

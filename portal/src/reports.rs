@@ -18,20 +18,25 @@ use crate::error::{Error, Result};
 use crate::portal::Portal;
 
 const ROWS_MAX: usize = 100_000;
+/// Starts a note that continues with `EUR: 1050`.
+pub(crate) const TOTAL: &str = "Total in minor units of ";
 
 const TICKETS: &str = "tickets t JOIN customers c ON c.id = t.customer_id \
                        JOIN products p ON p.id = t.product_id";
-/// Each line of the ledger, with its period.
-const SALES: &str = "sales l JOIN periods s ON s.id = l.period_id \
+/// Each signed report `r`, with the customer and item that its ticket had when it arrived.
+const OWNERS: &str = "JOIN customers c ON c.id = COALESCE(r.customer_id, t.customer_id) \
+                      JOIN products p ON p.id = COALESCE(r.product_id, t.product_id)";
+/// Each line of a subscription's periods.
+const PERIODS: &str = "period_lines l JOIN periods s ON s.id = l.period_id \
                      JOIN tickets t ON t.id = l.ticket_id JOIN customers c ON c.id = l.customer_id \
                      JOIN products p ON p.id = l.product_id \
                      LEFT JOIN resellers r ON r.id = l.reseller_id";
-const NAMES: &str =
-    "c.name AS customer, c.reference AS customer_reference, p.item, p.name AS product";
+const NAMES: &str = "c.name AS customer, c.reference AS customer_reference, p.item";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
+    Sales,
     Renewals,
     Changes,
     Subscriptions,
@@ -40,11 +45,18 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Renewals, Self::Changes, Self::Subscriptions, Self::Royalties, Self::Usage];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Sales,
+        Self::Renewals,
+        Self::Changes,
+        Self::Subscriptions,
+        Self::Royalties,
+        Self::Usage,
+    ];
 
     pub(crate) fn slug(self) -> &'static str {
         match self {
+            Self::Sales => "sales",
             Self::Renewals => "renewals",
             Self::Changes => "changes",
             Self::Subscriptions => "subscriptions",
@@ -55,6 +67,7 @@ impl Kind {
 
     pub(crate) fn title(self) -> &'static str {
         match self {
+            Self::Sales => "Sales",
             Self::Renewals => "Renewed subscriptions",
             Self::Changes => "Subscription changes",
             Self::Subscriptions => "Active subscriptions by reseller",
@@ -118,6 +131,7 @@ impl Portal {
     pub(crate) async fn report(&self, actor: &Actor, kind: Kind, filter: &Filter) -> Result<Table> {
         let (selection, mut tx) = (filter.check()?, self.read(actor).await?);
         match kind {
+            Kind::Sales => tx.sales(&selection).await,
             Kind::Renewals => tx.renewals(&selection).await,
             Kind::Changes => tx.changes(&selection).await,
             Kind::Subscriptions => tx.subscriptions(&selection).await,
@@ -128,6 +142,22 @@ impl Portal {
 }
 
 impl Tx {
+    async fn sales(&mut self, selection: &Selection) -> Result<Table> {
+        let select = "SELECT l.* FROM sales l JOIN tickets t ON t.id = l.ticket_id \
+                      JOIN customers c ON c.id = l.customer_id JOIN products p ON p.id = l.product_id";
+        let rest = "l.booked_on >= $1 AND l.booked_on < $2 ORDER BY l.booked_on, l.id";
+        let days = json!([selection.period.0, selection.period.1].map(Day::of));
+        let mut rows =
+            self.rows_where(&self.actor.visible_sales(), selection, select, rest, days).await?;
+        if !self.actor.is_vendor() {
+            rows.iter_mut().for_each(|row| row["actor"] = Value::Null);
+        }
+        let columns = "id booked_on kind item quantity unit customer customer_reference reseller \
+                       ticket_id reference units devices emergencies starts_on ends_on terms \
+                       actor note corrects_id";
+        Ok(Table::new(columns, rows))
+    }
+
     async fn renewals(&mut self, selection: &Selection) -> Result<Table> {
         self.booked(selection, "l.kind = 'renewal'").await.map(period_table)
     }
@@ -142,7 +172,7 @@ impl Tx {
     /// The periods that cover the day, each as of its latest line by then.
     async fn subscriptions(&mut self, selection: &Selection) -> Result<Table> {
         let rest = "s.starts_on <= $1 AND s.ends_on >= $2 AND l.status <> 'revoked' \
-                    AND l.id = (SELECT MAX(id) FROM sales WHERE period_id = s.id AND booked_on <= $1) \
+                    AND l.id = (SELECT MAX(id) FROM period_lines WHERE period_id = s.id AND booked_on <= $1) \
                     ORDER BY COALESCE(r.name, ''), c.name, t.id";
         let day = selection.day.unwrap_or(self.today());
         self.lines(selection, rest, [day; 2]).await.map(period_table)
@@ -165,7 +195,7 @@ impl Tx {
         let select = format!(
             "SELECT r.name AS reseller, {NAMES}, t.id AS ticket_id, t.reference, l.booked_on, \
              l.kind, l.status, l.seats, l.seats_before, s.starts_on, s.ends_on, s.renewed_on \
-             FROM {SALES}"
+             FROM {PERIODS}"
         );
         self.rows_where(&self.actor.visible_sales(), selection, &select, rest, json!(days)).await
     }
@@ -179,14 +209,15 @@ impl Tx {
              CASE WHEN COUNT(r.id) = 0 THEN p.currency ELSE r.currency END AS currency, \
              (SELECT held FROM reports h WHERE h.ticket_id = t.id AND h.number IS NOT NULL \
              AND h.to_ms <= $2 ORDER BY h.to_ms DESC LIMIT 1) AS held_by_stations \
-             FROM {TICKETS} LEFT JOIN reports r ON r.ticket_id = t.id \
-             AND r.to_ms > $1 AND r.to_ms <= $2 AND (r.number IS NOT NULL OR {})",
+             FROM tickets t LEFT JOIN reports r ON r.ticket_id = t.id \
+             AND r.to_ms > $1 AND r.to_ms <= $2 AND (r.number IS NOT NULL \
+             OR r.product IS NULL AND {} OR r.units > 0 AND r.product_id <> t.product_id) {OWNERS}",
             sums("devices development_devices units"),
             sells("units"),
         );
         let rest = format!(
-            "t.cluster IS NOT NULL AND ({} OR {}) \
-             AND (r.id IS NOT NULL OR t.status IN ('active', 'canceled')) \
+            "(r.id IS NOT NULL OR t.cluster IS NOT NULL AND ({} OR {}) \
+             AND t.status IN ('active', 'canceled', 'suspended')) \
              GROUP BY c.id, p.id, t.id, r.royalty, r.currency \
              ORDER BY c.name, p.item, t.id, MIN(r.id)",
             sells("devices"),
@@ -209,7 +240,7 @@ impl Tx {
         }
         let mut notes = self.findings(selection, "%").await?;
         for (currency, total) in totals {
-            notes.push(format!("Total in minor units of {currency}: {total}"));
+            notes.push(format!("{TOTAL}{currency}: {total}"));
         }
         let columns = "customer customer_reference item ticket_id devices development_devices \
                        held_by_stations units royalty amount currency reported_until";
@@ -218,12 +249,14 @@ impl Tx {
 
     pub(crate) async fn usage(&mut self, selection: &Selection) -> Result<Table> {
         let select = format!(
-            "SELECT {NAMES}, MAX(r.peak_seats) AS peak_seats{} FROM {TICKETS} \
-             JOIN reports r ON r.ticket_id = t.id",
+            "SELECT {NAMES}, COALESCE(r.product, p.name) AS product, \
+             MAX(r.peak_seats) AS peak_seats{} FROM tickets t \
+             JOIN reports r ON r.ticket_id = t.id {OWNERS}",
             sums("leases seat_seconds overdraft_seconds emergency_seconds units"),
         );
         let rest = "r.number IS NULL AND r.to_ms > $1 AND r.to_ms <= $2 \
-                    GROUP BY c.id, p.id ORDER BY c.name, c.id, p.item";
+                    GROUP BY c.id, p.id, r.product \
+                    ORDER BY c.name, c.id, p.item, COALESCE(r.product, '')";
         let rows = self.report_rows(selection, &select, rest, json!(selection.period)).await?;
         let columns = "customer customer_reference item product leases peak_seats seat_seconds \
                        overdraft_seconds emergency_seconds units";
@@ -248,7 +281,7 @@ impl Tx {
             .collect())
     }
 
-    /// Runs a query on [`TICKETS`] for the visible and selected ones. `rest` continues the
+    /// Runs a query on `tickets t`, `customers c` and `products p` for the visible and selected ones. `rest` continues the
     /// WHERE clause, and `bounds` holds $1 and $2.
     async fn report_rows(
         &mut self,
@@ -257,7 +290,11 @@ impl Tx {
         rest: &str,
         bounds: Value,
     ) -> Result<Vec<Value>> {
-        self.rows_where(&self.actor.visible_tickets(), selection, select, rest, bounds).await
+        // A ticket's new customer does not see the use of the previous one.
+        let (tickets, customers) =
+            (self.actor.visible_tickets(), self.actor.visible_customers("c.id"));
+        self.rows_where(&format!("{tickets} AND {customers}"), selection, select, rest, bounds)
+            .await
     }
 
     async fn rows_where(

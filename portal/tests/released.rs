@@ -53,7 +53,22 @@ impl Portal {
 
     /// Sends a request without a body, such as `GET /v1/tickets`, with the recorded API key.
     fn call(&self, request: &str) -> Value {
-        let (address, key) = (&self.address, read("portal.key"));
+        self.call_with(request, &read("portal.key"))
+    }
+
+    /// The recorded key may not read reports, so this makes one that may.
+    fn report(&self, name: &str) -> Value {
+        let output = Command::new(env!("CARGO_BIN_EXE_trine-portal"))
+            .env_clear()
+            .args(["key", "reports", "--scope", "reports:read", "--dir"])
+            .arg(&self.dir)
+            .output();
+        let key = String::from_utf8(output.expect("it runs").stdout).expect("a key");
+        self.call_with(&format!("GET /v1/reports/{name}"), &key)
+    }
+
+    fn call_with(&self, request: &str, key: &str) -> Value {
+        let address = &self.address;
         let headers = format!("Host: {address}\r\nAuthorization: Bearer {}\r\n", key.trim());
         let mut stream = TcpStream::connect(address).expect("a connection");
         write!(stream, "{request} HTTP/1.0\r\n{headers}\r\n").expect("it is sent");
@@ -89,6 +104,16 @@ fn a_released_database_serves_its_catalog_tickets_and_licenses() {
     assert_eq!(ticket["terms"]["seats"], 20);
     let fetched = portal.call(&format!("POST /v1/tickets/{}/license", ticket["id"]));
     assert_eq!(fetched["license"], read("portal.license"));
+    assert_eq!(product["unrestricted"], true);
+    let site = portal.oldest(&format!("tickets/{}/activations", ticket["id"]));
+    assert_eq!([&site["cluster"], &site["delivery"]], [&ticket["cluster"], &ticket["delivery"]]);
+    let sales = portal.report("sales");
+    let first_line = |ticket: &Value| {
+        let mut rows = sales["rows"].as_array().expect("rows").iter();
+        let line = rows.find(|it| it["ticket_id"] == ticket["id"]).expect("a line");
+        json!([line["kind"], line["quantity"], line["units"]])
+    };
+    assert_eq!(first_line(&ticket), json!(["sale", 20, null]));
 
     let subscription = portal.oldest("tickets?reference=yearly");
     assert_eq!(subscription["terms"]["subscription"], "anniversary");
@@ -98,4 +123,5 @@ fn a_released_database_serves_its_catalog_tickets_and_licenses() {
     let solver = portal.oldest("products?q=solver");
     let imported = portal.oldest(&format!("tickets?product_id={}", solver["id"]));
     assert_eq!([&imported["terms"]["seats"], &imported["terms"]["units"]], [20, 100]);
+    assert_eq!(first_line(&imported), json!(["import", 20, 100]));
 }

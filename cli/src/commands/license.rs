@@ -2,6 +2,7 @@
 
 mod activate;
 mod batch;
+mod deactivate;
 mod emergency;
 mod install;
 mod portal;
@@ -52,6 +53,7 @@ pub struct License {
 enum Action {
     Activate(activate::Activate),
     Sync(sync::SyncLicenses),
+    Deactivate(deactivate::Deactivate),
     Request(Request),
     Install(install::Install),
     Receipt(receipt::Receipt),
@@ -149,6 +151,7 @@ impl License {
             match self.action {
                 Action::Activate(activate) => activate.run(call, &connection.await?).await,
                 Action::Sync(sync) => sync.run(call).await,
+                Action::Deactivate(deactivate) => deactivate.run(call, &connection.await?).await,
                 Action::Receipt(receipt) => receipt.run(call, &connection.await?).await,
                 Action::Request(request) => request.run(call, &connection.await?).await,
                 Action::Install(install) => install.run(call, &connection.await?).await,

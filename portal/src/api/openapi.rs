@@ -26,7 +26,7 @@ pub(super) fn document() -> Value {
     document["security"] = json!([{"key": []}]);
     document["components"]["securitySchemes"]["key"] = json!({"type": "http", "scheme": "bearer"});
     let mut schemas = Schemas::new();
-    for operation in routes::OPERATIONS {
+    for operation in routes::OPERATIONS.iter().chain(super::outbound::OPERATIONS) {
         let method = operation.method.as_str().to_lowercase();
         document["paths"][operation.path][method] = operation.describe(&mut schemas);
     }

@@ -58,7 +58,9 @@ async fn get_report(
 ) -> Result<Response> {
     actor.require(Scope::ReportsRead)?;
     let kind = parse(json!(uri.path().rsplit('/').next())).map_err(|_| {
-        Error::NotFound("report; choose renewals, changes, subscriptions, royalties or usage")
+        Error::NotFound(
+            "report; choose sales, renewals, changes, subscriptions, royalties or usage",
+        )
     })?;
     let mut query = Map::new();
     for (name, value) in url::form_urlencoded::parse(uri.query().unwrap_or("").as_bytes()) {

@@ -31,11 +31,14 @@ macro_rules! operations {
             input: operations!(@schema $($input)?),
             output: operations!(@schema $($output)?),
             run: |tx, $call| Box::pin(async move {
+                let _ = &$call; // Some routes take no parameter.
                 Ok(json!(tx.$run($($arg,)* $(parse::<$input>($call.body)?)?).await?))
             }),
         }),+];
     };
 }
+
+pub(super) use operations;
 
 operations! { |call|
     /// List product groups
@@ -138,6 +141,23 @@ operations! { |call|
     /// Add units, devices or emergency starts
     refill_ticket: POST "/v1/tickets/{id}/refill" (Refill),
         TicketsWrite => OK Ticket, refill_ticket(call.id);
+    /// Give a ticket another item, with that item's terms
+    change_item: POST "/v1/tickets/{id}/item" (ItemInput),
+        TicketsWrite => OK Ticket, change_item(call.id);
+    /// Give a ticket to another customer, with a new code
+    transfer_ticket: POST "/v1/tickets/{id}/customer" (TransferInput),
+        TicketsWrite => OK Ticket, transfer_ticket(call.id);
+    /// Replace a ticket's code
+    replace_code: POST "/v1/tickets/{id}/code", TicketsWrite => OK Ticket, replace_code(call.id);
+    /// Renew a subscription that renews on payment, or that has lapsed
+    renew_ticket: POST "/v1/tickets/{id}/renew" (Payment),
+        TicketsWrite => OK Ticket, renew_ticket(call.id);
+    /// Stop a license at the site's next contact, until it is reinstated
+    suspend_ticket: POST "/v1/tickets/{id}/suspend",
+        TicketsWrite => OK Ticket, suspend_ticket(call.id);
+    /// End a suspension
+    reinstate_ticket: POST "/v1/tickets/{id}/reinstate",
+        TicketsWrite => OK Ticket, reinstate_ticket(call.id);
     /// Let a subscription run out
     cancel_ticket: POST "/v1/tickets/{id}/cancel",
         TicketsWrite => OK Ticket, cancel_ticket(call.id);
@@ -151,12 +171,29 @@ operations! { |call|
     list_periods: GET "/v1/tickets/{id}/periods" [],
         TicketsRead => OK Period, periods(call.id, &call.filter);
 
-    /// Activate a ticket for a cluster's request, or reissue it after a node was replaced
+    /// Answer the request of a cluster or machine: activate, reissue, or deactivate a machine
     activate_ticket: POST "/v1/tickets/{id}/activate" (ActivationInput),
         TicketsWrite => OK Activated, activate_ticket(call.id);
     /// Fetch an activated ticket's license, signing an update if one is due
     fetch_license: POST "/v1/tickets/{id}/license",
         TicketsWrite => OK Activated, current_license(call.id);
+    /// Start a move; the receipt of the ticket's present cluster completes it
+    move_ticket: POST "/v1/tickets/{id}/move" (MoveInput),
+        TicketsWrite => OK Ticket, move_ticket(call.id);
+    /// List the clusters and machines that have or had a ticket
+    list_activations: GET "/v1/tickets/{id}/activations" [],
+        TicketsRead => OK Activation, activations(call.id, &call.filter);
+    /// Get an activation
+    get_activation: GET "/v1/activations/{id}", TicketsRead => OK Activation, activation(call.id);
+    /// Fetch the license of one cluster or machine
+    fetch_activation_license: POST "/v1/activations/{id}/license",
+        TicketsWrite => OK Activated, activation_license(call.id);
+    /// Free a lost machine, or record that a cluster was destroyed
+    free_activation: POST "/v1/activations/{id}/free" (MoveInput),
+        TicketsWrite => OK Activation, free_activation(call.id);
+    /// Add a line to the ledger of sales that corrects another
+    correct_sale: POST "/v1/sales/{id}/corrections" (Correction),
+        ReportsWrite => CREATED SaleLine, correct_sale(call.id);
     /// Upload receipts, usage reports or production reports
     upload_signed: POST "/v1/signed-files" (Upload), ReportsWrite => OK Uploaded, upload_signed();
 

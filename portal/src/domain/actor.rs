@@ -1,6 +1,6 @@
 //! Who acts, what they may do and what they see.
 
-use super::{User, among};
+use super::{Ticket, User, among};
 use crate::error::{Error, Result};
 
 keywords!(Role {
@@ -94,6 +94,11 @@ impl Actor {
         self.is_admin() || groups.contains(&product_group_id)
     }
 
+    /// Whether they may move a ticket without using one of its moves.
+    pub(crate) fn moves_freely(&self, ticket: &Ticket) -> bool {
+        self.is_vendor() && self.may(Right::Create, ticket.product_group_id)
+    }
+
     pub(crate) fn require(&self, scope: Scope) -> Result<()> {
         permit(self.scopes.contains(&scope), &format!("an API key with the scope {scope}"))
     }
@@ -102,7 +107,7 @@ impl Actor {
         permit(self.is_admin(), "an administrator of the portal")
     }
 
-    pub(super) fn require_manager(&self) -> Result<()> {
+    pub(crate) fn require_manager(&self) -> Result<()> {
         permit(self.is_manager(), "an administrator of the customer")
     }
 
@@ -125,17 +130,19 @@ impl Actor {
         }
     }
 
-    /// An SQL condition on `sales l` and its ticket `t`. A reseller keeps the lines that were
-    /// booked for it when a customer moves on.
+    /// An SQL condition on a booked line `l` and its ticket `t`. A reseller or a customer's
+    /// administrator keeps the lines that were booked for them when a ticket moves on.
     pub(crate) fn visible_sales(&self) -> String {
+        let customer = self.visible_customers("l.customer_id");
         match self.user.role {
             Role::Reseller => format!("l.reseller_id = {}", self.user.reseller_id.unwrap_or(0)),
-            _ => self.visible_tickets(),
+            Role::CustomerUser => format!("{customer} AND {}", self.visible_tickets()),
+            Role::Admin | Role::Staff | Role::CustomerAdmin => customer,
         }
     }
 
     /// An SQL condition on a column of customer ids.
-    pub(super) fn visible_customers(&self, column: &str) -> String {
+    pub(crate) fn visible_customers(&self, column: &str) -> String {
         match self.user.role {
             Role::Admin | Role::Staff => "TRUE".into(),
             Role::Reseller => format!(

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use common::dates::{parse_date, parse_duration};
 use serde_json::{Value, json};
 
-use super::Terms;
+use super::{Product, Terms};
 use crate::error::{Checks, Result, parse};
 
-/// A rule such as `5, 30, 60..90, none` for each restricted term.
+/// A rule such as `5, 30, 60..90, none`, or `any`, for each term that has one.
 pub(super) type Allowed = BTreeMap<String, String>;
 
 /// Checks that each rule names a term and lists values of that term's type.
@@ -21,12 +21,12 @@ pub(super) fn check_rules(allowed: &Allowed) -> Result<()> {
         let fits = |text: &str| accepts(text.into()) || text.parse().is_ok_and(accepts);
         let valid = choices(rule).all(|choice| match choice.split_once("..") {
             Some((low, high)) => fits(low) && fits(high) && covers(choice, low),
-            None => choice == "none" || fits(choice),
+            None => matches!(choice, "none" | "any") || fits(choice),
         });
         checks.require(
             term,
             valid,
-            "List values or ranges of this term, as in: 5, 30, 60..90, none",
+            "List values or ranges of this term, as in: 5, 30, 60..90, none. Or enter: any",
         );
     }
     checks.finish()
@@ -40,16 +40,47 @@ pub(super) fn check_allowed(
 ) -> Result<()> {
     let (mut checks, terms, before) = (Checks::default(), json!(terms), json!(before));
     for (term, rule) in allowed {
-        let value = match &terms[term] {
-            value if before.is_object() && *value == before[term] => continue,
-            Value::Null => "none".to_owned(),
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
-        let holds = choices(rule).any(|choice| covers(choice, &value));
-        checks.require(term, holds, format!("This product allows: {rule}."));
+        if !before.is_object() || terms[term] != before[term] {
+            let value = in_words(&terms[term]);
+            let holds = choices(rule).any(|choice| choice == "any" || covers(choice, &value));
+            checks.require(term, holds, format!("This product allows: {rule}."));
+        }
     }
     checks.finish()
+}
+
+impl Product {
+    /// Like [`check_allowed`]. Unless the product is unrestricted, a term without a rule must
+    /// also have its default.
+    pub(super) fn check_terms(&self, terms: &Terms, before: Option<&Terms>) -> Result<()> {
+        check_allowed(&self.allowed, terms, before)?;
+        let [terms, defaults] = [terms, &self.defaults].map(|it| json!(it));
+        let (mut checks, before) = (Checks::default(), json!(before));
+        let named = [&terms, &defaults].into_iter().filter_map(Value::as_object).flatten();
+        for (term, _) in named.filter(|(term, _)| !self.may_vary(term)) {
+            let (value, default) = (&terms[term], in_words(&defaults[term]));
+            let is_kept = before.is_object() && *value == before[term];
+            let is_default = value.is_null() == defaults[term].is_null()
+                && (*value == defaults[term] || covers(&default, &in_words(value)));
+            let message =
+                format!("This product allows only its default: {default}. A rule can allow more.");
+            checks.require(term, is_kept || is_default, message);
+        }
+        checks.finish()
+    }
+
+    /// Whether a seller has a choice about this term.
+    pub(crate) fn may_vary(&self, term: &str) -> bool {
+        self.unrestricted || self.allowed.contains_key(term)
+    }
+}
+
+fn in_words(value: &Value) -> String {
+    match value {
+        Value::Null => "none".to_owned(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
 }
 
 fn choices(rule: &str) -> impl Iterator<Item = &str> {

@@ -20,24 +20,42 @@ pub(crate) struct Day(Date);
 
 keywords!(
     /// When each period of a subscription ends.
-    PeriodEnd { Anniversary = "anniversary", CalendarYear = "calendar-year", FiscalYear = "fiscal-year" }
+    PeriodEnd {
+        Monthly = "monthly",
+        Anniversary = "anniversary",
+        CalendarYear = "calendar-year",
+        FiscalYear = "fiscal-year",
+    }
 );
 
 /// The date rules of one subscription.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Schedule {
-    /// The month in which periods start; `None` for a year from any day.
+    /// The length of a period; `None` is a month.
+    pub years: Option<i16>,
+    /// The month in which periods start; `None` for periods from any day.
     pub start_month: Option<i8>,
     pub notice_days: i64,
 }
 
 impl Schedule {
-    /// The last day of the period that begins on `start`.
-    pub(super) fn end(self, Day(start): Day) -> Day {
-        let next = match self.start_month {
+    /// The last day of the period that begins on `start`, in a subscription from `first`.
+    pub(super) fn end(self, Day(start): Day, Day(first): Day) -> Day {
+        let next = match (self.years, self.start_month) {
+            (None, _) => {
+                // After a short month, a subscription from the 31st returns to the 31st.
+                let is_last = start == start.last_of_month();
+                let day = if is_last { start.day().max(first.day()) } else { start.day() };
+                let Day(month) = Day(start.last_of_month()).plus(1);
+                Day(month).plus((day.min(month.days_in_month()) - 1).into())
+            }
             // Counting from the first of the month takes February 29 to March 1.
-            None => Day(date(start.year() + 1, start.month(), 1)).plus((start.day() - 1).into()),
-            Some(month) => Day(date(start.year() + i16::from(month <= start.month()), month, 1)),
+            (Some(years), None) => {
+                Day(date(start.year() + years, start.month(), 1)).plus((start.day() - 1).into())
+            }
+            (Some(years), Some(month)) => {
+                Day(date(start.year() + years - i16::from(month > start.month()), month, 1))
+            }
         };
         next.plus(-1)
     }
@@ -114,13 +132,36 @@ mod tests {
             (Some(10), "2027-10-01", "2028-09-30"),
             (Some(3), "2027-06-01", "2028-02-29"),
         ] {
-            assert_eq!(Schedule { start_month, notice_days: 30 }.end(day(start)), day(end));
+            let schedule = Schedule { years: Some(1), start_month, notice_days: 30 };
+            assert_eq!(schedule.end(day(start), day(start)), day(end));
+        }
+    }
+
+    #[test]
+    fn a_period_of_several_years_includes_the_first_partial_one() {
+        for (start_month, end) in [(None, "2030-05-16"), (Some(1), "2029-12-31")] {
+            let schedule = Schedule { years: Some(3), start_month, notice_days: 30 };
+            assert_eq!(schedule.end(day("2027-05-17"), day("2027-05-17")), day(end));
+        }
+    }
+
+    #[test]
+    fn monthly_periods_keep_their_day_after_a_short_month() {
+        let schedule = Schedule { years: None, start_month: None, notice_days: 7 };
+        for starts in [
+            ["2027-12-31", "2028-01-31", "2028-02-29", "2028-03-31", "2028-04-30", "2028-05-31"],
+            ["2026-12-30", "2027-01-30", "2027-02-28", "2027-03-30", "2027-04-30", "2027-05-30"],
+            ["2027-02-28", "2027-03-28", "2027-04-28", "2027-05-28", "2027-06-28", "2027-07-28"],
+        ] {
+            for pair in starts.windows(2) {
+                assert_eq!(schedule.end(day(pair[0]), day(starts[0])).plus(1), day(pair[1]));
+            }
         }
     }
 
     #[test]
     fn renewal_follows_the_deadline_and_precedes_the_end() {
-        let schedule = Schedule { start_month: Some(1), notice_days: 30 };
+        let schedule = Schedule { years: Some(1), start_month: Some(1), notice_days: 30 };
         let renewal = |agreed| schedule.renewal(day("2027-12-31"), day(agreed));
         assert_eq!(renewal("2027-01-01"), day("2027-12-02"));
         assert_eq!(renewal("2027-12-20"), day("2027-12-21"));

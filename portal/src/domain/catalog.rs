@@ -8,9 +8,12 @@ use serde_json::json;
 use utoipa::ToSchema;
 
 use super::allowed::{check_allowed, check_rules};
-use super::{Filter, List, Select, Terms};
+use super::{Filter, List, Right, Select, Terms};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
+
+/// With the item's own, as many licenses as one file of receipts confirms.
+const INCLUDES_MAX: usize = 63;
 
 /// A product group or a reseller.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -35,9 +38,23 @@ pub(crate) struct Product {
     pub code: u32,
     pub defaults: Terms,
     pub allowed: BTreeMap<String, String>,
+    pub unrestricted: bool,
+    pub includes: Vec<i64>,
     pub royalty: Option<u32>,
     pub currency: Option<String>,
     pub archived: bool,
+}
+
+/// A further product of a suite, with the terms that it keeps from its own item.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Included {
+    #[serde(rename = "product")]
+    pub name: String,
+    #[serde(rename = "product_code")]
+    pub code: u32,
+    pub version_max: Option<String>,
+    pub feature_map: Option<u32>,
+    pub text: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -52,9 +69,14 @@ pub(crate) struct ProductInput {
     pub code: Option<u32>,
     #[serde(default)]
     pub defaults: Terms,
-    /// For each restricted term, its values and ranges: `5, 30, 60..90, none`.
+    /// For each term that may differ from its default: `5, 30, 60..90, none`, or `any`.
     #[serde(default)]
     pub allowed: BTreeMap<String, String>,
+    /// Lets sellers set every term that has no rule. If omitted, it stays, or starts as false.
+    pub unrestricted: Option<bool>,
+    /// Makes a suite: the ids of up to 63 other products that each ticket also licenses.
+    /// If omitted, they stay.
+    pub includes: Option<Vec<i64>>,
     /// For each device or unit, in the currency's minor unit.
     pub royalty: Option<u32>,
     /// Such as `EUR`.
@@ -106,7 +128,8 @@ impl Tx {
         Select::new(
             &format!(
                 "SELECT t.id, product_group_id, item, t.name, code, defaults_json, allowed_json, \
-                 {prices} archived_flag, g.name AS product_group FROM products t \
+                 {prices} archived_flag, unrestricted_flag, includes_json, \
+                 g.name AS product_group FROM products t \
                  JOIN product_groups g ON g.id = t.product_group_id"
             ),
             &self.actor.vendor_or("g.id", &self.actor.user.product_groups()),
@@ -119,6 +142,50 @@ impl Tx {
 
     pub(crate) async fn product(&mut self, id: i64) -> Result<Product> {
         self.select_products().get(self, "product", id).await
+    }
+
+    /// The product in the field `product_id`, if the actor may sell it.
+    pub(super) async fn product_for_sale(&mut self, id: i64) -> Result<Product> {
+        let product = self.product(id).await.map_err(|it| it.at("product_id"))?;
+        self.actor.require_right(Right::Create, product.product_group_id)?;
+        if product.archived {
+            return Err(Error::field("product_id", "This product is archived."));
+        }
+        Ok(product)
+    }
+
+    /// A seller of the suite needs no rights in the groups of these.
+    pub(super) async fn included_products(&mut self, suite: &Product) -> Result<Vec<Included>> {
+        #[derive(Deserialize)]
+        struct Row {
+            name: String,
+            code: u32,
+            defaults: Terms,
+        }
+        let mut included = Vec::<Included>::new();
+        for id in &suite.includes {
+            let sql = "SELECT name, code, defaults_json FROM products WHERE id = $1";
+            let row: Option<Row> = self.first(sql, json!([id])).await?;
+            let Row { name, code, defaults } = row.ok_or(Error::NotFound("product"))?;
+            let is_same = |other: &str| cluster_spelling(other) == cluster_spelling(&name);
+            if is_same(&suite.name) || included.iter().any(|it| is_same(&it.name)) {
+                return Err(Error::field("includes", format!("The suite has {name} twice.")));
+            }
+            let Terms { version_max, feature_map, text, .. } = defaults;
+            included.push(Included { name, code, version_max, feature_map, text });
+        }
+        Ok(included)
+    }
+
+    async fn check_suite(&mut self, suite: &Product) -> Result<()> {
+        let mut checks = Checks::default();
+        for id in &suite.includes {
+            let part = self.product(*id).await.map_err(|it| it.at("includes"))?;
+            let message = format!("{} is a suite. Include its products instead.", part.item);
+            checks.require("includes", part.includes.is_empty(), message);
+        }
+        checks.finish()?;
+        self.included_products(suite).await.map(drop)
     }
 
     pub(crate) async fn save_product(
@@ -136,8 +203,12 @@ impl Tx {
         let is_code = |it: &str| it.len() == 3 && it.bytes().all(|it| it.is_ascii_uppercase());
         let valid = input.currency.as_deref().map_or(input.royalty.is_none(), is_code);
         checks.require("currency", valid, "Enter a currency code such as EUR.");
+        let fits = input.includes.as_ref().is_none_or(|ids| ids.len() <= INCLUDES_MAX);
+        checks.require("includes", fits, format!("Choose at most {INCLUDES_MAX} products."));
         if let Some(id) = id {
             let before = self.product(id).await?;
+            input.unrestricted.get_or_insert(before.unrestricted);
+            input.includes.get_or_insert(before.includes);
             input.code = input.code.or((input.name == before.name).then_some(before.code));
             let sold = "SELECT MIN(id) FROM tickets WHERE product_id = $1";
             if self.number(sold, json!([id])).await?.is_some() {
@@ -156,8 +227,12 @@ impl Tx {
         self.product_group(input.product_group_id).await.map_err(|it| it.at("product_group_id"))?;
         self.require_unique("products", id, "item", &input.item).await?;
         input.code = Some(self.product_code(id, &input).await?);
+        input.unrestricted.get_or_insert(false);
+        input.includes.get_or_insert_default();
         let id = self.save("product", id, json!(input)).await?;
-        self.product(id).await
+        let product = self.product(id).await?;
+        self.check_suite(&product).await?;
+        Ok(product)
     }
 
     async fn product_code(&mut self, id: Option<i64>, input: &ProductInput) -> Result<u32> {
@@ -175,4 +250,9 @@ impl Tx {
         let code = self.number(&sql, json!([input.name])).await?.unwrap_or(1);
         code.try_into().map_err(|_| Error::field("code", "Enter an unused product code."))
     }
+}
+
+/// A product's name as clusters spell it.
+pub(crate) fn cluster_spelling(name: &str) -> String {
+    name.replace('*', ".").to_ascii_lowercase()
 }

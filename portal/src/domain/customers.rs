@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
 
-use super::{Filter, LineKind, List, NameInput, Named, Select, permit};
+use super::{Filter, LineKind, List, NameInput, Named, Refill, Select, Ticket, permit};
 use crate::db::Tx;
 use crate::error::{Checks, Result};
 
@@ -90,16 +90,21 @@ impl Tx {
             self.reseller(reseller).await.map_err(|it| it.at("reseller_id"))?;
         }
         let id = self.save("customer", id, json!(input)).await?;
-        if before.is_some_and(|before| before.reseller_id != input.reseller_id) {
+        if let Some(before) = before.filter(|before| before.reseller_id != input.reseller_id) {
             let sql = "UPDATE tickets SET reseller_id = \
                        (SELECT reseller_id FROM customers WHERE id = $1) WHERE customer_id = $1";
             self.execute(sql, json!([id])).await?;
             let sql = "UPDATE periods SET reseller_id = t.reseller_id FROM tickets t \
-                       WHERE t.id = ticket_id AND t.customer_id = $1 AND periods.starts_on >= $2 \
-                       RETURNING ticket_id";
-            for period in self.all::<Value>(sql, json!([id, self.today()])).await? {
-                let ticket = self.ticket(period["ticket_id"].as_i64().unwrap_or_default()).await?;
-                self.book_changes(&ticket, LineKind::Transfer).await?;
+                       WHERE t.id = ticket_id AND t.customer_id = $1 AND periods.starts_on >= $2";
+            self.execute(sql, json!([id, self.today()])).await?;
+            let sql = "SELECT id FROM tickets WHERE customer_id = $1 \
+                       AND status NOT IN ('expired', 'revoked') ORDER BY id";
+            for row in self.all::<Value>(sql, json!([id])).await? {
+                let ticket = self.ticket(row["id"].as_i64().unwrap_or_default()).await?;
+                let (reseller_id, reseller) = (before.reseller_id, before.reseller.clone());
+                let old = Ticket { reseller_id, reseller, ..ticket.clone() };
+                self.book_difference(LineKind::Transfer, &old, &ticket, Refill::default()).await?;
+                self.book_periods(&ticket, LineKind::Transfer).await?;
             }
         }
         self.customer(id).await

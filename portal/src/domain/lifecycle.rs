@@ -1,28 +1,12 @@
-//! A ticket after its sale: changes, refills, renewal, cancellation and revocation.
+//! A ticket after its sale: changed terms, refills, suspension and revocation.
 
-use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 
-use super::allowed::check_allowed;
-use super::{
-    Actor, Day, Filter, LineKind, List, Product, Right, Schedule, Select, Status, Terms, Ticket,
-};
+use super::{Booking, Day, LineKind, Product, Right, Status, Terms, Ticket};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result, parse};
-
-/// One period of a subscription. Both days are inclusive.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub(crate) struct Period {
-    pub id: i64,
-    pub starts_on: Day,
-    pub ends_on: Day,
-    /// Null for the first period.
-    pub renewed_on: Option<Day>,
-    /// The most that the ticket had in this period.
-    pub seats: Option<u32>,
-}
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -32,8 +16,8 @@ pub(crate) struct TermsInput {
     pub terms: Map<String, Value>,
 }
 
-/// Amounts to add to a ticket's totals.
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+/// Amounts of a ticket's totals.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Refill {
     pub units: Option<u64>,
@@ -42,33 +26,43 @@ pub(crate) struct Refill {
 }
 
 impl Tx {
-    pub(crate) async fn periods(&mut self, ticket: i64, filter: &Filter) -> Result<List<Period>> {
-        self.ticket(ticket).await?;
-        let select = Select::new("SELECT * FROM periods t", "TRUE");
-        select.and("ticket_id = ?", ticket).page(self, filter).await
+    pub(crate) async fn change_terms(&mut self, id: i64, input: TermsInput) -> Result<Ticket> {
+        let before = self.ticket_to(Right::Create, id).await?;
+        let product = self.product(before.product_id).await?;
+        let terms = before.terms.patched(input.terms).map_err(|it| it.at("terms"))?;
+        self.check_sale(&product, &terms, Some(&before.terms), before.starts_on)
+            .and_then(|()| check_change(&before.terms, &terms))
+            .map_err(|it| it.at("terms"))?;
+        self.audit("ticket.change", id, json!({"before": before.terms, "terms": terms})).await?;
+        self.apply_change(&before, Ticket { terms, ..before.clone() }, Refill::default()).await
     }
 
-    pub(crate) async fn change_terms(&mut self, id: i64, input: TermsInput) -> Result<Ticket> {
-        let mut ticket = self.ticket_to(Right::Create, id).await?;
-        let product = self.product(ticket.product_id).await?;
-        let terms = ticket.terms.patched(input.terms).map_err(|it| it.at("terms"))?;
-        self.check_sale(&product, &terms, Some(&ticket.terms), ticket.starts_on)
-            .and_then(|()| check_change(&ticket.terms, &terms))
-            .map_err(|it| it.at("terms"))?;
-        self.audit("ticket.change", id, json!({"before": ticket.terms, "terms": terms})).await?;
-        ticket.terms = terms;
-        if ticket.ends_on.is_some() {
-            // A running period keeps its highest number of seats. NULL is unlimited.
-            let sql = "UPDATE periods SET seats = NULLIF($2, 0) WHERE ticket_id = $1 AND \
-                       (starts_on >= $3 OR (ends_on >= $3 AND ($2 = 0 OR seats < $2)))";
-            self.execute(sql, json!([id, ticket.terms.seats.unwrap_or(0), self.today()])).await?;
-            self.book_changes(&ticket, LineKind::Change).await?;
-            return self.advance(ticket).await;
+    /// Books and stores new terms or a new item.
+    pub(super) async fn apply_change(
+        &mut self,
+        before: &Ticket,
+        mut ticket: Ticket,
+        added: Refill,
+    ) -> Result<Ticket> {
+        self.check_activations(&ticket).await?;
+        let today = self.today();
+        if ticket.first_period().is_some() {
+            ticket.starts_on = ticket.starts_on.max(today);
         }
-        if ticket.terms.subscription.is_some() {
-            ticket.starts_on = ticket.starts_on.max(self.today());
+        self.book_difference(LineKind::Change, before, &ticket, added).await?;
+        if ticket.ends_on.is_none() {
+            return self.start_ticket(ticket).await;
         }
-        self.start_ticket(ticket).await
+        // A running period keeps its highest number of seats. NULL is unlimited.
+        let sql = "UPDATE periods SET seats = NULLIF($2, 0) WHERE ticket_id = $1 AND \
+                   (starts_on >= $3 OR (ends_on >= $3 AND ($2 = 0 OR seats < $2)))";
+        self.execute(sql, json!([ticket.id, ticket.terms.seats.unwrap_or(0), today])).await?;
+        self.book_periods(&ticket, LineKind::Change).await?;
+        let dates = |it: &Terms| (it.schedule(), it.renew_on_payment == Some(true), it.grace_days);
+        if dates(&before.terms) != dates(&ticket.terms) {
+            ticket.reschedule(today);
+        }
+        self.advance(ticket).await
     }
 
     pub(crate) async fn refill_ticket(&mut self, id: i64, refill: Refill) -> Result<Ticket> {
@@ -76,35 +70,41 @@ impl Tx {
         if ticket.status == Status::Expired {
             return Err(Error::Conflict("This ticket has expired. Extend it first.".into()));
         }
-        let allowed = self.product(ticket.product_id).await?.allowed;
-        check_allowed(&allowed, &parse(json!(refill))?, Some(&Terms::default()))?;
+        let product = self.product(ticket.product_id).await?;
+        product.check_terms(&parse(json!(refill))?, Some(&Terms::default()))?;
         refill.add_to(&mut ticket.terms)?;
         self.audit("ticket.refill", id, json!(refill)).await?;
+        self.book(&ticket, Booking::refill(&ticket, refill)).await?;
         self.advance(ticket).await
     }
 
-    /// Lets a subscription run out. After the deadline it has renewed, and runs out a year later.
-    pub(crate) async fn cancel_ticket(&mut self, id: i64) -> Result<Ticket> {
-        let mut ticket = self.ticket_to(Right::Cancel, id).await?;
-        let (_, end) = ticket.subscription()?;
-        if ticket.status == Status::Active {
-            (ticket.status, ticket.canceled_on) = (Status::Canceled, Some(self.today()));
-            ticket.due_on = Some(end.plus(1));
-            self.audit("ticket.cancel", id, json!({"ends_on": end})).await?;
-            self.book_changes(&ticket, LineKind::Cancellation).await?;
-        }
-        self.advance(ticket).await
+    /// Stops the license until it is reinstated. Its dates and renewals go on.
+    pub(crate) async fn suspend_ticket(&mut self, id: i64) -> Result<Ticket> {
+        let today = self.today();
+        self.set_suspension(id, Some(today), "ticket.suspend", LineKind::Suspension).await
     }
 
-    pub(crate) async fn resume_ticket(&mut self, id: i64) -> Result<Ticket> {
-        let mut ticket = self.ticket_to(Right::Cancel, id).await?;
-        let (schedule, end) = ticket.subscription()?;
-        if ticket.status == Status::Canceled {
-            (ticket.status, ticket.canceled_on) = (Status::Active, None);
-            ticket.due_on = Some(schedule.renewal(end, self.today()));
-            self.audit("ticket.resume", id, json!({})).await?;
-            self.book_changes(&ticket, LineKind::Resumption).await?;
+    pub(crate) async fn reinstate_ticket(&mut self, id: i64) -> Result<Ticket> {
+        self.set_suspension(id, None, "ticket.reinstate", LineKind::Reinstatement).await
+    }
+
+    async fn set_suspension(
+        &mut self,
+        id: i64,
+        since: Option<Day>,
+        action: &str,
+        kind: LineKind,
+    ) -> Result<Ticket> {
+        let mut ticket = self.unrevoked_ticket(Right::Revoke, id).await?;
+        if ticket.suspended_on.is_some() == since.is_some() {
+            return Ok(ticket);
         }
+        ticket.suspended_on = since;
+        if ticket.status != Status::Expired {
+            ticket.status = ticket.running_status();
+        }
+        self.audit(action, id, json!({})).await?;
+        self.book_status(&ticket, kind).await?;
         self.advance(ticket).await
     }
 
@@ -115,38 +115,29 @@ impl Tx {
             (ticket.status, ticket.revoked_on) = (Status::Revoked, Some(self.today()));
             ticket.due_on = None;
             self.audit("ticket.revoke", id, json!({})).await?;
-            self.book_changes(&ticket, LineKind::Revocation).await?;
+            self.book(&ticket, Booking::of(LineKind::Revocation, &ticket, -1)).await?;
+            self.book_periods(&ticket, LineKind::Revocation).await?;
         }
         self.advance(ticket).await
     }
 
-    /// A ticket after any renewal or expiry that is due. Needs a write transaction.
-    pub(crate) async fn current_ticket(&mut self, id: i64) -> Result<Ticket> {
-        let ticket = self.ticket(id).await?;
-        let is_due = ticket.due_on.is_some_and(|due| due <= self.today());
-        if is_due { self.advance(ticket).await } else { Ok(ticket) }
-    }
-
-    /// Renews or expires up to 100 tickets, and returns their number.
-    pub(crate) async fn advance_due_tickets(&mut self) -> Result<usize> {
-        let sql = "SELECT id FROM tickets WHERE due_on <= $1 ORDER BY due_on LIMIT 100";
-        let due: Vec<Value> = self.all(sql, json!([self.today()])).await?;
-        for row in &due {
-            self.current_ticket(row["id"].as_i64().unwrap_or_default()).await?;
-        }
-        Ok(due.len())
-    }
-
-    /// A ticket that is not over for good, and on which the actor has `right`.
-    async fn ticket_to(&mut self, right: Right, id: i64) -> Result<Ticket> {
+    /// A ticket that is not revoked, and on which the actor has `right`.
+    pub(super) async fn unrevoked_ticket(&mut self, right: Right, id: i64) -> Result<Ticket> {
         let ticket = self.current_ticket(id).await?;
         self.actor.require_right(right, ticket.product_group_id)?;
-        match (ticket.status, ticket.ends_on) {
-            (Status::Revoked, _) | (Status::Expired, Some(_)) => {
-                Err(Error::Conflict(format!("This ticket is {}. Create a new one.", ticket.status)))
-            }
-            _ => Ok(ticket),
+        if ticket.status == Status::Revoked {
+            return Err(Error::Conflict("This ticket is revoked. Create a new one.".into()));
         }
+        Ok(ticket)
+    }
+
+    /// Like [`Self::unrevoked_ticket`], and not a lapsed subscription.
+    pub(super) async fn ticket_to(&mut self, right: Right, id: i64) -> Result<Ticket> {
+        let ticket = self.unrevoked_ticket(right, id).await?;
+        if ticket.status == Status::Expired && ticket.ends_on.is_some() {
+            return Err(Error::Conflict("This ticket is expired. Renew it first.".into()));
+        }
+        Ok(ticket)
     }
 
     pub(super) fn check_sale(
@@ -156,7 +147,10 @@ impl Tx {
         before: Option<&Terms>,
         start: Day,
     ) -> Result<()> {
-        check_allowed(&product.allowed, terms, before)?;
+        product.check_terms(terms, before)?;
+        if terms.devices.is_some() && !product.includes.is_empty() && before.is_none() {
+            return Err(Error::field("devices", "Sell a quota of devices as an item of its own."));
+        }
         if terms.sold()?.0.expiration_ms.is_some_and(|end| end <= self.now.max(start.start())) {
             return Err(Error::field(
                 "expiration",
@@ -165,73 +159,14 @@ impl Tx {
         }
         Ok(())
     }
-
-    /// Sets the dates of a ticket that has no subscription period yet.
-    pub(crate) async fn start_ticket(&mut self, mut ticket: Ticket) -> Result<Ticket> {
-        ticket.status = Status::Active;
-        if let Some(schedule) = ticket.terms.schedule() {
-            self.add_period(&mut ticket, schedule, None).await?;
-        } else {
-            let end = ticket.terms.sold()?.0.expiration_ms;
-            ticket.due_on = end.map(|end| Day::of(WallTime(end.0 - 1)).plus(1));
-        }
-        self.advance(ticket).await
-    }
-
-    /// Applies all that is due and stores the ticket. A late renewal gets the date on which
-    /// it was due, so downtime does not change a bill.
-    async fn advance(&mut self, mut ticket: Ticket) -> Result<Ticket> {
-        let (today, schedule) = (self.today(), ticket.terms.schedule());
-        let schedule = schedule.filter(|_| ticket.status == Status::Active);
-        while let Some(due) = ticket.due_on.filter(|due| *due <= today) {
-            let action = if let Some(schedule) = schedule {
-                self.add_period(&mut ticket, schedule, Some(due)).await?;
-                "ticket.renew"
-            } else {
-                (ticket.status, ticket.due_on) = (Status::Expired, None);
-                "ticket.expire"
-            };
-            let detail = json!({"due_on": due, "ends_on": ticket.ends_on});
-            self.audit_as(Actor::portal().name, action, ticket.id, detail).await?;
-        }
-        ticket.cancel_by = schedule.and(ticket.due_on).map(|due| due.plus(-1));
-        let fields = json!({
-            "terms": ticket.terms, "status": ticket.status, "starts_on": ticket.starts_on,
-            "ends_on": ticket.ends_on, "cancel_by": ticket.cancel_by, "due_on": ticket.due_on,
-            "canceled_on": ticket.canceled_on, "revoked_on": ticket.revoked_on,
-        });
-        self.update("tickets", ticket.id, fields).await?;
-        self.update_delivery(&mut ticket).await?;
-        Ok(ticket)
-    }
-
-    async fn add_period(
-        &mut self,
-        ticket: &mut Ticket,
-        schedule: Schedule,
-        renewed_on: Option<Day>,
-    ) -> Result<()> {
-        let start = ticket.ends_on.map_or(ticket.starts_on, |end| end.plus(1));
-        let end = schedule.end(start);
-        ticket.ends_on = Some(end);
-        ticket.due_on = Some(schedule.renewal(end, start.min(self.today())));
-        let period = json!({
-            "ticket_id": ticket.id, "reseller_id": ticket.reseller_id, "seats": ticket.terms.seats,
-            "starts_on": start, "ends_on": end, "renewed_on": renewed_on,
-        });
-        let period = self.insert("periods", period).await?;
-        self.book_period(ticket, period, renewed_on).await
-    }
-}
-
-impl Ticket {
-    fn subscription(&self) -> Result<(Schedule, Day)> {
-        let message = "This ticket is not a subscription. Only revocation ends it early.";
-        self.terms.schedule().zip(self.ends_on).ok_or(Error::Conflict(message.into()))
-    }
 }
 
 impl Refill {
+    /// The totals of `terms`.
+    pub(crate) fn of(terms: &Terms) -> Self {
+        Self { units: terms.units, devices: terms.devices, emergencies: terms.emergencies }
+    }
+
     fn add_to(&self, terms: &mut Terms) -> Result<()> {
         let (mut checks, before) = (Checks::default(), terms.clone());
         for (field, total, more) in
@@ -263,7 +198,7 @@ fn check_change(before: &Terms, after: &Terms) -> Result<()> {
     let same = before.development.unwrap_or(false) == after.development.unwrap_or(false);
     checks.require("development", same, "This cannot change. Create a new ticket.");
     let same = before.subscription.is_none() || before.schedule() == after.schedule();
-    let message = "Its end and notice period cannot change. Cancel it and create a new ticket.";
+    let message = "Its periods and notice cannot change. Change the ticket's item instead.";
     checks.require("subscription", same, message);
     checks.finish()
 }

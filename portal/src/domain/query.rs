@@ -107,7 +107,7 @@ impl Select {
 }
 
 /// An SQL condition: `column` is one of `ids`. No row has the id 0.
-pub(super) fn among(column: &str, ids: impl Iterator<Item = i64>) -> String {
+pub(crate) fn among(column: &str, ids: impl Iterator<Item = i64>) -> String {
     let list = ids.map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
     format!("{column} IN ({})", if list.is_empty() { "0" } else { &list })
 }

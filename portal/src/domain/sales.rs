@@ -1,58 +1,201 @@
 //! The ledger of sales: dated lines that are never changed or deleted.
-//!
-//! Tickets and periods hold the present state. Reports read these lines instead.
 
-use serde_json::json;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
 
-use super::{Day, Ticket};
+use super::{Actor, Day, Refill, Select, Terms, Ticket};
 use crate::db::Tx;
-use crate::error::Result;
+use crate::error::{Checks, Result};
 
 keywords!(
-    /// What a line records. A transfer is to another reseller.
+    /// What a line records. A transfer is to another customer or reseller. An import is a
+    /// license that was sold without the portal.
     LineKind {
         Sale = "sale",
+        Import = "import",
         Renewal = "renewal",
         Change = "change",
+        Refill = "refill",
         Transfer = "transfer",
         Cancellation = "cancellation",
         Resumption = "resumption",
+        Suspension = "suspension",
+        Reinstatement = "reinstatement",
         Revocation = "revocation",
+        Correction = "correction",
     }
 );
 
-impl Tx {
-    /// Books a new period. A renewal that is late after downtime gets the day on which it was
-    /// due, but that of a backdated sale does not enter reports from before the sale.
-    pub(super) async fn book_period(
-        &mut self,
-        ticket: &Ticket,
-        period: i64,
-        renewed_on: Option<Day>,
-    ) -> Result<()> {
-        let created_on = ticket.created_at.get(..10).and_then(|day| day.parse().ok());
-        let (kind, day) = match renewed_on {
-            Some(due) => (LineKind::Renewal, Some(due).max(created_on)),
-            None => (LineKind::Sale, Some(self.today())),
-        };
-        let line = json!({
-            "booked_on": day, "kind": kind, "ticket_id": ticket.id, "period_id": period,
-            "product_id": ticket.product_id, "customer_id": ticket.customer_id,
-            "reseller_id": ticket.reseller_id, "status": ticket.status, "seats": ticket.terms.seats,
-        });
-        self.insert("sales", line).await.map(drop)
+/// One line of the ledger.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct SaleLine {
+    pub id: i64,
+    pub booked_on: Day,
+    pub kind: LineKind,
+    pub ticket_id: i64,
+    pub item: String,
+    pub customer: String,
+    pub reseller: Option<String>,
+    pub quantity: i64,
+    /// seats, machines, licenses, units, devices or emergencies.
+    pub unit: String,
+    pub units: Option<i64>,
+    pub devices: Option<i64>,
+    pub note: Option<String>,
+    pub corrects_id: Option<i64>,
+}
+
+/// What to add to a line's figures. Negative numbers subtract.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Correction {
+    #[serde(default)]
+    pub quantity: i64,
+    pub units: Option<i64>,
+    pub devices: Option<i64>,
+    /// The reason.
+    pub note: String,
+}
+
+/// A line to book for a ticket.
+pub(super) struct Booking {
+    pub kind: LineKind,
+    /// By default today.
+    pub day: Option<Day>,
+    /// By default the ticket's.
+    pub reference: Option<String>,
+    pub period: Option<(Day, Day)>,
+    pub is_automatic: bool,
+    quantity: (i64, &'static str),
+    added: Refill,
+}
+
+impl Booking {
+    /// A line for `times` the ticket's quantity.
+    pub(super) fn of(kind: LineKind, ticket: &Ticket, times: i64) -> Self {
+        let (quantity, unit) = ticket.terms.quantity();
+        Self {
+            kind,
+            day: None,
+            reference: None,
+            period: ticket.first_period(),
+            is_automatic: false,
+            quantity: (quantity * times, unit),
+            added: Refill::default(),
+        }
     }
 
-    /// Books a line for each running or future period that differs from its latest line.
-    pub(super) async fn book_changes(&mut self, ticket: &Ticket, kind: LineKind) -> Result<()> {
-        let sql = "INSERT INTO sales (booked_on, kind, ticket_id, period_id, product_id, \
-                   customer_id, reseller_id, status, seats, seats_before) \
-                   SELECT $1, $2, s.ticket_id, s.id, l.product_id, l.customer_id, s.reseller_id, \
-                   $3, s.seats, l.seats FROM periods s \
-                   JOIN sales l ON l.id = (SELECT MAX(id) FROM sales WHERE period_id = s.id) \
-                   WHERE s.ticket_id = $4 AND s.ends_on >= $1 AND (l.status <> $3 \
-                   OR l.seats IS DISTINCT FROM s.seats \
-                   OR l.reseller_id IS DISTINCT FROM s.reseller_id) ORDER BY s.id";
-        self.execute(sql, json!([self.today(), kind, ticket.status, ticket.id])).await
+    pub(super) fn adding(self, added: Refill) -> Self {
+        Self { added, ..self }
+    }
+
+    pub(super) fn refill(ticket: &Ticket, added: Refill) -> Self {
+        let amounts = [
+            (added.devices, "devices"),
+            (added.units, "units"),
+            (added.emergencies.map(u64::from), "emergencies"),
+        ];
+        let first =
+            amounts.into_iter().find_map(|(it, unit)| Some((it.filter(|it| *it > 0)?, unit)));
+        let quantity = first.map_or((0, "units"), |(amount, unit)| (amount as i64, unit));
+        Self { quantity, added, ..Self::of(LineKind::Refill, ticket, 0) }
+    }
+}
+
+impl Terms {
+    /// How much these terms sell, and of what.
+    fn quantity(&self) -> (i64, &'static str) {
+        match self.seats {
+            _ if self.is_node_locked() => (self.machines().into(), "machines"),
+            Some(seats) => (seats.into(), "seats"),
+            None => (1, "licenses"),
+        }
+    }
+}
+
+impl Tx {
+    pub(super) async fn book(&mut self, ticket: &Ticket, line: Booking) -> Result<()> {
+        let sql = "SELECT reference FROM customers WHERE id = $1";
+        let customer: Value =
+            self.first(sql, json!([ticket.customer_id])).await?.unwrap_or_default();
+        let actor = if line.is_automatic { Actor::portal().name } else { self.actor.name.clone() };
+        let row = json!({
+            "booked_on": line.day.unwrap_or(self.today()), "kind": line.kind,
+            "ticket_id": ticket.id, "product_id": ticket.product_id, "item": ticket.item,
+            "customer_id": ticket.customer_id, "customer": ticket.customer,
+            "customer_reference": customer["reference"],
+            "reseller_id": ticket.reseller_id, "reseller": ticket.reseller,
+            "reference": line.reference.as_ref().or(ticket.reference.as_ref()),
+            "quantity": line.quantity.0, "unit": line.quantity.1, "units": line.added.units,
+            "devices": line.added.devices, "emergencies": line.added.emergencies,
+            "starts_on": line.period.map(|it| it.0), "ends_on": line.period.map(|it| it.1),
+            "terms": ticket.terms, "actor": actor,
+        });
+        self.insert("sales", row).await.map(drop)
+    }
+
+    /// Books the difference between two states of a ticket. With another item, customer,
+    /// reseller or unit, or a first period, one line takes back the old quantity and one adds
+    /// the new.
+    pub(crate) async fn book_difference(
+        &mut self,
+        kind: LineKind,
+        before: &Ticket,
+        after: &Ticket,
+        added: Refill,
+    ) -> Result<()> {
+        let account =
+            |it: &Ticket| (it.product_id, it.customer_id, it.reseller_id, it.terms.quantity().1);
+        let mut line = Booking::of(kind, after, 1).adding(added);
+        if account(before) != account(after) || line.period.is_some() {
+            self.book(before, Booking::of(kind, before, -1)).await?;
+        } else if before.terms == after.terms {
+            return Ok(());
+        } else {
+            line.quantity.0 -= before.terms.quantity().0;
+        }
+        self.book(after, line).await
+    }
+
+    pub(crate) async fn sale_line(&mut self, id: i64) -> Result<SaleLine> {
+        self.actor.require_admin()?;
+        Select::new("SELECT * FROM sales t", "TRUE").get(self, "line", id).await
+    }
+
+    /// Books a line that corrects another. The ticket does not change.
+    pub(crate) async fn correct_sale(
+        &mut self,
+        id: i64,
+        mut input: Correction,
+    ) -> Result<SaleLine> {
+        self.sale_line(id).await?;
+        let mut checks = Checks::default();
+        checks.line("note", &mut input.note);
+        let amounts = [
+            ("quantity", Some(input.quantity)),
+            ("units", input.units),
+            ("devices", input.devices),
+        ];
+        for (field, amount) in amounts {
+            let fits = amount.is_none_or(|it| it.unsigned_abs() <= 10_u64.pow(15));
+            checks.require(field, fits, "Enter a number from -10^15 to 10^15.");
+        }
+        let changes = amounts.iter().any(|(_, amount)| amount.unwrap_or(0) != 0);
+        checks.require("quantity", changes, "Enter the amount to add, such as -5.");
+        checks.finish()?;
+        let sql = "SELECT ticket_id, product_id, item, customer_id, customer, customer_reference, \
+                   reseller_id, reseller, reference, unit, starts_on, ends_on, terms_json \
+                   FROM sales WHERE id = $1";
+        let mut row: Value = self.first(sql, json!([id])).await?.unwrap_or_default();
+        (row["booked_on"], row["kind"]) = (json!(self.today()), json!(LineKind::Correction));
+        (row["corrects_id"], row["actor"]) = (json!(id), json!(self.actor.name));
+        row["note"] = json!(input.note);
+        for (field, amount) in amounts {
+            row[field] = json!(amount);
+        }
+        let correction = self.insert("sales", row).await?;
+        self.audit("sale.correct", id, json!(input)).await?;
+        self.sale_line(correction).await
     }
 }

@@ -1,6 +1,7 @@
 //! What a ticket sells, and its translation to license terms. Pure.
 
 use common::dates::{parse_date, parse_duration, show_date, show_millis};
+use license::hosting::{self, Placement};
 use license::model::{DeviceQuota, Model, NamedUsers, Station};
 use license::product::{Version, WallTime};
 use license::terms::{Counting, Feature};
@@ -41,6 +42,34 @@ impl SeatCounting {
     }
 }
 
+keywords!(
+    /// Where a license runs. A server's also runs in a cluster, and a drive's on a machine.
+    Hosting { Cluster = "cluster", Server = "server", Machine = "machine", Drive = "drive" }
+);
+
+impl Hosting {
+    pub(crate) fn of(hosting: hosting::Hosting) -> Self {
+        Self::ALL.iter().copied().find(|it| it.in_license() == hosting).unwrap_or(Self::Cluster)
+    }
+
+    pub(crate) fn is_local(self) -> bool {
+        self.in_license().is_local()
+    }
+
+    pub(crate) fn allows(self, site: Self) -> bool {
+        self.in_license().allows(site.in_license())
+    }
+
+    fn in_license(self) -> hosting::Hosting {
+        match self {
+            Self::Cluster => hosting::Hosting::Cluster,
+            Self::Server => hosting::Hosting::Server,
+            Self::Machine => hosting::Hosting::Machine,
+            Self::Drive => hosting::Hosting::Drive,
+        }
+    }
+}
+
 macro_rules! optional_terms {
     ($($(#[doc = $doc:tt])* $name:ident: $kind:ident,)+) => {
         /// The flags of `trine vendor issue`, and a subscription. Dates are `2027-01-31` or
@@ -61,8 +90,21 @@ optional_terms! {
     subscription: PeriodEnd,
     /// The first month of the fiscal year, 1 to 12.
     fiscal_start_month: u32,
-    /// The cancellation period: 7 to 300, by default 30.
+    /// The length of a period that is not monthly: 1 to 10, by default 1.
+    years: u32,
+    /// The cancellation period: 7 to 300, by default 30. Monthly: 1 to 20, by default 7.
     notice_days: u32,
+    /// The subscription renews only through `renew`.
+    renew_on_payment: bool,
+    /// How long the license outlasts a period whose renewal is not paid: 0 to 90.
+    grace_days: u32,
+    hosting: Hosting,
+    /// How many machines or drives may activate the ticket: 1 to 1,000, by default 1.
+    machines: u32,
+    /// How often the customer may leave a cluster or free a lost machine; by default once.
+    moves: u32,
+    /// A node-locked license stops this long after its last contact with the portal.
+    contact_every: String,
     /// Counted from the first use.
     trial_days: u32,
     activation: String,
@@ -104,11 +146,38 @@ impl Terms {
 
     pub(super) fn schedule(&self) -> Option<Schedule> {
         let start_month = match self.subscription? {
-            PeriodEnd::Anniversary => None,
+            PeriodEnd::Monthly | PeriodEnd::Anniversary => None,
             PeriodEnd::CalendarYear => Some(1),
             PeriodEnd::FiscalYear => self.fiscal_start_month.map(|month| month as i8),
         };
-        Some(Schedule { start_month, notice_days: self.notice_days.unwrap_or(30).into() })
+        let years = (!self.is_monthly()).then_some(self.years.unwrap_or(1) as i16);
+        let notice_days = self.notice_days.unwrap_or(if self.is_monthly() { 7 } else { 30 });
+        Some(Schedule { years, start_month, notice_days: notice_days.into() })
+    }
+
+    fn is_monthly(&self) -> bool {
+        self.subscription == Some(PeriodEnd::Monthly)
+    }
+
+    pub(crate) fn hosting(&self) -> Hosting {
+        self.hosting.unwrap_or(Hosting::Cluster)
+    }
+
+    pub(crate) fn is_node_locked(&self) -> bool {
+        self.hosting().is_local()
+    }
+
+    pub(crate) fn machines(&self) -> u32 {
+        self.machines.unwrap_or(1)
+    }
+
+    /// For terms that [`Self::sold`] has accepted.
+    pub(crate) fn placement(&self) -> Placement {
+        let contact = self.contact_every.as_ref().and_then(|text| parse_duration(text).ok());
+        let mut placement = Placement::default();
+        placement.hosting = self.hosting().in_license();
+        placement.contact_ms = contact.map(|period| period.as_millis() as u64);
+        placement
     }
 
     /// Validates the terms, so that a ticket that was sold can also be issued.
@@ -135,6 +204,7 @@ impl Terms {
         let usage_period = period("usage_period", &self.usage_period, 3_660);
         model.usage_period_ms = usage_period.into_iter().chain(trial).min();
         model.borrow_max_ms = period("borrow", &self.borrow, 366);
+        period("contact_every", &self.contact_every, 366);
         model.linger_ms = period("linger", &self.linger, 30).unwrap_or(0);
         model.outage_tolerance_ms =
             period("outage_tolerance", &self.outage_tolerance, 30).unwrap_or(0);
@@ -158,7 +228,9 @@ impl Terms {
         checks.require("text", fits, "Enter one line of at most 1,024 bytes.");
         checks.finish()?;
         let sold = Sold {
-            seats: self.seats.unwrap_or(0),
+            seats: self
+                .seats
+                .unwrap_or((self.is_node_locked() && counting != Counting::Unlimited).into()),
             counting,
             activation_ms,
             expiration_ms,
@@ -181,11 +253,16 @@ impl Terms {
 
     fn check_numbers(&self, checks: &mut Checks) {
         let seats_max = license::terms::Terms::SEATS_MAX.into();
+        let notice = if self.is_monthly() { (1, 20) } else { (7, 300) };
         for (field, value, min, max) in [
             ("seats", self.seats.map(u64::from), 1, seats_max),
             ("overdraft", self.overdraft.map(u64::from), 0, seats_max),
             ("fiscal_start_month", self.fiscal_start_month.map(u64::from), 1, 12),
-            ("notice_days", self.notice_days.map(u64::from), 7, 300),
+            ("notice_days", self.notice_days.map(u64::from), notice.0, notice.1),
+            ("years", self.years.map(u64::from), 1, 10),
+            ("grace_days", self.grace_days.map(u64::from), 0, 90),
+            ("machines", self.machines.map(u64::from), 1, 1_000),
+            ("moves", self.moves.map(u64::from), 0, 10_000),
             ("trial_days", self.trial_days.map(u64::from), 1, 3_660),
             ("named_users", self.named_users.map(u64::from), 1, 100_000),
             ("devices_per_user", self.devices_per_user.map(u64::from), 1, 16),
@@ -203,7 +280,7 @@ impl Terms {
             let message = "Leave this out when counting is unlimited.";
             refuse("seats", self.seats.is_some(), message);
             refuse("overdraft", self.overdraft > Some(0), message);
-        } else if self.devices.is_none() {
+        } else if self.devices.is_none() && !self.is_node_locked() {
             refuse("seats", self.seats.is_none(), "Enter the number of seats.");
         }
         if let Some(end) = self.subscription {
@@ -215,6 +292,30 @@ impl Terms {
             let missing = end == PeriodEnd::FiscalYear && self.fiscal_start_month.is_none();
             refuse("fiscal_start_month", missing, "Enter the first month of the fiscal year.");
         }
+        let stray = self.years.is_some() && (self.subscription.is_none() || self.is_monthly());
+        refuse("years", stray, "This applies only to a subscription that is not monthly.");
+        let on_payment = self.renew_on_payment == Some(true);
+        let stray = on_payment && self.subscription.is_none();
+        refuse("renew_on_payment", stray, "This applies only to a subscription.");
+        let stray = self.grace_days.is_some() && !on_payment;
+        refuse("grace_days", stray, "This applies only to renewal on payment.");
+        if self.is_node_locked() {
+            let message = "Leave this out for a license on a machine or drive.";
+            refuse("counting", self.seat_counting().parts().0 == Counting::PerStation, message);
+            let exclusive = self.seat_counting().parts().0 == Counting::ExclusivePerStation;
+            refuse("counting", exclusive, message);
+            refuse("borrow", self.borrow.is_some(), message);
+            refuse("named_users", self.named_users.is_some(), message);
+            refuse("linger", self.linger.is_some(), message);
+            refuse("overdraft", self.overdraft > Some(0), message);
+            refuse("outage_tolerance", self.outage_tolerance.is_some(), message);
+            refuse("emergencies", self.emergencies > Some(0), message);
+            refuse("devices", self.devices.is_some(), message);
+        } else {
+            let message = "This applies only to a license on a machine or drive.";
+            refuse("machines", self.machines.is_some(), message);
+            refuse("contact_every", self.contact_every.is_some(), message);
+        }
         let stray = self.devices_per_user.is_some() && self.named_users.is_none();
         refuse("devices_per_user", stray, "This applies only to named users.");
         let stray = self.development == Some(true) && self.devices.is_none();
@@ -222,7 +323,7 @@ impl Terms {
     }
 
     /// The terms of a license that `trine vendor issue` sold.
-    pub(crate) fn from_sold(sold: &Sold, model: &Model) -> Self {
+    pub(crate) fn from_sold(sold: &Sold, model: &Model, placement: &Placement) -> Self {
         let positive = |number: u32| (number > 0).then_some(number);
         let period = |millis: u64| (millis > 0).then(|| show_millis(millis.max(1_000)));
         let counting = (sold.counting, model.station);
@@ -251,6 +352,8 @@ impl Terms {
             devices: model.devices.map(|quota| quota.total.into()),
             development: model.devices.map(|quota| quota.development),
             offline_stations: model.devices.map(|quota| quota.stations),
+            hosting: Some(Hosting::of(placement.hosting)).filter(|it| *it != Hosting::Cluster),
+            contact_every: placement.contact_ms.and_then(period),
             ..Self::default()
         }
     }
@@ -268,10 +371,10 @@ mod tests {
             "version_max": "3.1", "maintenance_until": "2027-06-01T00:00:00Z", "feature_map": 9,
             "text": "gold", "borrow": "7d", "linger": "15m", "outage_tolerance": "2h",
             "named_users": 8, "devices_per_user": 2, "overdraft": 3, "emergencies": 1, "units": 70,
-            "devices": 500, "development": true, "offline_stations": false,
+            "devices": 500, "development": true, "offline_stations": false, "hosting": "server",
         }))
         .unwrap();
         let (sold, model) = terms.sold().unwrap();
-        assert_eq!(Terms::from_sold(&sold, &model), terms);
+        assert_eq!(Terms::from_sold(&sold, &model, &terms.placement()), terms);
     }
 }

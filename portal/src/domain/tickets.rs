@@ -1,4 +1,4 @@
-//! Selling, finding and assigning tickets. One ticket is one license.
+//! Selling, finding and assigning tickets. A ticket has one license, or those of a suite.
 
 use common::dates::show_date;
 use license::model::Model;
@@ -7,13 +7,19 @@ use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 use vendor::directory::Sold;
 
-use super::{Day, Filter, List, Right, Select, Terms};
+use super::{Booking, Day, Filter, Included, LineKind, List, Refill, Select, Terms};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 
 keywords!(
     /// A canceled subscription is valid until its end, and then expired.
-    Status { Active = "active", Canceled = "canceled", Expired = "expired", Revoked = "revoked" }
+    Status {
+        Active = "active",
+        Canceled = "canceled",
+        Suspended = "suspended",
+        Expired = "expired",
+        Revoked = "revoked",
+    }
 );
 
 keywords!(
@@ -30,6 +36,8 @@ pub(crate) struct Ticket {
     pub product: String,
     pub product_code: u32,
     pub item: String,
+    /// The further products of a suite.
+    pub includes: Vec<Included>,
     pub product_group_id: i64,
     pub customer_id: i64,
     pub customer: String,
@@ -45,6 +53,10 @@ pub(crate) struct Ticket {
     pub status: Status,
     pub delivery: Delivery,
     pub cluster: Option<String>,
+    /// When its cluster or one of its machines was last heard from.
+    pub last_contact_at: Option<String>,
+    /// How many of its `moves` the customer has made.
+    pub moves_used: u32,
     pub created_at: String,
     pub starts_on: Day,
     /// The last day of a subscription, as renewed so far.
@@ -52,6 +64,7 @@ pub(crate) struct Ticket {
     /// The last day on which canceling prevents the next renewal.
     pub cancel_by: Option<Day>,
     pub canceled_on: Option<Day>,
+    pub suspended_on: Option<Day>,
     pub revoked_on: Option<Day>,
     /// The day on which it renews or expires.
     pub due_on: Option<Day>,
@@ -96,8 +109,28 @@ impl Ticket {
         if show_date(self.starts_on.start()) > self.created_at {
             sold.activation_ms = sold.activation_ms.max(Some(self.starts_on.start()));
         }
-        sold.expiration_ms = self.ends_on.map(|end| end.plus(1).start()).or(sold.expiration_ms);
+        let end = self.ends_on.map(|end| end.plus(1 + self.grace_days()).start());
+        sold.expiration_ms = end.or(sold.expiration_ms);
         Ok((sold, model))
+    }
+
+    /// Whether it may be activated.
+    pub(crate) fn is_valid(&self) -> bool {
+        matches!(self.status, Status::Active | Status::Canceled)
+    }
+
+    /// Whether its sites are due a revocation.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.status == Status::Revoked || self.suspended_on.is_some()
+    }
+
+    /// Its status, unless it is expired or revoked.
+    pub(super) fn running_status(&self) -> Status {
+        match (self.suspended_on, self.canceled_on) {
+            (Some(_), _) => Status::Suspended,
+            (None, Some(_)) => Status::Canceled,
+            (None, None) => Status::Active,
+        }
     }
 }
 
@@ -112,6 +145,8 @@ impl Tx {
             (SELECT product_group_id FROM products WHERE id = t.product_id) AS product_group_id,
             (SELECT name FROM customers WHERE id = t.customer_id) AS customer,
             (SELECT name FROM resellers WHERE id = t.reseller_id) AS reseller,
+            (SELECT MAX(contact_at) FROM activations
+                WHERE ticket_id = t.id AND state IN ('active', 'leaving')) AS last_contact_at,
             (SELECT email FROM users WHERE id = t.user_id) AS "user",
             (SELECT name FROM customer_groups WHERE id = t.group_id) AS "group"
             FROM tickets t"#,
@@ -181,10 +216,8 @@ impl Tx {
         if self.actor.user.may_create.is_empty() {
             super::permit(self.actor.is_admin(), "the right to create tickets")?;
         }
-        let product = self.product(input.product_id).await.map_err(|it| it.at("product_id"))?;
-        self.actor.require_right(Right::Create, product.product_group_id)?;
+        let product = self.product_for_sale(input.product_id).await?;
         let mut checks = Checks::default();
-        checks.require("product_id", !product.archived, "This product is archived.");
         checks.optional_line("reference", &mut input.reference);
         let (today, start) = (self.today(), input.starts_on.unwrap_or(self.today()));
         let near = (today.plus(-3_660)..=today.plus(3_660)).contains(&start);
@@ -195,7 +228,10 @@ impl Tx {
         }
         let terms = product.defaults.patched(input.terms.clone()).map_err(|it| it.at("terms"))?;
         self.check_sale(&product, &terms, None, start).map_err(|it| it.at("terms"))?;
-        self.insert_ticket(input, terms).await
+        let includes = self.included_products(&product).await?;
+        let ticket = self.insert_ticket(input, terms, includes, LineKind::Sale).await?;
+        self.announce_ticket(&ticket).await?;
+        Ok(ticket)
     }
 
     /// Records a license that was sold without the portal.
@@ -206,16 +242,22 @@ impl Tx {
         terms: Terms,
     ) -> Result<Ticket> {
         self.actor.require_admin()?;
-        self.insert_ticket(TicketInput { product_id, customer_id, ..Default::default() }, terms)
-            .await
+        let input = TicketInput { product_id, customer_id, ..Default::default() };
+        self.insert_ticket(input, terms, Vec::new(), LineKind::Import).await
     }
 
-    async fn insert_ticket(&mut self, input: TicketInput, terms: Terms) -> Result<Ticket> {
+    async fn insert_ticket(
+        &mut self,
+        input: TicketInput,
+        terms: Terms,
+        includes: Vec<Included>,
+        kind: LineKind,
+    ) -> Result<Ticket> {
         let customer = self.customer(input.customer_id).await.map_err(|it| it.at("customer_id"))?;
         let TicketInput { user_id, group_id, admins_only, .. } = input;
         self.check_assignment(customer.id, &Assignment { user_id, group_id, admins_only }).await?;
         let mut row = json!(input);
-        row["terms"] = json!(terms);
+        (row["terms"], row["includes"]) = (json!(terms), json!(includes));
         row["reseller_id"] = json!(customer.reseller_id);
         row["starts_on"] = json!(input.starts_on.unwrap_or(self.today()));
         let detail = row.clone();
@@ -224,6 +266,7 @@ impl Tx {
         let id = self.insert("tickets", row).await?;
         self.audit("ticket.create", id, detail).await?;
         let ticket = self.ticket(id).await?;
+        self.book(&ticket, Booking::of(kind, &ticket, 1).adding(Refill::of(&terms))).await?;
         self.start_ticket(ticket).await
     }
 
@@ -249,7 +292,7 @@ impl Tx {
 }
 
 /// 125 random bits in Crockford's base 32.
-fn new_code() -> Result<String> {
+pub(super) fn new_code() -> Result<String> {
     let mut random = [0; 25];
     getrandom::fill(&mut random).map_err(Error::internal)?;
     let symbols = random.map(|byte| b"0123456789ABCDEFGHJKMNPQRSTVWXYZ"[usize::from(byte % 32)]);

@@ -16,7 +16,10 @@ use vendor::directory::{FILE_BYTES_MAX, LogLine, VendorDir, system_randomness};
 
 use super::Passphrase;
 use crate::db::Tx;
-use crate::domain::{Actor, CustomerInput, NameInput, ProductInput, Status, Terms};
+use crate::domain::{
+    Actor, CustomerInput, Hosting, LineKind, NameInput, ProductInput, Refill, Status, Terms,
+    Ticket, cluster_spelling,
+};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
 
@@ -126,23 +129,39 @@ impl Imported {
         else {
             return Ok(Some("skipped, because the log lacks its terms; issue it again first"));
         };
-        let mut ticket = match tx.ticket_of(&last.entry.cluster, &last.entry.license).await? {
-            Some(id) => tx.ticket(id).await?,
+        let (ticket, site, product) = match tx
+            .holding(&last.entry.cluster, &last.entry.license)
+            .await?
+        {
+            Some(it) => {
+                let mut site = tx.activation(it.activation_id).await?;
+                site.cluster = it.cluster;
+                (tx.ticket(it.ticket_id).await?, site, it.product)
+            }
             None => {
-                let product = self.product(tx, last).await?;
-                let customer = self.customer(tx, &last.entry.cluster).await?;
+                let (cluster, product) = (&last.entry.cluster, self.product(tx, last).await?);
+                let customer = self.customer(tx, cluster).await?;
                 self.tickets += 1;
-                tx.import_ticket(product, customer, terms.clone()).await?
+                let ticket = tx.import_ticket(product, customer, terms.clone()).await?;
+                let kind = last.machine.as_ref().map_or(last.placement.hosting, |it| it.hosting());
+                let mut site = tx.add_activation(&ticket, cluster, Hosting::of(kind)).await?;
+                match &last.machine {
+                    Some(machine) => tx.store_fingerprint(&mut site, machine).await?,
+                    None => tx.update("tickets", ticket.id, json!({"cluster": cluster})).await?,
+                }
+                let used = json!({"used": {&last.entry.product: last.placement.used}});
+                tx.update("activations", site.id, used).await?;
+                (ticket, site, last.entry.product.clone())
             }
         };
-        let history = tx.history(ticket.id).await?;
+        let history = tx.history(&site, &product).await?;
         let is_new = |line: &LogLine| history.iter().all(|known| known.line.entry != line.entry);
         for line in lines.iter().filter(|line| is_new(line)) {
-            tx.add_revision(ticket.id, line).await?;
+            tx.add_revision(&site, &product, line).await?;
             tx.audit("ticket.import", ticket.id, json!(line)).await?;
             self.revisions += 1;
         }
-        if !is_new(last) || ticket.terms == terms {
+        if !is_new(last) || ticket.terms == terms || cluster_spelling(&ticket.product) != product {
             return Ok(None);
         }
         let before =
@@ -152,8 +171,9 @@ impl Imported {
                 "also changed in the portal, whose terms apply from the next sync; check its ticket",
             ));
         }
-        ticket.terms = terms;
-        tx.start_ticket(ticket).await.map(|_| None)
+        let changed = Ticket { terms, ..ticket.clone() };
+        tx.book_difference(LineKind::Import, &ticket, &changed, Refill::default()).await?;
+        tx.start_ticket(changed).await.map(|_| None)
     }
 
     async fn product(&mut self, tx: &mut Tx, line: &LogLine) -> Result<i64> {
@@ -176,8 +196,10 @@ impl Imported {
             ));
         }
         let code = taken.is_none().then_some(code);
+        // Its licenses have all kinds of terms, and it has no defaults.
+        let (item, unrestricted) = (name.clone(), Some(true));
         let input =
-            ProductInput { product_group_id, item: name.clone(), name, code, ..Default::default() };
+            ProductInput { product_group_id, item, name, code, unrestricted, ..Default::default() };
         self.products += 1;
         Ok(tx.save_product(None, input).await?.id)
     }
@@ -186,7 +208,7 @@ impl Imported {
     /// consulted, because a ticket's holder can claim any cluster id.
     async fn customer(&mut self, tx: &mut Tx, cluster: &str) -> Result<i64> {
         let sql = "SELECT customer_id FROM tickets t JOIN revisions r ON r.ticket_id = t.id \
-                   WHERE cluster = $1 AND package IS NULL \
+                   WHERE r.cluster = $1 AND package IS NULL \
                    UNION ALL SELECT id FROM customers WHERE reference = $1 AND reseller_id IS NULL \
                    LIMIT 1";
         if let Some(id) = tx.number(sql, json!([cluster])).await? {
@@ -199,7 +221,11 @@ impl Imported {
 }
 
 fn terms_of(line: &LogLine) -> Option<Terms> {
-    Some(Terms::from_sold(line.entry.sold.as_ref()?, &line.model.unwrap_or_default()))
+    Some(Terms::from_sold(
+        line.entry.sold.as_ref()?,
+        &line.model.unwrap_or_default(),
+        &line.placement,
+    ))
 }
 
 impl fmt::Display for Imported {

@@ -1,10 +1,12 @@
 //! The firm key. The database holds it encrypted, and never the passphrase.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
 use common::failure::Failure;
+use license::request::ClusterRequest;
 use license::trust::{FirmCertificate, VendorRoot};
 use license::vendor::Vendor;
 use serde::Deserialize;
@@ -49,23 +51,22 @@ pub(super) struct StoredKey {
 #[derive(Default)]
 pub(crate) struct Signer {
     passphrase: Zeroizing<String>,
-    /// The id of the last key tried, and the result. Decryption is slow by design.
-    opened: Mutex<(i64, Option<Arc<Vendor>>)>,
+    /// The result for each key's id. Decryption is slow by design.
+    opened: Mutex<BTreeMap<i64, Option<Arc<Vendor>>>>,
 }
 
 impl Signer {
     pub(super) async fn open(&self, key: &StoredKey) -> Result<Arc<Vendor>> {
         let mut opened = self.opened.lock().await;
-        if opened.0 != key.id {
-            let certificate =
-                FirmCertificate::decode(&key.certificate.0).map_err(Error::internal)?;
-            let decrypt =
-                || Vendor::import(certificate, &key.encrypted_key, self.passphrase.as_bytes());
-            *opened = (key.id, tokio::task::block_in_place(decrypt).ok().map(Arc::new));
-        }
+        let certificate = FirmCertificate::decode(&key.certificate.0).map_err(Error::internal)?;
+        let decrypt =
+            || Vendor::import(certificate, &key.encrypted_key, self.passphrase.as_bytes());
+        let vendor = opened
+            .entry(key.id)
+            .or_insert_with(|| tokio::task::block_in_place(decrypt).ok().map(Arc::new));
         let locked =
             "The firm key is locked. The vendor must restart the portal with its passphrase.";
-        opened.1.clone().ok_or(Error::Conflict(locked.into()))
+        vendor.clone().ok_or(Error::Conflict(locked.into()))
     }
 }
 
@@ -100,6 +101,19 @@ impl Tx {
     pub(super) async fn firm_key(&mut self) -> Result<StoredKey> {
         let missing = "The portal has no firm key yet. The vendor must run `trine-portal import`.";
         self.firm_keys().await?.pop().ok_or(Error::Conflict(missing.into()))
+    }
+
+    /// The latest key. A machine's installation knows only one root, so it stays with that.
+    pub(super) async fn firm_key_for(&mut self, request: &ClusterRequest) -> Result<StoredKey> {
+        if let Some(machine) = request.machine() {
+            let fits = |key: &StoredKey| {
+                FirmCertificate::decode(&key.certificate.0).is_ok_and(|it| machine.id.is_for(&it))
+            };
+            if let Some(key) = self.firm_keys().await?.into_iter().rfind(fits) {
+                return Ok(key);
+            }
+        }
+        self.firm_key().await
     }
 
     pub(super) async fn vendor_roots(&mut self) -> Result<Vec<VendorRoot>> {

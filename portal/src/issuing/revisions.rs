@@ -1,22 +1,21 @@
-//! The revisions of a ticket's license, and the rules for signing the next.
+//! The revisions of a ticket's licenses, and the rules for signing the next.
 
 use std::ops::Range;
 
 use common::dates::{show_date, show_end};
-use license::model::Model;
 use license::product::{FirmCode, LicenseId, ProductCode, WallTime};
 use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
-use trine_activation::{Activated, File};
+use trine_activation::File;
 use vendor::containers::Exchange;
-use vendor::directory::{self, LogLine, Sold};
+use vendor::directory::{self, LogLine};
 use vendor::draft::Sale;
 
+use super::delivery::Due;
 use crate::db::Tx;
-use crate::domain::{Actor, Delivery, Status, Ticket};
+use crate::domain::{Activation, Hosting, Ticket};
 use crate::error::{Error, Result};
-use crate::portal::Portal;
 use crate::reports::Table;
 
 /// The TMR ids of tickets. They have ten digits and fit a signed 32-bit integer. Release 0.1.1
@@ -26,111 +25,194 @@ const TMR_IDS: Range<u32> = 1_000_000_000..2_000_000_000;
 #[derive(Deserialize)]
 pub(super) struct Revision {
     pub id: i64,
+    /// As clusters spell it.
+    pub product: String,
     pub line: LogLine,
     pub package: Option<File>,
     pub confirmed_at: Option<String>,
     /// The serial and time of issue of a revision that was lost in a restore of the portal.
     /// The site keeps it until the ticket changes.
     pub lost: Option<(u64, i64)>,
-    revoked: bool,
+    pub revoked: bool,
     firm_key_id: Option<i64>,
     request: Option<File>,
 }
 
+/// One license at one site.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct Holding {
+    pub ticket_id: i64,
+    pub activation_id: i64,
+    /// The customer who activated it.
+    pub customer_id: i64,
+    pub cluster: String,
+    /// As clusters spell it.
+    pub product: String,
+}
+
+/// A query for [`Holding`]s among `revisions r`, with their `tickets t`.
+pub(super) const HOLDINGS: &str = "SELECT DISTINCT r.ticket_id, r.activation_id, a.customer_id, \
+    r.cluster, r.product FROM revisions r JOIN activations a ON a.id = r.activation_id \
+    JOIN tickets t ON t.id = r.ticket_id";
+
+/// A license's current revision.
+pub(super) struct Issued {
+    pub license: LicenseId,
+    pub serial: u64,
+    pub package: File,
+    /// Whether it serves, and has no receipt yet.
+    pub is_awaited: bool,
+}
+
 impl Revision {
-    fn sells(&self, sold: &Sold, model: &Model) -> bool {
-        self.line.entry.sold.as_ref() == Some(sold) && self.line.model.unwrap_or_default() == *model
+    pub(super) fn sells(&self, due: &Due) -> bool {
+        let (line, placement) = (&self.line, self.line.placement);
+        line.entry.sold.as_ref() == Some(&due.sold)
+            && line.model.unwrap_or_default() == due.model
+            && placement.hosting == due.placement.hosting
+            && placement.contact_ms == due.placement.contact_ms
     }
 
     pub(super) fn is_for(&self, containers: &[String]) -> bool {
         let own = &self.line.entry.containers;
         !own.is_empty() && own.iter().all(|it| containers.contains(it))
     }
+
+    pub(super) fn license(&self) -> Result<LicenseId> {
+        LicenseId::parse(&self.line.entry.license).map_err(Error::internal)
+    }
+
+    pub(super) fn request(&self) -> Result<Option<ClusterRequest>> {
+        let decode = |file: &File| ClusterRequest::decode(&file.0).map_err(Error::internal);
+        self.request.as_ref().map(decode).transpose()
+    }
+
+    /// Its terms, for a revocation. The ticket's may no longer fit this site.
+    fn as_due(&self) -> Result<Due> {
+        let LogLine { entry, model, spelling, placement, .. } = &self.line;
+        Ok(Due {
+            name: spelling.as_ref().unwrap_or(&entry.product).clone(),
+            code: self.license()?.product.0,
+            sold: entry.sold.clone().ok_or_else(|| Error::internal("a revision has no terms"))?,
+            model: model.unwrap_or_default(),
+            placement: *placement,
+        })
+    }
 }
 
 impl Tx {
-    /// Oldest first.
-    pub(super) async fn history(&mut self, ticket: i64) -> Result<Vec<Revision>> {
-        self.all(
-            "SELECT * FROM revisions WHERE ticket_id = $1 ORDER BY serial, id",
-            json!([ticket]),
-        )
-        .await
+    /// The revisions of one product at a cluster or a machine's installation, oldest first.
+    pub(super) async fn history(
+        &mut self,
+        site: &Activation,
+        product: &str,
+    ) -> Result<Vec<Revision>> {
+        let sql = "SELECT * FROM revisions WHERE activation_id = $1 AND cluster = $2 \
+                   AND product = $3 ORDER BY serial, id";
+        self.all(sql, json!([site.id, site.cluster, product])).await
     }
 
-    /// The ticket that a cluster has this license from.
-    pub(super) async fn ticket_of(&mut self, cluster: &str, license: &str) -> Result<Option<i64>> {
-        let sql = "SELECT ticket_id FROM revisions r WHERE license = $2 \
-                   AND (SELECT cluster FROM tickets WHERE id = r.ticket_id) = $1 LIMIT 1";
-        self.number(sql, json!([cluster, license])).await
+    /// The latest revision of each product at a cluster or a machine's installation.
+    pub(super) async fn latest_revisions(&mut self, site: &Activation) -> Result<Vec<Revision>> {
+        let sql = "SELECT * FROM revisions r WHERE activation_id = $1 AND cluster = $2 \
+                   AND id = (SELECT id FROM revisions WHERE activation_id = $1 AND cluster = $2 \
+                   AND product = r.product ORDER BY serial DESC, id DESC LIMIT 1) ORDER BY product";
+        self.all(sql, json!([site.id, site.cluster])).await
     }
 
-    /// The latest revision if it is up to date, or else a new one. Without a request, it is
-    /// for the containers of the latest.
+    pub(super) async fn holding(
+        &mut self,
+        cluster: &str,
+        license: &str,
+    ) -> Result<Option<Holding>> {
+        let sql = format!("{HOLDINGS} WHERE r.cluster = $1 AND r.license = $2 LIMIT 1");
+        self.first(&sql, json!([cluster, license])).await
+    }
+
+    /// A product's latest revision if it is up to date, or else a new one. Without a request, it
+    /// is for the containers of the latest. `None` if the site has no license and is due none.
     pub(super) async fn issue(
         &mut self,
         ticket: &Ticket,
+        site: &Activation,
+        product: &str,
         request: Option<&ClusterRequest>,
         containers_gone: bool,
-    ) -> Result<Activated> {
-        let history = self.history(ticket.id).await?;
+    ) -> Result<Option<Issued>> {
+        let history = self.history(site, product).await?;
         let last = history.last();
-        let stored = last.and_then(|last| last.request.as_ref());
-        let stored =
-            stored.map(|it| ClusterRequest::decode(&it.0)).transpose().map_err(Error::internal)?;
+        let due = ticket.due_at(site)?.into_iter().find(|it| it.product() == product);
+        // An expired update would not take effect, so only a revocation ends a longer revision.
+        let due = due.filter(|it| !it.has_ended(self.now) || !needs_revocation(&history, self.now));
+        let revoked = due.is_none();
+        let due = match (due, last) {
+            (Some(due), _) => due,
+            (None, Some(last)) => last.as_due()?,
+            (None, None) => return Ok(None),
+        };
+        let stored = last.map(Revision::request).transpose()?.flatten();
         let request = request.or(stored.as_ref()).ok_or_else(needs_request)?;
         if stored.as_ref().is_some_and(|stored| imitates(request, stored)) {
             return Err(Error::field("request", "A container has another container's serial."));
         }
-        let (containers, key) = (directory::containers(request), self.firm_key().await?);
-        let (sold, model) = ticket.sold()?;
-        // An expired update would not take effect, so only a revocation ends a longer revision.
-        let has_ended = sold.expiration_ms.is_some_and(|end| end <= self.now);
-        let revoked =
-            ticket.status == Status::Revoked || (has_ended && needs_revocation(&history, self.now));
+        let (containers, key) = (directory::containers(request), self.firm_key_for(request).await?);
         let (lost_serial, lost_issued_ms) =
             last.and_then(|last| last.lost).unwrap_or((0, i64::MAX));
         if let Some(last @ Revision { package: Some(package), line, .. }) = last
             && line.entry.issued_ms < lost_issued_ms
             && last.is_for(&containers)
             && (last.firm_key_id, last.revoked) == (Some(key.id), revoked)
-            && (revoked || last.sells(&sold, &model))
+            && (revoked || (last.sells(&due) && line.entry.serial >= site.first_serial))
         {
-            return Ok(Activated { license: package.clone() });
+            let (license, serial) = (last.license()?, line.entry.serial);
+            let is_awaited = !revoked && last.confirmed_at.is_none();
+            return Ok(Some(Issued { license, serial, package: package.clone(), is_awaited }));
         }
         // Also for a revocation, or a copy of the cluster could sign its receipt.
         let gone = check_exchange(&history, &containers, containers_gone)?;
         let vendor = self.signer.open(&key).await?;
         let license = match last {
-            Some(last) => LicenseId::parse(&last.line.entry.license).map_err(Error::internal)?,
-            None => {
-                let cluster = request.cluster().to_string();
-                self.new_license_id(vendor.certificate().firm(), ticket, &cluster).await?
-            }
+            Some(last) => last.license()?,
+            None => self.new_license_id(vendor.certificate().firm(), ticket, &due, site).await?,
         };
         let serial = last.map_or(1, |last| last.line.entry.serial.max(lost_serial) + 1);
-        let sale = Sale { license, serial, product: &ticket.product, sold: &sold, model: &model };
+        let serial = serial.max(site.first_serial);
+        let Due { name, sold, model, placement, .. } = &due;
+        let sale = Sale { license, serial, product: name, sold, model };
         let mut terms = sale.terms(request, self.now).map_err(Error::internal)?;
+        vendor::hosting::place(&mut terms, placement, request).map_err(super::refused)?;
         // An imported license can have terms that tickets do not state.
         if let Some(Revision { line, .. }) = last {
             terms.set_device_credits(&line.device_credits);
-            terms.set_borrow_content(line.borrow_content && model.borrow_max_ms.is_some());
+        }
+        if model.borrow_max_ms.is_some() {
+            let sql = "SELECT * FROM revisions WHERE ticket_id = $1 AND product = $2 \
+                       ORDER BY id DESC LIMIT 1";
+            let anywhere: Option<Revision> = self.first(sql, json!([ticket.id, product])).await?;
+            terms.set_borrow_content(anywhere.is_some_and(|it| it.line.borrow_content));
         }
         if revoked {
             terms.revoke();
         }
         let (package, line) =
-            directory::sign(&vendor, request, terms, gone).map_err(Error::internal)?;
+            directory::sign(&vendor, request, terms, gone).map_err(super::refused)?;
         let package = File(package.encode());
-        let id = self.add_revision(ticket.id, &line).await?;
+        let id = self.add_revision(site, product, &line).await?;
         let signed = json!({
             "revoked": revoked, "firm_key_id": key.id,
             "request": File(request.encode()), "package": package,
         });
         self.update("revisions", id, signed).await?;
+        // A single server can grow into a cluster.
+        self.update("activations", site.id, json!({"kind": Hosting::of(request.hosting())}))
+            .await?;
+        let mut detail = json!(line);
+        if site.kind.is_local() {
+            detail["machine"] = json!(site.name);
+        }
         let action = if last.is_none() { "ticket.activate" } else { "ticket.reissue" };
-        self.audit(action, ticket.id, json!(line)).await?;
-        Ok(Activated { license: package })
+        self.audit(action, ticket.id, detail).await?;
+        Ok(Some(Issued { license, serial, package, is_awaited: !revoked }))
     }
 
     /// Derived from the ticket's random code. A counter would repeat after a restore, and a new
@@ -139,64 +221,50 @@ impl Tx {
         &mut self,
         firm: FirmCode,
         ticket: &Ticket,
-        cluster: &str,
+        due: &Due,
+        site: &Activation,
     ) -> Result<LicenseId> {
         let mut digest = format!("license id {}", ticket.code);
         loop {
             digest = web::secret::hash(&digest);
             let number = u32::from_str_radix(&digest[..8], 16).map_err(Error::internal)?;
             let tmr = TMR_IDS.start + number % (TMR_IDS.end - TMR_IDS.start);
-            let id = directory::license_id(firm, ProductCode(ticket.product_code), tmr);
-            if self.ticket_of(cluster, &id.to_string()).await?.is_none() {
+            let id = directory::license_id(firm, ProductCode(due.code), tmr);
+            if self.holding(&site.cluster, &id.to_string()).await?.is_none() {
                 return Ok(id);
             }
         }
     }
 
-    /// Marks an activated ticket as confirmed only while a receipt covers its present terms.
-    pub(crate) async fn update_delivery(&mut self, ticket: &mut Ticket) -> Result<()> {
-        let Some(last) = self.history(ticket.id).await?.pop() else { return Ok(()) };
-        let (sold, model) = ticket.sold()?;
-        let is_current = if last.revoked {
-            ticket.status == Status::Revoked
-                || sold.expiration_ms.is_some_and(|end| end <= self.now)
-        } else {
-            ticket.status != Status::Revoked && last.sells(&sold, &model)
-        };
-        ticket.delivery = if is_current && last.confirmed_at.is_some() {
-            Delivery::Confirmed
-        } else {
-            Delivery::Issued
-        };
-        self.update("tickets", ticket.id, json!({"delivery": ticket.delivery})).await
-    }
-
-    pub(super) async fn add_revision(&mut self, ticket: i64, line: &LogLine) -> Result<i64> {
-        let entry = &line.entry;
-        let delivered = json!({"delivery": Delivery::Issued, "cluster": entry.cluster});
-        self.update("tickets", ticket, delivered).await?;
+    pub(super) async fn add_revision(
+        &mut self,
+        site: &Activation,
+        product: &str,
+        line: &LogLine,
+    ) -> Result<i64> {
+        self.await_receipt(site).await?;
         let row = json!({
-            "ticket_id": ticket, "license": entry.license, "serial": entry.serial, "line": line,
+            "ticket_id": site.ticket_id, "activation_id": site.id, "cluster": line.entry.cluster,
+            "product": product, "license": line.entry.license, "serial": line.entry.serial,
+            "line": line,
         });
         self.insert("revisions", row).await
     }
-}
 
-impl Portal {
-    /// Newest first.
-    pub(crate) async fn revisions(&self, actor: &Actor, ticket: i64) -> Result<Table> {
-        let mut tx = self.read(actor).await?;
-        tx.ticket(ticket).await?;
-        let rows = tx.history(ticket).await?.into_iter().rev().map(|revision| {
+    /// The latest 200 of a site, newest first.
+    pub(crate) async fn revisions(&mut self, site: &Activation) -> Result<Table> {
+        let sql = "SELECT * FROM revisions WHERE activation_id = $1 ORDER BY id DESC LIMIT 200";
+        let rows = self.all::<Revision>(sql, json!([site.id])).await?.into_iter().map(|revision| {
             let entry = revision.line.entry;
             json!({
-                "serial": entry.serial, "license": entry.license, "seats": entry.seats,
+                "product": revision.product, "serial": entry.serial, "license": entry.license,
+                "seats": entry.seats,
                 "valid_through": entry.sold.and_then(|sold| sold.expiration_ms).map(show_end),
                 "issued": show_date(WallTime(entry.issued_ms)),
                 "confirmed": revision.confirmed_at, "revoked": revision.revoked,
             })
         });
-        Ok(Table::new("serial license seats valid_through issued confirmed revoked", rows))
+        Ok(Table::new("product serial license seats valid_through issued confirmed revoked", rows))
     }
 }
 

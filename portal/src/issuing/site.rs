@@ -1,4 +1,4 @@
-//! The routes that `trine license activate` and `sync` call. They need no login: a ticket's
+//! The routes that `trine license` and `trine local` call. They need no login: a ticket's
 //! code, a cluster's identifiers or a signature authorizes each.
 
 use std::collections::BTreeMap;
@@ -10,20 +10,29 @@ use axum::{Json, Router};
 use license::product::WallTime;
 use license::request::ClusterRequest;
 use serde::Deserialize;
-use serde_json::{Value, json};
-use trine_activation::{Activate, Activated, Contact, File, Offer, OfferPage, Uploaded};
+use serde_json::json;
+use trine_activation::{
+    Activate, Activated, CheckIn, Contact, Deactivate, File, Offer, OfferPage, Offers, Uploaded,
+};
 
 use super::read_request;
-use super::revisions::needs_request;
+use super::revisions::{HOLDINGS, Holding, needs_request};
 use crate::api::read_json;
 use crate::db::Tx;
-use crate::domain::{Actor, Day};
+use crate::domain::{Actor, Day, MoveInput};
 use crate::error::{Error, Result};
 use crate::portal::{Client, Portal};
 
 const REQUEST_BYTES_MAX: usize = 256 << 10;
-/// A page of offers ends with the product that reaches this many tickets.
-const PAGE_TICKETS: usize = 500;
+/// A page of offers ends with the product that reaches this many licenses.
+const PAGE_LICENSES: usize = 500;
+
+#[derive(Deserialize)]
+struct Accepts {
+    /// The client installs all licenses of a suite at once.
+    #[serde(default)]
+    bundle: bool,
+}
 
 #[derive(Deserialize)]
 struct Paging {
@@ -35,6 +44,8 @@ pub(crate) fn routes() -> Router<Portal> {
     Router::new()
         .route("/site/v1/vendor.root", get(vendor_root))
         .route("/site/v1/activate", post(activate))
+        .route("/site/v1/check-in", post(check_in))
+        .route("/site/v1/deactivate", post(deactivate))
         .route("/site/v1/sync", post(sync))
         .route("/site/v1/upload", post(upload))
 }
@@ -50,11 +61,64 @@ async fn vendor_root(State(portal): State<Portal>) -> Result<Vec<u8>> {
 async fn activate(
     State(portal): State<Portal>,
     client: Client,
+    Query(accepts): Query<Accepts>,
     body: Body,
 ) -> Result<Json<Activated>> {
     let Activate { ticket, request } = read_json(body, REQUEST_BYTES_MAX).await?;
-    let file = portal.redeem(client, &ticket, &request.0).await?;
-    Ok(Json(Activated { license: File(file.bytes) }))
+    portal.redeem(client, &ticket, &request, accepts.bundle).await.map(Json)
+}
+
+async fn check_in(
+    State(portal): State<Portal>,
+    client: Client,
+    body: Body,
+) -> Result<Json<Activated>> {
+    let CheckIn { request } = read_json(body, REQUEST_BYTES_MAX).await?;
+    let request = read_request(&request)?;
+    let mut tx = portal.write(&actor(client)).await?;
+    let license = File(tx.check_in(&request).await?);
+    tx.commit().await?;
+    Ok(Json(Activated { license }))
+}
+
+/// Starts a move, and offers the revocations whose receipts complete it.
+async fn deactivate(
+    State(portal): State<Portal>,
+    client: Client,
+    body: Body,
+) -> Result<Json<Offers>> {
+    let Deactivate { ticket, cluster, containers } = read_json(body, REQUEST_BYTES_MAX).await?;
+    check_containers(&containers)?;
+    let id = portal.ticket_with_code(client, &ticket).await?;
+    let (mut tx, mut licenses) = (portal.write(&actor(client)).await?, Vec::new());
+    let sql = format!("{HOLDINGS} WHERE r.ticket_id = $1 AND r.cluster = $2 ORDER BY r.product");
+    let holdings: Vec<Holding> = tx.all(&sql, json!([id, cluster])).await?;
+    if let Some(holding) = holdings.first() {
+        let site = tx.activation(holding.activation_id).await?;
+        let ticket = tx.current_ticket(id).await?;
+        if !site.kind.is_local() {
+            tx.start_move(ticket, site, MoveInput::default(), false).await?;
+        }
+    }
+    for holding in &holdings {
+        licenses.extend(tx.offer(holding, &containers, None).await?);
+    }
+    // This also rolls back the move of a caller that knows none of the containers.
+    if licenses.is_empty() {
+        return Err(Error::Conflict("This cluster has not activated this ticket.".into()));
+    }
+    if let Some(problem) = licenses.iter().find_map(|offer| offer.problem.as_ref()) {
+        return Err(Error::Conflict(format!("{problem} `trine license sync` sends a request.")));
+    }
+    tx.commit().await?;
+    Ok(Json(Offers { licenses }))
+}
+
+fn check_containers(containers: &[String]) -> Result<()> {
+    if containers.len() > 4 {
+        return Err(Error::field("containers", "A cluster has at most four containers."));
+    }
+    Ok(())
 }
 
 async fn upload(State(portal): State<Portal>, body: Body) -> Result<Json<Uploaded>> {
@@ -70,32 +134,39 @@ async fn sync(
     body: Body,
 ) -> Result<Json<OfferPage>> {
     let Contact { cluster, containers, request } = read_json(body, REQUEST_BYTES_MAX).await?;
-    if containers.len() > 4 {
-        return Err(Error::field("containers", "A cluster has at most four containers."));
-    }
+    check_containers(&containers)?;
     // An unusable request does not hold up updates for containers that are already known.
     let request = request.and_then(|file| read_request(&file).ok());
     let request = request.filter(|request| request.cluster().to_string() == cluster);
     let containers = request.as_ref().map_or(containers, vendor::directory::containers);
     let (site, mut licenses) = (actor(client), Vec::new());
-    let mut tickets = portal.read(&site).await?.tickets_on(&cluster, None).await?;
+    let mut holdings = portal.read(&site).await?.holdings_on(&cluster, None).await?;
     let mut page = OfferPage::default();
     if let Some(after) = paging.after {
-        tickets.retain(|(_, product)| *product > after);
-        tickets.sort_by(|one, other| one.1.cmp(&other.1));
-        page.next = tickets.get(PAGE_TICKETS - 1).map(|(_, product)| product.clone());
-        tickets.retain(|(_, product)| page.next.as_ref().is_none_or(|last| product <= last));
+        holdings.retain(|it| it.product > after);
+        holdings.sort_by(|one, other| one.product.cmp(&other.product));
+        page.next = holdings.get(PAGE_LICENSES - 1).map(|it| it.product.clone());
+        holdings.retain(|it| page.next.as_ref().is_none_or(|last| it.product <= *last));
     }
     // Usage covers a product, even if its tickets on this cluster have different customers.
     let mut reported = BTreeMap::<String, Option<WallTime>>::new();
-    for (id, _) in tickets {
+    let mut heard_from = Vec::new();
+    for holding in holdings {
         let mut tx = portal.write(&site).await?;
-        let Some(offer) = tx.offer(id, &containers, request.as_ref()).await? else { continue };
-        let ticket = tx.ticket(id).await?;
-        let until = reported.entry(ticket.product_name()).or_default();
-        *until = tx.usage_reported(&ticket).await?.max(*until);
+        let Some(offer) = tx.offer(&holding, &containers, request.as_ref()).await? else {
+            continue;
+        };
+        let until = reported.entry(holding.product.clone()).or_default();
+        *until = tx.usage_reported(&holding).await?.max(*until);
         tx.commit().await?;
-        licenses.push((ticket.product_name(), offer));
+        heard_from.push(holding.activation_id);
+        licenses.push((holding.product, offer));
+    }
+    // Together, because a license without an update needs no other write to the disk.
+    for sites in heard_from.chunks(PAGE_LICENSES) {
+        let mut tx = portal.write(&site).await?;
+        tx.record_contact(sites).await?;
+        tx.commit().await?;
     }
     let licenses = licenses.into_iter().map(|(product, offer)| Offer {
         usage_from_ms: reported[&product].unwrap_or(offer.usage_from_ms),
@@ -106,55 +177,54 @@ async fn sync(
 }
 
 impl Tx {
-    /// The visible tickets that a cluster has activated, of one product or all, newest first.
-    /// Each comes with its product as clusters spell it.
-    pub(super) async fn tickets_on(
+    /// The visible licenses that a cluster has or had, of one product or all, newest ticket first.
+    pub(super) async fn holdings_on(
         &mut self,
         cluster: &str,
         product: Option<&str>,
-    ) -> Result<Vec<(i64, String)>> {
-        let visible = self.actor.visible_tickets();
-        let name = "LOWER(REPLACE(p.name, '*', '.'))";
+    ) -> Result<Vec<Holding>> {
         let (filter, args) = match product {
-            Some(product) => (format!("AND {name} = $2"), json!([cluster, product])),
-            None => (String::new(), json!([cluster])),
+            Some(product) => ("AND r.product = $2", json!([cluster, product])),
+            None => ("", json!([cluster])),
         };
         let sql = format!(
-            "SELECT t.id, {name} AS product FROM tickets t JOIN products p ON p.id = t.product_id \
-             WHERE t.cluster = $1 {filter} AND ({visible}) ORDER BY t.id DESC"
+            "{HOLDINGS} WHERE r.cluster = $1 {filter} AND a.machine_json IS NULL AND ({}) \
+             ORDER BY r.ticket_id DESC",
+            self.actor.visible_tickets()
         );
-        let rows: Vec<Value> = self.all(&sql, args).await?;
-        let ticket = |row: &Value| Some((row["id"].as_i64()?, row["product"].as_str()?.to_owned()));
-        Ok(rows.iter().filter_map(ticket).collect())
+        self.all(&sql, args).await
     }
 
     /// `None` unless one of the containers has had a share: anyone can claim a cluster id.
     async fn offer(
         &mut self,
-        id: i64,
+        holding: &Holding,
         containers: &[String],
         request: Option<&ClusterRequest>,
     ) -> Result<Option<Offer>> {
-        let history = self.history(id).await?;
+        let site = self.activation(holding.activation_id).await?;
+        let history = self.history(&site, &holding.product).await?;
         let is_known = history
             .iter()
             .flat_map(|it| &it.line.entry.containers)
             .any(|it| containers.contains(it));
-        let Some(last) = history.last().filter(|_| is_known) else { return Ok(None) };
-        let ticket = self.current_ticket(id).await?;
+        let Some(last) = history.last().filter(|_| is_known && !site.kind.is_local()) else {
+            return Ok(None);
+        };
+        let ticket = self.current_ticket(holding.ticket_id).await?;
         let issued = match request {
             None if !last.is_for(containers) => Err(needs_request()),
-            _ => self.issue(&ticket, request, false).await,
+            _ => self.issue(&ticket, &site, &holding.product, request, false).await,
         };
         let (package, problem) = match issued {
-            Ok(activated) => (Some(activated.license), None),
+            Ok(issued) => (issued.map(|it| it.package), None),
             Err(Error::Conflict(why)) => (last.package.clone(), Some(why)),
             Err(error) => return Err(error),
         };
         let confirmed = history.iter().rfind(|it| it.confirmed_at.is_some());
         let first = history.iter().find(|it| it.package.is_some());
         let activated = Day::of(first.map_or(self.now, |it| WallTime(it.line.entry.issued_ms)));
-        let (production_reports, production_until_ms) = self.production_reported(&ticket).await?;
+        let (production_reports, production_until_ms) = self.production_reported(holding).await?;
         Ok(Some(Offer {
             license: last.line.entry.license.clone(),
             package,

@@ -9,8 +9,9 @@ use serde_json::{Value, json};
 use trine_activation::{File, RECEIPT_PERIOD, Uploaded};
 use utoipa::ToSchema;
 
+use super::revisions::Holding;
 use crate::db::Tx;
-use crate::domain::{Actor, Ticket};
+use crate::domain::{Actor, cluster_spelling};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
 
@@ -80,15 +81,15 @@ impl Tx {
         let (mut uploaded, mut file_id) = (Uploaded::default(), None);
         let mut grown = std::collections::BTreeMap::new();
         for report in &reports {
-            let (ticket, statement) = (self.signer(report).await?, &report.statement);
+            let (holding, statement) = (self.signer(report).await?, &report.statement);
             if (statement.from, statement.to) == RECEIPT_PERIOD {
-                uploaded.receipts += u32::from(self.confirm(ticket.id, report, &file).await?);
+                uploaded.receipts += u32::from(self.confirm(&holding, report, &file).await?);
                 continue;
             }
             let series = if statement.devices().is_some() {
-                production_series(&ticket)
+                self.production_series(&holding).await?
             } else {
-                usage_series(&ticket)
+                holding.usage_series()
             };
             if !self.is_new(&series, statement).await? {
                 continue;
@@ -97,7 +98,7 @@ impl Tx {
                 file_id = Some(self.insert("report_files", json!({"content": file})).await?);
             }
             let (ticket, mut row) =
-                (self.billed_ticket(&ticket, statement).await?, figures(statement)?);
+                (self.billed_ticket(&holding, statement).await?, figures(statement)?);
             if let Some(devices) = statement.devices() {
                 let credited = i64::from(report.devices_credited());
                 row["devices"] = json!(i64::from(devices.invoiced()) - credited);
@@ -106,11 +107,15 @@ impl Tx {
             self.audit("ticket.report", ticket, row.clone()).await?;
             (row["file_id"], row["ticket_id"]) = (json!(file_id), json!(ticket));
             (row["series"], row["statement"]) = (json!(series), json!(statement));
-            let sql = "SELECT royalty, currency FROM products \
-                       WHERE id = (SELECT product_id FROM tickets WHERE id = $1)";
-            let price: Value = self.first(sql, json!([ticket])).await?.unwrap_or_default();
-            row["royalty"] = price["royalty"].clone();
-            row["currency"] = price["currency"].clone();
+            let sql = "SELECT royalty, currency, name, product_id, customer_id FROM tickets t \
+                       JOIN products p ON p.id = t.product_id WHERE t.id = $1";
+            let sale: Value = self.first(sql, json!([ticket])).await?.unwrap_or_default();
+            for column in ["royalty", "currency", "product_id", "customer_id"] {
+                row[column] = sale[column].clone();
+            }
+            if sale["name"].as_str().map(cluster_spelling).as_ref() != Some(&holding.product) {
+                row["product"] = json!(report.terms.display_name());
+            }
             self.insert("reports", row).await?;
             grown.insert(series, (ticket, report));
             uploaded.reports += 1;
@@ -122,15 +127,22 @@ impl Tx {
         Ok(uploaded)
     }
 
-    async fn signer(&mut self, report: &Report) -> Result<Ticket> {
+    async fn signer(&mut self, report: &Report) -> Result<Holding> {
         let license = report.terms.license.to_string();
-        let id = self.ticket_of(&report.terms.cluster.to_string(), &license).await?;
-        self.ticket(id.ok_or_else(|| not_imported(report))?).await
+        let holding = self.holding(&report.terms.cluster.to_string(), &license).await?;
+        let holding = holding.ok_or_else(|| not_imported(report))?;
+        self.ticket(holding.ticket_id).await?;
+        if report.terms.hosting().is_local() {
+            return Err(refuse("A machine sends its request on the ticket's page instead."));
+        }
+        Ok(holding)
     }
 
     /// Records a receipt, and returns whether it is new.
-    async fn confirm(&mut self, ticket: i64, receipt: &Report, file: &File) -> Result<bool> {
-        let (history, serial) = (self.history(ticket).await?, receipt.terms.serial.0);
+    async fn confirm(&mut self, holding: &Holding, receipt: &Report, file: &File) -> Result<bool> {
+        let (site, ticket) = (self.activation(holding.activation_id).await?, holding.ticket_id);
+        let (history, serial) =
+            (self.history(&site, &holding.product).await?, receipt.terms.serial.0);
         let signed = (serial, receipt.terms.issued.0);
         let position =
             history.iter().position(|it| (it.line.entry.serial, it.line.entry.issued_ms) == signed);
@@ -150,9 +162,10 @@ impl Tx {
         }
         let confirmed = json!({"confirmed_at": show_date(self.now), "receipt": file});
         self.update("revisions", history[position].id, confirmed).await?;
-        let mut current = self.ticket(ticket).await?;
-        self.update_delivery(&mut current).await?;
         self.audit("ticket.confirm", ticket, json!({"serial": serial})).await?;
+        let current = self.ticket(ticket).await?;
+        self.check_receipts(&current, site).await?;
+        self.summarize_delivery(ticket).await?;
         Ok(true)
     }
 
@@ -183,13 +196,15 @@ impl Tx {
     }
 
     /// Any license of a product may sign its usage, but units belong to one that sells units.
-    async fn billed_ticket(&mut self, signer: &Ticket, statement: &Statement) -> Result<i64> {
+    async fn billed_ticket(&mut self, signer: &Holding, statement: &Statement) -> Result<i64> {
         let mut best = None;
         if matches!(&statement.body, Body::Usage(usage) if usage.units > 0) {
-            let cluster = signer.cluster.as_deref().unwrap_or_default();
-            for (id, _) in self.tickets_on(cluster, Some(&signer.product_name())).await? {
-                let other = self.ticket(id).await?;
-                if other.terms.units.is_some() && usage_series(&other) == usage_series(signer) {
+            for holding in self.holdings_on(&signer.cluster, Some(&signer.product)).await? {
+                let (id, other) = (holding.ticket_id, self.ticket(holding.ticket_id).await?);
+                if other.terms.units.is_some()
+                    && cluster_spelling(&other.product) == signer.product
+                    && holding.customer_id == signer.customer_id
+                {
                     let revoked = other.revoked_on.map(|day| day.plus(1).start());
                     let ends = [revoked, other.sold()?.0.expiration_ms];
                     let was_valid = ends.into_iter().flatten().all(|end| end > statement.from);
@@ -199,7 +214,7 @@ impl Tx {
                 }
             }
         }
-        Ok(best.map_or(signer.id, |(_, _, id)| id))
+        Ok(best.map_or(signer.ticket_id, |(_, _, id)| id))
     }
 
     /// Checks the series of which `sample` is a part, and returns the findings that are new.
@@ -233,15 +248,15 @@ impl Tx {
     }
 
     /// The end of the latest usage report.
-    pub(super) async fn usage_reported(&mut self, ticket: &Ticket) -> Result<Option<WallTime>> {
+    pub(super) async fn usage_reported(&mut self, holding: &Holding) -> Result<Option<WallTime>> {
         let sql = "SELECT MAX(to_ms) FROM reports WHERE series = $1";
-        Ok(self.number(sql, json!([usage_series(ticket)])).await?.map(WallTime))
+        Ok(self.number(sql, json!([holding.usage_series()])).await?.map(WallTime))
     }
 
     /// The number and end of the latest production report that has no gap before it.
     pub(super) async fn production_reported(
         &mut self,
-        ticket: &Ticket,
+        holding: &Holding,
     ) -> Result<(u32, Option<WallTime>)> {
         #[derive(Deserialize)]
         struct Row {
@@ -249,8 +264,8 @@ impl Tx {
             to_ms: WallTime,
         }
         let sql = "SELECT number, to_ms FROM reports WHERE series = $1 ORDER BY to_ms, number";
-        let mut last = (0, None);
-        for row in self.all::<Row>(sql, json!([production_series(ticket)])).await? {
+        let (series, mut last) = (self.production_series(holding).await?, (0, None));
+        for row in self.all::<Row>(sql, json!([series])).await? {
             // After a restore of the cluster, the numbers start again from the backup's.
             if row.number <= last.0 + 1 {
                 last = (row.number, Some(row.to_ms));
@@ -258,16 +273,24 @@ impl Tx {
         }
         Ok(last)
     }
+
+    /// Each license numbers its reports from 1. A ticket's first has the name from release 0.1.1.
+    pub(super) async fn production_series(&mut self, holding: &Holding) -> Result<String> {
+        let Holding { ticket_id, activation_id, product, .. } = holding;
+        let sql = "SELECT CASE WHEN activation_id = $2 AND product = $3 THEN id END FROM revisions \
+                   WHERE id = (SELECT MIN(id) FROM revisions WHERE ticket_id = $1)";
+        Ok(match self.number(sql, json!([ticket_id, activation_id, product])).await? {
+            Some(_) => format!("production/{ticket_id}"),
+            None => format!("production/{ticket_id}/{activation_id}/{product}"),
+        })
+    }
 }
 
-/// Includes the customer, because another customer could claim the same cluster id.
-fn usage_series(ticket: &Ticket) -> String {
-    let cluster = ticket.cluster.as_deref().unwrap_or_default();
-    format!("usage/{}/{cluster}/{}", ticket.customer_id, ticket.product_name())
-}
-
-fn production_series(ticket: &Ticket) -> String {
-    format!("production/{}", ticket.id)
+impl Holding {
+    /// Includes the customer, because another customer could claim the same cluster id.
+    pub(super) fn usage_series(&self) -> String {
+        format!("usage/{}/{}/{}", self.customer_id, self.cluster, self.product)
+    }
 }
 
 /// The columns that billing sums.

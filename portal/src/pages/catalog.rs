@@ -1,11 +1,13 @@
 //! Products and product groups.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::editor::{Editor, Field, Kind, menu};
 use super::terms::{self, TERMS, USUAL};
 use super::view::{Labels, Table, View};
 use super::visit::{Reply, Visit};
+use crate::error::{Error, Result, parse};
+use crate::money;
 
 pub(super) const COLUMNS: Labels = &[
     ("Item", "item"),
@@ -31,18 +33,23 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
     visit.actor.require_admin()?;
     let (mut tx, mut editor) = (visit.begin().await?, Editor::new(&visit, "Product", "/products"));
     if let Some(id) = visit.id {
-        editor.initial = json!(tx.product(id).await?);
+        let product = tx.product(id).await?;
+        editor.initial = json!(product);
+        if let Some((royalty, currency)) = product.royalty.zip(product.currency) {
+            let amount = money::show(royalty.into(), &currency);
+            editor.initial["royalty"] = amount.replace(',', "").split(' ').next().into();
+        }
     }
-    editor.explanation =
-        "The terms here are the defaults of a new ticket. Allowed values restrict \
-        what may be sold, as in `5, 30, 60..90, none`."
-            .into();
+    editor.fixed = json!({"unrestricted": false});
+    editor.explanation = "The terms here are the defaults of a new ticket. A seller may change \
+        only those that have allowed values, such as `5, 30, 60..90, none` or `any`."
+        .into();
     let fields = vec![
         Field::text("item", "Item").hint("Its title or number in your catalog"),
         Field::text("name", "License name").hint("What applications request, such as cad-pro"),
         Field::row("product_group_id", "Product group", &tx.product_groups(&menu(None)).await?),
         Field::new(Kind::Number, "code", "Product code").hint("Assigned if left empty"),
-        Field::new(Kind::Number, "royalty", "Royalty").hint("Per device or unit, in cents"),
+        Field::text("royalty", "Royalty").hint("Per device or unit, such as 1.50"),
         Field::text("currency", "Currency").hint("Such as EUR"),
         Field::new(Kind::Flag, "archived", "Archived").hint("Stops sales, but not renewals"),
     ];
@@ -54,10 +61,33 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
         let kind = if kind == Kind::LastDay { kind } else { Kind::Text };
         Field::new(kind, &format!("allowed.{name}"), &format!("{label}: allowed"))
     });
-    editor.add("Allowed values", rules.collect());
+    let unrestricted = Field::new(Kind::Flag, "unrestricted", "Allow terms without a rule")
+        .hint("Sellers may then set or remove them freely");
+    editor.add("Allowed values", std::iter::once(unrestricted).chain(rules).collect());
+    let mut others = tx.products(&menu(None)).await?;
+    others.items.retain(|it| Some(it.id) != visit.id && it.includes.is_empty());
+    if !others.items.is_empty() || editor.initial["includes"].get(0).is_some() {
+        let includes = Field::row("includes", "Also licenses", &others).multiple();
+        editor.add("Suite", vec![includes.hint("One ticket and one activation cover them all")]);
+    }
     let input = editor.input()?;
+    let input = editor.check(in_minor_units(input).and_then(parse))?;
     editor.check(tx.save_product(visit.id, input).await)?;
     visit.commit(tx, "/products", "Saved the product.").await
+}
+
+/// The form takes a royalty as money, and the API in minor units.
+fn in_minor_units(mut input: Value) -> Result<Value> {
+    let Some(amount) = input["royalty"].as_str() else { return Ok(input) };
+    let currency = input["currency"].as_str().unwrap_or_default().to_ascii_uppercase();
+    let decimals = money::decimals(&currency);
+    let (whole, fraction) = amount.split_once('.').unwrap_or((amount, ""));
+    let minor = format!("{whole}{fraction:0<decimals$}").parse::<u32>().ok();
+    let example = money::show(150, &currency);
+    let why = format!("Enter an amount such as {}.", example.split(' ').next().unwrap_or_default());
+    let minor = minor.filter(|_| fraction.len() <= decimals);
+    input["royalty"] = minor.ok_or_else(|| Error::field("royalty", why))?.into();
+    Ok(input)
 }
 
 pub(super) async fn groups(visit: Visit) -> Reply {

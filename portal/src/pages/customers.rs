@@ -33,7 +33,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
         .action(actor.is_manager(), "New user", &own("/users/new"))
         .action(actor.is_manager(), "New group", &own("/groups/new"))
         .action(tickets::may_sell(actor), "New ticket", &own("/tickets/new"))
-        .table(tickets.titled("Tickets").continued_at(own("/")))
+        .table(tickets.titled("Tickets").continued_at(own("/tickets")))
         .table(users.titled("Users").continued_at(own("/users")))
         .table(groups.titled("Groups").continued_at(own("/groups")))
         .reply()

@@ -80,10 +80,11 @@ impl Field {
         Self::new(Kind::Text, name, label)
     }
 
-    /// A choice among rows, by their email address or else their name.
+    /// A choice among rows, by their email address, item or name.
     pub(super) fn row(name: &str, label: &str, rows: &List<impl Serialize>) -> Self {
-        let option =
-            |row: Value| (text(&row["id"]), text(row.get("email").unwrap_or(&row["name"])));
+        let option = |row: Value| {
+            (text(&row["id"]), text(row.get("email").or(row.get("item")).unwrap_or(&row["name"])))
+        };
         let mut options: Vec<_> = rows.items.iter().map(|row| option(json!(row))).collect();
         options.sort_by_cached_key(|(_, label)| label.to_lowercase());
         Self { options: Some(options), ..Self::new(Kind::Number, name, label) }
@@ -117,7 +118,7 @@ impl Field {
 
     fn value(&self, initial: &Value) -> Value {
         let mut values = self.values.iter().map(|text| match self.kind {
-            Kind::Number => text.trim().parse::<u64>().map_or(json!(text), Value::from),
+            Kind::Number => text.trim().parse::<i64>().map_or(json!(text), Value::from),
             Kind::Flag => json!(true),
             Kind::Password => json!(text),
             Kind::LastDay if initial.as_str().is_some_and(|it| last_days(it) == *text) => {
@@ -180,6 +181,9 @@ impl<'a> Editor<'a> {
 
     /// Adds a group of fields. One with a title is folded while all its fields are empty.
     pub(super) fn add(&mut self, title: &'static str, fields: Vec<Field>) {
+        if fields.is_empty() {
+            return;
+        }
         let fill = |field: Field| {
             let values = match (&self.visit.form, self.initial_of(&field)) {
                 _ if field.kind == Kind::File => Vec::new(),

@@ -2,39 +2,70 @@
 
 use axum::response::IntoResponse;
 use serde_json::Value;
+use trine_activation::{Activated, File};
 
 use super::editor::{Editor, Field, Kind};
 use super::sales;
 use super::visit::{Reply, Visit};
-use crate::domain::Delivery;
+use crate::db::Tx;
+use crate::domain::{Delivery, cluster_spelling};
+use crate::issuing::ActivationInput;
 
 pub(super) async fn activate(visit: Visit) -> Reply {
-    let (tx, ticket, mut editor) = sales::open(&visit, "Issue").await?;
-    drop(tx);
+    let (mut tx, ticket, mut editor) = sales::open(&visit, "Issue").await?;
+    let is_local = ticket.terms.is_node_locked();
     editor.button = "Issue license";
-    editor.explanation = "Run `trine license request -o cluster.request` at the site and upload \
-                          the file. Do the same after replacing a node."
-        .into();
+    editor.explanation = if is_local {
+        "Run `trine local request` on the machine and upload the file. Do the same to sync the \
+         machine, and to report its deactivation."
+    } else {
+        "Run `trine license request -o cluster.request` at the site and upload the file. Do the \
+         same after replacing a node."
+    }
+    .into();
     let mut fields = vec![Field::new(Kind::File, "request", "License request")];
-    if visit.actor.is_vendor() && ticket.delivery != Delivery::Open {
+    if visit.actor.is_vendor() && ticket.delivery != Delivery::Open && !is_local {
         let gone = Field::new(Kind::Flag, "containers_gone", "Two or more nodes were destroyed");
         fields.push(gone.hint("If they still exist, the customer gets a second license"));
     }
+    if is_local {
+        let again = Field::new(Kind::Flag, "reactivate", "Activate again");
+        fields.push(again.hint("For a machine on which this ticket was deactivated"));
+    }
     editor.add("", fields);
-    let request = editor.file("request")?;
-    let gone = editor.input::<Value>()?["containers_gone"] == true;
-    editor.check(visit.portal.activate_ticket(&visit.actor, ticket.id, request, gone).await)?;
-    let notice = "Issued. Download the license, install it, and upload the cluster's receipt.";
-    Ok(visit.visitor.done(&sales::path(&ticket), notice.into()).into_response())
+    let request = File(editor.file("request")?.into());
+    let flags: Value = editor.input()?;
+    let [containers_gone, reactivate] =
+        ["containers_gone", "reactivate"].map(|it| flags[it] == true);
+    let input = ActivationInput { request, containers_gone, reactivate };
+    let (site, _) = editor.check(tx.take_request(ticket.id, input).await)?;
+    let (path, notice) = if !is_local {
+        let notice = "Issued. Download the license, install it, and upload the cluster's receipt.";
+        (sales::path(&ticket), notice)
+    } else if site.is_in_use() {
+        let notice = "The machine is active. Download the license and install it there.";
+        (format!("/activations/{}", site.id), notice)
+    } else {
+        (sales::path(&ticket), "The machine is deactivated.")
+    };
+    visit.commit(tx, &path, notice).await
 }
 
 pub(super) async fn download(visit: Visit) -> Reply {
-    let file = visit.portal.license_file(&visit.actor, visit.id()?).await?;
-    Ok(web::download(&file.name, "application/octet-stream", file.bytes))
+    let (mut tx, id) = (visit.portal.write(&visit.actor).await?, visit.id()?);
+    let activated = tx.current_license(id).await?;
+    deliver(tx, id, activated).await
+}
+
+/// A license leaves the portal only after it is on record.
+pub(super) async fn deliver(mut tx: Tx, ticket: i64, activated: Activated) -> Reply {
+    let name = format!("{}.license", cluster_spelling(&tx.ticket(ticket).await?.product));
+    tx.commit().await?;
+    Ok(web::download(&name, "application/octet-stream", activated.license.0))
 }
 
 pub(super) async fn upload(visit: Visit) -> Reply {
-    let mut editor = Editor::new(&visit, "Upload a receipt or report", "/");
+    let mut editor = Editor::new(&visit, "Upload a receipt or report", "/tickets");
     editor.button = "Upload";
     editor.explanation = "After `trine license install`, `trine license receipt -o FILE` confirms \
                           the license. Signed usage and production reports also go here."
@@ -42,5 +73,5 @@ pub(super) async fn upload(visit: Visit) -> Reply {
     editor.add("", vec![Field::new(Kind::File, "file", "Signed file")]);
     let file = editor.file("file")?;
     let uploaded = editor.check(visit.portal.upload_signed(file).await)?;
-    Ok(visit.visitor.done("/", uploaded.to_string()).into_response())
+    Ok(visit.visitor.done("/tickets", uploaded.to_string()).into_response())
 }

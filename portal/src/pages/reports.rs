@@ -3,23 +3,47 @@
 use std::collections::BTreeMap;
 
 use axum::extract::Path;
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Redirect};
+use serde_json::{Value, json};
 
-use super::editor::Field;
-use super::editor::Kind::{Date, Text};
-use super::view::{Table, View};
+use super::editor::Kind::{Date, Number, Text};
+use super::editor::{Editor, Field};
+use super::view::{Labels, Table, View};
 use super::visit::{Reply, Visit, query};
+use crate::domain::{Day, List};
 use crate::error::{Error, parse};
-use crate::reports::Kind;
+use crate::money;
+use crate::portal::now;
+use crate::reports::{Kind, TOTAL};
 
-pub(super) const FIRST: &str = "/reports/renewals";
+pub(super) const FIRST: &str = "/reports/sales";
 const ROWS_MAX: usize = 500;
+
+/// The columns of the sales report that fit a page.
+const SALES: Labels = &[
+    ("Line", "id"),
+    ("Day", "booked_on"),
+    ("Kind", "kind"),
+    ("Item", "item"),
+    ("Quantity", "quantity"),
+    ("Of", "unit"),
+    ("Customer", "customer"),
+    ("Reseller", "reseller"),
+    ("Reference", "reference"),
+    ("Through", "ends_on"),
+    ("Remarks", "remarks"),
+];
 
 pub(super) async fn show(Path(slug): Path<String>, visit: Visit) -> Reply {
     let kind: Kind = parse(slug.as_str().into()).map_err(|_| Error::NotFound("report"))?;
+    // All time is soon more than a report holds.
+    if kind == Kind::Sales && visit.uri.query().is_none() {
+        let month = &Day::of(now()).to_string()[..7];
+        return Ok(Redirect::to(&format!("{FIRST}?from={month}-01")).into_response());
+    }
     let mut parameters: BTreeMap<String, String> = query(&visit.uri)?;
     let format = parameters.remove("format").unwrap_or_default();
-    let filter = parse(serde_json::json!(parameters))?;
+    let filter = parse(json!(parameters))?;
     let report = visit.portal.report(&visit.actor, kind, &filter).await;
     let file =
         |media, text: String| Ok(web::download(&format!("{slug}.{format}"), media, text.into()));
@@ -53,15 +77,58 @@ pub(super) async fn show(Path(slug): Path<String>, visit: Visit) -> Reply {
         }
         other => other?,
     };
-    view.notes.append(&mut report.notes);
+    view.notes.extend(report.notes.iter().map(|note| as_money(note).unwrap_or(note.clone())));
     if report.rows.len() > ROWS_MAX {
         let rows = report.rows.len();
         view.notes
             .push(format!("This page shows {ROWS_MAX} of {rows} rows. CSV and JSON have all."));
         report.rows.truncate(ROWS_MAX);
     }
+    let table = if kind == Kind::Sales {
+        let lines = List { items: report.objects().map(with_remarks).collect(), next: None };
+        Table::new(&visit, lines, SALES, if visit.actor.is_admin() { "/sales/{id}" } else { "" })
+    } else {
+        Table::of_report(&report)
+    };
     view.action(true, "CSV", &visit.with("format", "csv"))
         .action(true, "JSON", &visit.with("format", "json"))
-        .table(Table::of_report(&report))
+        .table(table)
         .reply()
+}
+
+fn as_money(note: &str) -> Option<String> {
+    let (currency, total) = note.strip_prefix(TOTAL)?.split_once(": ")?;
+    Some(format!("Total: {}", money::show(total.parse().ok()?, currency)))
+}
+
+fn with_remarks(mut line: Value) -> Value {
+    let mut remarks = json!({"corrects_line": line["corrects_id"], "reason": line["note"]});
+    for total in ["units", "devices", "emergencies"] {
+        if line["unit"] != total {
+            remarks[total] = line[total].clone();
+        }
+    }
+    line["remarks"] = remarks;
+    line
+}
+
+pub(super) async fn correct(visit: Visit) -> Reply {
+    let (mut tx, id) = (visit.begin().await?, visit.id()?);
+    let line = tx.sale_line(id).await?;
+    let mut editor = Editor::new(&visit, &format!("Correct line {id}"), FIRST);
+    editor.button = "Book correction";
+    editor.link = Some(("Its ticket", format!("/tickets/{}", line.ticket_id)));
+    editor.explanation = format!(
+        "On {}, this {} booked {} {} of {} for {}. A correction is a new line with today's date. \
+         It does not change the ticket.",
+        line.booked_on, line.kind, line.quantity, line.unit, line.item, line.customer
+    );
+    let mut fields = vec![Field::new(Number, "quantity", "Quantity to add").hint("Such as -5")];
+    fields.extend(line.units.map(|_| Field::new(Number, "units", "Units to add")));
+    fields.extend(line.devices.map(|_| Field::new(Number, "devices", "Devices to add")));
+    fields.push(Field::text("note", "Reason"));
+    editor.add("", fields);
+    let input = editor.input()?;
+    editor.check(tx.correct_sale(id, input).await)?;
+    visit.commit(tx, FIRST, "Booked the correction.").await
 }

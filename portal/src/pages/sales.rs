@@ -10,7 +10,7 @@ use crate::db::Tx;
 use crate::domain::{Right, Ticket};
 use crate::error::Result;
 
-const UPDATED: &str = "Saved. The site receives the change at its next sync.";
+pub(super) const UPDATED: &str = "Saved. The site receives the change at its next sync.";
 
 /// Asks for the customer, then the product, then the terms.
 pub(super) async fn create(visit: Visit) -> Reply {
@@ -23,16 +23,13 @@ pub(super) async fn create(visit: Visit) -> Reply {
     };
     let customer = tx.customer(customer).await?;
     let Some(product) = visit.filter.product_id else {
-        let mut products = tx.products(&visit.filter).await?;
-        let may_create = |group| visit.actor.may(Right::Create, group);
-        products.items.retain(|it| !it.archived && may_create(it.product_group_id));
+        let title = format!("Choose a product for {}", customer.name);
         let link = format!("?customer_id={}&product_id={{id}}", customer.id);
-        let table = Table::new(&visit, products, &catalog::COLUMNS[..4], &link);
-        return View::list(&visit, &format!("Choose a product for {}", customer.name), table)
-            .reply();
+        return choose_product(&visit, &mut tx, &title, &link).await;
     };
     let product = tx.product(product).await?;
-    let mut editor = Editor::new(&visit, &format!("{} for {}", product.item, customer.name), "/");
+    let mut editor =
+        Editor::new(&visit, &format!("{} for {}", product.item, customer.name), "/tickets");
     editor.button = "Create ticket";
     editor.initial = json!({"terms": product.defaults});
     editor.fixed = json!({"customer_id": customer.id, "product_id": product.id});
@@ -48,6 +45,12 @@ pub(super) async fn create(visit: Visit) -> Reply {
     let input = editor.input()?;
     let ticket = editor.check(tx.create_ticket(input).await)?;
     visit.commit(tx, &path(&ticket), "Created the ticket.").await
+}
+
+pub(super) async fn choose_product(visit: &Visit, tx: &mut Tx, title: &str, link: &str) -> Reply {
+    let mut products = tx.products(&visit.filter).await?;
+    products.items.retain(|it| !it.archived && visit.actor.may(Right::Create, it.product_group_id));
+    View::list(visit, title, Table::new(visit, products, &catalog::COLUMNS[..4], link)).reply()
 }
 
 async fn assignment(tx: &mut Tx, customer: i64) -> Result<Vec<Field>> {
@@ -79,8 +82,9 @@ pub(super) async fn change_terms(visit: Visit) -> Reply {
     visit.actor.require_right(Right::Create, ticket.product_group_id)?;
     let mut fixed = vec!["units", "devices", "emergencies", "development"];
     if ticket.ends_on.is_some() {
-        fixed.extend(["subscription", "notice_days", "fiscal_start_month", "expiration"]);
+        fixed.extend(["subscription", "notice_days", "fiscal_start_month", "years", "expiration"]);
     }
+    editor.fixed = json!({"terms": {}});
     terms::add(&mut editor, &tx.product(ticket.product_id).await?, &fixed);
     let input = editor.input()?;
     editor.check(tx.change_terms(ticket.id, input).await)?;
@@ -92,7 +96,8 @@ pub(super) async fn refill(visit: Visit) -> Reply {
     let fields = [
         ticket.terms.devices.map(|_| Field::new(Kind::Number, "devices", "Devices to add")),
         ticket.terms.units.map(|_| Field::new(Kind::Number, "units", "Units to add")),
-        Some(Field::new(Kind::Number, "emergencies", "Emergency starts to add")),
+        (!ticket.terms.is_node_locked())
+            .then(|| Field::new(Kind::Number, "emergencies", "Emergency starts to add")),
     ];
     editor.add("", fields.into_iter().flatten().collect());
     let input = editor.input()?;

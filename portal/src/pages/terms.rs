@@ -1,23 +1,38 @@
 //! The labels and form fields of license terms.
 
+use serde_json::json;
+
 use super::editor::Kind::{self, Flag, LastDay, Number, Text};
 use super::editor::{Editor, Field, last_days};
-use crate::domain::{PeriodEnd, Product, SeatCounting};
+use super::view::text;
+use crate::domain::{Hosting, PeriodEnd, Product, SeatCounting};
 
 /// Name, kind, label and hint.
 type Term = (&'static str, Kind, &'static str, &'static str);
 
 /// How many of [`TERMS`] a form always shows.
-pub(super) const USUAL: usize = 8;
+pub(super) const USUAL: usize = 12;
 pub(super) const TERMS: &[Term] = &[
     ("seats", Number, "Seats", ""),
     ("counting", Text, "Counting", "What takes a seat; by default each instance"),
+    ("hosting", Text, "Runs on", "By default a cluster"),
+    ("machines", Number, "Machines", "For a machine or drive; by default 1"),
     ("trial_days", Number, "Trial days", "Counted from the first use"),
     ("expiration", LastDay, "Valid through", "YYYY-MM-DD in UTC, without a subscription"),
     ("subscription", Text, "Subscription", "When each period ends"),
-    ("notice_days", Number, "Notice days", "The cancellation period; by default 30"),
+    (
+        "notice_days",
+        Number,
+        "Notice days",
+        "The cancellation period; by default 30, or 7 if monthly",
+    ),
+    ("renew_on_payment", Flag, "Renew only on payment", ""),
+    ("grace_days", Number, "Grace days", "How long the license outlasts an unpaid renewal"),
     ("fiscal_start_month", Number, "First fiscal month", "1 to 12"),
     ("devices", Number, "Devices", "A production quota"),
+    ("years", Number, "Years in a period", "By default 1"),
+    ("moves", Number, "Moves", "How often the customer may move it alone; by default 1"),
+    ("contact_every", Text, "Contact every", "For a machine or drive, such as 30d"),
     ("development", Flag, "Development quota", "Its devices are not invoiced"),
     ("units", Number, "Units", "For pay per use"),
     ("activation", Text, "Valid from", "YYYY-MM-DD in UTC"),
@@ -39,6 +54,7 @@ pub(super) const TERMS: &[Term] = &[
 pub(super) fn field(prefix: &str, term: &Term, rule: Option<&String>) -> Field {
     let (name, kind, label, hint) = *term;
     let field = Field::new(kind, &format!("{prefix}{name}"), label).hint(hint);
+    let rule = rule.filter(|rule| rule.split(',').all(|it| it.trim() != "any"));
     let rule = rule.map(|rule| if kind == LastDay { last_days(rule) } else { rule.clone() });
     match (name, rule) {
         (_, Some(rule)) if kind == Flag || rule.contains("..") => {
@@ -46,15 +62,22 @@ pub(super) fn field(prefix: &str, term: &Term, rule: Option<&String>) -> Field {
         }
         (_, Some(rule)) => field.among(rule.split(',').map(str::trim).filter(|it| *it != "none")),
         ("counting", None) => field.among(SeatCounting::ALL),
+        ("hosting", None) => field.among(Hosting::ALL),
         ("subscription", None) => field.among(PeriodEnd::ALL),
         _ => field,
     }
 }
 
-/// Adds the terms of a ticket to a form.
+/// Adds the terms that the product lets a seller choose, and names the others.
 pub(super) fn add(editor: &mut Editor<'_>, product: &Product, except: &[&str]) {
+    let mut fixed = editor.initial["terms"].as_object().cloned().unwrap_or_default();
+    fixed.retain(|term, _| !product.may_vary(term));
+    if !fixed.is_empty() {
+        editor.explanation.push_str(&format!(" Set by the item: {}.", text(&json!(fixed))));
+    }
     for (title, terms) in [("", &TERMS[..USUAL]), ("More terms", &TERMS[USUAL..])] {
-        let terms = terms.iter().filter(|term| !except.contains(&term.0));
+        let terms =
+            terms.iter().filter(|term| product.may_vary(term.0) && !except.contains(&term.0));
         editor.add(title, terms.map(|it| field("terms.", it, product.allowed.get(it.0))).collect());
     }
 }

@@ -3,10 +3,11 @@
 use common::terms::end_in_words;
 use serde_json::{Value, json};
 
+use super::activations;
 use super::terms::TERMS;
 use super::view::{Labels, Table, View, facts};
 use super::visit::{Reply, Visit};
-use crate::domain::{Actor, Delivery, List, Right, Status, Ticket};
+use crate::domain::{ActivationState, Actor, Delivery, Filter, List, Right, Status, Ticket};
 
 /// The list shows the first seven.
 const FACTS: Labels = &[
@@ -17,10 +18,15 @@ const FACTS: Labels = &[
     ("License", "delivery"),
     ("Starts", "starts_on"),
     ("Valid through", "valid_through"),
+    ("Paid through", "paid_through"),
     ("Cancel by", "cancel_by"),
     ("Canceled", "canceled_on"),
+    ("Suspended", "suspended_on"),
     ("Revoked", "revoked_on"),
-    ("License name", "product"),
+    ("License name", "products"),
+    ("Cluster", "cluster"),
+    ("Last contact", "last_contact_at"),
+    ("Moves left", "moves_left"),
     ("Reseller", "reseller"),
     ("Person", "user"),
     ("Group", "group"),
@@ -48,14 +54,8 @@ fn with_end(ticket: &Ticket) -> Value {
 
 pub(super) async fn list(visit: Visit) -> Reply {
     let tickets = visit.begin().await?.tickets(&visit.filter).await?;
-    let is_new = tickets.items.is_empty() && visit.uri.query().is_none() && visit.actor.is_admin();
     let mut view = View::list(&visit, "Tickets", table(&visit, tickets));
     view.search = "Ticket, order or customer";
-    if is_new {
-        let steps = "To make a first sale, run `trine-portal import VENDOR_DIR` once, then add a \
-                     product, a customer and a ticket.";
-        view.notes.push(steps.into());
-    }
     view.tabs.push(("all".into(), visit.with("status", ""), visit.filter.status.is_none()));
     for status in Status::ALL {
         let path = visit.with("status", &status.to_string());
@@ -69,17 +69,38 @@ pub(super) async fn list(visit: Visit) -> Reply {
 pub(super) async fn show(visit: Visit) -> Reply {
     let (mut tx, id) = (visit.begin().await?, visit.id()?);
     let (ticket, periods) = (tx.ticket(id).await?, tx.periods(id, &visit.filter).await?);
-    drop(tx);
+    let sites = tx.activations(id, &Filter { limit: Some(1000), ..Filter::default() }).await?;
+    let (in_use, is_local) = (tx.activations_in_use(id).await?, ticket.terms.is_node_locked());
     let mut view = View::new(&visit, &format!("{} for {}", ticket.item, ticket.customer));
     view.copies.push(("Ticket", ticket.code.clone()));
-    if is_valid(&ticket) && ticket.delivery == Delivery::Open {
-        let portal = visit.site.address();
-        let command = format!("trine license activate {} --portal {portal}", ticket.code);
-        view.copies.push(("Activate it on the cluster", command));
+    if ticket.is_valid() && in_use.len() < ticket.terms.machines() as usize {
+        let caption =
+            if is_local { "Activate it on a machine" } else { "Activate it on the cluster" };
+        view.copies.push((caption, ticket.activation_command(visit.site.address())));
     }
-    view.facts.push(("Sale", facts(&with_end(&ticket), FACTS.iter().copied())));
+    let is_leaving = in_use.iter().any(|it| it.state == ActivationState::Leaving);
+    if is_leaving {
+        let steps = "This ticket is moving. Run `trine license sync` on its cluster, or download and \
+                     install the license there and upload the receipt. Then activate it elsewhere.";
+        view.notes.push(steps.into());
+    }
+    let mut sale = with_end(&ticket);
+    let products = [&ticket.product].into_iter().chain(ticket.includes.iter().map(|it| &it.name));
+    sale["products"] = json!(Vec::from_iter(products));
+    if ticket.terms.renew_on_payment == Some(true) {
+        sale["paid_through"] = json!(ticket.ends_on);
+    }
+    if !in_use.is_empty() {
+        sale["moves_left"] = ticket.moves_left().into();
+        sale["last_contact_at"] = ticket.last_contact_at.as_deref().unwrap_or("never").into();
+    }
+    view.facts.push(("Sale", facts(&sale, FACTS.iter().copied())));
     let terms = TERMS.iter().filter(|term| term.0 != "expiration").map(|term| (term.2, term.0));
     view.facts.push(("Terms", facts(&ticket.terms, terms)));
+    if is_local || sites.items.len() > in_use.len() {
+        let title = if is_local { "Machines" } else { "Clusters" };
+        view = view.table(activations::table(&visit, sites).titled(title));
+    }
     if !periods.items.is_empty() {
         let columns = &[
             ("From", "starts_on"),
@@ -89,40 +110,68 @@ pub(super) async fn show(visit: Visit) -> Reply {
         ];
         view = view.table(Table::new(&visit, periods, columns, "").titled("Subscription periods"));
     }
-    if ticket.delivery != Delivery::Open {
-        let revisions = visit.portal.revisions(&visit.actor, id).await?;
-        view = view.table(Table::of_report(&revisions).titled("Issued licenses"));
+    let cluster = in_use.first().filter(|_| !is_local);
+    if let Some(cluster) = cluster {
+        view =
+            view.table(Table::of_report(&tx.revisions(cluster).await?).titled("Issued licenses"));
     }
-    with_actions(view, &visit.actor, &ticket).reply()
+    let may_move =
+        cluster.is_some() && visit.actor.is_manager() && ticket.status != Status::Revoked;
+    let allows_emergency = !is_local
+        && tx
+            .product(ticket.product_id)
+            .await
+            .is_ok_and(|it| it.may_vary("emergencies") || it.defaults.emergencies.is_some());
+    with_actions(view, &visit, &ticket, may_move, allows_emergency).reply()
 }
 
-fn is_valid(ticket: &Ticket) -> bool {
-    matches!(ticket.status, Status::Active | Status::Canceled)
-}
-
-fn with_actions<'a>(view: View<'a>, actor: &Actor, ticket: &Ticket) -> View<'a> {
-    let Ticket { id, status, terms, .. } = ticket;
+fn with_actions<'a>(
+    view: View<'a>,
+    visit: &Visit,
+    ticket: &Ticket,
+    may_move: bool,
+    allows_emergency: bool,
+) -> View<'a> {
+    let (Ticket { id, status, terms, .. }, actor) = (ticket, &visit.actor);
     let at = |action| format!("/tickets/{id}/{action}");
     let may = |right| actor.may(right, ticket.product_group_id) && *status != Status::Revoked;
-    let (valid, issued) = (is_valid(ticket), ticket.delivery != Delivery::Open);
+    let (valid, is_local, on_cluster) =
+        (ticket.is_valid(), terms.is_node_locked(), ticket.cluster.is_some());
+    let (is_subscription, runs) = (ticket.ends_on.is_some(), *status != Status::Expired);
+    let may_change = may(Right::Create) && (runs || !is_subscription);
     let counts = terms.units.or(terms.devices).is_some();
-    let may_cancel = may(Right::Cancel) && ticket.ends_on.is_some();
-    view.action(valid, if issued { "Reissue" } else { "Activate offline" }, &at("activate"))
-        .action(issued, "Download license", &at("license"))
-        .action(ticket.delivery == Delivery::Issued, "Upload receipt", "/upload")
+    let may_cancel = may(Right::Cancel) && is_subscription && runs;
+    let awaits_payment = is_subscription && (!runs || terms.renew_on_payment == Some(true));
+    let (is_canceled, is_suspended) = (ticket.canceled_on.is_some(), ticket.suspended_on.is_some());
+    let issue = match (is_local, on_cluster) {
+        (true, _) => "Upload machine request",
+        (false, true) => "Reissue",
+        (false, false) => "Activate offline",
+    };
+    view.action(valid || ticket.delivery != Delivery::Open, issue, &at("activate"))
+        .action(on_cluster, "Download license", &at("license"))
+        .action(on_cluster && ticket.delivery == Delivery::Issued, "Upload receipt", "/upload")
+        .action(may_move, "Move", &at("move"))
         .action(actor.is_manager(), "Assign", &at("assign"))
         .action(
-            may(Right::Create) && (valid || ticket.ends_on.is_none()),
-            "Change terms",
-            &at("terms"),
+            visit.portal.mailer.is_some() && actor.is_manager() && valid,
+            "Send by mail",
+            &at("mail"),
         )
+        .action(may(Right::Create) && awaits_payment, "Renew", &at("renew"))
+        .action(may_change, "Change terms", &at("terms"))
+        .action(may_change, "Change item", &at("item"))
+        .action(may(Right::Create) && actor.is_seller(), "Change customer", &at("customer"))
+        .action(actor.is_manager() && *status != Status::Revoked, "New code", &at("code"))
         .action(
-            may(Right::Create) && valid,
+            may(Right::Create) && runs && (counts || allows_emergency),
             if counts { "Refill" } else { "Allow emergency" },
             &at("refill"),
         )
-        .action(may_cancel && *status == Status::Active, "Cancel subscription", &at("cancel"))
-        .action(may_cancel && *status == Status::Canceled, "Resume subscription", &at("resume"))
-        .action(may(Right::Revoke), "Revoke", &at("revoke"))
+        .action(may_cancel && !is_canceled, "Cancel subscription", &at("cancel"))
+        .action(may_cancel && is_canceled, "Resume subscription", &at("resume"))
+        .action(may(Right::Revoke) && runs && !is_suspended, "Suspend", &at("suspend"))
+        .action(may(Right::Revoke) && is_suspended, "Reinstate", &at("reinstate"))
         .action(actor.is_admin(), "History", &format!("/audit?subject=ticket/{id}"))
+        .danger(may(Right::Revoke), "Revoke", &at("revoke"))
 }

@@ -32,7 +32,11 @@ impl Table {
         let mut writer = csv::Writer::from_writer(Vec::new());
         writer.write_record(&self.columns).expect(IN_MEMORY);
         for row in &self.rows {
-            writer.write_record(row.iter().map(|cell| csv_field(&text(cell)))).expect(IN_MEMORY);
+            let field = |cell: &Value| match cell {
+                Value::Number(number) => number.to_string(),
+                other => csv_field(&text(other)),
+            };
+            writer.write_record(row.iter().map(field)).expect(IN_MEMORY);
         }
         String::from_utf8_lossy(&writer.into_inner().expect(IN_MEMORY)).into_owned()
     }

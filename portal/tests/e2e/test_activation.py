@@ -306,7 +306,7 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
         for it in (customer, api.customer())
     )
     assert [it["amount"] for it in own.get("reports/royalties")["rows"]] == [None] * 3
-    for report in ("renewals", "changes", "subscriptions", "royalties", "usage"):
+    for report in ("sales", "renewals", "changes", "subscriptions", "royalties", "usage"):
         assert other.get(f"reports/{report}") == {"rows": [], "notes": []}
 
     # A free item does not take over the units, and another customer's ticket repeats none.
@@ -483,7 +483,10 @@ def test_the_client_checks_the_certificate_and_bounds_replies(cluster):
         assert "--portal-ca" in refusal("untrusted", code=4)
         assert "307" in refusal("moved", "--portal-ca", cluster.ca, code=1)
         assert "12 MiB" in refusal("large", "--portal-ca", cluster.ca, code=1)
-    assert paths == ["moved", "large"]
+        url = f"https://127.0.0.1:{server.server_port}/moved"
+        flags = ["--yes", "--portal", url, "--portal-ca", cluster.ca]
+        assert "307" in cluster.run("license", "deactivate", "TICKET", *flags, code=1).stderr
+    assert paths == ["moved", "large", "moved"]
 
 
 def replace_node(cluster, old):

@@ -285,5 +285,8 @@ def test_replies_match_the_openapi_document(tmp_path, postgres):
         command += [f"{portal.url}/v1/openapi.json", "--url", portal.url, "--checks", checks]
         command += ["-H", f"Authorization: Bearer {portal.api.key}"]
         command += ["--exclude-operation-id", "delete_key", "--phases", "fuzzing", "-n", "3"]
+        # The portal must never call an address that was generated.
+        for operation in ("create_webhook", "replace_webhook"):
+            command += ["--exclude-operation-id", operation]
         command += ["--generation-deterministic", "--suppress-health-check", "all"]
         subprocess.run(command, cwd=tmp_path, check=True, timeout=300)

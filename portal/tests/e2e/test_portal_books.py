@@ -28,7 +28,7 @@ def test_later_changes_are_dated_lines_and_leave_past_reports_alone(tmp_path, ne
 
         def past():
             may = {"from": "2032-05-01", "to": "2032-05-31"}
-            asked = [("renewals", may), ("changes", may)]
+            asked = [("renewals", may), ("changes", may), ("sales", may)]
             asked += [("subscriptions", {"day": day}) for day in ("2032-05-20", "2032-06-30")]
             return [it.get(f"reports/{name}", **by) for it in (api, *sellers) for name, by in asked]
 
@@ -84,6 +84,19 @@ INSERT INTO periods (ticket_id, seats, starts_on, ends_on, renewed_on) VALUES
 INSERT INTO report_files (content) VALUES ('');
 INSERT INTO reports (file_id, ticket_id, series, from_ms, to_ms, statement_json, units)
   VALUES (1, 1, 'usage/1', 1, 2, '{}', 7);
+INSERT INTO resellers (name) VALUES ('Shop');
+INSERT INTO tickets (code, product_id, customer_id, admins_only_flag, terms_json, created_at,
+    starts_on) VALUES ('C', 1, 1, 0, '{"devices":50}', '2031-07-01T09:00:00Z', '2031-07-01');
+INSERT INTO audit_log (created_at, actor, action, subject, detail_json) VALUES
+  ('2031-06-10T09:00:00Z', 'ann', 'ticket.create', 'ticket/1',
+   '{"reseller_id":1,"terms":{"seats":8,"subscription":"anniversary","units":5}}'),
+  ('2031-07-01T09:00:00Z', 'ann', 'ticket.create', 'ticket/3',
+   '{"reseller_id":null,"terms":{"devices":50}}'),
+  ('2031-08-01T09:00:00Z', 'ann', 'ticket.refill', 'ticket/1',
+   '{"devices":null,"emergencies":null,"units":4}'),
+  ('2032-07-01T09:00:00Z', 'ann', 'ticket.change', 'ticket/1',
+   '{"before":{"seats":8,"subscription":"anniversary","units":9},
+     "terms":{"seats":10,"subscription":"anniversary","units":9}}');
 """
 
 
@@ -125,3 +138,18 @@ def test_a_released_database_keeps_its_reports(tmp_path, new_database):
         ]:
             assert report(api, "subscriptions", "seats", "status", day=day) == rows
         assert report(api, "royalties", "amount", "currency") == [(1050, "EUR")]
+        columns = ("booked_on", "kind", "quantity", "unit", "units", "devices", "reseller")
+        assert report(api, "sales", *columns) == [
+            ("2031-06-01", "sale", 3, "seats", None, None, None),
+            ("2031-06-10", "sale", 8, "seats", 5, None, "Shop"),
+            ("2031-07-01", "sale", 1, "licenses", None, 50, None),
+            ("2031-08-01", "refill", 4, "units", 4, None, None),
+            ("2031-09-01", "revocation", -3, "seats", None, None, None),
+            ("2032-05-11", "renewal", 8, "seats", None, None, None),
+            ("2032-07-01", "change", 2, "seats", None, None, None),
+            ("2032-08-01", "cancellation", 0, "seats", None, None, None),
+            ("2032-12-05", "change", 40, "seats", None, None, None),
+        ]
+        (site,) = api.get("tickets/1/activations")["items"]
+        assert (site["cluster"], site["state"]) == ("c", "active")
+        assert api.get("products/1")["unrestricted"]

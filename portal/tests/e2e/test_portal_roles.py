@@ -12,8 +12,9 @@ pytest_plugins = ["portal_fixtures"]
 PASSWORD = "a long enough password"
 ROUTER = (Path(__file__).parents[2] / "src/pages.rs").read_text().split("fn private")[1]
 PAGES = re.findall(r'\.route\("([^"]+)", (get|form)\(', ROUTER)
-REPORTS = ("renewals", "subscriptions", "royalties", "usage")
-ADMIN_ONLY = ("/keys", "/audit", "/resellers", "/product-groups", "/products/")
+REPORTS = ("sales", "renewals", "subscriptions", "royalties", "usage")
+ADMIN_ONLY = ("/keys", "/audit", "/resellers", "/product-groups", "/products/", "/sales/")
+ADMIN_ONLY += ("/webhooks", "/messages", "/branding")
 
 
 def sign_in(portal, user):
@@ -39,6 +40,11 @@ def other(portal):
     key = api.post("keys", name="hidden key", scopes=["audit:read"])
     records = {"resellers": reseller, "customers": customer, "users": user, "groups": group}
     records |= {"products": product, "tickets": ticket, "keys": key}
+    portal.sql(f"""INSERT INTO activations
+        (ticket_id, customer_id, cluster, kind, name, state, activated_at) VALUES
+        ({ticket["id"]}, {customer["id"]}, 'c', 'machine', 'hidden pc', 'active', '')""")
+    (records["activations"],) = api.get(f"tickets/{ticket['id']}/activations")["items"]
+    records["sales"] = api.get("reports/sales", item=product["item"])["rows"][0]
     return records | {"product-groups": {"id": product["product_group_id"]}}
 
 
@@ -73,6 +79,12 @@ def valid_input(route, other):
         "members": {"user_id": other["users"]["id"]},
         "refill": {"units": 1},
         "assign": {},
+        "/item": {"product_id": other["products"]["id"]},
+        "}/customer": customer,
+        "renew": {},
+        "move": {},
+        "free": {},
+        "sales/": {"quantity": 1, "note": "x"},
         "tickets/{id}": {"terms": {"seats": 2}},
         "tickets": customer | {"product_id": other["products"]["id"]},
         "users": customer | {"email": "new@example.com", "role": "customer-admin"},
@@ -119,9 +131,15 @@ def test_the_vendor_sees_all_customers(portal, other, role):
     session = sign_in(portal, portal.api.user(role))
     for route, _ in PAGES:
         replies = [session.get(portal.url + path) for path in addresses(route, other)]
-        if role == "staff" and (route.startswith(ADMIN_ONLY) or route.endswith("/terms")):
+        if route.startswith(("/webhooks", "/messages", "/branding")):
+            assert role == "admin" or {reply.status_code for reply in replies} <= {403, 404}, route
+        elif role == "staff" and (
+            route.startswith(ADMIN_ONLY) or route.endswith(("/terms", "/item", "/customer"))
+        ):
             assert {reply.status_code for reply in replies} == {403}, route
-        elif not re.search("product|upload|account|keys/new|resellers/new|license", route):
+        elif not re.search(
+            "product|upload|account|keys/new|resellers/new|license|overview|mail", route
+        ):
             assert any(reply.ok and shows(reply, other) for reply in replies), route
 
 

@@ -4,6 +4,7 @@ use admin::connection::Connection;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
+use license::bundle;
 use license::package::Package;
 use license::trust::VendorRoot;
 use serde::Serialize;
@@ -17,7 +18,8 @@ use super::{Call, receipt};
 ///
 /// All three nodes must be up. A ticket belongs to the first cluster that redeems it. That
 /// cluster may repeat the command and gets the same license, or new shares if a node was
-/// replaced. Use `trine license sync` for later updates.
+/// replaced. A suite's ticket installs all its products. Use `trine license sync` for later
+/// updates, and `trine license deactivate` to move the ticket.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -35,7 +37,14 @@ pub(super) struct Activate {
     root_fingerprint: Option<String>,
 }
 
-/// `trine license activate --json`
+/// `trine license activate --json`: the ticket's own product, and all its licenses.
+#[derive(Debug, Serialize)]
+struct Reply<'a> {
+    #[serde(flatten)]
+    first: &'a Activated,
+    licenses: &'a [Activated],
+}
+
 #[derive(Debug, Serialize)]
 struct Activated {
     product: String,
@@ -43,6 +52,8 @@ struct Activated {
     installed: Installed,
     /// Whether the portal has the receipt.
     confirmed: bool,
+    #[serde(skip)]
+    done: String,
 }
 
 impl Activate {
@@ -52,34 +63,47 @@ impl Activate {
         let request = File(operator.request_license().await.map_err(failed)?.request);
         let new_root = self.new_root(call, connection, &portal).await?;
         let activate = trine_activation::Activate { ticket: self.ticket, request };
-        let File(file) = portal.activate(&activate).await?.license;
-        let package = Package::decode(&file).map_err(|why| portal.invalid_reply(why))?;
+        let File(file) = portal.activate_all(&activate).await?.license;
+        let files = bundle::split(&file).map_err(|why| portal.invalid_reply(why))?;
+        let packages: Result<Vec<_>, _> = files.iter().map(|file| Package::decode(file)).collect();
+        let packages = packages.map_err(|why| portal.invalid_reply(why))?;
         if let Some(root) = new_root {
             operator.add_trust(root).await.map_err(failed)?;
         }
-        let reply = operator.install_license(file).await.map_err(|error| {
-            failed(error).during("the ticket is redeemed, and this command can be repeated")
-        })?;
-        let product = package.claimed_terms().name.to_string();
-        let done =
-            format!("{product} is activated: license {} serial {}", reply.license, reply.serial);
-        let installed =
-            Installed::await_all(call, connection, &[(reply.license, reply.serial)]).await;
-        let installed = installed.map_err(|failure| failure.after(&done))?.remove(0);
-
-        let mut signer = receipt::Signer::new(connection);
-        let receipt = signer.receipt(&product, &installed.license);
-        let sent = async { portal.upload(receipt.await?).await }.await;
-        if let Err(failure) = &sent {
-            call.console.progress(format_args!(
-                "warning: no receipt was sent; `trine license sync` tries again: {failure}"
+        let (mut revisions, mut lines) = (Vec::new(), Vec::new());
+        for (file, package) in files.iter().zip(&packages) {
+            let reply = operator.install_license(file.to_vec()).await.map_err(|error| {
+                failed(error).during("the ticket is redeemed, and this command can be repeated")
+            })?;
+            let terms = package.claimed_terms();
+            let state = if terms.is_revocation() { "revoked" } else { "activated" };
+            lines.push(format!(
+                "{} is {state}: license {} serial {}",
+                terms.name, reply.license, reply.serial
             ));
+            revisions.push((reply.license, reply.serial));
         }
-        let activated = Activated { product, installed, confirmed: sent.is_ok() };
-        call.console.result(&activated, |page| {
-            page.line(&done);
-            if let Some(reason) = &activated.installed.reason {
-                page.line(format_args!("It does not serve: {reason}"));
+        let installed = Installed::await_all(call, connection, &revisions).await;
+        let installed = installed.map_err(|failure| failure.after(&lines.join("; ")))?;
+
+        let (mut signer, mut licenses) = (receipt::Signer::new(connection), Vec::new());
+        for ((package, installed), done) in packages.iter().zip(installed).zip(lines) {
+            let product = package.claimed_terms().name.to_string();
+            let receipt = signer.receipt(&product, &installed.license);
+            let sent = async { portal.upload(receipt.await?).await }.await;
+            if let Err(failure) = &sent {
+                call.console.progress(format_args!(
+                    "warning: no receipt was sent; `trine license sync` tries again: {failure}"
+                ));
+            }
+            licenses.push(Activated { product, installed, confirmed: sent.is_ok(), done });
+        }
+        call.console.result(&Reply { first: &licenses[0], licenses: &licenses }, |page| {
+            for license in &licenses {
+                page.line(&license.done);
+                if let Some(reason) = &license.installed.reason {
+                    page.line(format_args!("It does not serve: {reason}"));
+                }
             }
         })?;
         Ok(Exit::Done)

@@ -1,0 +1,252 @@
+//! The periods of a subscription: renewal, cancellation and expiry.
+//!
+//! `periods` holds the present state. Reports read `period_lines`, to which lines are only added.
+
+use license::product::WallTime;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use super::{Actor, Booking, Day, Filter, LineKind, List, Right, Schedule, Select, Status, Ticket};
+use crate::db::Tx;
+use crate::error::{Checks, Error, Result};
+
+/// One period of a subscription. Both days are inclusive.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Period {
+    pub id: i64,
+    pub starts_on: Day,
+    pub ends_on: Day,
+    /// Null for the first period.
+    pub renewed_on: Option<Day>,
+    /// The most that the ticket had in this period.
+    pub seats: Option<u32>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Payment {
+    /// Your invoice or payment number. A number that has renewed this ticket changes nothing.
+    pub reference: Option<String>,
+}
+
+impl Tx {
+    pub(crate) async fn periods(&mut self, ticket: i64, filter: &Filter) -> Result<List<Period>> {
+        self.ticket(ticket).await?;
+        let select = Select::new("SELECT * FROM periods t", "TRUE");
+        select.and("ticket_id = ?", ticket).page(self, filter).await
+    }
+
+    /// Adds one period: after the last, or from today if the subscription has lapsed.
+    pub(crate) async fn renew_ticket(&mut self, id: i64, mut payment: Payment) -> Result<Ticket> {
+        let mut ticket = self.unrevoked_ticket(Right::Create, id).await?;
+        let ((schedule, end), today) = (ticket.subscription()?, self.today());
+        let mut checks = Checks::default();
+        checks.optional_line("reference", &mut payment.reference);
+        checks.finish()?;
+        let paid = "SELECT MIN(id) FROM periods WHERE ticket_id = $1 AND payment = $2";
+        if let Some(reference) = &payment.reference
+            && self.number(paid, json!([id, reference])).await?.is_some()
+        {
+            return Ok(ticket);
+        }
+        let start = if ticket.status == Status::Expired {
+            (ticket.starts_on, ticket.canceled_on) = (today, None);
+            today
+        } else if ticket.terms.renew_on_payment != Some(true) {
+            let why = "This subscription renews automatically. If it is canceled, resume it.";
+            return Err(Error::Conflict(why.into()));
+        } else if end > today.plus(3_660) {
+            return Err(Error::Conflict("This subscription is paid for over ten years.".into()));
+        } else {
+            end.plus(1)
+        };
+        ticket.status = ticket.running_status();
+        let period = self.add_period(&mut ticket, schedule, start, Some(today)).await?;
+        self.update("periods", period, json!({"payment": payment.reference})).await?;
+        let detail = json!({"ends_on": ticket.ends_on, "reference": payment.reference});
+        self.audit("ticket.renew", id, detail).await?;
+        let mut line = Booking::of(LineKind::Renewal, &ticket, 1);
+        (line.period, line.reference) = (ticket.ends_on.map(|end| (start, end)), payment.reference);
+        self.book(&ticket, line).await?;
+        self.advance(ticket).await
+    }
+
+    /// Lets a subscription run out. After the deadline it has renewed, and runs out a period later.
+    pub(crate) async fn cancel_ticket(&mut self, id: i64) -> Result<Ticket> {
+        let mut ticket = self.ticket_to(Right::Cancel, id).await?;
+        let (_, end) = ticket.subscription()?;
+        if ticket.canceled_on.is_none() {
+            ticket.canceled_on = Some(self.today());
+            ticket.status = ticket.running_status();
+            ticket.reschedule(self.today());
+            self.audit("ticket.cancel", id, json!({"ends_on": end})).await?;
+            self.book_status(&ticket, LineKind::Cancellation).await?;
+        }
+        self.advance(ticket).await
+    }
+
+    pub(crate) async fn resume_ticket(&mut self, id: i64) -> Result<Ticket> {
+        let mut ticket = self.ticket_to(Right::Cancel, id).await?;
+        ticket.subscription()?;
+        if ticket.canceled_on.take().is_some() {
+            ticket.status = ticket.running_status();
+            ticket.reschedule(self.today());
+            self.audit("ticket.resume", id, json!({})).await?;
+            self.book_status(&ticket, LineKind::Resumption).await?;
+        }
+        self.advance(ticket).await
+    }
+
+    /// A ticket after any renewal or expiry that is due. Needs a write transaction.
+    pub(crate) async fn current_ticket(&mut self, id: i64) -> Result<Ticket> {
+        let ticket = self.ticket(id).await?;
+        let is_due = ticket.due_on.is_some_and(|due| due <= self.today());
+        if is_due { self.advance(ticket).await } else { Ok(ticket) }
+    }
+
+    /// Renews or expires up to 100 tickets, and returns their number.
+    pub(crate) async fn advance_due_tickets(&mut self) -> Result<usize> {
+        let sql = "SELECT id FROM tickets WHERE due_on <= $1 ORDER BY due_on LIMIT 100";
+        let due: Vec<Value> = self.all(sql, json!([self.today()])).await?;
+        for row in &due {
+            self.current_ticket(row["id"].as_i64().unwrap_or_default()).await?;
+        }
+        Ok(due.len())
+    }
+
+    /// Sets the dates of a ticket that has no subscription period yet.
+    pub(crate) async fn start_ticket(&mut self, mut ticket: Ticket) -> Result<Ticket> {
+        ticket.status = ticket.running_status();
+        if let Some(schedule) = ticket.terms.schedule() {
+            let start = ticket.starts_on;
+            self.add_period(&mut ticket, schedule, start, None).await?;
+        } else {
+            let end = ticket.terms.sold()?.0.expiration_ms;
+            ticket.due_on = end.map(|end| Day::of(WallTime(end.0 - 1)).plus(1));
+        }
+        self.advance(ticket).await
+    }
+
+    /// Applies all that is due and stores the ticket. A late renewal gets the date on which
+    /// it was due, so downtime does not change a bill.
+    pub(super) async fn advance(&mut self, mut ticket: Ticket) -> Result<Ticket> {
+        let today = self.today();
+        let schedule = ticket.terms.schedule().filter(|_| ticket.renews_automatically());
+        while let Some(due) = ticket.due_on.filter(|due| *due <= today) {
+            let action = if let Some((schedule, end)) = schedule.zip(ticket.ends_on) {
+                self.add_period(&mut ticket, schedule, end.plus(1), Some(due)).await?;
+                let mut line = Booking::of(LineKind::Renewal, &ticket, 1);
+                line.period = ticket.ends_on.map(|new_end| (end.plus(1), new_end));
+                (line.day, line.is_automatic) = (Some(ticket.booking_day(due)), true);
+                self.book(&ticket, line).await?;
+                "ticket.renew"
+            } else {
+                (ticket.status, ticket.due_on) = (Status::Expired, None);
+                "ticket.expire"
+            };
+            let detail = json!({"due_on": due, "ends_on": ticket.ends_on});
+            self.audit_as(Actor::portal().name, action, ticket.id, detail).await?;
+        }
+        ticket.cancel_by = schedule.and(ticket.due_on).map(|due| due.plus(-1));
+        let fields = json!({
+            "terms": ticket.terms, "status": ticket.status, "starts_on": ticket.starts_on,
+            "ends_on": ticket.ends_on, "cancel_by": ticket.cancel_by, "due_on": ticket.due_on,
+            "canceled_on": ticket.canceled_on, "revoked_on": ticket.revoked_on,
+            "suspended_on": ticket.suspended_on,
+        });
+        self.update("tickets", ticket.id, fields).await?;
+        self.update_delivery(&mut ticket).await?;
+        Ok(ticket)
+    }
+
+    /// Returns the period's id.
+    async fn add_period(
+        &mut self,
+        ticket: &mut Ticket,
+        schedule: Schedule,
+        start: Day,
+        renewed_on: Option<Day>,
+    ) -> Result<i64> {
+        ticket.ends_on = Some(schedule.end(start, ticket.starts_on));
+        ticket.reschedule(start.min(self.today()));
+        let period = json!({
+            "ticket_id": ticket.id, "reseller_id": ticket.reseller_id, "seats": ticket.terms.seats,
+            "starts_on": start, "ends_on": ticket.ends_on, "renewed_on": renewed_on,
+        });
+        let period = self.insert("periods", period).await?;
+        let (kind, day) = match renewed_on {
+            Some(day) => (LineKind::Renewal, ticket.booking_day(day)),
+            None => (LineKind::Sale, self.today()),
+        };
+        let line = json!({
+            "booked_on": day, "kind": kind, "ticket_id": ticket.id, "period_id": period,
+            "product_id": ticket.product_id, "customer_id": ticket.customer_id,
+            "reseller_id": ticket.reseller_id, "status": ticket.status, "seats": ticket.terms.seats,
+        });
+        self.insert("period_lines", line).await?;
+        Ok(period)
+    }
+
+    /// Books a change of status, which sells nothing.
+    pub(super) async fn book_status(&mut self, ticket: &Ticket, kind: LineKind) -> Result<()> {
+        self.book(ticket, Booking::of(kind, ticket, 0)).await?;
+        self.book_periods(ticket, kind).await
+    }
+
+    /// Adds a line for each running or future period that differs from its latest line.
+    pub(super) async fn book_periods(&mut self, ticket: &Ticket, kind: LineKind) -> Result<()> {
+        let sql = "INSERT INTO period_lines (booked_on, kind, ticket_id, period_id, product_id, \
+                   customer_id, reseller_id, status, seats, seats_before) \
+                   SELECT $1, $2, s.ticket_id, s.id, $5, $6, s.reseller_id, $3, s.seats, l.seats \
+                   FROM periods s JOIN period_lines l \
+                   ON l.id = (SELECT MAX(id) FROM period_lines WHERE period_id = s.id) \
+                   WHERE s.ticket_id = $4 AND s.ends_on >= $1 AND (l.status <> $3 \
+                   OR l.product_id <> $5 OR l.customer_id <> $6 \
+                   OR l.seats IS DISTINCT FROM s.seats \
+                   OR l.reseller_id IS DISTINCT FROM s.reseller_id) ORDER BY s.id";
+        let Ticket { id, status, product_id, customer_id, .. } = ticket;
+        self.execute(sql, json!([self.today(), kind, status, id, product_id, customer_id])).await
+    }
+}
+
+impl Ticket {
+    /// The days for which the license outlasts an unpaid subscription.
+    pub(super) fn grace_days(&self) -> i64 {
+        self.terms.grace_days.filter(|_| self.canceled_on.is_none()).map_or(0, i64::from)
+    }
+
+    /// The period with which a subscription is about to start.
+    pub(super) fn first_period(&self) -> Option<(Day, Day)> {
+        let schedule = self.terms.schedule().filter(|_| self.ends_on.is_none())?;
+        Some((self.starts_on, schedule.end(self.starts_on, self.starts_on)))
+    }
+
+    /// Sets the day on which a subscription renews or expires, as agreed on the day `agreed`.
+    pub(super) fn reschedule(&mut self, agreed: Day) {
+        let Some((schedule, end)) = self.terms.schedule().zip(self.ends_on) else { return };
+        self.due_on = Some(if self.renews_automatically() {
+            // The end has passed if a subscription becomes automatic in its grace period.
+            schedule.renewal(end, agreed).max(agreed)
+        } else {
+            end.plus(1 + self.grace_days())
+        });
+    }
+
+    fn renews_automatically(&self) -> bool {
+        matches!(self.status, Status::Active | Status::Suspended)
+            && self.canceled_on.is_none()
+            && self.terms.renew_on_payment != Some(true)
+    }
+
+    /// The renewals of a backdated sale do not enter reports from before the sale.
+    fn booking_day(&self, renewed_on: Day) -> Day {
+        let created_on = self.created_at.get(..10).and_then(|day| day.parse::<Day>().ok());
+        renewed_on.max(created_on.unwrap_or(renewed_on))
+    }
+
+    fn subscription(&self) -> Result<(Schedule, Day)> {
+        let message = "This ticket is not a subscription. Change its terms, or revoke it.";
+        self.terms.schedule().zip(self.ends_on).ok_or(Error::Conflict(message.into()))
+    }
+}

@@ -1,0 +1,99 @@
+//! Binds a ticket to a cluster or a single server.
+
+use license::request::ClusterRequest;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::ended;
+use super::revisions::{HOLDINGS, Holding};
+use crate::db::Tx;
+use crate::domain::{Activation, ActivationState, Hosting, Refill, Ticket, cluster_spelling};
+use crate::error::{Error, Result};
+
+impl Tx {
+    /// The activation for the cluster that sent `request`. `reactivate` withdraws a move.
+    pub(super) async fn bind_cluster(
+        &mut self,
+        ticket: &Ticket,
+        request: &ClusterRequest,
+        reactivate: bool,
+    ) -> Result<Activation> {
+        let cluster = request.cluster().to_string();
+        match &ticket.cluster {
+            None if !ticket.is_valid() => return Err(ended(ticket)),
+            Some(other) if *other != cluster => {
+                return Err(Error::Conflict(
+                    "Another cluster has activated this ticket. Run `trine license deactivate` \
+                     there. If it is destroyed, ask the vendor to record that."
+                        .into(),
+                ));
+            }
+            _ => {}
+        }
+        let site =
+            self.cluster_activation(ticket, &cluster, Hosting::of(request.hosting())).await?;
+        let active =
+            json!({"state": ActivationState::Active, "ended_at": null, "uses_move": false});
+        if ticket.cluster.is_none() {
+            self.update("activations", site.id, active).await?;
+            self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
+            let spent = self.spent_elsewhere(ticket, site.id).await?;
+            self.update("activations", site.id, json!({"spent_before": spent})).await?;
+        } else if site.state == ActivationState::Leaving && reactivate {
+            self.update("activations", site.id, active).await?;
+            self.audit("ticket.withdraw_move", ticket.id, json!({"cluster": cluster})).await?;
+        }
+        self.activation(site.id).await
+    }
+
+    /// The ticket's present or earlier activation on a cluster, or else a new one.
+    async fn cluster_activation(
+        &mut self,
+        ticket: &Ticket,
+        cluster: &str,
+        kind: Hosting,
+    ) -> Result<Activation> {
+        let sql = "SELECT * FROM activations WHERE ticket_id = $1 AND cluster = $2";
+        match self.first(sql, json!([ticket.id, cluster])).await? {
+            Some(site) => Ok(site),
+            None => self.add_activation(ticket, cluster, kind).await,
+        }
+    }
+
+    /// What the ticket's other clusters have used of its totals. Refuses if nothing is left.
+    async fn spent_elsewhere(&mut self, ticket: &Ticket, site: i64) -> Result<Refill> {
+        #[derive(Deserialize)]
+        struct Reported {
+            units: u64,
+            devices: i64,
+        }
+        let sql = format!(
+            "{HOLDINGS} WHERE r.ticket_id = $1 AND r.activation_id <> $2 AND r.product = $3"
+        );
+        let args = json!([ticket.id, site, cluster_spelling(&ticket.product)]);
+        let (mut units, mut devices, mut emergencies) = (0, 0, 0);
+        for earlier in self.all::<Holding>(&sql, args).await? {
+            let sql = "SELECT CAST(COALESCE(SUM(units), 0) AS BIGINT) AS units, \
+                       CAST(COALESCE(SUM(devices + development_devices), 0) AS BIGINT) AS devices \
+                       FROM reports WHERE ticket_id = $1 AND series IN ($2, $3)";
+            let production = self.production_series(&earlier).await?;
+            let args = json!([ticket.id, earlier.usage_series(), production]);
+            let reported: Option<Reported> = self.first(sql, args).await?;
+            let reported = reported.map_or((0, 0), |it| (it.units, it.devices.max(0) as u64));
+            let recorded = self.activation(earlier.activation_id).await?.spent;
+            units += reported.0.max(recorded.units.unwrap_or(0));
+            devices += reported.1.max(recorded.devices.unwrap_or(0));
+            emergencies += recorded.emergencies.unwrap_or(0);
+        }
+        for (name, total, spent) in
+            [("units", ticket.terms.units, units), ("devices", ticket.terms.devices, devices)]
+        {
+            if total.is_some_and(|total| total <= spent) {
+                let why =
+                    format!("Earlier clusters used all {name} of this ticket. Ask for a refill.");
+                return Err(Error::Conflict(why));
+            }
+        }
+        Ok(Refill { units: Some(units), devices: Some(devices), emergencies: Some(emergencies) })
+    }
+}

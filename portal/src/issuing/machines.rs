@@ -1,0 +1,368 @@
+//! Node-locked licenses: a machine's activation, check-in and deactivation.
+//!
+//! An activation is one machine or drive. Each installation on it has keys of its own, and so
+//! its own cluster id and revisions. Only a ticket admits a new installation.
+
+use std::collections::BTreeMap;
+
+use common::dates::{parse_date, show_date};
+use license::hosting::Used;
+use license::local::{LicenseState, Machine, MachineId};
+use license::product::LicenseSerial;
+use license::request::ClusterRequest;
+use serde_json::json;
+use trine_activation::File;
+
+use super::ended;
+use crate::db::Tx;
+use crate::domain::{Activation, ActivationState, Hosting, IN_USE, Ticket};
+use crate::error::{Error, Result};
+
+/// Keeps serials, which a machine states, within what the database stores.
+const SERIAL_MAX: u64 = u32::MAX as u64;
+
+impl Tx {
+    /// The activation for the machine that sent `request`. Without `reactivate`, a request
+    /// that brings a deactivation only ends the activation.
+    pub(super) async fn bind_machine(
+        &mut self,
+        ticket: &Ticket,
+        request: &ClusterRequest,
+        reactivate: bool,
+    ) -> Result<Activation> {
+        let (machine, cluster) = (machine_of(request)?, request.cluster().to_string());
+        let mut known = self.installations(&cluster).await?;
+        let known = match known.iter().position(|it| it.ticket_id == ticket.id) {
+            Some(index) => {
+                let site = known.swap_remove(index);
+                let (site, given_up) = self.hear_from(ticket, site, request).await?;
+                if !reactivate && (given_up || !ticket.is_valid()) {
+                    return Ok(site);
+                }
+                Some(site)
+            }
+            None => None,
+        };
+        if !ticket.is_valid() {
+            return Err(ended(ticket));
+        }
+        let is_new_installation = known.is_none();
+        if self.firm_key_for(request).await?.id != self.firm_key().await?.id {
+            let why = "The vendor has replaced this root. Make the request with its new root file.";
+            return Err(Error::field("request", why));
+        }
+        let same = match known {
+            Some(site) => Some(site),
+            None => self.same_machines(&machine.id, "a.ticket_id = $1", ticket.id).await?.pop(),
+        };
+        if !same.as_ref().is_some_and(Activation::is_in_use) {
+            self.require_free_place(ticket).await?;
+        }
+        let mut site = match same {
+            Some(site) => site,
+            None => self.add_activation(ticket, &cluster, Hosting::of(request.hosting())).await?,
+        };
+        let is_reopened = !site.is_in_use();
+        (site.state, site.cluster) = (ActivationState::Active, cluster);
+
+        // A machine takes only a serial above one that it has, or has deactivated.
+        let codes: Vec<_> = ticket.due_at(&site)?.iter().map(|due| due.code).collect();
+        let own = machine.licenses.iter().filter(|it| codes.contains(&it.license.product.0));
+        let own: Vec<_> = own.filter(|it| is_new_installation || it.deactivated).collect();
+        let latest = self.latest_revisions(&site).await?;
+        let is_blocked = latest.iter().any(|last| {
+            own.iter().any(|it| {
+                it.license.to_string() == last.line.entry.license
+                    && it.serial.0 >= last.line.entry.serial
+            })
+        });
+        if is_reopened || is_blocked || (is_new_installation && !own.is_empty()) {
+            let sql = "SELECT MAX(serial) FROM revisions WHERE activation_id = $1";
+            let signed = self.number(sql, json!([site.id])).await?.unwrap_or(0) as u64;
+            site.first_serial = own.iter().map(|it| it.serial.0).fold(signed, u64::max) + 1;
+        }
+        if is_new_installation || is_reopened {
+            self.inherit_use(ticket, &mut site, &machine.id, is_reopened).await?;
+        }
+        if is_new_installation && ticket.terms.units.is_some() {
+            self.write_off_unreported_units(ticket, &site).await?;
+        }
+        let fields = json!({
+            "state": site.state, "ended_at": null, "uses_move": false,
+            "first_serial": site.first_serial, "has_successor": false,
+        });
+        self.update("activations", site.id, fields).await?;
+        self.store_machine(&mut site, request).await?;
+        Ok(site)
+    }
+
+    /// Records a machine's state for all its tickets, and returns the answer.
+    pub(super) async fn check_in(&mut self, request: &ClusterRequest) -> Result<Vec<u8>> {
+        machine_of(request)?;
+        let mut sites = Vec::new();
+        for site in self.installations(&request.cluster().to_string()).await? {
+            let ticket = self.current_ticket(site.ticket_id).await?;
+            sites.push(self.hear_from(&ticket, site, request).await?.0);
+        }
+        if sites.is_empty() {
+            let why = "The portal knows no license of this machine. Activate a ticket on it.";
+            return Err(Error::Conflict(why.into()));
+        }
+        self.answer(&sites, request).await
+    }
+
+    /// The current packages of these activations, and a confirmation of the contact.
+    pub(super) async fn answer(
+        &mut self,
+        sites: &[Activation],
+        request: &ClusterRequest,
+    ) -> Result<Vec<u8>> {
+        let (machine, mut packages, mut states) = (machine_of(request)?, Vec::new(), Vec::new());
+        for site in sites {
+            let ticket = self.current_ticket(site.ticket_id).await?;
+            let latest = self.latest_revisions(site).await?;
+            for product in self.products_at(&ticket, site).await? {
+                let used = site.used.get(&product).copied().unwrap_or_default();
+                // A license that the machine gave up stays so until the ticket is activated again.
+                if let Some(last) = latest.iter().find(|it| it.product == product)
+                    && let Some(state) = state_of(machine, &last.line.entry.license)
+                    && state.deactivated
+                    && state.serial.0 >= last.line.entry.serial
+                    && (state.serial.0 >= site.first_serial || !site.is_in_use())
+                {
+                    states.push(LicenseState { used, ..state });
+                } else if let Some(issued) =
+                    self.issue(&ticket, site, &product, Some(request), false).await?
+                {
+                    let (license, serial) = (issued.license, LicenseSerial(issued.serial));
+                    states.push(LicenseState { license, serial, used, deactivated: false });
+                    packages.push(issued.package.0);
+                }
+            }
+        }
+        let key = self.firm_key_for(request).await?;
+        let vendor = self.signer.open(&key).await?;
+        Ok(vendor::hosting::answer(&vendor, request, &packages, states, self.now))
+    }
+
+    /// Records what a known installation states: its revisions, its use, and a deactivation.
+    /// Also returns whether it has given up a license. A suite ends when all are given up.
+    async fn hear_from(
+        &mut self,
+        ticket: &Ticket,
+        mut site: Activation,
+        request: &ClusterRequest,
+    ) -> Result<(Activation, bool)> {
+        let machine = machine_of(request)?;
+        site.cluster = request.cluster().to_string();
+        let (mut given_up, mut kept) = (false, false);
+        for last in self.latest_revisions(&site).await? {
+            let Some(state) = state_of(machine, &last.line.entry.license) else { continue };
+            let used = site.used.entry(last.product.clone()).or_default();
+            // A first use in the future would prolong the trial of each later installation.
+            let first_use = state.used.first_use.map(|date| date.min(self.now));
+            *used = used.merge(Used::new(state.used.units, first_use));
+            // An older deactivation was followed by another activation.
+            given_up |= state.deactivated && state.serial.0 >= site.first_serial;
+            kept |= !state.deactivated && !last.revoked;
+            let serial = state.serial.0;
+            if serial > last.line.entry.serial && last.lost < Some((serial, i64::MAX)) {
+                self.update("revisions", last.id, json!({"lost": (serial, i64::MAX)})).await?;
+                self.audit("ticket.unknown_revision", ticket.id, json!({"serial": serial})).await?;
+            } else if serial == last.line.entry.serial && last.confirmed_at.is_none() {
+                self.update("revisions", last.id, json!({"confirmed_at": show_date(self.now)}))
+                    .await?;
+                let detail = json!({"serial": serial, "activation_id": site.id});
+                self.audit("ticket.confirm", ticket.id, detail).await?;
+            }
+        }
+        self.store_machine(&mut site, request).await?;
+        if given_up && !kept && site.is_in_use() {
+            let sql =
+                "UPDATE revisions SET settled_flag = 1 WHERE activation_id = $1 AND cluster = $2";
+            self.execute(sql, json!([site.id, site.cluster])).await?;
+            // Another installation may keep its license, as a lost machine may.
+            site.uses_move = self.has_other_installation(&site).await?;
+            if !site.uses_move || ticket.moves_left() > 0 {
+                self.end_activation(&mut site, ActivationState::Deactivated).await?;
+            }
+        }
+        self.check_receipts(ticket, site.clone()).await?;
+        self.summarize_delivery(ticket.id).await?;
+        Ok((site, given_up))
+    }
+
+    /// Whether the machine has, or has lost, an installation that was not deactivated.
+    async fn has_other_installation(&mut self, site: &Activation) -> Result<bool> {
+        let sql = "SELECT MIN(id) FROM revisions WHERE activation_id = $1 AND cluster <> $2 \
+                   AND settled_flag = 0 AND revoked_flag = 0";
+        Ok(self.number(sql, json!([site.id, site.cluster])).await?.is_some())
+    }
+
+    /// A reinstall brings back the units that were used since the last sync, so it uses a move.
+    async fn write_off_unreported_units(
+        &mut self,
+        ticket: &Ticket,
+        site: &Activation,
+    ) -> Result<()> {
+        if !self.has_other_installation(site).await? {
+            return Ok(());
+        }
+        if ticket.moves_left() == 0 {
+            return Err(Error::Conflict(
+                "Another installation on this machine has this ticket's units, and the ticket has \
+                 no moves left. Deactivate that installation, or ask the vendor to free the machine."
+                    .into(),
+            ));
+        }
+        self.update("tickets", ticket.id, json!({"moves_used": ticket.moves_used + 1})).await?;
+        let sql = "UPDATE revisions SET settled_flag = 1 WHERE activation_id = $1";
+        self.execute(sql, json!([site.id])).await?;
+        self.audit("ticket.reinstall", ticket.id, json!({"activation_id": site.id})).await
+    }
+
+    async fn store_machine(
+        &mut self,
+        site: &mut Activation,
+        request: &ClusterRequest,
+    ) -> Result<()> {
+        let machine = machine_of(request)?;
+        self.store_fingerprint(site, &machine.id).await?;
+        (site.name, site.request) = (Some(machine.name.clone()), Some(File(request.encode())));
+        let fields = json!({
+            "cluster": site.cluster, "name": site.name, "request": site.request, "used": site.used,
+        });
+        self.update("activations", site.id, fields).await?;
+        self.record_contact(&[site.id]).await
+    }
+
+    pub(super) async fn store_fingerprint(
+        &mut self,
+        site: &mut Activation,
+        id: &MachineId,
+    ) -> Result<()> {
+        if site.machine.as_ref() == Some(id) {
+            return Ok(());
+        }
+        site.machine = Some(id.clone());
+        self.update("activations", site.id, json!({"machine": id})).await?;
+        self.execute("DELETE FROM machine_traits WHERE activation_id = $1", json!([site.id]))
+            .await?;
+        for hash in id.hashes() {
+            self.insert("machine_traits", json!({"activation_id": site.id, "hash": hash})).await?;
+        }
+        Ok(())
+    }
+
+    /// The activations that have issued to an installation.
+    async fn installations(&mut self, cluster: &str) -> Result<Vec<Activation>> {
+        let sql = "SELECT * FROM activations WHERE machine_json IS NOT NULL \
+                   AND id IN (SELECT activation_id FROM revisions WHERE cluster = $1) ORDER BY id";
+        self.all(sql, json!([cluster])).await
+    }
+
+    /// The activations `a` of this machine that meet `condition`, those in use last.
+    async fn same_machines(
+        &mut self,
+        id: &MachineId,
+        condition: &str,
+        value: impl serde::Serialize,
+    ) -> Result<Vec<Activation>> {
+        let mut args = vec![json!(value)];
+        args.extend(id.hashes().into_iter().map(|hash| json!(hash)));
+        let hashes: String = (2..=args.len()).map(|index| format!(", ${index}")).collect();
+        // Cloned systems can share one trait by the thousand, so the best matches come first.
+        let sql = format!(
+            "SELECT a.* FROM activations a JOIN (SELECT activation_id, COUNT(*) AS shared \
+             FROM machine_traits WHERE hash IN (''{hashes}) GROUP BY activation_id) m \
+             ON m.activation_id = a.id WHERE {condition} ORDER BY m.shared DESC, a.id DESC LIMIT 100"
+        );
+        let mut found: Vec<Activation> = self.all(&sql, args.into()).await?;
+        found.retain(|site| site.machine.as_ref().is_some_and(|known| known.is_same(id)));
+        found.reverse();
+        found.sort_by_key(Activation::is_in_use);
+        Ok(found)
+    }
+
+    async fn require_free_place(&mut self, ticket: &Ticket) -> Result<()> {
+        let sql = format!("SELECT COUNT(*) FROM activations WHERE ticket_id = $1 AND {IN_USE}");
+        let places = ticket.terms.machines();
+        if self.number(&sql, json!([ticket.id])).await? < Some(places.into()) {
+            return Ok(());
+        }
+        Err(Error::Conflict(format!(
+            "This ticket is active on as many machines as it allows ({places}). Run \
+             `trine local deactivate` on one, or free a lost one on the ticket's page in the portal."
+        )))
+    }
+
+    /// Neither a reinstall, nor a move, nor another trial ticket restarts a trial or its units.
+    async fn inherit_use(
+        &mut self,
+        ticket: &Ticket,
+        site: &mut Activation,
+        id: &MachineId,
+        is_reopened: bool,
+    ) -> Result<()> {
+        let mut earlier = vec![site.clone()];
+        // Each machine that left passes its use on once, to a machine that takes a place.
+        if site.machine.is_none() || (is_reopened && site.has_successor) {
+            let sql = format!(
+                "SELECT * FROM activations WHERE ticket_id = $1 AND id <> $2 AND NOT {IN_USE} \
+                 AND has_successor_flag = 0 ORDER BY ended_at, id LIMIT 1"
+            );
+            if let Some(left) = self.first::<Activation>(&sql, json!([ticket.id, site.id])).await? {
+                self.update("activations", left.id, json!({"has_successor": true})).await?;
+                earlier.push(left);
+            }
+        }
+        let (mut used, mut ends) = (BTreeMap::new(), Vec::new());
+        for due in ticket.due_at(site)? {
+            let product = due.product();
+            let had_trial = "EXISTS (SELECT 1 FROM revisions WHERE activation_id = a.id \
+                             AND product = $1 AND line_json LIKE '%\"trial\":true%')";
+            let trials = match due.model.trial {
+                true => self.same_machines(id, had_trial, &product).await?,
+                false => Vec::new(),
+            };
+            // A new activation has no fingerprint yet, and nothing to pass on.
+            let sources = earlier.iter().chain(&trials).filter(|it| it.machine.is_some());
+            let merged = sources.map(|it| it.use_of(&product)).fold(Used::default(), Used::merge);
+            let period = due.model.usage_period_ms.filter(|_| due.model.trial);
+            ends.push(merged.first_use.zip(period).map(|(start, ms)| start.plus_millis(ms as i64)));
+            used.insert(product, merged);
+        }
+        if ends.iter().all(|end| end.is_some_and(|end| end <= self.now))
+            && let Some(Some(end)) = ends.first()
+        {
+            return Err(Error::Conflict(format!(
+                "The trial of {} on this machine ended at {}. Ask the vendor for a license.",
+                ticket.product,
+                show_date(*end)
+            )));
+        }
+        site.used.extend(used);
+        Ok(())
+    }
+}
+
+impl Activation {
+    /// A machine that never reported a first use may have begun at its activation.
+    fn use_of(&self, product: &str) -> Used {
+        let used = self.used.get(product).copied().unwrap_or_default();
+        Used::new(used.units, used.first_use.or(parse_date(&self.activated_at).ok()))
+    }
+}
+
+fn machine_of(request: &ClusterRequest) -> Result<&Machine> {
+    let why = "This is a cluster's request. Send the file from `trine local request`.";
+    let machine = request.machine().ok_or_else(|| Error::field("request", why))?;
+    if machine.licenses.iter().any(|it| it.serial.0 > SERIAL_MAX) {
+        return Err(Error::field("request", "A license in the request has a serial above 2^32."));
+    }
+    Ok(machine)
+}
+
+fn state_of(machine: &Machine, license: &str) -> Option<LicenseState> {
+    machine.licenses.iter().find(|it| it.license.to_string() == license).copied()
+}

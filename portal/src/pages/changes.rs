@@ -1,0 +1,101 @@
+//! The forms for a ticket's item, customer and code, and for payment.
+
+use serde_json::{Value, json};
+
+use super::editor::Field;
+use super::sales::{UPDATED, choose_product, open, path};
+use super::view::{Table, View};
+use super::visit::{Reply, Visit};
+use super::{customers, terms};
+use crate::domain::{Right, Status};
+
+/// Asks for the product, then the terms.
+pub(super) async fn item(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Replace").await?;
+    visit.actor.require_right(Right::Create, ticket.product_group_id)?;
+    let Some(product) = visit.filter.product_id else {
+        let title = format!("Choose a new item for {}", ticket.customer);
+        return choose_product(&visit, &mut tx, &title, "?product_id={id}").await;
+    };
+    let product = tx.product(product).await?;
+    editor.button = "Change item";
+    editor.explanation = format!("The ticket becomes {}, with that item's terms.", product.item);
+    editor.initial = json!({"terms": product.defaults});
+    editor.fixed = json!({"product_id": product.id});
+    terms::add(&mut editor, &product, &[]);
+    let input = editor.input()?;
+    let changed = editor.check(tx.change_item(ticket.id, input).await)?;
+    let had =
+        |code| ticket.includes.iter().any(|it| it.code == code) || ticket.product_code == code;
+    let gains = !had(changed.product_code) || changed.includes.iter().any(|it| !had(it.code));
+    let notice = match gains && ticket.cluster.is_some() {
+        true => "Saved. To install the new products, activate the ticket again on its cluster.",
+        false => UPDATED,
+    };
+    visit.commit(tx, &path(&ticket), notice).await
+}
+
+/// Asks for the customer, then for confirmation.
+pub(super) async fn customer(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Transfer").await?;
+    visit.actor.require_right(Right::Create, ticket.product_group_id)?;
+    let Some(customer) = visit.filter.customer_id else {
+        let list = tx.customers(&visit.filter).await?;
+        let table = Table::new(&visit, list, customers::COLUMNS, "?customer_id={id}");
+        return View::list(&visit, &format!("Choose a new customer for {}", ticket.item), table)
+            .reply();
+    };
+    let customer = tx.customer(customer).await?;
+    editor.button = "Change customer";
+    editor.explanation = format!(
+        "The ticket goes to {} and gets a new code. Its cluster or machines keep their licenses.",
+        customer.name
+    );
+    editor.fixed = json!({"customer_id": customer.id});
+    let input = editor.input()?;
+    editor.check(tx.transfer_ticket(ticket.id, input).await)?;
+    visit.commit(tx, &path(&ticket), "Transferred the ticket. It has a new code.").await
+}
+
+pub(super) async fn code(visit: Visit) -> Reply {
+    let (mut tx, ticket, editor) = open(&visit, "New code for").await?;
+    let effect = "The present code stops working. Its cluster or machines keep their licenses.";
+    editor.confirm("New code", effect)?;
+    tx.replace_code(ticket.id).await?;
+    visit.commit(tx, &path(&ticket), "The ticket has a new code.").await
+}
+
+pub(super) async fn renew(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Renew").await?;
+    editor.button = "Renew";
+    editor.explanation = match ticket.ends_on.filter(|_| ticket.status != Status::Expired) {
+        Some(end) => format!("This adds one period after {end}."),
+        None => "This adds one period from today.".into(),
+    };
+    editor.initial = Value::Null;
+    let reference = Field::text("reference", "Payment reference");
+    editor.add("", vec![reference.hint("An invoice number renews the ticket only once")]);
+    let input = editor.input()?;
+    let renewed = editor.check(tx.renew_ticket(ticket.id, input).await)?;
+    let is_repeated = renewed.ends_on == ticket.ends_on;
+    let notice = if is_repeated { "This payment has renewed the ticket before." } else { UPDATED };
+    visit.commit(tx, &path(&ticket), notice).await
+}
+
+pub(super) async fn suspend(visit: Visit) -> Reply {
+    let (mut tx, ticket, editor) = open(&visit, "Suspend").await?;
+    let effect = "The license stops at the site's next sync, until you reinstate it. Its dates \
+                  and renewals go on.";
+    editor.confirm("Suspend", effect)?;
+    tx.suspend_ticket(ticket.id).await?;
+    visit.commit(tx, &path(&ticket), "Suspended the ticket.").await
+}
+
+pub(super) async fn reinstate(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Reinstate").await?;
+    editor.button = "Reinstate";
+    editor.explanation = "The license serves again from the site's next sync.".into();
+    editor.input::<Value>()?;
+    tx.reinstate_ticket(ticket.id).await?;
+    visit.commit(tx, &path(&ticket), "Reinstated the ticket.").await
+}

@@ -1,0 +1,136 @@
+"""Suites, suspension and moves between two real clusters, on both databases."""
+
+import tempfile
+from contextlib import ExitStack
+from copy import copy
+from pathlib import Path
+
+import pytest
+from test_activation import Site, encoded
+
+from conftest import Cluster
+
+pytest_plugins = ["portal_fixtures"]
+
+
+@pytest.fixture(scope="module")
+def second_cluster():
+    with tempfile.TemporaryDirectory(prefix="trine-") as home, ExitStack() as stack:
+        yield Cluster(Path(home), stack)
+
+
+@pytest.fixture(scope="module")
+def old(cluster, portal):
+    return Site(cluster, portal)
+
+
+@pytest.fixture(scope="module")
+def new(old, second_cluster):
+    site = copy(old)
+    site.cluster, site.request = second_cluster, second_cluster.request["request"]
+    return site
+
+
+def statuses(site, *products):
+    licenses = {it["product"]: it["status"] for it in site.run("sync")["licenses"]}
+    return [licenses.get(it["name"]) for it in products]
+
+
+def test_a_suite_is_suspended_and_moved_as_one_and_sold_once(old, new):
+    api, solver = old.api, old.api.product(defaults={"seats": 1, "text": "gold"})
+    defaults = {"seats": 2, "subscription": "anniversary"}
+    suite = api.product(defaults=defaults, includes=[solver["id"]])
+    ticket = old.sell(suite)
+    path = f"tickets/{ticket['id']}"
+    assert [it["product"] for it in ticket["licenses"]] == [suite["name"], solver["name"]]
+    shown = old.shown(ticket["licenses"][1])
+    assert (shown["seats"], shown["serving"]) == (2, True) and "gold" in str(shown)
+    sold = api.get(path)
+    assert sold["delivery"] == "confirmed" and sold["last_contact_at"]
+
+    api.post(f"{path}/suspend")
+    old.portal.sql("UPDATE activations SET contact_at = NULL")
+    assert statuses(old, suite, solver) == ["revoked"] * 2
+    assert api.get(path)["last_contact_at"]
+    old.cluster.run("acquire", solver["name"], code=3)
+    assert "suspended" in old.activate(ticket, code=3)["message"]
+    api.post(f"{path}/reinstate")
+    assert statuses(old, suite, solver) == ["updated"] * 2
+
+    assert "trine license deactivate" in new.activate(ticket, code=3)["message"]
+    assert "has not activated" in new.run("deactivate", ticket["code"], "--yes", code=3)["message"]
+    stranger = {"ticket": ticket["code"], "cluster": sold["cluster"], "containers": ["130-1"]}
+    assert old.post("deactivate", json=stranger).status_code == 409
+    assert api.get(path)["delivery"] == "confirmed"
+    for _ in "ab":
+        old.run("deactivate", ticket["code"], "--yes")
+    old.cluster.run("acquire", suite["name"], code=3)
+    new.activate(ticket)
+    new.cluster.run("acquire", solver["name"])
+    moved = api.get(path)
+    assert (moved["ends_on"], moved["moves_used"]) == (sold["ends_on"], 1)
+    assert "no moves left" in new.run("deactivate", ticket["code"], "--yes", code=3)["message"]
+
+    # The vendor starts the way back, and an ordinary sync sends the receipts.
+    api.post(f"{path}/move")
+    old.activate(ticket, code=3)
+    assert statuses(new, suite, solver) == ["revoked"] * 2
+    old.activate(ticket)
+    old.cluster.run("acquire", solver["name"])
+    states = [it["state"] for it in api.get(f"{path}/activations")["items"]]
+    assert states == ["deactivated", "active"]
+    rows = api.get("reports/sales", item=suite["item"])["rows"]
+    assert [it["quantity"] for it in rows] == [2, 0, 0]
+    assert len(api.get("reports/subscriptions", item=suite["item"])["rows"]) == 1
+
+
+def test_a_destroyed_cluster_passes_on_only_the_units_that_are_left(old, new):
+    api, product = old.api, old.api.product(royalty=10, currency="EUR")
+    ticket = old.sell(product, terms={"units": 100})
+    path = f"tickets/{ticket['id']}"
+    old.cluster.run("units", "consume", product["name"], 30)
+    old.run("sync", "--send-reports", "usage", "--until-now")
+    assert "counts its use" in old.run("deactivate", ticket["code"], "--yes", code=3)["message"]
+    (site,) = api.get(f"{path}/activations")["items"]
+    free = f"activations/{site['id']}/free"
+    api.acting_as(api.user("customer-admin", customer_id=ticket["customer_id"])).post(free, 403)
+    assert api.post(free, 422, used={"units": 101})["fields"][0]["field"] == "used.units"
+    assert api.post(free, used={"units": 20})["state"] == "freed"
+
+    # The signed report states more than the vendor recorded.
+    new.activate(ticket)
+    new.cluster.run("units", "consume", product["name"], 71, code=3)
+    new.cluster.run("units", "consume", product["name"], 70)
+    assert statuses(old, product) == ["revoked"]
+    assert api.get(path)["delivery"] == "confirmed"
+
+    # Reported use stays with the customer of that time, and is not sent again.
+    heir = api.customer()
+    api.post(f"{path}/customer", customer_id=heir["id"])
+    for site in (old, new):
+        site.run("sync", "--send-reports", "usage", "--until-now")
+    rows = api.get("reports/royalties", item=product["item"])["rows"]
+    assert {it["customer"]: it["amount"] for it in rows} == {
+        ticket["customer"]: 300,
+        heir["name"]: 700,
+    }
+
+
+def test_a_client_without_bundles_gets_a_suite_license_by_license(old):
+    api, viewer = old.api, old.api.product()
+    suite = api.product(includes=[viewer["id"]])
+    ticket = api.ticket(suite)
+    old.cluster.run("trust", "add", old.vendor / "vendor.root")
+    for product in (suite, viewer):
+        assert old.delivery(ticket) != "confirmed"
+        old.install(old.redeem(ticket["code"], encoded(old.request)).json())
+        old.post("upload", data=old.write("license", "receipt", product["name"]).read_bytes())
+    assert old.delivery(ticket) == "confirmed"
+
+    # Another item ends what it lacks and keeps the rest, also by file.
+    solver = api.product()
+    other = api.product(name=viewer["name"], includes=[solver["id"]])
+    api.post(f"tickets/{ticket['id']}/item", product_id=other["id"])
+    old.install(api.post(f"tickets/{ticket['id']}/license"))
+    assert statuses(old, suite, viewer, solver) == ["revoked", "current", "current"]
+    assert old.delivery(ticket) == "confirmed"
