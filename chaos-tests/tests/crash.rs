@@ -40,6 +40,11 @@ fn nothing_is_lost_or_doubled_with_rocksdb() {
     holds(&["--rounds", "20", "--engine", "rocksdb"]);
 }
 
+#[test]
+fn a_single_server_survives_power_cuts() {
+    holds(&["--rounds", "3", "--single"]);
+}
+
 /// To a disk a sync that is missing in the node and a sync that the disk
 /// ignores look the same. A crash test that passes with it tests nothing.
 #[test]
