@@ -98,6 +98,26 @@ def test_a_sync_brings_contact_the_date_and_revocations(portal, laptop):
         portal.start()
 
 
+def test_a_portal_with_a_private_ca_moves_to_another_address(vendor, laptop, tmp_path):
+    openssl = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=portal -out cert -keyout key"
+    openssl += " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    subprocess.run(openssl.split(), cwd=tmp_path, check=True, capture_output=True)
+    user, cert = laptop("user"), tmp_path / "cert"
+    ca, tls = ["--portal-ca", cert], ["--tls-cert", cert, "--tls-key", tmp_path / "key"]
+    with Portal(tmp_path) as portal:
+        portal.run("import", vendor.keys)
+        product, _, activate = sell(portal)
+        portal.start(*tls)
+        activate[-1] = portal.url
+        assert "--portal-ca" in user.error(*activate, code=4)["message"]
+        user.run(*activate, *ca)
+        user.run("local", "sync")
+        portal.url = "https://127.0.0.1:0"
+        portal.start(*tls)
+        user.run("local", "sync", "--portal", portal.url, *ca)
+        user.run("local", "deactivate", product)
+
+
 def test_an_air_gapped_machine_exchanges_files_with_the_portal(portal, vendor, laptop):
     def upload(user, file):
         request = base64.b64encode((user.home / file).read_bytes()).decode()
