@@ -144,7 +144,6 @@ fn every_verb_and_flag_is_used_by_some_test() {
         ("trine serve restore --passphrase", SHARED),
         ("trine serve restore --passphrase-file", SHARED),
         ("trine serve restore --epoch", SHARED),
-
         ("trine demo", ".ci/run runs it"),
         ("trine demo --keep", BY_HAND),
         ("trine demo --dir", BY_HAND),

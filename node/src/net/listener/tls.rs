@@ -124,7 +124,14 @@ impl TlsIncoming {
     /// Lets in through `door` whoever connects to `listener`.
     pub fn new(listener: impl Into<LateListener>, door: Door) -> Self {
         let (knocking, warnings) = Default::default();
-        Self { listener: listener.into(), door, knocking, warnings, handshakes: None, runtime: None }
+        Self {
+            listener: listener.into(),
+            door,
+            knocking,
+            warnings,
+            handshakes: None,
+            runtime: None,
+        }
     }
 
     /// Serves on these threads. Call it before [`Self::handshakes_per_second`].
