@@ -23,8 +23,12 @@ pub enum Outcome {
     Unknown,
 }
 
+// New reasons follow the semicolon, so that `Other` keeps its number.
 macro_rules! reasons {
-    ($($(#[doc = $doc:literal])* $name:ident $wire:literal,)*) => {
+    (
+        $($(#[doc = $doc:literal])* $name:ident $wire:literal,)* ;
+        $($(#[doc = $new_doc:literal])* $new_name:ident $new_wire:literal,)*
+    ) => {
         /// Why a call did not succeed. Stable; match on it.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[non_exhaustive]
@@ -32,6 +36,7 @@ macro_rules! reasons {
             $($(#[doc = $doc])* $name,)*
             /// A reason this version of the library does not know; the message says more.
             Other,
+            $($(#[doc = $new_doc])* $new_name,)*
         }
 
         impl Reason {
@@ -40,12 +45,14 @@ macro_rules! reasons {
                 match self {
                     $(Self::$name => $wire,)*
                     Self::Other => "OTHER",
+                    $(Self::$new_name => $new_wire,)*
                 }
             }
 
             fn from_wire(text: &str) -> Self {
                 match text {
                     $($wire => Self::$name,)*
+                    $($new_wire => Self::$new_name,)*
                     _ => Self::Other,
                 }
             }
@@ -241,6 +248,7 @@ reasons! {
     LineNotAllowed "LINE_NOT_ALLOWED",
     /// A draw, reconciliation or device report is refused; the message says why.
     DeviceRefused "DEVICE_REFUSED",
+    ;
     /// This machine's clock is behind a time that a node-locked license has seen.
     ClockSetBack "CLOCK_SET_BACK",
     /// A node-locked license was not synchronized within its contact interval.
@@ -585,5 +593,6 @@ mod tests {
         let new = status(Code::Unavailable, "NEWER", "trine", [("outcome", "not-done")]);
         let failure = Failure::from_status(&new);
         assert_eq!((failure.outcome, failure.reason), (Outcome::NotDone, Reason::Other));
+        assert_eq!(Reason::Other as u32, 92, "its number in release 0.1.1");
     }
 }
