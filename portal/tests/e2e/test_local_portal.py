@@ -179,3 +179,34 @@ def test_the_tutorial_runs_one_program_on_a_machine_a_server_and_a_cluster(
         for seats, process in running.items():
             assert process.stdout.read() == f"Licensed by ACME Corp: {seats} seats\n"
             assert process.wait() == 0
+
+
+def test_a_ticket_moves_from_a_single_server_to_a_cluster_and_back(
+    cluster, portal, vendor, tmp_path
+):
+    product = portal.api.product(defaults={"hosting": "server", "seats": 2, "moves": 2})
+    name, ticket = product["name"], (portal.api.ticket(product)["code"], "--portal", portal.url)
+    root = portal.json("import", vendor.keys)["root_fingerprint"]
+    activate = ["license", "activate", *ticket, "--root-fingerprint", root]
+    office = User(tmp_path / "office")
+    server = office.home / "server"
+    serve = ["--json", "serve", "--dir", server, "--listen", f"127.0.0.1:{free_port()}"]
+    command = office.command([*serve, "--while-stdin-open"])
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+
+    def on_server(*args, **options):
+        return office.run("--context", server / "context.toml", *args, **options)
+
+    with subprocess.Popen(command, env=office.env, **pipes) as process:
+        read_json(process.stdout)
+        on_server(*activate)
+        for old, new in [(on_server, cluster.run), (cluster.run, on_server)]:
+            new(*activate, code=3)
+            old("license", "deactivate", *ticket, "--yes")
+            old("acquire", name, code=3)
+            new(*activate)
+            new("acquire", name)
+
+        laptop = User(tmp_path / "laptop")
+        on_server("license", "install", vendor.license(laptop, "cam"), code=3)
+        process.communicate(timeout=60)
