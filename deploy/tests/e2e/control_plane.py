@@ -18,7 +18,7 @@ CONTROLLERS = (
 
 
 class Kubernetes:
-    def __init__(self, site):
+    def __init__(self, site, controllers=CONTROLLERS):
         self.site = site
         site.network.ip(f"addr add {API}/32 dev lo")
         site.add_name("kubernetes.default.svc", API)
@@ -39,7 +39,7 @@ class Kubernetes:
         self.start_api("rsa.key")
         site.network.start(
             *("controllers", "kube-controller-manager", "--kubeconfig=.kube/config"),
-            *("--leader-elect=false", "--secure-port=0", f"--controllers={CONTROLLERS}"),
+            *("--leader-elect=false", "--secure-port=0", f"--controllers={controllers}"),
             f"--root-ca-file={self.ca}",
         )
 
@@ -80,8 +80,9 @@ class Release:
     def get(self, *args):
         return json.loads(self.kubectl("get", "-ojson", *args))["items"]
 
-    def helm(self, action, *args, chart=CHART):
-        return self.site.run("helm", "-n", self.namespace, action, self.name, chart, *args).stdout
+    def helm(self, action, *args, chart=CHART, **options):
+        command = ("helm", "-n", self.namespace, action, self.name, chart, *args)
+        return self.site.run(*command, **options).stdout
 
     def token(self, account, *flags):
         return self.kubectl("create", "token", account, *flags).strip()
