@@ -1,4 +1,4 @@
-"""The .deb and the tarball, installed into an overlay of this machine's root file system."""
+"""The .deb, the .rpm and the tarball, installed into an overlay of this machine's root file system."""
 
 import subprocess
 from pathlib import Path
@@ -54,6 +54,26 @@ def test_the_deb_installs_upgrades_and_keeps_data_when_purged(install):
         install -D /dev/null /var/lib/trine/node/data
         dpkg --no-triggers --purge trine
         test ! -e /usr/bin/trine
+        test -e /var/lib/trine/node/data
+        """,
+    )
+
+
+def test_the_rpm_installs_upgrades_and_keeps_data_when_removed(install):
+    # This machine's rpm database is empty, so it knows no dependency.
+    install(
+        ["rpm"],
+        f"""
+        prefix=/usr
+        export HOME=/var/tmp
+        rpm -qp --requires trine-*.rpm | grep '^libc.so.6'
+        rpm --install --nodeps trine-*.rpm
+        {INSTALLED}
+        rpm --upgrade --replacepkgs --nodeps trine-*.rpm | grep 'one host at a time'
+        install -D /dev/null /var/lib/trine/node/data
+        rpm --erase trine
+        test ! -e /usr/bin/trine
+        test ! -e /usr/share/doc/trine
         test -e /var/lib/trine/node/data
         """,
     )
