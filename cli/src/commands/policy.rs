@@ -38,7 +38,8 @@ A small policy:
   groups = [\"design\"]
   seats = 2
 
-Other rules: allow, deny, max, priority, allow_borrow, deny_borrow, max_borrow, require.")]
+Other rules: allow, deny, max, priority, allow_borrow, deny_borrow, max_borrow, require,
+idle, max_ttl, show_holders, unborrowable.")]
 pub struct Policy {
     #[command(subcommand)]
     action: Action,

@@ -27,8 +27,8 @@ use super::Call;
 
 /// Show, summarize, export and verify the usage history
 ///
-/// The cluster records every grant, denial, wait, late renewal, move, release, expiry
-/// and revocation. A hash chain makes altered, missing or added records detectable.
+/// The cluster records every grant, denial, wait, late renewal, idle period, move, release,
+/// expiry and revocation. A hash chain makes altered, missing or added records detectable.
 /// Every node has the same history.
 ///
 /// A denial counts as served later if the same subject, holder, user and machine got a seat
@@ -44,6 +44,7 @@ Examples:
   trine usage --from 2026-11-01 --summary
   trine usage --from 2026-11-01 --by product
   trine usage --from 2026-11-01 --by user --csv > users.csv
+  trine usage --month 2026-11 --by project
   trine usage --by hour --time-zone Europe/Berlin
   trine usage --holder night-build --csv > usage.csv
   trine usage changes
@@ -79,6 +80,12 @@ struct List {
     /// End date or time, exclusive
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     to: Option<WallTime>,
+    /// Whole months in the time zone: 2026-11, or 2026-01..2026-12
+    #[arg(long, value_name = "MONTH", conflicts_with_all = ["from", "to"])]
+    month: Option<reports::Months>,
+    /// Filter by project
+    #[arg(long)]
+    project: Option<String>,
     /// Filter by product
     #[arg(long, value_parser = common::text::parse_product)]
     product: Option<ProductName>,
@@ -94,15 +101,15 @@ struct List {
     /// Comma-separated values with a header, for spreadsheets; for totals, add --by
     #[arg(long, conflicts_with = "summary")]
     csv: bool,
-    /// Add the columns user, machine, count, flags, units and rule to the CSV of records
+    /// Add the columns user, machine, count, flags, units, rule, project and idle_ms to the CSV of records
     #[arg(long, requires = "csv", conflicts_with = "by")]
     details: bool,
-    /// Show a report by product, user, group, denial (its reason), hour (of the week) or time
+    /// Show a report by product, user, group, project, machine, month, denial (its reason), hour (of the week) or time
     #[arg(long, value_name = "VIEW")]
     by: Option<reports::View>,
-    /// Time zone of the reports by hour and by time: Europe/Berlin, or +02:00
-    #[arg(long, value_name = "ZONE", default_value = "UTC", allow_hyphen_values = true, value_parser = reports::time_zone)]
-    time_zone: jiff::tz::TimeZone,
+    /// Time zone of months and hours: Europe/Berlin, or +02:00 [default: the site policy's, or UTC]
+    #[arg(long, value_name = "ZONE", allow_hyphen_values = true, value_parser = reports::time_zone)]
+    time_zone: Option<jiff::tz::TimeZone>,
     /// Most rows per product in the report by time, 2 to 10000
     #[arg(long, value_name = "N", default_value_t = 48, value_parser = clap::value_parser!(u16).range(2..=10_000))]
     points: u16,

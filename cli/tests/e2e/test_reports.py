@@ -97,7 +97,7 @@ def test_license_models_are_listed_verified_and_exported(site):
         ("named-user-removed", "lab", "di", ""),
         ("usage-period-started", "lab", "", ""),
         ("granted", "lab", "di", "trial"),
-        ("lingering", "lab", "", ""),
+        ("lingering", "lab", "di", ""),
         ("emergency-started", "lab", "", ""),
         ("granted", "cad", "'=bo", "overdraft"),
         ("consumed", "cad", "ana", ""),

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::failure::Failure;
+use jiff::tz::TimeZone;
+use license::product::{FirmCode, LicenseId, ProductName};
 use policy::{Capacities, Compiled, Policy, Problem};
 use trine_client::{CallError, Operator, Reason};
 
@@ -52,10 +54,43 @@ pub async fn current(operator: &Operator) -> Result<Current, Failure> {
     Ok(Current { revision, applied_by, applied_ms, policy, stale })
 }
 
-/// Unknown products, reservations beyond capacity, and LDAP groups that were never synced.
+/// The site's time zone, if the policy names one.
+#[doc(hidden)]
+pub async fn time_zone(operator: &Operator) -> Result<Option<TimeZone>, Failure> {
+    let current = current(operator).await?;
+    let zone = current.policy.time_zone().map(reports::time_zone).transpose();
+    zone.map_err(|why| Failure::failed(format!("the policy's time_zone: {why}")))
+}
+
+/// The firm of a product's licenses, if any rule of `policy` depends on it.
+#[doc(hidden)]
+pub async fn vendor(
+    operator: &Operator,
+    policy: &Policy,
+    product: &ProductName,
+) -> Result<Option<FirmCode>, Failure> {
+    if vendors(policy).next().is_none() {
+        return Ok(None);
+    }
+    let licenses = operator.status().await.map_err(unread)?.licenses;
+    Ok(licenses.iter().find(|it| it.product == product.as_str()).and_then(|it| firm(&it.id)))
+}
+
+/// The line and firm of each rule for one vendor.
+#[doc(hidden)]
+pub fn vendors(policy: &Policy) -> impl Iterator<Item = (u32, FirmCode)> {
+    policy.rules.iter().filter_map(|rule| Some((rule.line, rule.conditions.as_ref()?.vendor?)))
+}
+
+fn firm(license: &str) -> Option<FirmCode> {
+    LicenseId::parse(license).ok().map(|id| id.firm)
+}
+
+/// Likely mistakes, such as unknown products and vendors, or reservations beyond capacity.
 pub async fn warnings(operator: &Operator, policy: &Policy) -> Result<Vec<Problem>, Failure> {
-    let mut capacities = Capacities::new();
+    let (mut capacities, mut firms) = (Capacities::new(), BTreeSet::new());
     for license in operator.status().await.map_err(unread)?.licenses {
+        firms.extend(firm(&license.id));
         let total = capacities.entry(license.product).or_insert(Some(0));
         if license.serving {
             *total = total.filter(|_| license.seats > 0).map(|total| total + license.seats);
@@ -63,7 +98,13 @@ pub async fn warnings(operator: &Operator, policy: &Policy) -> Result<Vec<Proble
     }
     let uses_ldap = policy.groups.iter().any(|group| group.ldap.is_some());
     let in_force = if uses_ldap { current(operator).await? } else { Current::default() };
-    Ok(policy::warnings(policy, &in_force.policy, &capacities))
+    let mut found = policy::warnings(policy, &in_force.policy, &capacities);
+    for (line, FirmCode(code)) in vendors(policy).filter(|(_, firm)| !firms.contains(firm)) {
+        let message = format!("no license of vendor {code} is installed; see `trine license list`");
+        found.push(Problem { line, message });
+    }
+    found.sort_by_key(|problem| problem.line);
+    Ok(found)
 }
 
 pub(crate) fn unread(error: CallError) -> Failure {

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use jiff::civil::{Date, DateTime};
+use jiff::fmt::temporal::DateTimeParser;
+use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use license::product::WallTime;
 use license::span::Span;
@@ -59,6 +61,24 @@ pub fn parse_last_day(text: &str) -> Result<WallTime, String> {
     let time = parse_date(text)?;
     let is_day = text.trim().len() <= "31-jan-2027".len();
     Ok(if is_day { time.plus_millis(86_400_000).min(LATEST) } else { time })
+}
+
+/// Parses a time zone such as `Europe/Berlin`, `UTC` or `+02:00`.
+#[doc(hidden)]
+pub fn time_zone(name: &str) -> Result<TimeZone, String> {
+    if name.eq_ignore_ascii_case("utc") {
+        return Ok(TimeZone::UTC);
+    }
+    // The parser also reads POSIX rules, in which UTC+2 lies west of Greenwich.
+    let zone = match name.starts_with(['+', '-']) {
+        true => DateTimeParser::new().parse_time_zone(name),
+        false => TimeZone::get(name),
+    };
+    zone.map_err(|_| {
+        "unknown time zone; give an offset such as +02:00, or a name from this machine's \
+         tzdata such as Europe/Berlin"
+            .to_owned()
+    })
 }
 
 /// Reads `90s`, `5m`, `1h30m`.

@@ -4,6 +4,7 @@
 //! not depend on the version of a TOML parser. [`Compiled`] evaluates it.
 
 mod compiled;
+mod conditions;
 mod matcher;
 mod refusal;
 mod spelling;
@@ -16,10 +17,13 @@ use license::product::ProductName;
 use serde::{Deserialize, Serialize};
 
 pub use self::compiled::{Compiled, Decision, Maximum, Reservation, RuleId};
+pub use self::conditions::{Conditions, Context};
 pub use self::matcher::Subnet;
 pub(crate) use self::matcher::fold;
 pub use self::refusal::{Citation, PolicyRefusal};
 pub use self::store::{ApplyPolicy, PolicyPart, StoredPolicy};
+use crate::level::Level;
+use crate::time::Ttl;
 
 /// Bytes of the source text.
 pub const SOURCE_BYTES_MAX: usize = 4 << 20;
@@ -31,7 +35,7 @@ pub const RULES_MAX: usize = 10_000;
 pub const MEMBERS_MAX: usize = 250_000;
 /// Names with wildcards.
 pub const PATTERNS_MAX: usize = 1_000;
-/// Pairs of a product and a group, summed over all rules.
+/// Pairs of a product and a group, version or excepted product, summed over all rules.
 pub const PAIRS_MAX: usize = 100_000;
 /// Entries of `user_domains`.
 #[doc(hidden)]
@@ -44,7 +48,7 @@ pub const NAME_BYTES_MAX: usize = 128;
 pub struct Policy {
     /// The file, with its comments.
     pub source: String,
-    /// The groups. At level 3 the first may be unnamed; its users are the site's domains.
+    /// The groups. At level 3 the first may be unnamed: see [`Group::settings`].
     pub groups: Vec<Group>,
     /// The rules, in file order.
     pub rules: Vec<Rule>,
@@ -80,6 +84,7 @@ pub struct Members {
 
 /// An effect on some requesters of some products.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "conditions::StoredRule", into = "conditions::StoredRule")]
 pub struct Rule {
     /// The name that refusals cite. May be empty.
     pub name: String,
@@ -95,6 +100,8 @@ pub struct Rule {
     pub members: Members,
     /// What it does.
     pub effect: Effect,
+    /// What narrows it (level 3).
+    pub conditions: Option<Box<Conditions>>,
 }
 
 /// What a rule does to the requesters that it matches.
@@ -123,6 +130,19 @@ pub enum Effect {
         /// The machine must be authenticated.
         machine: bool,
     },
+    /// Reclaims their idle seats (level 3).
+    Idle {
+        /// After this many milliseconds.
+        timeout_ms: u64,
+        /// Only while someone waits for the product.
+        if_waiting: bool,
+    },
+    /// Limits their TTL to this many milliseconds (level 3).
+    MaximumTtl(u64),
+    /// Lets them list the product's holders (level 3).
+    ShowHolders,
+    /// Keeps this many of the product's seats from being borrowed (level 3).
+    Unborrowable(u32),
 }
 
 /// Whose seats count toward a maximum.
@@ -157,12 +177,68 @@ impl Rule {
     /// An unnamed rule for every product, which matches nobody yet.
     pub fn new(line: u32, effect: Effect) -> Self {
         let (name, products, groups, members) = Default::default();
-        Self { name, line, products, everyone: false, groups, members, effect }
+        Self { name, line, products, everyone: false, groups, members, effect, conditions: None }
+    }
+
+    /// The lowest feature level that can apply it.
+    #[doc(hidden)]
+    pub fn level(&self) -> Level {
+        use Effect::{Idle, MaximumTtl, ShowHolders, Unborrowable};
+        let is_new =
+            matches!(self.effect, Idle { .. } | MaximumTtl(_) | ShowHolders | Unborrowable(_));
+        if is_new || self.conditions.is_some() { Level::THREE } else { Level::TWO }
+    }
+
+    /// The groups that it does not apply to.
+    #[doc(hidden)]
+    pub fn except_groups(&self) -> &[u32] {
+        self.conditions.as_ref().map_or(&[], |it| &it.except_groups)
+    }
+
+    fn validate(&self, groups: usize) -> Result<(), &'static str> {
+        if self.groups.iter().chain(self.except_groups()).any(|group| *group as usize >= groups) {
+            return Err("names a group that does not exist");
+        }
+        let selects_products =
+            |it: &Conditions| it.vendor.is_some() || !it.except_products.is_empty();
+        match self.effect {
+            Effect::Reserve(_) if self.products.is_empty() => {
+                Err("reserves seats but names no product")
+            }
+            Effect::Idle { timeout_ms: ..Ttl::MILLIS_MIN, .. } => {
+                Err("has a timeout below a second")
+            }
+            Effect::MaximumTtl(millis) if Ttl::from_millis(millis).is_err() => {
+                Err("has an invalid TTL")
+            }
+            Effect::Priority(_) | Effect::ShowHolders
+                if self.conditions.as_ref().is_some_and(|it| !it.versions.is_empty()) =>
+            {
+                Err("cannot depend on versions")
+            }
+            _ if !self.products.is_empty()
+                && self.conditions.as_deref().is_some_and(selects_products) =>
+            {
+                Err("names products, and also a vendor or excepted products")
+            }
+            _ => Ok(()),
+        }
     }
 
     /// How messages refer to it.
     pub fn cite(&self) -> Citation {
         Citation { name: self.name.clone(), line: self.line }
+    }
+}
+
+impl Group {
+    /// The unnamed first group, which stores the settings of level 3 in the encoding of level 2.
+    /// `None` without any.
+    #[doc(hidden)]
+    pub fn settings(user_domains: Vec<String>, time_zone: Option<String>) -> Option<Self> {
+        let members =
+            Members { users: user_domains, hosts: Vec::from_iter(time_zone), ..Members::default() };
+        (members != Members::default()).then(|| Self { members, ..Self::default() })
     }
 }
 
@@ -186,14 +262,23 @@ impl Policy {
     /// The domains whose users are the site's own (level 3).
     #[doc(hidden)]
     pub fn user_domains(&self) -> &[String] {
-        let unnamed = self.groups.first().filter(|group| group.name.is_empty());
-        unnamed.map_or(&[], |group| &group.members.users)
+        self.settings().map_or(&[], |settings| &settings.users)
+    }
+
+    /// The site's time zone, which only reports use (level 3).
+    #[doc(hidden)]
+    pub fn time_zone(&self) -> Option<&str> {
+        self.settings()?.hosts.first().map(String::as_str)
+    }
+
+    fn settings(&self) -> Option<&Members> {
+        self.groups.first().filter(|group| group.name.is_empty()).map(|group| &group.members)
     }
 
     /// The groups that the file defines.
     #[doc(hidden)]
     pub fn named_groups(&self) -> &[Group] {
-        &self.groups[usize::from(!self.user_domains().is_empty())..]
+        &self.groups[usize::from(self.settings().is_some())..]
     }
 
     /// Checks the limits, names and references.
@@ -201,13 +286,17 @@ impl Policy {
     /// # Errors
     /// A sentence that says what is wrong.
     pub fn validate(&self) -> Result<(), String> {
-        let of_rules = self.rules.iter().map(|rule| &rule.members);
+        let excepted = self.rules.iter().filter_map(|rule| Some(&rule.conditions.as_ref()?.except));
+        let of_rules = self.rules.iter().map(|rule| &rule.members).chain(excepted);
         let lists = self.groups.iter().map(|group| &group.members).chain(of_rules);
         let names = || lists.clone().flat_map(Members::names);
         let subnets: usize = lists.clone().map(|members| members.subnets.len()).sum();
         let synced = self.groups.iter().filter_map(|group| self.synced_users(group));
         let members = names().count() + subnets + synced.clone().map(Vec::len).sum::<usize>();
-        let pairs = |rule: &Rule| rule.products.len().max(1) * rule.groups.len().max(1);
+        let pairs = |rule: &Rule| {
+            let conditions = rule.conditions.as_deref().map_or(0, Conditions::size);
+            rule.products.len().max(1) * (rule.groups.len().max(1) + conditions)
+        };
         for (found, limit, what) in [
             (self.source.len(), SOURCE_BYTES_MAX, "bytes"),
             (self.rules.len(), RULES_MAX, "rules"),
@@ -229,12 +318,7 @@ impl Policy {
             ));
         }
         for rule in &self.rules {
-            if rule.groups.iter().any(|group| *group as usize >= self.groups.len()) {
-                return Err(format!("{} names a group that does not exist", rule.cite()));
-            }
-            if matches!(rule.effect, Effect::Reserve(_)) && rule.products.is_empty() {
-                return Err(format!("{} reserves seats but names no product", rule.cite()));
-            }
+            rule.validate(self.groups.len()).map_err(|why| format!("{} {why}", rule.cite()))?;
         }
         Ok(())
     }

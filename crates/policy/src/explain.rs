@@ -1,9 +1,11 @@
 //! Puts a decision into words, using the same evaluation as the ledger.
 
 use common::dates::show_millis;
-use ledger::policy::{Compiled, Effect, Per, Policy, Rule, Who};
+use ledger::policy::{Compiled, Conditions, Context, Effect, Members, Per, Policy, Rule, Who};
 use license::product::ProductName;
 use serde::Serialize;
+
+use crate::versions;
 
 /// Requesters named in one description.
 const NAMED_MAX: usize = 5;
@@ -24,12 +26,48 @@ pub struct Explanation {
     pub priority: i32,
     /// Whether the policy permits borrowing. The license must permit it too.
     pub may_borrow: bool,
+    /// After how long an idle seat is reclaimed, unless the license has a higher minimum.
+    pub idle_timeout_ms: Option<u64>,
+    /// The same while someone waits for the product.
+    pub idle_timeout_if_waiting_ms: Option<u64>,
+    /// The longest TTL.
+    pub max_ttl_ms: Option<u64>,
+    /// Whether the requester may list the product's holders.
+    pub may_list_holders: bool,
+}
+
+impl Explanation {
+    /// The idle timeout, TTL and view of holders, each as a label and a text.
+    pub fn facts(&self) -> Vec<(&'static str, String)> {
+        let time = |millis: Option<u64>| millis.map_or("none".to_owned(), show_millis);
+        let mut idle = time(self.idle_timeout_ms);
+        if self.idle_timeout_if_waiting_ms != self.idle_timeout_ms {
+            idle += &format!("; {} while someone waits", time(self.idle_timeout_if_waiting_ms));
+        }
+        let holders = if self.may_list_holders { "yes" } else { "no" }.to_owned();
+        vec![
+            ("idle timeout", idle),
+            ("TTL limit", time(self.max_ttl_ms)),
+            ("may list holders", holders),
+        ]
+    }
+}
+
+/// [`explain_in`] for a request without a vendor or version.
+pub fn explain(policy: &Compiled, who: &Who<'_>, product: &ProductName) -> Explanation {
+    explain_in(policy, who, product, Context::default())
 }
 
 /// Explains why a requester is allowed or denied.
-pub fn explain(policy: &Compiled, who: &Who<'_>, product: &ProductName) -> Explanation {
-    let decision = policy.decide(who, product);
-    let rules = || decision.rules.iter().map(|id| policy.rule(*id));
+pub fn explain_in(
+    policy: &Compiled,
+    who: &Who<'_>,
+    product: &ProductName,
+    context: Context,
+) -> Explanation {
+    let [decision, borrow] = [false, true]
+        .map(|borrowed| policy.decide_in(who, product, Context { borrowed, ..context }));
+    let rules = || borrow.rules.iter().map(|id| policy.rule(*id));
     let refusal = policy.check(&decision, product, None).err().or_else(|| {
         let zero = decision.maximums.iter().find(|maximum| maximum.seats == 0)?;
         Some(policy.over_maximum(zero, product))
@@ -45,7 +83,16 @@ pub fn explain(policy: &Compiled, who: &Who<'_>, product: &ProductName) -> Expla
         groups: policy.groups_of(who).into_iter().map(str::to_owned).collect(),
         rules: rules().map(|rule| describe(policy.policy(), rule)).collect(),
         priority: decision.priority,
-        may_borrow: refusal.is_none() && policy.check(&decision, product, Some(1)).is_ok(),
+        may_borrow: policy.check(&borrow, product, Some(1)).is_ok()
+            && borrow.maximums.iter().all(|maximum| maximum.seats > 0),
+        idle_timeout_ms: decision.idle_ms,
+        idle_timeout_if_waiting_ms: decision
+            .idle_ms
+            .into_iter()
+            .chain(decision.idle_waiting_ms)
+            .min(),
+        max_ttl_ms: decision.ttl_max_ms,
+        may_list_holders: decision.may_list_holders,
     }
 }
 
@@ -68,24 +115,50 @@ fn describe(policy: &Policy, rule: &Rule) -> String {
         Effect::Require { machine: false, .. } => "requires an authenticated user for",
         Effect::Require { user: false, .. } => "requires an authenticated machine for",
         Effect::Require { .. } => "requires an authenticated user and machine for",
+        Effect::Idle { timeout_ms, if_waiting } => {
+            let when = if if_waiting { " while someone waits" } else { "" };
+            &format!("reclaims seats that are idle for {}{when} from", show_millis(timeout_ms))
+        }
+        Effect::MaximumTtl(millis) => &format!("limits the TTL to {} for", show_millis(millis)),
+        Effect::ShowHolders => "shows the holders to",
+        Effect::Unborrowable(seats) => &format!("keeps {seats} from being borrowed by"),
     };
-    format!("{} {effect} {}", rule.cite(), describe_requesters(policy, rule))
+    let scope = rule.conditions.as_deref().map(describe_scope).unwrap_or_default();
+    format!("{} {effect} {}{scope}", rule.cite(), describe_requesters(policy, rule))
+}
+
+fn describe_scope(conditions: &Conditions) -> String {
+    let mut parts = Vec::from_iter(conditions.vendor.map(|firm| format!("vendor {}", firm.0)));
+    let versions = conditions.versions.iter().take(NAMED_MAX);
+    parts.extend(versions.map(|range| format!("version {}", versions::show(*range))));
+    parts.extend(conditions.borrowed.then(|| "borrowed seats".to_owned()));
+    if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(", ")) }
 }
 
 /// Whom a rule matches, such as `group design, user bob`. Names at most five.
 pub fn describe_requesters(policy: &Policy, rule: &Rule) -> String {
-    let groups = rule.groups.iter().filter_map(|index| policy.groups.get(*index as usize));
+    let matched = match rule.everyone {
+        true => "everyone".to_owned(),
+        false => names(policy, &rule.groups, &rule.members).unwrap_or_else(|| "nobody".to_owned()),
+    };
+    match rule.conditions.as_ref().and_then(|it| names(policy, &it.except_groups, &it.except)) {
+        Some(excepted) => format!("{matched} except {excepted}"),
+        None => matched,
+    }
+}
+
+fn names(policy: &Policy, groups: &[u32], members: &Members) -> Option<String> {
+    let groups = groups.iter().filter_map(|index| policy.groups.get(*index as usize));
     let mut all = groups
         .map(|group| format!("group {}", group.name))
-        .chain(rule.members.users.iter().map(|user| format!("user {user}")))
-        .chain(rule.members.hosts.iter().map(|host| format!("host {host}")))
-        .chain(rule.members.subnets.iter().map(|subnet| format!("subnet {subnet}")))
-        .chain(rule.members.subjects.iter().map(|subject| format!("credential {subject}")));
+        .chain(members.users.iter().map(|user| format!("user {user}")))
+        .chain(members.hosts.iter().map(|host| format!("host {host}")))
+        .chain(members.subnets.iter().map(|subnet| format!("subnet {subnet}")))
+        .chain(members.subjects.iter().map(|subject| format!("credential {subject}")));
     let named = all.by_ref().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
     match all.next() {
-        _ if rule.everyone => "everyone".to_owned(),
-        None if named.is_empty() => "nobody".to_owned(),
-        None => named,
-        Some(_) => format!("{named} and others"),
+        None if named.is_empty() => None,
+        None => Some(named),
+        Some(_) => Some(format!("{named} and others")),
     }
 }

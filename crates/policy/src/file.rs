@@ -1,33 +1,44 @@
 //! The policy file's format.
 
-use common::dates::parse_duration;
+use std::ops::RangeInclusive;
+
+use common::dates::{parse_duration, parse_short_duration, show_millis};
 use common::text::parse_product;
 use ledger::policy::{
-    Effect, Group, Members, NAME_BYTES_MAX, Per, Policy, Rule, SOURCE_BYTES_MAX, is_valid_name,
+    Conditions, Effect, Group, Members, NAME_BYTES_MAX, Per, Policy, Rule, SOURCE_BYTES_MAX,
+    is_valid_name,
 };
+use ledger::time::Ttl;
+use license::product::{FirmCode, ProductName};
 use toml::Spanned;
 use toml::de::DeTable;
 
-use crate::reader::{MISPLACED_DOMAINS, Problem, Reader, Value, items, quoted, suggest};
-use crate::subnet;
+use crate::reader::{Problem, Reader, SETTINGS, Value, items, misplaced, quoted, suggest};
+use crate::{subnet, versions};
 
 pub(crate) const SEATS_MAX: i64 = 1_000_000;
 const LDAP_NAME_BYTES_MAX: usize = 1_024;
+const IDLE_MS_MAX: u64 = 30 * 86_400_000;
+const RULE_KEYS: &[&str] = &["name", "products", "vendor", "versions", "groups", "except"];
 const MEMBER_KEYS: &[&str] = &["users", "hosts", "subnets", "credentials"];
 
 /// A kind of rule: its table, its own keys, and how to read them.
 struct Kind(&'static str, &'static [&'static str], fn(&mut Reader, &Value<'_>) -> Option<Effect>);
 
-const KINDS: [Kind; 9] = [
+const KINDS: [Kind; 13] = [
     Kind("allow", &[], |_, _| Some(Effect::Allow)),
     Kind("deny", &[], |_, _| Some(Effect::Deny)),
     Kind("reserve", &["seats"], reserve),
-    Kind("max", &["seats", "per"], maximum),
+    Kind("max", &["seats", "per", "borrowed"], maximum),
     Kind("priority", &["level"], priority),
     Kind("allow_borrow", &[], |_, _| Some(Effect::AllowBorrow)),
     Kind("deny_borrow", &[], |_, _| Some(Effect::DenyBorrow)),
     Kind("max_borrow", &["period"], maximum_borrow),
     Kind("require", &["authenticated"], require),
+    Kind("idle", &["timeout", "only_if_waiting"], idle),
+    Kind("max_ttl", &["ttl"], maximum_ttl),
+    Kind("show_holders", &[], |_, _| Some(Effect::ShowHolders)),
+    Kind("unborrowable", &["seats"], unborrowable),
 ];
 
 /// Parses and validates a policy file. Its LDAP groups are empty.
@@ -63,7 +74,7 @@ pub fn parse(text: &str) -> Result<Policy, Vec<Problem>> {
 
 fn syntax_hint(line: &str) -> &'static str {
     if line.split_whitespace().next().is_some_and(crate::flexnet::is_keyword) {
-        "; convert a FlexNet options file with `trine policy import`"
+        "; convert a FlexNet or RLM options file with `trine policy import`"
     } else if line.contains(['\u{201c}', '\u{201d}', '\u{2018}', '\u{2019}', '\u{a0}']) {
         "; replace typographic quotes and no-break spaces with plain ones"
     } else if line.contains('\\') {
@@ -76,13 +87,9 @@ fn syntax_hint(line: &str) -> &'static str {
 }
 
 fn read(reader: &mut Reader, document: &DeTable<'_>) -> (Vec<Group>, Vec<Rule>) {
-    reader.check_keys(
-        document,
-        &[&["groups", "user_domains"][..], &KINDS.map(|kind| kind.0)].concat(),
-    );
+    reader.check_keys(document, &[&["groups"], SETTINGS, &KINDS.map(|kind| kind.0)].concat());
     let named = document.get("groups").map(|value| groups(reader, value)).unwrap_or_default();
-    let domains = document.get("user_domains").and_then(|value| user_domains(reader, value));
-    let groups: Vec<Group> = domains.into_iter().chain(named).collect();
+    let groups: Vec<Group> = settings(reader, document).into_iter().chain(named).collect();
     let names: Vec<&str> = groups.iter().map(|group| group.name.as_str()).collect();
     let mut rules = Vec::new();
     for kind in &KINDS {
@@ -93,16 +100,19 @@ fn read(reader: &mut Reader, document: &DeTable<'_>) -> (Vec<Group>, Vec<Rule>) 
     (groups, rules)
 }
 
-/// The site's domains, which the ledger stores as the users of an unnamed group.
-fn user_domains(reader: &mut Reader, value: &Value<'_>) -> Option<Group> {
+fn settings(reader: &mut Reader, document: &DeTable<'_>) -> Option<Group> {
     let domain = |text: &str| match text.contains(['@', '\\', '*', '?', ',']) {
         true => Err(format!("{} is not a domain; write [\"corp.test\", \"CORP\"]", quoted(text))),
         false => name(text),
     };
-    let users: Vec<_> = items(value).iter().filter_map(|it| reader.text(it, domain)).collect();
-    let members = Members { users, ..Members::default() };
-    let group = Group { line: reader.line(value), members, ..Group::default() };
-    (!group.members.users.is_empty()).then_some(group)
+    let zone = |text: &str| match common::dates::time_zone(text) {
+        // A node may run without any tzdata.
+        Err(why) if !jiff::tz::db().is_definitively_empty() => Err(why),
+        _ => name(text),
+    };
+    let domains = document.get("user_domains").into_iter().flat_map(items);
+    let domains = domains.filter_map(|value| reader.text(value, domain)).collect();
+    Group::settings(domains, document.get("time_zone").and_then(|value| reader.text(value, zone)))
 }
 
 /// The groups, sorted by name.
@@ -115,8 +125,8 @@ fn groups(reader: &mut Reader, value: &Value<'_>) -> Vec<Group> {
             reader.report(key, message);
             continue;
         }
-        if key.get_ref() == "user_domains" && value.get_ref().as_table().is_none() {
-            reader.report(key, MISPLACED_DOMAINS);
+        if SETTINGS.contains(&key.get_ref().as_ref()) && value.get_ref().as_table().is_none() {
+            reader.report(key, misplaced(key.get_ref()));
             continue;
         }
         if let Some(table) = reader.expect(value, value.get_ref().as_table(), form) {
@@ -137,33 +147,82 @@ fn rule(reader: &mut Reader, kind: &Kind, value: &Value<'_>, groups: &[&str]) ->
     let Kind(heading, own_keys, effect) = *kind;
     let form = format!("a table that begins with [[{heading}]]");
     let table = reader.expect(value, value.get_ref().as_table(), &form)?;
-    reader.check_keys(table, &[&["name", "products", "groups"], MEMBER_KEYS, own_keys].concat());
-    if table.is_empty() {
+    reader.check_keys(table, &[RULE_KEYS, MEMBER_KEYS, own_keys].concat());
+    // Showing all holders to everyone needs no key.
+    if table.is_empty() && heading != "show_holders" {
         reader.report(value, "this rule is empty; add products or requesters, or remove it");
     }
     if let Some(products) = table.get("products").filter(|products| items(products).is_empty()) {
         reader.report(products, "`products` is empty; leave it out to cover every product");
     }
-    let group = |name: &str| {
-        groups.binary_search(&name).map(|index| index as u32).map_err(|_| {
-            let remedy = suggest(name, groups);
-            let remedy = remedy.unwrap_or_else(|| format!("define [groups.{}]", quoted(name)));
-            format!("unknown group {}; {remedy}", quoted(name))
-        })
-    };
-    let product = |name: &str| match name {
-        "*" => Err("leave `products` out to cover every product".to_owned()),
-        _ => parse_product(name).map_err(|error| error.to_string()),
-    };
+    if let Some(versions) = table.get("versions")
+        && matches!(heading, "priority" | "show_holders")
+    {
+        reader
+            .report(versions, format!("[[{heading}]] applies to all versions; remove `versions`"));
+    }
     Some(Rule {
         name: table.get("name").and_then(|value| reader.text(value, name)).unwrap_or_default(),
         line: reader.line(value),
         products: reader.list(value, "products", product),
         everyone: !names_requesters(value),
-        groups: reader.list(value, "groups", group),
+        groups: reader.list(value, "groups", |name| group(name, groups)),
         members: members(reader, value),
+        conditions: conditions(reader, value, groups),
         effect: effect(reader, value)?,
     })
+}
+
+/// `None` if the rule has none, so that it stays valid at level 2.
+fn conditions(reader: &mut Reader, rule: &Value<'_>, groups: &[&str]) -> Option<Box<Conditions>> {
+    let get = |key: &str| rule.get_ref().get(key);
+    let mut found = Conditions {
+        vendor: get("vendor").and_then(|value| vendor(reader, value)),
+        versions: reader.list(rule, "versions", versions::parse),
+        borrowed: reader.flag(rule, "borrowed"),
+        ..Conditions::default()
+    };
+    if let Some(versions) = get("versions").filter(|versions| items(versions).is_empty()) {
+        reader.report(versions, "`versions` is empty; leave it out to cover every version");
+    }
+    if let Some(except) = get("except") {
+        let form = "a table, as in except = { users = [\"jan\"] }";
+        let table = reader.expect(except, except.get_ref().as_table(), form)?;
+        reader.check_keys(table, &[&["products", "groups"], MEMBER_KEYS].concat());
+        found.except_products = reader.list(except, "products", product);
+        found.except_groups = reader.list(except, "groups", |name| group(name, groups));
+        found.except = members(reader, except);
+    }
+    let excepted = get("except").and_then(|except| except.get_ref().get("products"));
+    if let Some(value) = get("vendor").or(excepted).filter(|_| get("products").is_some()) {
+        reader.report(
+            value,
+            "`vendor` and `except.products` are for rules without `products`; remove one",
+        );
+    }
+    (found != Conditions::default()).then(|| Box::new(found))
+}
+
+fn vendor(reader: &mut Reader, value: &Value<'_>) -> Option<FirmCode> {
+    let what =
+        "the vendor's firm code, unquoted: the first number of an id in `trine license list`";
+    reader.expect(value, value.get_ref().as_integer(), what)?;
+    reader.number(value, 0..=u32::MAX.into()).map(FirmCode)
+}
+
+fn group(name: &str, groups: &[&str]) -> Result<u32, String> {
+    groups.binary_search(&name).map(|index| index as u32).map_err(|_| {
+        let remedy = suggest(name, groups);
+        let remedy = remedy.unwrap_or_else(|| format!("define [groups.{}]", quoted(name)));
+        format!("unknown group {}; {remedy}", quoted(name))
+    })
+}
+
+fn product(name: &str) -> Result<ProductName, String> {
+    match name {
+        "*" => Err("leave `products` out to cover every product".to_owned()),
+        _ => parse_product(name).map_err(|error| error.to_string()),
+    }
 }
 
 fn names_requesters(rule: &Value<'_>) -> bool {
@@ -241,6 +300,36 @@ fn maximum_borrow(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {
         parse_duration(text).map_err(|_| "expected a period such as \"36h\" or \"7d\"".to_owned())
     })?;
     Some(Effect::MaximumBorrow(period.as_millis().try_into().unwrap_or(u64::MAX)))
+}
+
+fn idle(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {
+    let if_waiting = reader.flag(rule, "only_if_waiting");
+    let timeout_ms = millis(reader, rule, "timeout", Ttl::MILLIS_MIN..=IDLE_MS_MAX)?;
+    Some(Effect::Idle { timeout_ms, if_waiting })
+}
+
+fn maximum_ttl(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {
+    millis(reader, rule, "ttl", Ttl::MILLIS_MIN..=Ttl::MILLIS_MAX).map(Effect::MaximumTtl)
+}
+
+fn unborrowable(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {
+    let seats = reader.required(rule, "seats")?;
+    reader.number(seats, 1..=SEATS_MAX).map(Effect::Unborrowable)
+}
+
+/// A required duration.
+fn millis(
+    reader: &mut Reader,
+    rule: &Value<'_>,
+    key: &str,
+    range: RangeInclusive<u64>,
+) -> Option<u64> {
+    let value = reader.required(rule, key)?;
+    let (least, most) = (show_millis(*range.start()), show_millis(*range.end()));
+    let what = format!("a time from {least} to {most} with its unit, such as \"30m\"");
+    let duration = value.get_ref().as_str().and_then(|text| parse_short_duration(text).ok());
+    let millis = duration.and_then(|duration| duration.as_millis().try_into().ok());
+    reader.expect(value, millis.filter(|millis| range.contains(millis)), &what)
 }
 
 fn require(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {

@@ -1,4 +1,4 @@
-//! The site policy file: parsing, review, import from FlexNet, and groups from LDAP.
+//! The site policy file: parsing, review, import from FlexNet and RLM, and groups from LDAP.
 //!
 //! [`ledger::policy`] stores and evaluates the result.
 
@@ -13,10 +13,11 @@ mod review;
 #[doc(hidden)]
 pub mod stale;
 mod subnet;
+mod versions;
 
-pub use ledger::policy::{Compiled, Policy, SOURCE_BYTES_MAX, Who};
+pub use ledger::policy::{Compiled, Context, Policy, SOURCE_BYTES_MAX, Who};
 
-pub use crate::explain::{Explanation, describe_requesters, explain};
+pub use crate::explain::{Explanation, describe_requesters, explain, explain_in};
 pub use crate::file::{parse, subject};
 pub use crate::reader::Problem;
 pub use crate::review::{Capacities, diff, warnings};

@@ -11,8 +11,12 @@ use toml::de::{DeTable, DeValue};
 const PROBLEMS_MAX: usize = 50;
 
 /// In TOML, a key below a heading belongs to that table.
-pub(crate) const MISPLACED_DOMAINS: &str =
-    "`user_domains` is inside a table; move it to the top of the file, above the first [heading]";
+pub(crate) fn misplaced(key: &str) -> String {
+    format!("`{key}` is inside a table; move it to the top of the file, above the first [heading]")
+}
+
+/// The keys that precede all tables.
+pub(crate) const SETTINGS: &[&str] = &["user_domains", "time_zone"];
 
 pub(crate) type Value<'a> = Spanned<DeValue<'a>>;
 
@@ -72,8 +76,8 @@ impl Reader {
             if known.contains(&name) || self.is_full() {
                 continue;
             }
-            if name == "user_domains" {
-                self.report(key, MISPLACED_DOMAINS);
+            if SETTINGS.contains(&name) {
+                self.report(key, misplaced(name));
             } else {
                 let remedy =
                     suggest(name, known).unwrap_or_else(|| format!("use {}", known.join(", ")));
@@ -103,6 +107,12 @@ impl Reader {
         let number = number.filter(|it| range.contains(it)).and_then(|it| it.try_into().ok());
         let what = format!("a whole number from {} to {}, unquoted", range.start(), range.end());
         self.expect(value, number, &what)
+    }
+
+    /// An optional `true` or `false`.
+    pub(crate) fn flag(&mut self, table: &Value<'_>, key: &str) -> bool {
+        let Some(value) = table.get_ref().get(key) else { return false };
+        self.expect(value, value.get_ref().as_bool(), "true or false, unquoted").unwrap_or(false)
     }
 
     pub(crate) fn text<T>(

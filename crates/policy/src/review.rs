@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ledger::policy::{Effect, Policy};
+use ledger::policy::{Effect, Policy, Rule};
 use similar::TextDiff;
 
 use crate::reader::{Problem, suggest};
@@ -60,6 +60,35 @@ pub fn warnings(policy: &Policy, current: &Policy, capacities: &Capacities) -> V
         };
         found.push(Problem { line, message });
     }
+    found.extend(overridden_timeouts(policy));
     found.sort_by_key(|problem| problem.line);
     found
+}
+
+/// Idle rules that have no effect, because a rule for everyone is shorter.
+fn overridden_timeouts(policy: &Policy) -> impl Iterator<Item = Problem> {
+    let timeouts = policy.rules.iter().filter_map(|rule| match rule.effect {
+        Effect::Idle { timeout_ms, if_waiting } => Some((rule, timeout_ms, if_waiting)),
+        _ => None,
+    });
+    // The shortest timeout for everyone, by product; `None` stands for all products.
+    let products = |rule: &Rule| match rule.products.is_empty() {
+        true => vec![None],
+        false => rule.products.iter().cloned().map(Some).collect(),
+    };
+    let mut shortest = BTreeMap::new();
+    for (rule, millis, if_waiting) in timeouts.clone() {
+        let is_general = rule.everyone && rule.conditions.is_none() && !if_waiting;
+        for product in products(rule).into_iter().filter(|_| is_general) {
+            let known = shortest.entry(product).or_insert((millis, rule.line));
+            *known = (millis, rule.line).min(*known);
+        }
+    }
+    timeouts.filter_map(move |(rule, millis, _)| {
+        let general = products(rule).into_iter().chain([None]).filter_map(|it| shortest.get(&it));
+        let (_, line) = general.min().filter(|(shorter, _)| *shorter < millis)?;
+        let message =
+            format!("the shorter timeout at line {line} also applies; add `except` there");
+        Some(Problem { line: rule.line, message })
+    })
 }

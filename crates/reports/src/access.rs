@@ -6,6 +6,7 @@ use std::ops::Range;
 use common::failure::Failure;
 use ledger::command::Token;
 use ledger::reason::Reason;
+use ledger::time::ClusterTime;
 use ledger::usage::Fact;
 use ledger::usage::detail::Detail;
 use license::product::{LicenseId, ProductName, WallTime};
@@ -109,7 +110,7 @@ impl List<'_> {
 }
 
 impl Reader for List<'_> {
-    fn carried(&mut self, at: Moment, Lease { seat, since, detail }: Lease) {
+    fn carried(&mut self, at: Moment, Lease { seat, since, detail, .. }: Lease) {
         let user = detail.requester.user.as_ref();
         let mut access = self.access(at, seat.product, Some(seat.license));
         access.user = user_name(user, Some(&seat.holder), Some(&seat.subject)).to_owned();
@@ -118,7 +119,7 @@ impl Reader for List<'_> {
         self.live.insert(seat.token, open);
     }
 
-    fn elapse(&mut self, dates: Range<i64>) {
+    fn elapse(&mut self, dates: Range<i64>, _: ClusterTime) {
         self.observed_ms += dates.end.abs_diff(dates.start);
     }
 

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use common::failure::Failure;
 use ledger::Ledger;
+use ledger::name::Name;
 use ledger::time::ClusterTime;
 use ledger::usage::Held;
 use ledger::usage::detail::{Detail, DetailedPage, SeatDetail};
@@ -84,6 +85,7 @@ pub struct Lease {
     pub(crate) seat: Held,
     pub(crate) since: ClusterTime,
     pub(crate) detail: SeatDetail,
+    pub(crate) project: Option<Name>,
 }
 
 impl Lease {
@@ -95,7 +97,7 @@ impl Lease {
             _ => SeatDetail::default(),
         };
         detail.count = detail.count.max(1);
-        Self { seat, since, detail }
+        Self { seat, since, detail, project: None }
     }
 }
 

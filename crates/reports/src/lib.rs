@@ -16,8 +16,9 @@ mod tally;
 mod totals;
 
 pub use access::{Access, Outcome, accesses};
+pub use common::dates::time_zone;
 pub use history::{Extent, History, Lease, Period, decode};
-pub use query::{Query, time_zone, user_name};
+pub use query::{Months, Query, user_name};
 pub use report::{Cell, Consumer, Point, Product, Report};
 pub use table::{Table, View, WEEKDAYS};
 pub use tally::denials::is_fallback;

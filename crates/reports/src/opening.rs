@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use common::failure::Failure;
 use ledger::command::Token;
+use ledger::name::Name;
 use ledger::usage::Fact;
 use ledger::usage::detail::Detail;
 use license::product::LicenseId;
@@ -29,6 +30,8 @@ pub(crate) struct Opening {
     expected: Option<u64>,
     /// Leases left in a restatement.
     left: Option<u64>,
+    /// The project of the lease in the next record.
+    project: Option<(Token, Name)>,
 }
 
 impl Opening {
@@ -88,6 +91,9 @@ impl Opening {
                 lease.detail.count = *from;
                 self.add(lease);
             }
+            (_, Some(Detail::Project { seat, project })) => {
+                self.project = Some((seat.token, project.clone()));
+            }
             (_, Some(Detail::Opening { leases, restated })) => {
                 self.left = restated.then_some(*leases);
                 if self.segments == 1 {
@@ -111,6 +117,7 @@ impl Opening {
             lease.seat.license = license;
             lease.detail.spill.clear();
         }
+        lease.project = self.project.take_if(|(of, _)| *of == token).map(|(_, name)| name);
         self.leases.entry(token).or_insert(lease);
     }
 }

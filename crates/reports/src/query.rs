@@ -1,8 +1,9 @@
 //! What a report is asked to cover.
 
+use std::str::FromStr;
 use std::time::Duration;
 
-use jiff::fmt::temporal::DateTimeParser;
+use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use ledger::name::{HolderName, Name, Subject};
 use license::product::{ProductName, WallTime};
@@ -23,9 +24,11 @@ pub struct Query {
     pub holder: Option<HolderName>,
     /// Only this credential.
     pub subject: Option<Subject>,
+    /// Only the leases of this project.
+    pub project: Option<String>,
     /// A denial is not a true denial if a grant follows within this time.
     pub window: Duration,
-    /// The time zone of the heat map and the timeline.
+    /// The time zone of the months, the heat map and the timeline.
     pub zone: TimeZone,
     /// The most points in a timeline: 2 to 10,000.
     pub points: usize,
@@ -40,6 +43,7 @@ impl Default for Query {
             user: None,
             holder: None,
             subject: None,
+            project: None,
             window: Duration::from_mins(10),
             zone: TimeZone::UTC,
             points: 200,
@@ -47,21 +51,40 @@ impl Default for Query {
     }
 }
 
-/// Parses a time zone such as `Europe/Berlin`, `UTC` or `+02:00`.
-pub fn time_zone(name: &str) -> Result<TimeZone, String> {
-    if name.eq_ignore_ascii_case("utc") {
-        return Ok(TimeZone::UTC);
+/// Whole months: `2026-11`, or `2026-01..2026-12` with both ends.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+pub struct Months {
+    start: Date,
+    end: Date,
+}
+
+impl FromStr for Months {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (first, last) = text.split_once("..").unwrap_or((text, text));
+        let day = |month: &str| format!("{}-01", month.trim()).parse::<Date>().ok();
+        let end = day(last).and_then(|last| last.last_of_month().tomorrow().ok());
+        let months = day(first).zip(end).map(|(start, end)| Self { start, end });
+        months
+            .filter(|it| it.start < it.end)
+            .ok_or("write a month as 2026-11, or several as 2026-01..2026-12")
     }
-    // The parser also reads POSIX rules, in which UTC+2 lies west of Greenwich.
-    let zone = match name.starts_with(['+', '-']) {
-        true => DateTimeParser::new().parse_time_zone(name),
-        false => TimeZone::get(name),
-    };
-    zone.map_err(|_| {
-        "unknown time zone; give an offset such as +02:00, or a name from this machine's \
-         tzdata such as Europe/Berlin"
-            .to_owned()
-    })
+}
+
+impl Months {
+    /// Their start and exclusive end in a time zone.
+    pub fn period(self, zone: &TimeZone) -> (Option<WallTime>, Option<WallTime>) {
+        // A date beyond the range of timestamps is as good as no limit.
+        let midnight = |day: Date| {
+            let outside = if day.year() < 0 { i64::MIN } else { i64::MAX };
+            Some(WallTime(
+                day.to_zoned(zone.clone()).map_or(outside, |it| it.timestamp().as_millisecond()),
+            ))
+        };
+        (midnight(self.start), midnight(self.end))
+    }
 }
 
 /// The name that use is listed under: the user, else the holder, else the credential.

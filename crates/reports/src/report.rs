@@ -17,7 +17,7 @@ pub struct Report {
     pub incomplete_before_ms: Option<i64>,
     /// How long the cluster ran in the period.
     pub observed_hours: f64,
-    /// The time zone of the heat maps.
+    /// The time zone of the months and heat maps.
     pub time_zone: String,
     /// The length of each point of a timeline.
     pub step_ms: u64,
@@ -27,6 +27,12 @@ pub struct Report {
     pub users: Vec<Consumer>,
     /// The same for the groups of the site policy.
     pub groups: Vec<Consumer>,
+    /// The same for projects. Leases without one are listed as `(none)`.
+    pub projects: Vec<Consumer>,
+    /// The same for machines.
+    pub machines: Vec<Consumer>,
+    /// The same for months, named as `2026-11` and in order.
+    pub months: Vec<Consumer>,
     /// Sentences on what the figures leave out.
     pub notes: Vec<String>,
     #[serde(skip)]
@@ -93,6 +99,12 @@ pub struct Product {
     pub emergency_grants: u64,
     /// The part of `seat_hours` that was in emergency mode.
     pub emergency_hours: f64,
+    /// The part of `seat_hours` in which holders reported that they were idle.
+    pub idle_hours: f64,
+    /// That part as a share, from 0 to 1.
+    pub idle_share: f64,
+    /// Leases that were taken back because they were idle.
+    pub reclaimed: u64,
     /// Seats in use by weekday, Monday first, and hour.
     pub heat_map: [[Cell; 24]; 7],
     /// Seats in use over time. Steps in which the cluster did not run are left out.
@@ -123,13 +135,13 @@ pub struct Point {
     pub capacity: Option<u64>,
 }
 
-/// One user's or group's use of one product.
+/// The use of one product by a user, group, project or machine, or in a month.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct Consumer {
     /// The product.
     pub product: String,
-    /// The user or group.
+    /// The user, group, project, machine or month.
     pub name: String,
     /// Leases granted.
     pub granted: u64,
@@ -143,4 +155,8 @@ pub struct Consumer {
     pub waited: u64,
     /// Units consumed.
     pub units: u64,
+    /// As in [`Product`].
+    pub idle_hours: f64,
+    /// As in [`Product`].
+    pub idle_share: f64,
 }

@@ -33,8 +33,8 @@ pub(crate) struct Moment {
 pub(crate) trait Reader: Send {
     /// A lease that was live before the first page, which is of `at`.
     fn carried(&mut self, at: Moment, lease: Lease);
-    /// The cluster ran during these dates of the period.
-    fn elapse(&mut self, dates: Range<i64>);
+    /// The cluster ran during these dates of the period, starting at the cluster time `since`.
+    fn elapse(&mut self, dates: Range<i64>, since: ClusterTime);
     fn record(&mut self, at: Moment, fact: Option<&Fact>, detail: Option<&Detail>);
     /// Whether further pages are of no use.
     fn is_done(&self) -> bool {
@@ -86,6 +86,12 @@ pub(crate) async fn scan(
                     coverage.incomplete_before = lost_until(&detailed.page, period);
                 }
             }
+            // A restored history lacks the records from its backup until the restore.
+            if epoch > coverage.epoch && period.to.is_none_or(|to| date < Some(to)) {
+                coverage.epoch = epoch;
+                let lost = lost_until(&detailed.page, period);
+                coverage.incomplete_before = coverage.incomplete_before.max(lost);
+            }
             coverage.elapse(time, period, reader);
             coverage.date_set_back |= date < coverage.last.date;
             coverage.last = at;
@@ -114,7 +120,7 @@ impl Coverage {
         if start < end {
             self.observed_ms += end.abs_diff(start);
             self.include(start, end);
-            reader.elapse(start..end);
+            reader.elapse(start..end, self.last.time.plus_millis(start.abs_diff(date.0)));
         }
     }
 

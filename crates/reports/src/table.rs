@@ -27,6 +27,12 @@ pub enum View {
     Hour,
     /// Each product and step of the timeline.
     Time,
+    /// Each product and project.
+    Project,
+    /// Each product and machine.
+    Machine,
+    /// Each product and month.
+    Month,
 }
 
 impl FromStr for View {
@@ -40,7 +46,15 @@ impl FromStr for View {
             "denial" => Self::Denial,
             "hour" => Self::Hour,
             "time" => Self::Time,
-            _ => return Err("choose product, user, group, denial, hour or time".to_owned()),
+            "project" => Self::Project,
+            "machine" | "host" => Self::Machine,
+            "month" => Self::Month,
+            _ => {
+                return Err(
+                    "choose product, user, group, project, machine, month, denial, hour or time"
+                        .to_owned(),
+                );
+            }
         })
     }
 }
@@ -73,9 +87,13 @@ impl Report {
                 product capacity granted peak_seats seat_hours seats_p95 seats_p99 peak_demand
                 true_denials denied served_later served_by_another waited mean_wait_ms
                 longest_wait_ms gave_up borrowed units overdraft_peak overdraft_hours
-                emergency_grants emergency_hours peak lease_hours renewed_late expired revoked),
+                emergency_grants emergency_hours peak lease_hours renewed_late expired revoked
+                idle_hours idle_share reclaimed),
             View::User => consumers("user", &self.users),
             View::Group => consumers("group", &self.groups),
+            View::Project => consumers("project", &self.projects),
+            View::Machine => consumers("machine", &self.machines),
+            View::Month => consumers("month", &self.months),
             View::Denial => self.by_product(["reason", "true_denials"], |product| {
                 let reasons = product.denial_reasons.iter();
                 reasons.map(|(reason, count)| [reason.text(), count.text()]).collect()
@@ -95,6 +113,38 @@ impl Report {
                 rows.collect()
             }),
         }
+    }
+
+    /// The products in the shape of the other rows.
+    #[doc(hidden)]
+    pub fn totals(&self) -> Vec<Consumer> {
+        let row = |it: &Product| {
+            let Product {
+                granted,
+                peak_seats,
+                seat_hours,
+                true_denials,
+                waited,
+                units,
+                idle_hours,
+                idle_share,
+                ..
+            } = *it;
+            let (product, name) = (it.product.clone(), it.product.clone());
+            Consumer {
+                product,
+                name,
+                granted,
+                peak_seats,
+                seat_hours,
+                true_denials,
+                waited,
+                units,
+                idle_hours,
+                idle_share,
+            }
+        };
+        self.products.iter().map(row).collect()
     }
 
     /// One view as CSV with a header. Names that look like formulas are escaped.
@@ -130,8 +180,7 @@ impl Report {
 }
 
 fn consumers(kind: &'static str, rows: &[Consumer]) -> Table {
-    let mut table =
-        fields!(rows, product name granted peak_seats seat_hours true_denials waited units);
+    let mut table = fields!(rows, product name granted peak_seats seat_hours true_denials waited units idle_hours idle_share);
     table.columns[1] = kind;
     table
 }

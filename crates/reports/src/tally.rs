@@ -5,6 +5,7 @@ mod chart;
 mod demand;
 pub(crate) mod denials;
 mod gauge;
+mod idle;
 mod pool;
 
 use std::collections::BTreeMap;
@@ -14,16 +15,18 @@ use common::dates::show_date;
 use common::failure::Failure;
 use jiff::Timestamp;
 use ledger::command::{Ending, Requester, Token};
-use ledger::name::{HolderName, Subject};
+use ledger::name::{HolderName, Name, Subject};
+use ledger::time::ClusterTime;
 use ledger::usage::detail::Detail;
 use ledger::usage::{Fact, Held};
 use license::product::{LicenseId, ProductName};
 use license::report::Usage;
 
-use self::accounts::{Accounts, Kind, OTHERS, ROWS_MAX};
+use self::accounts::{Accounts, Kind, NONE, OTHERS, ROWS_MAX};
 use self::chart::{Calendar, Slot};
 use self::denials::Denials;
 use self::gauge::{Charge, Clock, add, hours};
+use self::idle::{Idleness, Span};
 use self::pool::{License, Pool};
 use crate::history::{History, Lease, Period};
 use crate::query::{Query, user_name};
@@ -51,7 +54,7 @@ const CHARTS_MAX: usize = 5_000;
 pub(crate) struct Tally<'a> {
     query: Query,
     window_ms: u64,
-    /// `None` if neither users nor groups are wanted.
+    /// `None` if no accounts are wanted.
     groups: Option<Groups<'a>>,
     clock: Clock,
     calendar: Calendar,
@@ -62,22 +65,38 @@ pub(crate) struct Tally<'a> {
     has_charts: bool,
     accounts: Accounts,
     denials: Denials,
-    /// Each live lease that passes the filters, with its accounts.
-    live: BTreeMap<Token, (Vec<Charge>, Vec<usize>)>,
+    /// Each live lease that passes the filters.
+    live: BTreeMap<Token, Live>,
+    /// The projects of all live leases.
+    projects: BTreeMap<Token, Name>,
+    /// That of the latest slot.
+    month: String,
+    spans: Vec<Span>,
+}
+
+struct Live {
+    product: ProductName,
+    charges: Vec<Charge>,
+    /// The last is that of the current month.
+    accounts: Vec<usize>,
+    idleness: Idleness,
 }
 
 struct Caller<'a> {
     subject: &'a Subject,
     holder: Option<&'a HolderName>,
     requester: &'a Requester,
+    /// `None` for denials and units, which record no project.
+    project: Option<&'a str>,
 }
 
 impl Reader for Tally<'_> {
     fn carried(&mut self, at: Moment, lease: Lease) {
+        self.projects.extend(lease.project.clone().map(|project| (lease.seat.token, project)));
         self.hold(at, &lease);
     }
 
-    fn elapse(&mut self, mut dates: Range<i64>) {
+    fn elapse(&mut self, mut dates: Range<i64>, mut since: ClusterTime) {
         while dates.start < dates.end {
             let slot = self.enter(dates.start);
             let end = slot.dates.end.min(dates.end);
@@ -85,7 +104,8 @@ impl Reader for Tally<'_> {
             slot.millis += millis;
             self.clock.millis += millis;
             self.clock.steps += 1;
-            dates.start = end;
+            self.note_span(since.0..since.plus_millis(millis).0);
+            (dates.start, since) = (end, since.plus_millis(millis));
         }
     }
 
@@ -100,8 +120,18 @@ impl Reader for Tally<'_> {
         match (fact, detail) {
             (Some(fact), _) => self.fact(at, fact, detail),
             (_, Some(Detail::Reduced { seat, since, .. })) => {
-                self.release(at, seat);
-                self.hold(at, &Lease::new(seat.clone(), *since, detail));
+                self.replace(at, &Lease::new(seat.clone(), *since, detail));
+            }
+            (_, Some(Detail::Project { seat, project })) => {
+                self.projects.insert(seat.token, project.clone());
+            }
+            (_, Some(Detail::Idle { seat, since })) => self.begin_idle(seat.token, *since),
+            (_, Some(Detail::Active { seat, at })) => self.end_idle(seat.token, *at),
+            (_, Some(Detail::Lingering { seat, .. })) => self.end_idle(seat.token, at.time),
+            (_, Some(Detail::Reclaimed { seat, .. }))
+                if at.within && self.live.contains_key(&seat.token) =>
+            {
+                self.counts(&seat.product).reclaimed += 1;
             }
             (_, Some(Detail::EmergencyStarted { license, .. })) => {
                 self.update(license, |it| it.in_emergency = true);
@@ -112,7 +142,7 @@ impl Reader for Tally<'_> {
             (_, Some(Detail::UnitsConsumed { product, subject, requester, units, .. }))
                 if at.within =>
             {
-                let caller = Caller { subject, holder: None, requester };
+                let caller = Caller { subject, holder: None, requester, project: None };
                 let Some(accounts) = self.accounts_of(product, &caller) else { return };
                 add(&mut self.counts(product).units, *units);
                 accounts
@@ -139,6 +169,9 @@ impl<'a> Tally<'a> {
             accounts: Accounts::default(),
             denials: Denials::default(),
             live: BTreeMap::new(),
+            projects: BTreeMap::new(),
+            month: String::new(),
+            spans: Vec::new(),
         }
     }
 
@@ -161,12 +194,15 @@ impl<'a> Tally<'a> {
                 self.grant(at, &Lease::new(seat.clone(), at.time, detail), *waited_ms);
             }
             Fact::Moved { seat, to } => {
-                self.release(at, seat);
-                self.hold(at, &Lease::new(Held { license: *to, ..seat.clone() }, at.time, detail));
+                self.replace(
+                    at,
+                    &Lease::new(Held { license: *to, ..seat.clone() }, at.time, detail),
+                );
             }
             Fact::Ended { seat, ending, .. } => {
-                let was_held = self.release(at, seat);
-                if was_held && at.within {
+                self.projects.remove(&seat.token);
+                self.end_idle(seat.token, at.time);
+                if self.release(at, seat.token).is_some() && at.within {
                     let counts = self.counts(&seat.product);
                     counts.expired += u64::from(*ending == Ending::Expired);
                     counts.revoked += u64::from(*ending == Ending::Revoked);
@@ -186,7 +222,7 @@ impl<'a> Tally<'a> {
         let before = pool.seats.value;
         let ahead = waited_ms.map_or(before, |waited| pool.demand.ahead(at.time, waited));
         self.hold(at, lease);
-        let Some((_, accounts)) = self.live.get(&lease.seat.token) else { return };
+        let Some(Live { accounts, .. }) = self.live.get(&lease.seat.token) else { return };
         let pool = self.pools.entry(lease.seat.product.clone()).or_default();
         let (taken, waited) = (pool.seats.value - before, u64::from(waited_ms.is_some()));
         pool.demand.dequeued += taken * waited;
@@ -212,50 +248,62 @@ impl<'a> Tally<'a> {
 
     fn hold(&mut self, at: Moment, lease: &Lease) {
         let Held { token, product, subject, holder, .. } = &lease.seat;
-        let caller = Caller { subject, holder: Some(holder), requester: &lease.detail.requester };
+        let project = self.projects.get(token).cloned();
+        let project = Some(project.as_ref().map_or(NONE, Name::as_str));
+        let caller =
+            Caller { subject, holder: Some(holder), requester: &lease.detail.requester, project };
         let Some(accounts) = self.accounts_of(product, &caller) else { return };
-        let live = (self.pools.entry(product.clone()).or_default().charges(lease), accounts);
-        self.apply(at, product, &live, 1);
+        let charges = self.pools.entry(product.clone()).or_default().charges(lease);
+        let live =
+            Live { product: product.clone(), charges, accounts, idleness: Idleness::default() };
+        self.apply(at, &live, 1);
         self.live.insert(*token, live);
     }
 
-    /// False if the lease was filtered out.
-    fn release(&mut self, at: Moment, seat: &Held) -> bool {
-        let Some(live) = self.live.remove(&seat.token) else { return false };
-        self.apply(at, &seat.product, &live, -1);
-        true
+    /// `None` if the lease was filtered out.
+    fn release(&mut self, at: Moment, token: Token) -> Option<Live> {
+        let live = self.live.remove(&token)?;
+        self.apply(at, &live, -1);
+        Some(live)
     }
 
-    fn apply(
-        &mut self,
-        at: Moment,
-        product: &ProductName,
-        (charges, accounts): &(Vec<Charge>, Vec<usize>),
-        sign: i64,
-    ) {
+    /// Charges a live lease anew.
+    fn replace(&mut self, at: Moment, lease: &Lease) {
+        let before = self.release(at, lease.seat.token);
+        self.hold(at, lease);
+        if let Some((before, live)) = before.zip(self.live.get_mut(&lease.seat.token)) {
+            live.idleness = before.idleness;
+        }
+    }
+
+    fn apply(&mut self, at: Moment, Live { product, charges, accounts, .. }: &Live, sign: i64) {
         let Some(pool) = self.pools.get_mut(product) else { return };
         pool.apply(charges, sign, self.clock);
         pool.demand.note_use(at.time, pool.seats.value);
         accounts.iter().for_each(|row| self.accounts.rows[*row].apply(charges, sign, self.clock));
     }
 
-    /// The accounts of a caller's user and groups; `None` if the filters exclude it.
+    /// The accounts of a caller, with the month's last; `None` if the filters exclude it.
     fn accounts_of(&mut self, product: &ProductName, caller: &Caller<'_>) -> Option<Vec<usize>> {
-        let (query, &Caller { subject, holder, requester }) = (&self.query, caller);
+        let (query, &Caller { subject, holder, requester, project }) = (&self.query, caller);
         let user = user_name(requester.user.as_ref(), holder, Some(subject));
         let is_wanted = self.wants(product)
             && query.subject.as_ref().is_none_or(|wanted| wanted == subject)
             && query.holder.as_ref().is_none_or(|wanted| Some(wanted) == holder)
+            && query.project.as_deref().is_none_or(|wanted| Some(wanted) == project)
             && query.user.as_ref().is_none_or(|wanted| *wanted == user.to_lowercase());
         is_wanted.then(|| {
             let Some(groups) = self.groups else { return Vec::new() };
             let groups = groups(subject, requester).into_iter().map(|name| (Kind::Group, name));
-            let names = groups.chain([(Kind::User, user)]);
+            let machine = requester.machine.as_ref().map_or(NONE, Name::as_str);
+            let names = groups.chain([(Kind::User, user), (Kind::Machine, machine)]);
+            let names = names.chain(project.map(|project| (Kind::Project, project)));
             let mut rows: Vec<_> =
                 names.map(|(kind, name)| self.accounts.row(kind, product, name)).collect();
             // Several groups can fall into the row for all others.
             rows.sort_unstable();
             rows.dedup();
+            rows.push(self.accounts.row(Kind::Month, product, &self.month));
             rows
         })
     }
@@ -281,7 +329,24 @@ impl<'a> Tally<'a> {
         if self.slot.as_ref().is_some_and(|slot| !slot.dates.contains(&date)) {
             self.close_slot();
         }
+        if self.slot.is_none() {
+            self.enter_month(self.calendar.month(date));
+        }
         self.slot.get_or_insert_with(|| self.calendar.slot(date))
+    }
+
+    /// Moves the live leases to the accounts of a new month.
+    fn enter_month(&mut self, month: String) {
+        if month == self.month {
+            return;
+        }
+        for Live { product, charges, accounts, .. } in self.live.values_mut() {
+            let Some(row) = accounts.last_mut() else { continue };
+            self.accounts.rows[*row].apply(charges, -1, self.clock);
+            *row = self.accounts.row(Kind::Month, product, &month);
+            self.accounts.rows[*row].apply(charges, 1, self.clock);
+        }
+        self.month = month;
     }
 
     fn close_slot(&mut self) {
@@ -299,6 +364,9 @@ impl<'a> Tally<'a> {
     fn into_report(mut self, coverage: &Coverage) -> Report {
         self.close_slot();
         self.expire_denials(None);
+        for token in Vec::from_iter(self.live.keys().copied()) {
+            self.end_idle(token, ClusterTime(u64::MAX));
+        }
         let (notes, now, zone) = (self.notes(coverage), self.clock, self.query.zone);
         let listed = self.pools.into_iter().filter(|(_, pool)| pool.is_listed);
         let products =
@@ -314,6 +382,9 @@ impl<'a> Tally<'a> {
             products: products.collect(),
             users: self.accounts.finish(Kind::User, now),
             groups: self.accounts.finish(Kind::Group, now),
+            projects: self.accounts.finish(Kind::Project, now),
+            machines: self.accounts.finish(Kind::Machine, now),
+            months: self.accounts.finish(Kind::Month, now),
             notes,
             zone: Some(zone),
         }

@@ -15,7 +15,7 @@ use utoipa::{OpenApi, ToSchema};
 
 use crate::{Problem, check_same_site, read_json};
 
-/// Computes the two views.
+/// Computes the views.
 pub trait Reporting: Send + Sync + 'static {
     /// A row for each access.
     fn license_usage(
@@ -28,18 +28,25 @@ pub trait Reporting: Send + Sync + 'static {
         &self,
         filter: UsageFilter,
     ) -> impl Future<Output = Result<ProductUsageReply, Problem>> + Send;
+
+    /// Seat hours by project, machine and the like.
+    fn seat_usage(
+        &self,
+        request: SeatUsageRequest,
+    ) -> impl Future<Output = Result<SeatUsageReply, Problem>> + Send;
 }
 
-/// Both routes. The server must admit only operators.
+/// The routes. The server must admit only operators.
 pub fn router<R: Reporting>(reporting: R) -> Router {
     Router::new()
         .route("/v1/reports/license-usage", post(license_usage::<R>))
         .route("/v1/reports/product-usage", post(product_usage::<R>))
+        .route("/v1/reports/seat-usage", post(seat_usage::<R>))
         .with_state(Arc::new(reporting))
 }
 
 #[derive(OpenApi)]
-#[openapi(paths(license_usage, product_usage))]
+#[openapi(paths(license_usage, product_usage, seat_usage))]
 pub(crate) struct Api;
 
 /// List each lease and denial of a period (operators only)
@@ -55,8 +62,11 @@ async fn license_usage<R: Reporting>(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, Problem> {
-    let reply = reporting.license_usage(filter(&headers, body).await?).await?;
-    // Encoding megabytes here would delay other requests.
+    encode(reporting.license_usage(filter(&headers, body).await?).await?).await
+}
+
+/// Encoding megabytes in the handler would delay other requests.
+async fn encode(reply: impl Serialize + Send + 'static) -> Result<Response, Problem> {
     let encoded = tokio::task::spawn_blocking(|| Json(reply).into_response()).await;
     encoded.map_err(|_| Problem::new("DRAINING", "not-done", "the node is stopping; try again"))
 }
@@ -75,6 +85,23 @@ async fn product_usage<R: Reporting>(
     body: Body,
 ) -> Result<Json<ProductUsageReply>, Problem> {
     reporting.product_usage(filter(&headers, body).await?).await.map(Json)
+}
+
+/// Sum seat hours and idle time by project, machine, month, user or product (operators only)
+#[utoipa::path(post, path = "/v1/reports/seat-usage", tag = "reports",
+    request_body = SeatUsageRequest,
+    responses(
+        (status = 200, description = "One row for each product and name.", body = SeatUsageReply),
+        (status = 422, description = "The report is too large."),
+    ),
+)]
+async fn seat_usage<R: Reporting>(
+    State(reporting): State<Arc<R>>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, Problem> {
+    check_same_site(&headers)?;
+    encode(reporting.seat_usage(read_json(&headers, body).await?).await?).await
 }
 
 async fn filter(headers: &HeaderMap, body: Body) -> Result<UsageFilter, Problem> {
@@ -224,4 +251,55 @@ pub struct ProductUsage {
     pub seconds: u64,
     /// The number of leases.
     pub success: u64,
+}
+
+/// What to sum, and for which period.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+#[non_exhaustive]
+pub struct SeatUsageRequest {
+    /// `project`, `machine`, `month`, `user` or `product`.
+    #[schema(example = "project")]
+    pub by: String,
+    /// Whole months in the time zone: `2026-11` or `2026-01..2026-12`. Absent for all history.
+    #[schema(example = "2026-11")]
+    pub month: Option<String>,
+    /// Such as `Europe/Berlin` or `+02:00`. Absent for the site policy's, or else UTC.
+    pub time_zone: Option<String>,
+    /// Only this product.
+    pub product: Option<String>,
+    /// Only this project.
+    pub project: Option<String>,
+}
+
+/// The seat view.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SeatUsageReply {
+    /// The time zone of the months.
+    pub time_zone: String,
+    /// Months and products are in order. Other rows have the most hours first.
+    pub rows: Vec<SeatUsage>,
+    /// Sentences on what the figures leave out.
+    pub notes: Vec<String>,
+}
+
+/// The use of one product under one name.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct SeatUsage {
+    /// The product.
+    pub product: String,
+    /// The project, machine, month, user or product; `(none)` for use without one.
+    pub name: String,
+    /// Leases granted.
+    pub granted: u64,
+    /// The most seats in use at once.
+    pub peak_seats: u64,
+    /// The total time that seats were in use.
+    pub seat_hours: f64,
+    /// The part of it in which holders reported that they were idle.
+    pub idle_hours: f64,
+    /// That part as a share, from 0 to 1.
+    pub idle_share: f64,
 }

@@ -136,7 +136,7 @@ pub struct Bench {
     /// Do not ask for confirmation; implied by --spawn
     #[arg(long)]
     yes: bool,
-    /// With --spawn: first apply a site policy with this many rules and 50,000 users
+    /// With --spawn: first apply a site policy with this many rules, 50,000 users and idle timeouts
     #[arg(long, value_name = "N", requires = "spawn", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     policy_rules: Option<u32>,
     /// With --spawn: parent directory for the cluster's data [default: the temporary directory]

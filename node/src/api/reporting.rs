@@ -4,13 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::failure::Failure;
+use common::text::parse_product;
 use http::StatusCode;
 use license::product::ProductName;
-use reports::{Access, Outcome, Period};
+use reports::{Access, Consumer, Months, Outcome, Period, Query, View};
 use rest::Problem;
 use rest::reports::{
-    LicenseUsage, LicenseUsageReply, ProductUsage, ProductUsageReply, Reporting, UsageFilter,
-    UsageTime,
+    LicenseUsage, LicenseUsageReply, ProductUsage, ProductUsageReply, Reporting, SeatUsage,
+    SeatUsageReply, SeatUsageRequest, UsageFilter, UsageTime,
 };
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -76,6 +78,41 @@ impl Reporting for Usage {
         let product_usage_list = sums.into_values().collect();
         Ok(ProductUsageReply { error_code: 0, product_usage_list, incomplete_before })
     }
+
+    async fn seat_usage(&self, request: SeatUsageRequest) -> Result<SeatUsageReply, Problem> {
+        let view = request.by.parse::<View>().ok().filter(|view| {
+            matches!(view, View::Project | View::Machine | View::Month | View::User | View::Product)
+        });
+        let view = view.ok_or_else(|| {
+            Problem::invalid("by", "choose project, machine, month, user or product")
+        })?;
+        let (query, mut history) = (self.query(request)?, self.reporter.history());
+        let report = self.read(reports::report(&mut history, &query, &|_, _| Vec::new())).await?;
+        let rows = match view {
+            View::Project => report.projects,
+            View::Machine => report.machines,
+            View::Month => report.months,
+            View::User => report.users,
+            _ => report.totals(),
+        };
+        let row = |Consumer {
+                       product,
+                       name,
+                       granted,
+                       peak_seats,
+                       seat_hours,
+                       idle_hours,
+                       idle_share,
+                       ..
+                   }| {
+            SeatUsage { product, name, granted, peak_seats, seat_hours, idle_hours, idle_share }
+        };
+        Ok(SeatUsageReply {
+            time_zone: report.time_zone,
+            rows: rows.into_iter().map(row).collect(),
+            notes: report.notes,
+        })
+    }
 }
 
 impl Usage {
@@ -89,9 +126,6 @@ impl Usage {
         if !is_text(&filter.customer_identification, &self.cluster()?) {
             return Ok(None);
         }
-        let _turn = timeout(TURN_MAX, self.turn.acquire()).await.map_err(|_| {
-            Problem::new("OVERLOADED", "not-done", "another report is in progress; try again")
-        })?;
         let mut take = |mut access: Access| {
             let installed = || self.service.peek(|ledger| ledger.license(access.license?));
             access.feature_map =
@@ -101,8 +135,34 @@ impl Usage {
         };
         let mut history = self.reporter.history();
         let read = reports::accesses(&mut history, Period { from, to }, &mut take);
+        Ok(self.read(read).await?.map(UsageTime))
+    }
+
+    fn query(&self, request: SeatUsageRequest) -> Result<Query, Problem> {
+        let mut query = Query::default();
+        let site =
+            || self.service.peek(|ledger| ledger.policy().policy().time_zone().map(str::to_owned));
+        if let Some(zone) = request.time_zone.or_else(site) {
+            query.zone =
+                reports::time_zone(&zone).map_err(|why| Problem::invalid("timeZone", why))?;
+        }
+        if let Some(months) = request.month {
+            let months = months.parse::<Months>().map_err(|why| Problem::invalid("month", why))?;
+            (query.from, query.to) = months.period(&query.zone);
+        }
+        let product = request.product.as_deref().map(parse_product).transpose();
+        query.product = product.map_err(|why| Problem::invalid("product", why.to_string()))?;
+        query.project = request.project;
+        Ok(query)
+    }
+
+    /// Waits for this request's turn, and limits how long it reads.
+    async fn read<T>(&self, read: impl Future<Output = Result<T, Failure>>) -> Result<T, Problem> {
+        let _turn = timeout(TURN_MAX, self.turn.acquire()).await.map_err(|_| {
+            Problem::new("OVERLOADED", "not-done", "another report is in progress; try again")
+        })?;
         match timeout(READ_MAX, read).await {
-            Ok(Ok(incomplete_before)) => Ok(incomplete_before.map(UsageTime)),
+            Ok(Ok(result)) => Ok(result),
             Ok(Err(why)) => Err(Problem::new(why.reason(), "not-done", why.message())),
             Err(_) => Err(too_large(&format!("takes more than {} s", READ_MAX.as_secs()))),
         }

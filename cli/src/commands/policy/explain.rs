@@ -7,15 +7,16 @@ use std::sync::Arc;
 use clap::{Args, ValueEnum};
 use common::failure::Failure;
 use common::text::parse_product;
-use license::product::ProductName;
-use policy::{Compiled, Who};
+use license::product::{FirmCode, ProductName, Version};
+use policy::{Compiled, Context, Who};
 
 use super::{Call, connect, read};
 
 /// Explain why a requester is allowed or denied a product
 ///
-/// Lists the matching groups and rules. Attributes that you leave out match no rule. Seats
-/// in use are not considered. The exit code is 0 for either answer.
+/// Lists the matching groups and rules. Attributes that you leave out match no rule, but
+/// without --version the rules of all versions match. Seats in use are not considered.
+/// The exit code is 0 for either answer.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -38,10 +39,16 @@ pub(super) struct Explain {
     /// The name of the requester's certificate or token
     #[arg(long, value_name = "NAME")]
     credential: Option<String>,
+    /// The version that the request states
+    #[arg(long, value_parser = Version::parse)]
+    version: Option<Version>,
+    /// The product's firm code [default: that of its licenses]
+    #[arg(long, value_name = "CODE")]
+    vendor: Option<u32>,
     /// Treat these as authenticated rather than claimed
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     authenticated: Vec<Attribute>,
-    /// Use this file instead of the policy in force; only LDAP groups then need the cluster
+    /// Use this file instead of the policy in force; only LDAP groups and vendors then need the cluster
     #[arg(long)]
     file: Option<PathBuf>,
 }
@@ -69,7 +76,17 @@ impl Explain {
             user_authenticated: self.authenticated.contains(&Attribute::User),
             machine_authenticated: self.authenticated.contains(&Attribute::Machine),
         };
-        let found = policy::explain(&Compiled::new(Arc::new(policy)), &who, &self.product);
+        let mut vendor = self.vendor.map(FirmCode);
+        if vendor.is_none() && admin::policy::vendors(&policy).next().is_some() {
+            let found = async {
+                admin::policy::vendor(&connect(call).await?.operator(), &policy, &self.product)
+                    .await
+            };
+            vendor = found.await.map_err(|why| why.next("without a cluster, add --vendor CODE"))?;
+        }
+        let context = Context { vendor, version: self.version, ..Context::default() };
+        let found =
+            policy::explain_in(&Compiled::new(Arc::new(policy)), &who, &self.product, context);
         call.console.result(&found, |page| {
             let verdict = if found.allowed { "Allowed" } else { "Denied" };
             page.line(format_args!("{verdict}: {}", found.reason));
@@ -81,6 +98,7 @@ impl Explain {
                 ("priority", found.priority.to_string()),
                 ("may borrow", borrow.to_owned()),
             ];
+            facts.extend(found.facts());
             facts.extend(found.rules.iter().map(|rule| ("matches", rule.clone())));
             page.facts(&facts);
             if found.allowed {

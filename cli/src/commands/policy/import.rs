@@ -1,28 +1,41 @@
 //! `trine policy import`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
+use ledger::level::Level;
+use license::product::FirmCode;
 use policy::SOURCE_BYTES_MAX;
-use policy::flexnet::{self, Impact};
+use policy::flexnet::{self, Impact, Source};
 use serde_json::json;
 
 use super::{Call, invalid, size};
 
-/// Convert a FlexNet options file to a policy file
+/// Convert FlexNet or RLM options files to one policy file
 ///
 /// Every directive that is not carried over exactly is reported by line, here and as a
 /// comment in the result. Needs no cluster and applies nothing.
+///
+/// Give each vendor's file separately, so that their groups and ...ALL rules stay apart.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine policy import vendor.opt -o policy.toml
-  trine policy import vendor.opt -o policy.toml --strict --force")]
+  trine policy import vendor.opt -o policy.toml --strict --force
+  trine policy import cad.opt fem.opt --vendor cad=6000010 --vendor fem=6000020 -o policy.toml")]
 pub(super) struct Import {
-    /// The options file
-    file: PathBuf,
+    /// The options files, one for each vendor
+    #[arg(required = true, value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// The firm code that a file's ...ALL rules apply to; NAME is the file, with or without its
+    /// extension
+    #[arg(long, value_name = "NAME=CODE", value_parser = vendor)]
+    vendor: Vec<(String, u32)>,
+    /// The license manager of all files [default: detected for each]
+    #[arg(long)]
+    format: Option<Format>,
     /// The policy file to write [default: stdout]
     #[arg(short, long, value_name = "FILE")]
     out: Option<PathBuf>,
@@ -34,19 +47,74 @@ pub(super) struct Import {
     strict: bool,
 }
 
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Format {
+    Flexnet,
+    Rlm,
+}
+
+/// A code alone is for the only file.
+fn vendor(text: &str) -> Result<(String, u32), String> {
+    let (name, code) = text.rsplit_once('=').unwrap_or(("", text));
+    let code = code.parse().map_err(
+        |_| "the code is the first number of an id in `trine license list`, as in cad=6000010",
+    )?;
+    Ok((name.to_owned(), code))
+}
+
 impl Import {
+    fn convert(&self) -> Result<flexnet::Import, Failure> {
+        let read = |path: &PathBuf| files::read_raw("options file", path, SOURCE_BYTES_MAX as u64);
+        let contents = self.files.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        let names: Vec<_> = self.files.iter().map(|path| path.to_string_lossy()).collect();
+        let format = self.format.map(|format| match format {
+            Format::Flexnet => flexnet::Format::FlexNet,
+            Format::Rlm => flexnet::Format::Rlm,
+        });
+        let sources = names.iter().zip(&contents);
+        let mut sources: Vec<_> =
+            sources.map(|(name, bytes)| Source { name, bytes, vendor: None, format }).collect();
+        for (name, code) in &self.vendor {
+            let mut named = sources.iter_mut().filter(|source| {
+                let path = Path::new(source.name);
+                name.is_empty()
+                    || path.ends_with(name)
+                    || path.file_stem().is_some_and(|it| it == name.as_str())
+            });
+            match (named.next(), named.next()) {
+                (Some(source), None) if source.vendor.is_none() => {
+                    source.vendor = Some(FirmCode(*code))
+                }
+                _ => {
+                    let what = format!(
+                        "--vendor with code {code} must name exactly one file that has no code yet"
+                    );
+                    return Err(
+                        Failure::usage(what).next(format!("write --vendor {}={code}", names[0]))
+                    );
+                }
+            }
+        }
+        flexnet::import_all(&sources)
+            .map_err(|(name, problems)| invalid(Path::new(&name), &problems))
+    }
+
     pub(super) fn run(self, call: &Call) -> Result<(), Failure> {
-        let bytes = files::read_raw("options file", &self.file, SOURCE_BYTES_MAX as u64)?;
-        let flexnet::Import { policy, notes, .. } =
-            flexnet::import(&bytes).map_err(|problems| invalid(&self.file, &problems))?;
+        let flexnet::Import { policy, notes, .. } = self.convert()?;
         for note in &notes {
-            call.console.progress(format_args!("{}: {note}", self.file.display()));
+            call.console.progress(format_args!("{}: {note}", note.file));
         }
         call.console
             .progress("Unlike FlexNet, the policy always ignores the case of user and host names.");
+        if policy.level() > Level::TWO {
+            call.console.progress("The policy needs feature level 3.");
+        }
         if let Some(first) = notes.iter().find(|note| note.impact == Impact::Wider) {
             if self.strict {
-                let what = format!("line {} may widen access; nothing was written", first.line);
+                let what = format!(
+                    "{}: line {} may widen access; nothing was written",
+                    first.file, first.line
+                );
                 return Err(Failure::usage(what).next("rewrite that line, or leave out --strict"));
             }
             call.console.progress("warning: review the lines marked WIDER ACCESS before applying");
@@ -58,7 +126,9 @@ impl Import {
                 false => call.console.raw(policy.source.as_bytes()),
             };
         };
-        if out.canonicalize().is_ok_and(|out| self.file.canonicalize().ok() == Some(out)) {
+        if let Ok(out) = out.canonicalize()
+            && self.files.iter().any(|file| file.canonicalize().is_ok_and(|file| file == out))
+        {
             return Err(Failure::usage("the output is the options file").next("choose another -o"));
         }
         let existing = Existing::forced(self.force);

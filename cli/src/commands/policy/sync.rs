@@ -189,16 +189,22 @@ impl SyncGroups {
 /// The LDAP groups that a rule bans or limits. They keep their disabled accounts, because
 /// disabling an account must not give its name more access.
 fn restricted_groups(policy: &Policy) -> BTreeSet<&str> {
-    let rules = policy.rules.iter().filter(|rule| match rule.effect {
-        Effect::Allow | Effect::AllowBorrow | Effect::Reserve(_) => false,
+    let restricts = |effect| match effect {
+        Effect::Allow | Effect::AllowBorrow | Effect::Reserve(_) | Effect::ShowHolders => false,
         Effect::Priority(level) => level < 0,
         Effect::Deny
         | Effect::DenyBorrow
         | Effect::Maximum(..)
         | Effect::MaximumBorrow(_)
-        | Effect::Require { .. } => true,
+        | Effect::Require { .. }
+        | Effect::Idle { .. }
+        | Effect::MaximumTtl(_)
+        | Effect::Unborrowable(_) => true,
+    };
+    let groups = policy.rules.iter().flat_map(|rule| match restricts(rule.effect) {
+        true => &rule.groups[..],
+        false => rule.except_groups(),
     });
-    let groups = rules.flat_map(|rule| &rule.groups);
     groups.filter_map(|group| policy.groups[*group as usize].ldap.as_deref()).collect()
 }
 

@@ -11,6 +11,7 @@ use admin::usage::source::{Dates, Source};
 use common::dates::show_millis;
 use common::exit::Exit;
 use common::failure::Failure;
+use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::progress::Progress;
@@ -40,15 +41,26 @@ impl List {
             return Err(Failure::usage("--csv and --json cannot be used together"));
         }
         let source = source(call, self.file.take()).await?;
+        let is_report = self.summary || self.by.is_some();
+        if let Source::Cluster(connection) = &source
+            && self.time_zone.is_none()
+            && (is_report || self.month.is_some())
+        {
+            self.time_zone = admin::policy::time_zone(&connection.operator()).await?;
+        }
+        if let Some(months) = self.month {
+            (self.from, self.to) = months.period(self.time_zone.get_or_insert(TimeZone::UTC));
+        }
         // A grant after `to` may follow a denial before it.
         let told = source.told(Dates { from: self.from, to: later(self.to, self.window) }).await?;
         if let Source::File(_) = &source {
             verify::require_sound(&source, &told, &Progress::new(call)).await?;
         }
-        if self.summary || self.by.is_some() {
+        if is_report {
             return self.summarize(call, &source, &told).await;
         }
-        let mut listing = Listing::new(self.filter(), self.user.as_deref(), self.window);
+        let mut listing = Listing::new(self.filter(), self.user.as_deref(), self.window)
+            .of_project(self.project.clone());
         let mut out = Out::new(&self, call)?;
         let (progress, pages) = (Progress::new(call), &told.dated);
         let shows_rows = self.csv && std::io::stdout().is_terminal();
@@ -143,12 +155,13 @@ const COLUMNS: [&str; 20] = [
     "later_ms",
 ];
 
-const DETAIL_COLUMNS: [&str; 6] = ["user", "machine", "count", "flags", "units", "rule"];
+const DETAIL_COLUMNS: [&str; 8] =
+    ["user", "machine", "count", "flags", "units", "rule", "project", "idle_ms"];
 
 /// Keeps the fields that users chose from being evaluated as formulas.
 fn escape_formulas(Entry { row, details, .. }: &mut Entry) {
     let texts = [&mut row.holder, &mut row.subject, &mut row.by, &mut row.reason];
-    let more = [&mut details.user, &mut details.machine, &mut details.rule];
+    let more = [&mut details.user, &mut details.machine, &mut details.rule, &mut details.project];
     for text in texts.into_iter().chain(more).flatten() {
         *text = common::text::csv_field(text);
     }
@@ -174,7 +187,7 @@ fn show(listed: &Listed, page: &mut Page) {
             "denied" | "gave-up" if row.served_later == Some("no") => {
                 Cell::toned(Tone::Bad, row.what)
             }
-            "denied" | "gave-up" | "expired" | "renewed-late" | "revoked" => {
+            "denied" | "gave-up" | "expired" | "renewed-late" | "revoked" | "reclaimed" => {
                 Cell::toned(Tone::Warning, row.what)
             }
             _ => row.what.to_owned().into(),
@@ -212,6 +225,8 @@ fn details(Entry { row, details, .. }: &Entry) -> String {
     words.extend(details.flags.clone());
     words.extend(details.user.as_ref().map(|user| format!("user {user}")));
     words.extend(details.machine.as_ref().map(|machine| format!("on {machine}")));
+    words.extend(details.project.as_ref().map(|project| format!("project {project}")));
+    words.extend(details.idle_ms.map(|ms| format!("idle for {}", show_millis(ms))));
     words.extend(row.times.filter(|times| *times > 1).map(|times| format!("{times} times")));
     words.extend(row.seats.map(report::seats));
     words.extend(row.waited_ms.map(|ms| format!("waited {}", show_millis(ms))));

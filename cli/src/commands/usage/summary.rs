@@ -5,6 +5,7 @@ use admin::usage::source::{Source, Told};
 use common::dates::{show_date, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
+use jiff::tz::TimeZone;
 use license::product::WallTime;
 use reports::{Product, Query, Report, View, WEEKDAYS};
 use serde::Serialize;
@@ -33,7 +34,8 @@ impl List {
         (query.from, query.to, query.window) = (self.from, self.to, self.window);
         (query.product, query.user) = (self.product, self.user);
         (query.holder, query.subject) = (self.holder, self.subject);
-        (query.zone, query.points) = (self.time_zone, self.points.into());
+        (query.zone, query.points) = (self.time_zone.unwrap_or(TimeZone::UTC), self.points.into());
+        query.project = self.project;
         let report = {
             let progress = Progress::new(call);
             let progress = &|read, total| progress.set(read, total);
@@ -45,6 +47,15 @@ impl List {
             }
         };
         report.notes.iter().for_each(|note| call.console.progress(note));
+        if self.by == Some(View::Month)
+            && self.month.is_none()
+            && query.from.or(query.to).is_some()
+            && report.time_zone != "UTC"
+        {
+            call.console.progress(
+                "--from and --to are in UTC; for whole months in the time zone, use --month",
+            );
+        }
         if let Some(view) = self.by.filter(|_| self.csv) {
             call.console.raw(report.csv(view).as_bytes())?;
             return Ok(Exit::Done);
@@ -62,7 +73,16 @@ fn show(report: &Report, view: Option<View>, page: &mut Page) {
     }
     let Some(view) = view else { return show_leases(&report.products, page) };
     if let Some((from, to)) = report.from_ms.zip(report.to_ms) {
-        page.line(format_args!("{} to {}\n", show_date(WallTime(from)), show_date(WallTime(to))));
+        let zone = if view == View::Month {
+            format!(", months in {}", report.time_zone)
+        } else {
+            String::new()
+        };
+        page.line(format_args!(
+            "{} to {}{zone}\n",
+            show_date(WallTime(from)),
+            show_date(WallTime(to))
+        ));
     }
     match view {
         View::Product => show_seats(&report.products, page),
@@ -133,6 +153,16 @@ fn show_seats(products: &[Product], page: &mut Page) {
     if products.iter().any(|it| has_more(&it)) {
         page.line("");
         table(page, products.iter().filter(has_more), columns);
+    }
+    let was_idle = |it: &&Product| it.idle_hours > 0.0 || it.reclaimed > 0;
+    let columns: &[Column] = &[
+        ("idle hours", |it| hours(it.idle_hours)),
+        ("idle share", |it| cell(format!("{:.0}%", it.idle_share * 100.0))),
+        ("reclaimed", |it| cell(it.reclaimed)),
+    ];
+    if products.iter().any(|it| was_idle(&it)) {
+        page.line("");
+        table(page, products.iter().filter(was_idle), columns);
     }
 }
 

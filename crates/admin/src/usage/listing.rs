@@ -1,4 +1,4 @@
-//! The records of both feature levels, as `trine usage` lists them.
+//! The records of all feature levels, as `trine usage` lists them.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use common::dates::{show_date, show_millis};
 use ledger::command::LogId;
 use ledger::name::Name;
 use ledger::usage::detail::{Detail, DetailedPage};
-use ledger::usage::{Fact, Page};
+use ledger::usage::{Fact, Held, Page};
 use ledger::view::Flags;
 use license::product::{LicenseId, ProductName};
 use serde::Serialize;
@@ -21,12 +21,12 @@ pub struct Entry {
     /// The fields of feature level 1.
     #[serde(flatten)]
     pub row: Row,
-    /// The fields added at level 2.
+    /// The fields added at later levels.
     #[serde(flatten)]
     pub details: Details,
 }
 
-/// What feature level 2 adds to a record.
+/// What feature levels 2 and 3 add to a record.
 #[derive(Debug, Clone, Default, Serialize)]
 #[non_exhaustive]
 pub struct Details {
@@ -42,6 +42,10 @@ pub struct Details {
     pub units: Option<u64>,
     /// The policy rule behind a denial.
     pub rule: Option<String>,
+    /// What the lease is charged to.
+    pub project: Option<String>,
+    /// For how many milliseconds the holder had been idle.
+    pub idle_ms: Option<u64>,
 }
 
 /// Turns pages into entries, in order. Like [`Rows`], it holds them back for the window.
@@ -49,23 +53,33 @@ pub struct Details {
 pub struct Listing {
     filter: Filter,
     user: Option<String>,
+    project: Option<String>,
     rows: Rows,
     /// One for each row that is held back.
     details: VecDeque<Details>,
     products: BTreeMap<LicenseId, ProductName>,
+    /// By seat, for the records that do not repeat them.
+    live: BTreeMap<u64, Details>,
 }
 
 impl Listing {
     /// The entries that pass `filter` and, if it is set, belong to `user`.
     pub fn new(filter: Filter, user: Option<&str>, window: Duration) -> Self {
         let (user, rows) = (user.map(str::to_lowercase), Rows::new(Filter::default(), window));
-        Self { filter, user, rows, details: VecDeque::new(), products: BTreeMap::new() }
+        let (details, products, live) = Default::default();
+        Self { filter, user, project: None, rows, details, products, live }
+    }
+
+    /// Keeps only the entries of a project's leases, if one is given.
+    #[must_use]
+    pub fn of_project(self, project: Option<String>) -> Self {
+        Self { project, ..self }
     }
 
     /// Reads a page, and returns the entries that are settled now.
     pub fn read(&mut self, detailed: &DetailedPage) -> Vec<Entry> {
         let page = &detailed.page;
-        let (mut number, mut position) = (page.first_record, 0);
+        let (mut number, mut position, mut previous) = (page.first_record, 0, None);
         for (record, detail) in detailed.entries() {
             match record.map(|record| &record.fact) {
                 Some(Fact::Granted { seat, .. }) => self.rows.serve(page.time, seat, names(detail)),
@@ -74,7 +88,13 @@ impl Listing {
                 }
                 _ => {}
             }
-            if !self.filter.dates.contain(page.date) {
+            // A restatement repeats `Idle` directly after `Carried`.
+            let is_restated = matches!(
+                (std::mem::replace(&mut previous, detail), detail),
+                (Some(Detail::Carried { seat: carried, .. }), Some(Detail::Idle { seat, .. })) if carried == seat
+            );
+            let known = self.follow(record.map(|record| &record.fact), detail);
+            if is_restated || !self.filter.dates.contain(page.date) {
                 continue;
             }
             let row = match record {
@@ -90,7 +110,7 @@ impl Listing {
             if let Some(record) = record {
                 (number, position) = (number.saturating_add(1), record.position);
             }
-            let mut entry = Entry { row, details: Details::default() };
+            let mut entry = Entry { row, details: known };
             if let Some(license) = detail.and_then(|detail| entry.describe(page, detail)) {
                 entry.row.license = text(license);
                 entry.row.product = self.products.get(&license).and_then(text);
@@ -113,6 +133,41 @@ impl Listing {
         self.rows.finish().zip(self.details).map(|(row, details)| Entry { row, details })
     }
 
+    /// Tracks the names of live leases, and returns those of the record's lease.
+    fn follow(&mut self, fact: Option<&Fact>, detail: Option<&Detail>) -> Details {
+        use Detail::{Active, Carried, Idle, Lingering, Project, Reclaimed, Reduced, Seat};
+        let seat = match (fact.and_then(Fact::seat), detail) {
+            (Some(seat), _) => seat,
+            (
+                _,
+                Some(
+                    Project { seat, .. }
+                    | Carried { seat, .. }
+                    | Idle { seat, .. }
+                    | Active { seat, .. },
+                ),
+            ) => seat,
+            (_, Some(Reclaimed { seat, .. } | Lingering { seat, .. } | Reduced { seat, .. })) => {
+                seat
+            }
+            _ => return Details::default(),
+        };
+        let known = self.live.entry(seat.token.0).or_default();
+        match detail {
+            Some(Project { project, .. }) => known.project = text(project),
+            Some(Seat(seat) | Carried { detail: seat, .. }) => {
+                [known.user, known.machine] = [&seat.requester.user, &seat.requester.machine]
+                    .map(|name| name.as_ref().and_then(text));
+            }
+            _ => {}
+        }
+        let known = known.clone();
+        if matches!(fact, Some(Fact::Ended { .. })) {
+            self.live.remove(&seat.token.0);
+        }
+        known
+    }
+
     fn takes(&self, Entry { row, details }: &Entry) -> bool {
         let Filter { product, holder, subject, .. } = &self.filter;
         let mut names = [&details.user, &row.holder, &row.subject].into_iter().flatten();
@@ -120,6 +175,7 @@ impl Listing {
         product.as_ref().is_none_or(|it| row.product.as_deref() == Some(it.as_str()))
             && holder.as_ref().is_none_or(|it| row.holder.as_deref() == Some(it.as_str()))
             && subject.as_ref().is_none_or(|it| row.subject.as_deref() == Some(it.as_str()))
+            && (self.project.is_none() || details.project == self.project)
             && (self.user.is_none() || user.map(|name| name.to_lowercase()) == self.user)
     }
 }
@@ -149,18 +205,24 @@ impl Entry {
                 details.units = license.model.units;
                 return None;
             }
+            Detail::Idle { seat, since } => {
+                details.idle_ms = Some(page.time.millis_since(*since));
+                ("idle", of_seat(row, seat))
+            }
+            Detail::Active { seat, .. } => ("active", of_seat(row, seat)),
+            Detail::Reclaimed { seat, idle_ms } => {
+                details.idle_ms = Some(*idle_ms);
+                ("reclaimed", of_seat(row, seat))
+            }
             Detail::Lingering { seat, until } => {
-                (row.subject, row.holder) = (text(&seat.subject), text(&seat.holder));
-                row.seat = Some(seat.token.0);
                 row.reason = Some(format!("for {}", show_millis(until.millis_since(page.time))));
-                ("lingering", Some(seat.license))
+                ("lingering", of_seat(row, seat))
             }
             Detail::Reduced { seat, from, detail, .. } => {
                 names(detail.requester.user.as_ref(), detail.requester.machine.as_ref());
-                (row.subject, row.holder) = (text(&seat.subject), text(&seat.holder));
-                (row.seat, details.count) = (Some(seat.token.0), Some(detail.count));
+                details.count = Some(detail.count);
                 row.reason = Some(format!("from {from} seats"));
-                ("reduced", Some(seat.license))
+                ("reduced", of_seat(row, seat))
             }
             Detail::UnitsConsumed { license, subject, requester, units, used, .. } => {
                 names(requester.user.as_ref(), requester.machine.as_ref());
@@ -203,6 +265,13 @@ impl Entry {
         };
         license
     }
+}
+
+/// Fills in a lease's fields, and returns its license.
+fn of_seat(row: &mut Row, seat: &Held) -> Option<LicenseId> {
+    (row.subject, row.holder) = (text(&seat.subject), text(&seat.holder));
+    row.seat = Some(seat.token.0);
+    Some(seat.license)
 }
 
 fn names(detail: Option<&Detail>) -> Names {

@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use license::product::ProductName;
+use license::product::{FirmCode, ProductName};
 
 use super::matcher::{ListId, Matcher, fold};
 use super::spelling::Domains;
-use super::{Citation, Effect, Per, Policy, PolicyRefusal, Rule, Who};
+use super::{Citation, Context, Effect, Per, Policy, PolicyRefusal, Rule, Who};
 use crate::command::Refusal;
 use crate::level::{HIGHEST, Level};
 
 /// The member list that contains every requester. The groups' lists are numbered from 0,
-/// and the rules' own lists follow them.
+/// and the rules' own lists follow them, and then the rules' exceptions.
 const EVERYONE: ListId = ListId::MAX;
 
 /// A rule's position in one revision of the policy.
@@ -51,6 +51,17 @@ pub struct Decision {
     pub maximums: Vec<Maximum>,
     /// Its rank in the queue, higher first; 0 without a rule.
     pub priority: i32,
+    /// The shortest idle timeout that always applies.
+    pub idle_ms: Option<u64>,
+    /// The shortest one that applies only while someone waits.
+    pub idle_waiting_ms: Option<u64>,
+    /// The longest TTL.
+    pub ttl_max_ms: Option<u64>,
+    /// Whether the requester may list the product's holders.
+    pub may_list_holders: bool,
+    /// The most seats that its borrows must leave unborrowed.
+    pub(crate) unborrowable: Option<(u32, RuleId)>,
+    context: Context,
     user_authenticated: bool,
     machine_authenticated: bool,
 }
@@ -63,16 +74,17 @@ pub struct Compiled {
     pub(crate) level: Level,
     matcher: Matcher,
     by_product: BTreeMap<ProductName, Scope>,
+    by_vendor: BTreeMap<FirmCode, Scope>,
     every_product: Scope,
 }
 
-/// The rules of one product, or those for all products.
+/// The rules of one product or vendor, or those for all products.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Scope {
     by_list: BTreeMap<ListId, Vec<RuleId>>,
     reservations: Vec<Reservation>,
-    first_allow: Option<RuleId>,
-    first_allow_borrow: Option<RuleId>,
+    allows: Vec<RuleId>,
+    borrow_allows: Vec<RuleId>,
 }
 
 impl Scope {
@@ -82,8 +94,8 @@ impl Scope {
             self.by_list.entry(list).or_default().push(id);
         }
         match rule.effect {
-            Effect::Allow => self.first_allow = self.first_allow.or(Some(id)),
-            Effect::AllowBorrow => self.first_allow_borrow = self.first_allow_borrow.or(Some(id)),
+            Effect::Allow => self.allows.push(id),
+            Effect::AllowBorrow => self.borrow_allows.push(id),
             // A rule may name a product twice.
             Effect::Reserve(seats) if self.reservations.last().is_none_or(|it| it.rule != id) => {
                 self.reservations.push(Reservation { rule: id, seats });
@@ -112,7 +124,12 @@ impl Compiled {
         for (id, rule) in (0..).map(RuleId).zip(&policy.rules) {
             let own_list = policy.groups.len() + id.0 as ListId;
             this.matcher.add(own_list, &rule.members);
-            if rule.products.is_empty() {
+            if let Some(conditions) = &rule.conditions {
+                this.matcher.add(own_list + policy.rules.len(), &conditions.except);
+            }
+            if let Some(vendor) = rule.conditions.as_ref().and_then(|it| it.vendor) {
+                this.by_vendor.entry(vendor).or_default().add(id, rule, own_list);
+            } else if rule.products.is_empty() {
                 this.every_product.add(id, rule, own_list);
             }
             for product in &rule.products {
@@ -122,14 +139,21 @@ impl Compiled {
         Self { policy, ..this }
     }
 
-    /// Collects the rules that apply to a requester of a product.
+    /// [`Compiled::decide_in`] for a request without a vendor or version.
     pub fn decide(&self, who: &Who<'_>, product: &ProductName) -> Decision {
-        let mut decision = Decision::default();
-        if self.scopes(product).all(|scope| scope.by_list.is_empty()) {
+        self.decide_in(who, product, Context::default())
+    }
+
+    /// Collects the rules that apply to a requester of a product.
+    pub fn decide_in(&self, who: &Who<'_>, product: &ProductName, context: Context) -> Decision {
+        let mut decision = Decision { context, ..Decision::default() };
+        let scopes = self.scopes(product, context);
+        if scopes.clone().all(|scope| scope.by_list.is_empty()) {
             return decision;
         }
         let lists = self.matcher.find(who);
-        for scope in self.scopes(product) {
+        decision.rules.reserve(8);
+        for scope in scopes.clone() {
             let rules = lists.iter().chain(&[EVERYONE]).filter_map(|list| scope.by_list.get(list));
             decision.rules.extend(rules.flatten());
         }
@@ -138,12 +162,18 @@ impl Compiled {
             let denies =
                 |id: &&RuleId| matches!(self.rule(**id).effect, Effect::Deny | Effect::DenyBorrow);
             for list in self.matcher.find_unqualified(who) {
-                let rules = self.scopes(product).filter_map(|scope| scope.by_list.get(&list));
+                let rules = scopes.clone().filter_map(|scope| scope.by_list.get(&list));
                 decision.rules.extend(rules.flatten().filter(denies));
             }
         }
         decision.rules.sort_unstable();
         decision.rules.dedup();
+        decision
+            .rules
+            .retain(|id| self.covers(*id, product, context) && !self.excepts(*id, &lists));
+        let shorten = |known: &mut Option<u64>, millis: u64| {
+            *known = Some(known.map_or(millis, |it| it.min(millis)))
+        };
         let mut priority = None;
         for &rule in &decision.rules {
             match self.rule(rule).effect {
@@ -158,6 +188,17 @@ impl Compiled {
                     decision.maximums.push(Maximum { rule, seats, key });
                 }
                 Effect::Priority(level) => priority = priority.max(Some(level)),
+                Effect::Idle { timeout_ms, if_waiting: false } => {
+                    shorten(&mut decision.idle_ms, timeout_ms)
+                }
+                Effect::Idle { timeout_ms, .. } => {
+                    shorten(&mut decision.idle_waiting_ms, timeout_ms)
+                }
+                Effect::MaximumTtl(millis) => shorten(&mut decision.ttl_max_ms, millis),
+                Effect::ShowHolders => decision.may_list_holders = true,
+                Effect::Unborrowable(seats) => {
+                    decision.unborrowable = decision.unborrowable.max(Some((seats, rule)));
+                }
                 _ => {}
             }
         }
@@ -203,10 +244,14 @@ impl Compiled {
             };
             return Err(refusal(self.cite(id), product.clone()).into());
         }
-        if !allowed && let Some(id) = self.scopes(product).find_map(|it| it.first_allow) {
+        let first = |rules: fn(&Scope) -> &Vec<RuleId>| {
+            let mut rules = self.scopes(product, decision.context).flat_map(rules);
+            rules.find(|id| self.covers(**id, product, decision.context)).copied()
+        };
+        if !allowed && let Some(id) = first(|scope| &scope.allows) {
             return Err(PolicyRefusal::NotAllowed(self.cite(id), product.clone()).into());
         }
-        if !may_borrow && let Some(id) = self.scopes(product).find_map(|it| it.first_allow_borrow) {
+        if !may_borrow && let Some(id) = first(|scope| &scope.borrow_allows) {
             return Err(PolicyRefusal::BorrowDenied(self.cite(id), product.clone()).into());
         }
         Ok(())
@@ -263,7 +308,28 @@ impl Compiled {
         self.rule(id).cite()
     }
 
-    fn scopes(&self, product: &ProductName) -> impl Iterator<Item = &Scope> {
-        self.by_product.get(product).into_iter().chain([&self.every_product])
+    pub(crate) fn has_vendor_rules(&self) -> bool {
+        !self.by_vendor.is_empty()
+    }
+
+    fn scopes(
+        &self,
+        product: &ProductName,
+        context: Context,
+    ) -> impl Iterator<Item = &Scope> + Clone {
+        let vendor = context.vendor.and_then(|vendor| self.by_vendor.get(&vendor));
+        [self.by_product.get(product), vendor, Some(&self.every_product)].into_iter().flatten()
+    }
+
+    fn covers(&self, id: RuleId, product: &ProductName, context: Context) -> bool {
+        self.rule(id).conditions.as_ref().is_none_or(|it| it.cover(product, context))
+    }
+
+    /// Whether a rule excepts a requester who is in these member lists.
+    fn excepts(&self, id: RuleId, lists: &[ListId]) -> bool {
+        let Some(conditions) = &self.rule(id).conditions else { return false };
+        let own = self.policy.groups.len() + self.policy.rules.len() + id.0 as ListId;
+        let groups = conditions.except_groups.iter().map(|group| *group as ListId);
+        groups.chain([own]).any(|list| lists.binary_search(&list).is_ok())
     }
 }

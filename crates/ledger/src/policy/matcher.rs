@@ -1,7 +1,9 @@
 //! Finds the member lists that contain a requester, without scanning them.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, Ipv6Addr};
 
 use serde::{Deserialize, Serialize};
@@ -126,9 +128,13 @@ impl Matcher {
     }
 }
 
+/// In a tree of 50,000 names, the cache misses of one lookup were half the cost of a policy.
+#[expect(clippy::disallowed_types, reason = "never iterated, and its hasher has no random seed")]
+type Literals = std::collections::HashMap<String, Vec<ListId>, BuildHasherDefault<DefaultHasher>>;
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Names {
-    literals: BTreeMap<String, Vec<ListId>>,
+    literals: Literals,
     /// Patterns by their literal prefix or suffix, whichever is longer.
     patterns: BTreeMap<String, Vec<(String, ListId)>>,
     /// The lengths of the keys of `patterns`.
@@ -155,8 +161,9 @@ impl Names {
         if self.literals.is_empty() && self.patterns.is_empty() {
             return;
         }
-        let name = fold(name);
-        found.extend(self.literals.get(&name).into_iter().flatten());
+        let is_folded = name.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase());
+        let name = if is_folded { Cow::Borrowed(name) } else { Cow::Owned(fold(name)) };
+        found.extend(self.literals.get(&*name).into_iter().flatten());
         for length in self.affix_lengths.range(..=name.len()) {
             let prefix = name.get(..*length);
             let suffix = name.get(name.len() - length..).filter(|suffix| Some(*suffix) != prefix);

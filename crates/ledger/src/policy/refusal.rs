@@ -70,6 +70,11 @@ pub enum PolicyRefusal {
     /// The policy does not decode, or exceeds a limit.
     #[error("the policy is invalid or too large; check it with `trine policy check`")]
     Invalid,
+    /// The borrow would leave fewer than this many seats that are not borrowed (level 3).
+    #[error(
+        "{0} keeps {2} of the seats of {1} from being borrowed; take an ordinary seat, or try later"
+    )]
+    Unborrowable(Citation, ProductName, u32),
 }
 
 fn period(millis: &u64) -> String {
@@ -90,6 +95,7 @@ impl PolicyRefusal {
             | Self::BorrowDenied(rule, _)
             | Self::BorrowTooLong(rule, ..)
             | Self::Maximum(rule, ..)
+            | Self::Unborrowable(rule, ..)
             | Self::Reserved(rule, _) => Some(rule),
             Self::Changed(_) | Self::Incomplete | Self::Invalid => None,
         }
@@ -98,7 +104,7 @@ impl PolicyRefusal {
     /// Its error reason, in lower case.
     pub fn label(&self) -> &'static str {
         match self {
-            Self::Maximum(..) => "policy_maximum",
+            Self::Maximum(..) | Self::Unborrowable(..) => "policy_maximum",
             Self::Reserved(..) => "seats_reserved",
             Self::Changed(_) | Self::Incomplete => "policy_changed",
             Self::Invalid => "invalid",

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use license::product::{ProductName, WallTime};
+use license::product::{FirmCode, LicenseId, ProductName, WallTime};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::{Compiled, ENCODED_BYTES_MAX, Policy, PolicyRefusal, RuleId};
+use super::{Compiled, ENCODED_BYTES_MAX, Policy, PolicyRefusal, Rule, RuleId};
 use crate::command::{Blob, Command, Refusal};
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
@@ -57,7 +57,8 @@ impl Policy {
     /// The lowest feature level that can apply it.
     #[doc(hidden)]
     pub fn level(&self) -> Level {
-        if self.user_domains().is_empty() { Level::TWO } else { Level::THREE }
+        let least = if self.settings().is_some() { Level::THREE } else { Level::TWO };
+        self.rules.iter().map(Rule::level).fold(least, Level::max)
     }
 
     /// The commands that apply this policy, in order.
@@ -142,6 +143,29 @@ impl Ledger {
         self.merge_requesters(entry);
         self.merge_named_users(entry);
         self.hand_on_again(entry);
+    }
+
+    /// The firm of a product's licenses, if any rule depends on it.
+    pub(crate) fn vendor_for_rules(&self, product: &ProductName) -> Option<FirmCode> {
+        if !self.index.policy.has_vendor_rules() {
+            return None;
+        }
+        Some(self.index.pools.get(product)?.licenses.first()?.firm)
+    }
+
+    /// Sorts a license into its pool or out of it. Requests can outlast a product's last license,
+    /// so the vendor rules that apply to them may change.
+    pub(crate) fn arrange_license(&mut self, id: LicenseId, entry: &mut Entry) {
+        let Some(known) = self.known_license(id) else { return };
+        let product = known.current.license.terms().name.clone();
+        let before = self.vendor_for_rules(&product);
+        self.index.arrange_license(&self.state, id);
+        let pool = self.index.pools.get(&product);
+        let is_used = pool.is_some_and(|pool| !(pool.leases.is_empty() && pool.queue.is_empty()));
+        if is_used && self.vendor_for_rules(&product) != before {
+            self.rule_all();
+            self.hand_on_again(entry);
+        }
     }
 
     /// How many seats of a reservation are in use.

@@ -93,6 +93,13 @@ impl Ledger {
         if let Some(denial) = &demand.wanted.ruling().denial {
             return Err(Blocked::for_good(Refusal::clone(denial)));
         }
+        self.check_unborrowable(
+            pool,
+            demand.wanted.ruling(),
+            &demand.wanted.product,
+            demand.count(),
+        )
+        .map_err(Blocked::for_good)?;
         let turn = if has_seats { Turn::FIRST } else { turn };
         let claims = self.claims(pool, turn);
         let shortage = match self.place_seats(pool, demand, &claims, None) {
@@ -164,7 +171,8 @@ impl Ledger {
             let lease = self.new_lease(subject, wanted, placement, log_id);
             self.mark_seated(&lease, subject, entry);
             let fact =
-                Fact::Granted { seat: lease.held(subject), ttl: lease.wanted.ttl, waited_ms };
+                Fact::Granted { seat: lease.held(subject), ttl: lease.wanted.ttl(), waited_ms };
+            entry.note_project(&lease, subject);
             entry.note_with(fact, self.seat_note(&lease, subject, cost));
             let standing = Standing::Live { deadline: lease.deadline };
             first.get_or_insert_with(|| Outcome::Granted(lease.grant.told(id), standing));
@@ -182,7 +190,7 @@ impl Ledger {
         log_id: LogId,
     ) -> Lease {
         let license = placement.license;
-        let lasts_ms = wanted.checkout().borrow_ms.map_or(wanted.ttl.millis(), |period| {
+        let lasts_ms = wanted.checkout().borrow_ms.map_or(wanted.ttl().millis(), |period| {
             placement.licenses().filter_map(|id| self.borrowable_ms(id)).fold(period, u64::min)
         });
         if !wanted.checkout().group.is_empty() {

@@ -21,13 +21,14 @@ impl Ledger {
         // A restore may have forgotten that these seats were returned and granted again.
         self.check_not_quiet()?;
         let (product, demand) = (lease.wanted.product.clone(), lease.wanted.by(subject));
-        let ruling =
-            self.ruling_for(subject, &demand.checkout().requester, &product, Some(period_ms));
+        let asked = (lease.wanted.version, Some(period_ms));
+        let ruling = self.ruling_for(subject, &demand.checkout().requester, &product, asked);
         if let Some(denial) = ruling.denial {
             return Err(*denial);
         }
         let gone = || Refusal::LicenseGone { deadline: lease.deadline };
         let pool = self.index.pools.get(&product).ok_or_else(gone)?;
+        self.check_unborrowable(pool, &ruling, &product, 0)?;
         let mut lasts_ms = period_ms;
         for (license, _) in lease.parts() {
             match self.rules(license).and_then(|rules| rules.model.borrow_max_ms) {

@@ -7,16 +7,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use license::product::ProductName;
+use license::product::{ProductName, Version};
 
 use crate::command::{LeaseId, Refusal, Requester};
 use crate::ledger::Ledger;
 use crate::level::Level;
 use crate::name::{Name, Subject};
-use crate::policy::{Compiled, Effect, Maximum, Per, Reservation, RuleId, Who};
+use crate::policy::{
+    Compiled, Context, Decision, Effect, Maximum, Per, PolicyRefusal, Reservation, RuleId, Who,
+};
 use crate::seats::charge::{Charges, Sharing};
 use crate::seats::checkout::Demand;
 use crate::seats::overlap;
+use crate::seats::pool::Pool;
 use crate::seats::requests::{Request, Wanted};
 
 /// What the policy says about one request. Evaluated once for each policy revision.
@@ -27,10 +30,24 @@ pub(crate) struct Ruling {
     pub(crate) reservations: Vec<Reservation>,
     /// The key of each counter, and its limit.
     maximums: Vec<((RuleId, String), u32)>,
+    pub(crate) idle_ms: Option<u64>,
+    /// The idle timeout that applies only while someone waits.
+    pub(crate) idle_waiting_ms: Option<u64>,
+    pub(crate) ttl_max_ms: Option<u64>,
+    /// For a borrow: the seats that must stay unborrowed.
+    unborrowable: Option<(u32, RuleId)>,
 }
 
-pub(crate) static NO_RULE: Ruling =
-    Ruling { denial: None, priority: 0, reservations: Vec::new(), maximums: Vec::new() };
+pub(crate) static NO_RULE: Ruling = Ruling {
+    denial: None,
+    priority: 0,
+    reservations: Vec::new(),
+    maximums: Vec::new(),
+    idle_ms: None,
+    idle_waiting_ms: None,
+    ttl_max_ms: None,
+    unborrowable: None,
+};
 
 impl Ruling {
     pub(crate) fn has_reservation(&self) -> bool {
@@ -100,6 +117,12 @@ impl Quotas {
             self.members.remove(&ruling.reservations, sharing, count);
             self.overlapping -= u64::from(ruling.reservations.len() > 1);
         }
+    }
+
+    /// Whether a seat that `holder` gives up would be reserved against `waiter`.
+    pub(crate) fn stays_reserved(&self, holder: &Ruling, waiter: &Ruling) -> bool {
+        let mut others = holder.reservations.iter().filter(|it| !waiter.reservations.contains(it));
+        others.any(|it| self.reservations.get(&it.rule).seats <= u64::from(it.seats))
     }
 
     /// Whether later requests could keep one of a waiter's maximums full at all times.
@@ -251,13 +274,39 @@ impl Ledger {
         blocking.map_or(Ok(()), |it| Err(policy.reserved(it.rule, product)))
     }
 
-    pub(crate) fn ruling_for(
+    /// Checks that `count` more borrowed seats leave enough that are not borrowed.
+    pub(crate) fn check_unborrowable(
+        &self,
+        pool: &Pool,
+        ruling: &Ruling,
+        product: &ProductName,
+        count: u32,
+    ) -> Result<(), Refusal> {
+        let Some((kept, rule)) = ruling.unborrowable else { return Ok(()) };
+        let seats = self.seats_where(pool, |id| self.is_current(id)).without_overdraft().limit();
+        if pool.borrowed + u64::from(count) + u64::from(kept) <= seats {
+            return Ok(());
+        }
+        Err(PolicyRefusal::Unborrowable(self.policy().cite(rule), product.clone(), kept).into())
+    }
+
+    /// Whether the policy lets a requester list the holders of a product.
+    pub fn may_list_holders(
         &self,
         subject: &Subject,
         requester: &Requester,
         product: &ProductName,
-        borrow_ms: Option<u64>,
-    ) -> Ruling {
+    ) -> bool {
+        self.policy_decision(subject, requester, product, (None, false)).may_list_holders
+    }
+
+    fn policy_decision(
+        &self,
+        subject: &Subject,
+        requester: &Requester,
+        product: &ProductName,
+        (version, borrowed): (Option<Version>, bool),
+    ) -> Decision {
         let who = Who {
             subject: subject.as_str(),
             user: requester.user.as_ref().map(Name::as_str),
@@ -266,8 +315,24 @@ impl Ledger {
             user_authenticated: requester.user_authenticated,
             machine_authenticated: requester.machine_authenticated,
         };
-        let decision = self.index.policy.decide(&who, product);
+        let context = Context { vendor: self.vendor_for_rules(product), version, borrowed };
+        self.index.policy.decide_in(&who, product, context)
+    }
+
+    pub(crate) fn ruling_for(
+        &self,
+        subject: &Subject,
+        requester: &Requester,
+        product: &ProductName,
+        (version, borrow_ms): (Option<Version>, Option<u64>),
+    ) -> Ruling {
+        let decision =
+            self.policy_decision(subject, requester, product, (version, borrow_ms.is_some()));
         Ruling {
+            idle_ms: decision.idle_ms,
+            idle_waiting_ms: decision.idle_waiting_ms,
+            ttl_max_ms: decision.ttl_max_ms,
+            unborrowable: decision.unborrowable.filter(|_| borrow_ms.is_some()),
             denial: self.index.policy.check(&decision, product, borrow_ms).err().map(Box::new),
             priority: decision.priority,
             reservations: decision.reservations,
@@ -290,13 +355,19 @@ impl Ledger {
             return None;
         }
         let checkout = demand.checkout();
-        let of = |product: &ProductName| {
-            self.ruling_for(demand.subject, &checkout.requester, product, checkout.borrow_ms)
+        let of = |product: &ProductName, version| {
+            self.ruling_for(
+                demand.subject,
+                &checkout.requester,
+                product,
+                (version, checkout.borrow_ms),
+            )
         };
-        let mut ruling = of(&demand.wanted.product);
+        let mut ruling = of(&demand.wanted.product, demand.wanted.version);
+        // Priority rules have no versions, so all lines of a request agree on this.
         let others = group.filter(|product| **product != demand.wanted.product);
         ruling.priority =
-            others.map(|product| of(product).priority).fold(ruling.priority, i32::min);
+            others.map(|product| of(product, None).priority).fold(ruling.priority, i32::min);
         (ruling != NO_RULE).then(|| Arc::new(ruling))
     }
 

@@ -57,6 +57,10 @@ fn windows_1252(byte: &u8) -> char {
 }
 
 impl Directive {
+    pub(super) fn keyword(&self) -> String {
+        self.words[0].to_ascii_uppercase()
+    }
+
     fn read(&mut self, text: &str) {
         let (mut word, mut in_quotes) = (None::<String>, false);
         for (at, character) in text.char_indices() {

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Note;
+use super::Format;
+use super::importer::Importer;
 
 const WIDTH: usize = 100;
 
@@ -12,7 +13,33 @@ pub(super) struct Table {
     pub(super) comments: Vec<String>,
     /// The heading and the single values, as TOML.
     pub(super) head: String,
-    pub(super) lists: BTreeMap<&'static str, BTreeSet<String>>,
+    pub(super) lists: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Table {
+    pub(super) fn is_for_all_products(&self) -> bool {
+        self.head.starts_with("[[") && !self.head.contains("\nproducts = ")
+    }
+
+    fn write(&self, lines: &mut Vec<String>) {
+        lines.push(String::new());
+        lines.extend(self.comments.iter().chain([&self.head]).cloned());
+        let is_exception = |key: &str| key.starts_with("except.");
+        let has_members =
+            self.lists.iter().any(|(key, list)| !is_exception(key) && !list.is_empty());
+        // An empty list of members matches nobody, whereas no list matches everyone.
+        let is_needed = |key: &str| !has_members && !is_exception(key);
+        for (key, list) in
+            self.lists.iter().filter(|(key, list)| !list.is_empty() || is_needed(key))
+        {
+            let items: Vec<String> = list.iter().map(|item| string(item)).collect();
+            let inline = format!("{key} = [{}]", items.join(", "));
+            lines.push(match inline.len() {
+                ..=WIDTH => inline,
+                _ => format!("{key} = [\n  {},\n]", items.join(",\n  ")),
+            });
+        }
+    }
 }
 
 /// A TOML string.
@@ -26,24 +53,18 @@ pub(super) fn key(text: &str) -> String {
     if is_bare { text.to_owned() } else { string(text) }
 }
 
-pub(super) fn write(tables: &[Table], notes: &[Note]) -> String {
-    let mut lines = vec!["# Imported from a FlexNet options file.".to_owned()];
-    if !notes.is_empty() {
-        lines.push("# Differences, by line of that file:".to_owned());
-        lines.extend(notes.iter().map(|note| format!("#   {note}")));
-    }
-    for table in tables {
-        lines.push(String::new());
-        lines.extend(table.comments.iter().chain([&table.head]).cloned());
-        let has_entries = table.lists.values().any(|list| !list.is_empty());
-        for (key, list) in table.lists.iter().filter(|(_, it)| !has_entries || !it.is_empty()) {
-            let items: Vec<String> = list.iter().map(|item| string(item)).collect();
-            let inline = format!("{key} = [{}]", items.join(", "));
-            lines.push(match inline.len() {
-                ..=WIDTH => inline,
-                _ => format!("{key} = [\n  {},\n]", items.join(",\n  ")),
-            });
+pub(super) fn write(files: &[Importer]) -> String {
+    let mut lines = Vec::new();
+    for file in files {
+        let format = if file.format == Format::Rlm { "an RLM" } else { "a FlexNet" };
+        let label = file.label.as_ref().map(|label| format!(" ({label})")).unwrap_or_default();
+        lines.push(format!("# Imported from {format} options file{label}."));
+        if !file.notes.is_empty() {
+            lines.push("# Differences, by line of that file:".to_owned());
+            lines.extend(file.notes.iter().map(|note| format!("#   {note}")));
         }
+        file.tables.iter().for_each(|table| table.write(&mut lines));
+        lines.push(String::new());
     }
-    lines.join("\n") + "\n"
+    lines.join("\n")
 }

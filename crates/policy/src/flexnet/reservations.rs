@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Entry, Impact, Importer, SEATS_MAX, WILDCARDS};
+use super::Impact;
+use super::importer::{Entry, Importer, WILDCARDS};
+use crate::file::SEATS_MAX;
 
 /// Names that are compared. Further reservations are assumed to overlap.
 const NAMES_MAX: usize = 200_000;
@@ -13,7 +15,7 @@ pub(super) struct Reservations {
     /// The table and seats of each rule head and target.
     totals: BTreeMap<(String, Entry), (usize, i64)>,
     /// Everyone with a reservation, by rule head. `None` if they cannot be listed.
-    holders: BTreeMap<String, Option<BTreeSet<Entry>>>,
+    holders: BTreeMap<String, Option<BTreeSet<(String, String)>>>,
     names: usize,
 }
 
@@ -41,12 +43,13 @@ impl Importer {
 
     /// Returns whether one of them may already have a reservation.
     fn add_holders(&mut self, head: &str, entry: &Entry) -> bool {
-        let exact = |(key, name): (&'static str, &String)| {
+        let exact = |(key, name): (&str, &String)| {
             let name = if key == "hosts" { name.split('.').next()? } else { name };
             let is_exact = key != "subnets" && !name.contains(WILDCARDS);
-            (is_exact && self.reservations.names < NAMES_MAX).then(|| (key, name.to_lowercase()))
+            (is_exact && self.reservations.names < NAMES_MAX)
+                .then(|| (key.to_owned(), name.to_lowercase()))
         };
-        let new: Option<BTreeSet<Entry>> = self.members(entry).map(exact).collect();
+        let new: Option<BTreeSet<_>> = self.members(entry).map(exact).collect();
         self.reservations.names += self.members(entry).count();
         let (all, overlaps) = match (self.reservations.holders.remove(head), new) {
             (None, new) => (new, false),
@@ -54,7 +57,7 @@ impl Importer {
                 let shared = !all.is_disjoint(&new);
                 all.extend(new);
                 // Any user may work on any host.
-                let mixed = all.first().map(|it| it.0) != all.last().map(|it| it.0);
+                let mixed = all.first().map(|it| &it.0) != all.last().map(|it| &it.0);
                 (Some(all), shared || mixed)
             }
             _ => (None, true),

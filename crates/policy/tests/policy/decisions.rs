@@ -11,7 +11,7 @@ fn an_allow_rule_closes_its_product_and_deny_beats_it() {
     let (policy, guest) = (compile(EXAMPLE), "alice pc 192.168.99.4");
     check(&policy, "cad-pro", &["alice", "student-7", "eve render01"], &["eve", guest]);
     check(&policy, "other", &["eve"], &[guest]);
-    assert!(ask(&policy, "cad-pro", guest).reason.contains("\"guest network\" (policy line 23)"));
+    assert!(ask(&policy, "cad-pro", guest).reason.contains("\"guest network\" (policy line 25)"));
     let farm = Who { subject: "app:render-farm", ..Who::default() };
     assert_eq!(policy.groups_of(&farm), ["farm"]);
 }

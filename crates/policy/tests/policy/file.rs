@@ -24,6 +24,18 @@ fn an_error_names_its_line_and_remedy() {
         ("[[deny]]\nhosts = '10.0.0.1'", 2, "`subnets`"),
         ("[[deny]]\nsubnets = '10.0.0.0/33'", 2, "not a subnet"),
         ("[deny]\nusers = 'a'\n[deny]", 3, "double brackets"),
+        ("[[idle]]\ntimeout = 900", 2, "with its unit"),
+        ("[[idle]]\ntimeout = '30M'", 2, "with its unit"),
+        ("[[idle]]\ntimeout = '1h'\nonly_if_waiting = 'yes'", 3, "true or false"),
+        ("[[max_ttl]]\nttl = '2d'", 2, "from 1s to 1d"),
+        ("[[deny]]\nexcept = ['jan']", 2, "except = {"),
+        ("[[deny]]\nexcept.user = 'jan'", 2, "did you mean \"users\""),
+        ("[[deny]]\nvendor = 'acme'", 2, "firm code"),
+        ("[[deny]]\nproducts = 'a'\nvendor = 1", 3, "remove one"),
+        ("[[deny]]\nversions = '3..2'", 2, "not a version"),
+        ("[[priority]]\nlevel = 1\nversions = '3'", 3, "all versions"),
+        ("time_zone = 'Mars/Base'", 1, "Europe/Berlin"),
+        ("[[deny]]\ntime_zone = 'UTC'", 2, "top of the file"),
         ("#\r\nINCLUDE cad USER a", 2, "trine policy import"),
     ] {
         let problem = &parse(text).unwrap_err()[0];

@@ -3,19 +3,72 @@
 use policy::flexnet::Impact::{self, Changed, Ignored, Wider};
 use policy::{Compiled, flexnet};
 
+use crate::conditions::ask_in;
 use crate::{ask, check, compile, product, who};
 
 const SITE: &str = include_str!("site.opt");
 
-fn import(bytes: impl AsRef<[u8]>) -> (Compiled, Vec<(u32, Impact)>) {
+pub(crate) fn import(bytes: impl AsRef<[u8]>) -> (Compiled, Vec<(u32, Impact)>) {
     let import = flexnet::import(bytes.as_ref()).unwrap();
     (compile(&import.policy.source), import.notes.iter().map(|it| (it.line, it.impact)).collect())
+}
+
+/// The maximums that apply to a requester.
+pub(crate) fn limits(policy: &Compiled, name: &str, requester: &str) -> Vec<u32> {
+    policy.decide(&who(requester), &product(name)).maximums.iter().map(|it| it.seats).collect()
+}
+
+#[test]
+fn only_an_earlier_user_is_an_exception_to_all_users() {
+    let (policy, notes) = import(
+        "MAX 5 cad USER jan\nMAX 9 fem USER bob\nMAX 1 cad USER ALL_USERS\nMAX 3 cad USER late",
+    );
+    assert_eq!(notes, [(4, Changed)]);
+    let found = ["jan", "bob", "late"].map(|user| limits(&policy, "cad", user));
+    assert_eq!(found, [vec![5], vec![1], vec![1, 3]]);
+
+    let (policy, notes) = import("GROUP g a\nMAX 5 cad GROUP g\nMAX 1 cad USER ALL_USERS");
+    assert_eq!((limits(&policy, "cad", "a"), notes), (vec![5, 1], vec![(3, Changed)]));
+}
+
+#[test]
+fn all_groups_limits_each_group_without_its_own_line() {
+    let (policy, notes) =
+        import("GROUP g a\nGROUP h b\nMAX 5 cad GROUP g\nMAX 2 cad GROUP ALL_GROUPS");
+    assert_eq!(notes, []);
+    assert_eq!(
+        ["a", "b", "c"].map(|user| limits(&policy, "cad", user)),
+        [vec![5], vec![2], vec![]]
+    );
+}
+
+#[test]
+fn exceptions_cannot_multiply_without_limit() {
+    let users: String = (0..1_001).map(|user| format!("MAX 2 cad USER u{user}\n")).collect();
+    let text = users + &"MAX 1 cad USER *\n".repeat(1_001);
+    assert!(flexnet::import(text.as_bytes()).unwrap_err()[0].message.contains("too many"));
+}
+
+#[test]
+fn a_timeout_replaces_timeoutall_for_its_feature() {
+    let (policy, _) = import("TIMEOUT cad 7200\nTIMEOUT 105 0\nTIMEOUTALL 1800");
+    let found = ["cad", "105", "fem"].map(|name| ask(&policy, name, "a").idle_timeout_ms);
+    assert_eq!(found, [Some(7_200_000), None, Some(1_800_000)]);
+}
+
+#[test]
+fn low_water_and_versions_become_rules() {
+    let (policy, notes) = import("BORROW_LOWWATER cad 3\nEXCLUDE cad:VERSION=2.000 USER a");
+    assert_eq!(notes, [(2, Wider)]);
+    assert!(ask(&policy, "cad", "b").rules.concat().contains("keeps 3 from being borrowed"));
+    let found = ["1.0", "2.0", ""].map(|version| ask_in(&policy, "cad", "a", 1, version).allowed);
+    assert_eq!(found, [true, false, false]);
 }
 
 #[test]
 fn a_site_file_keeps_its_meaning_and_comments() {
     let (policy, notes) = import(SITE);
-    assert_eq!(notes, [(12, Changed), (19, Ignored), (20, Ignored)]);
+    assert_eq!(notes, [(12, Changed), (19, Changed), (20, Ignored)]);
     let allowed = ["ALICE", "jürgen", r"corp\carol", "eve ws-1", "eve pc 10.7.1.1"];
     check(&policy, "cad_pro", &allowed, &["bob", "eve", "Mary", "alice pc 192.168.3.9"]);
     check(&policy, "other", &["bob"], &["eve pc 192.168.3.9"]);
@@ -65,7 +118,8 @@ fn every_lost_restriction_is_reported_as_wider() {
         "INCLUDE cad:VERSION=2.0 USER a",
         "MAX many cad USER a",
         "RESERVE 1 cad PROJECT p",
-        "BORROW_LOWWATER cad 3",
+        "BORROW_LOWWATER cad some",
+        "EXCLUDE cad:VERSION=2.0 USER a",
         "GROUP g a \\\nEXCLUDE cad USER b",
     ] {
         assert_eq!(import(format!("GROUP first a\n{line}")).1, [(2, Wider)], "{line}");
@@ -100,9 +154,9 @@ fn a_domain_pattern_is_reported_and_admits_no_other_host() {
 #[test]
 fn a_maximum_for_a_pattern_counts_each_name_separately() {
     for (target, key, impact) in [
-        ("user *", "ann", Some(Changed)),
-        ("USER all_users", "ann", Some(Changed)),
-        ("HOST *", "ws1", Some(Changed)),
+        ("user *", "ann", None),
+        ("USER all_users", "ann", None),
+        ("HOST *", "ws1", None),
         ("USER a*", "ann", Some(Wider)),
         ("HOST ws?", "ws1", Some(Wider)),
         ("GROUP g", "", None),
@@ -136,7 +190,7 @@ fn a_directive_lost_to_a_backslash_is_reported() {
 
 #[test]
 fn qualified_features_name_their_product() {
-    for feature in ["cad:VERSION=2.0", "\"cad asset_info=17\"", "cad:SIGN=\"00AB 12:CD\""] {
+    for feature in ["cad:VERSION=R2", "\"cad asset_info=17\"", "cad:SIGN=\"00AB 12:CD\""] {
         let (policy, notes) = import(format!("EXCLUDE {feature} USER a"));
         assert_eq!(notes, [(1, Changed)]);
         check(&policy, "cad", &["b"], &["a"]);

@@ -1,8 +1,10 @@
 //! Policy files and FlexNet options files, judged by the decisions that they produce.
 
+mod conditions;
 mod decisions;
 mod file;
 mod flexnet;
+mod vendors;
 
 use std::sync::Arc;
 

@@ -1,27 +1,33 @@
-//! The running figures of users and groups.
+//! The running figures of users, groups, projects, machines and months.
 
 use std::collections::BTreeMap;
 
 use license::product::ProductName;
 
 use super::gauge::{Charge, Clock, Gauge, Stations, hours};
+use super::idle::IdleShare;
 use crate::report::Consumer;
 
-/// Pairs of product and user that are told apart. The same limit applies to groups.
+/// Pairs of product and user that are told apart. The same limit applies to each other kind.
 pub(super) const ROWS_MAX: usize = 100_000;
 /// The row of all names beyond the limit.
 pub(super) const OTHERS: &str = "(others)";
+/// The row of the use without a project or machine.
+pub(super) const NONE: &str = "(none)";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     User,
     Group,
+    Project,
+    Machine,
+    Month,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     names: BTreeMap<(Kind, ProductName), BTreeMap<Box<str>, usize>>,
-    counts: [usize; 2],
+    counts: [usize; 5],
     pub(super) rows: Vec<Account>,
     pub(super) overflowed: bool,
 }
@@ -32,6 +38,7 @@ pub(super) struct Account {
     pub(super) waited: u64,
     pub(super) true_denials: u64,
     pub(super) units: u64,
+    pub(super) idle: IdleShare,
     seats: Gauge,
     stations: Stations,
 }
@@ -41,6 +48,7 @@ impl Account {
     pub(super) fn apply(&mut self, charges: &[Charge], sign: i64, now: Clock) {
         let change = charges.iter().map(|charge| self.stations.apply(charge, sign)).sum();
         self.seats.change(change, now);
+        self.idle.apply(charges, sign, now);
     }
 }
 
@@ -61,14 +69,16 @@ impl Accounts {
         })
     }
 
-    /// The accounts with any activity in the period, most hours first.
+    /// The accounts with any activity in the period, most hours first or else by month.
     pub(super) fn finish(&self, kind: Kind, now: Clock) -> Vec<Consumer> {
         let mut consumers = Vec::new();
         for ((_, product), names) in self.names.iter().filter(|(key, _)| key.0 == kind) {
             for (name, row) in names {
                 let Account { granted, waited, true_denials, units, seats, .. } = self.rows[*row];
-                let seats = seats.at(now);
-                if seats.peak > 0 || true_denials > 0 || units > 0 {
+                let (seats, idle_share) = (seats.at(now), self.rows[*row].idle.at(now));
+                // Records before the first date are in no month.
+                let is_listed = kind != Kind::Month || !name.is_empty();
+                if is_listed && (seats.peak > 0 || true_denials > 0 || units > 0) {
                     consumers.push(Consumer {
                         product: product.to_string(),
                         name: name.to_string(),
@@ -78,11 +88,16 @@ impl Accounts {
                         true_denials,
                         waited,
                         units,
+                        idle_hours: idle_share * hours(seats.total),
+                        idle_share,
                     });
                 }
             }
         }
-        consumers.sort_by(|one, other| other.seat_hours.total_cmp(&one.seat_hours));
+        consumers.sort_by(|one, other| match kind {
+            Kind::Month => one.name.cmp(&other.name),
+            _ => other.seat_hours.total_cmp(&one.seat_hours),
+        });
         consumers
     }
 }

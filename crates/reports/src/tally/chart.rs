@@ -51,6 +51,12 @@ impl Calendar {
         Self { zone, points_max: points.clamp(2, 10_000), points: BTreeSet::new(), grid }
     }
 
+    /// The month of a date, such as `2026-11`.
+    pub(super) fn month(&self, date: i64) -> String {
+        let local = self.zone.to_datetime(Timestamp::from_millisecond(date).unwrap_or_default());
+        format!("{:04}-{:02}", local.year(), local.month())
+    }
+
     /// The slot that starts at `date`.
     pub(super) fn slot(&mut self, date: i64) -> Slot {
         let offset = self.zone.to_offset(Timestamp::from_millisecond(date).unwrap_or_default());

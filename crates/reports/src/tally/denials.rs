@@ -76,7 +76,7 @@ impl Tally<'_> {
             (requester.user, requester.machine) = (request.user.clone(), request.machine.clone());
             count = request.count.into();
         }
-        let caller = Caller { subject, holder, requester: &requester };
+        let caller = Caller { subject, holder, requester: &requester, project: None };
         let Some(accounts) = self.accounts_of(product, &caller) else { return };
         let pool = self.pools.entry(product.clone()).or_default();
         pool.counts.gave_up += u64::from(waited_ms.is_some());
@@ -117,7 +117,7 @@ impl Tally<'_> {
     }
 
     /// Settles the denials that a grant follows. True if its demand was counted with them.
-    pub(super) fn serve(&mut self, Lease { seat, since, detail }: &Lease) -> bool {
+    pub(super) fn serve(&mut self, Lease { seat, since, detail, .. }: &Lease) -> bool {
         let Requester { user, machine, .. } = &detail.requester;
         let key = (seat.subject.clone(), Some(seat.holder.clone()), user.clone(), machine.clone());
         let mut was_counted = false;

@@ -14,6 +14,7 @@ use license::terms::Counting;
 use super::chart::{Chart, Grid, Slot};
 use super::demand::Demand;
 use super::gauge::{Charge, Clock, Gauge, Stations, hours};
+use super::idle::IdleShare;
 use crate::history::Lease;
 use crate::report::Product;
 
@@ -25,6 +26,7 @@ pub(super) struct Pool {
     pub(super) licenses: BTreeMap<LicenseId, License>,
     pub(super) demand: Demand,
     pub(super) seats: Gauge,
+    pub(super) idle: IdleShare,
     seats_in_slot: Gauge,
     leases: Gauge,
     overdraft: Gauge,
@@ -86,6 +88,7 @@ impl Pool {
     /// Adds a lease (`sign` 1) or removes it (-1).
     pub(super) fn apply(&mut self, charges: &[Charge], sign: i64, now: Clock) {
         self.leases.change(sign, now);
+        self.idle.apply(charges, sign, now);
         for charge in charges {
             let change = self.stations.apply(charge, sign);
             self.seats.change(change, now);
@@ -157,6 +160,8 @@ impl Pool {
             overdraft_peak: totals.overdraft_peak,
             overdraft_hours: hours(totals.overdraft_ms),
             emergency_hours: hours(totals.emergency_ms),
+            idle_hours: self.idle.at(now) * hours(totals.seat_ms),
+            idle_share: self.idle.at(now),
             ..self.counts
         };
         self.chart.unwrap_or_default().fill(&mut product);

@@ -1,5 +1,6 @@
 //! Each figure, from a real ledger's history, against a value worked out another way.
 
+mod charge_back;
 mod site;
 #[path = "../../../ledger/tests/support/mod.rs"]
 mod support;
@@ -300,7 +301,7 @@ cad,2023-11-20T00:00:00-01:30,2.000,4,7
 cad,2023-11-20T01:00:00-01:30,0.000,0,7
 ";
     assert_eq!(report.csv(View::Time), expected);
-    assert!(report.csv(View::User).ends_with("\ncad,'=ana,1,4,4.000,0,0,0\n"));
+    assert!(report.csv(View::User).ends_with("\ncad,'=ana,1,4,4.000,0,0,0,0.000,0.000\n"));
 
     // In this zone, 02:00 follows 00:59 on that Monday.
     asked.zone = jiff::tz::TimeZone::posix("AAA0BBB,M11.3.1/1,M12.3.1").unwrap();

@@ -8,7 +8,7 @@ use futures_util::FutureExt as _;
 use ledger::Ledger;
 use ledger::command::{
     Acquire, AcquireOption, AcquireWith, Batch, Command, LeaseId, Outcome, RaiseLevel, Release,
-    Renew, Requester, Restore, RestoreFinish,
+    Renew, RenewIdle, Requester, Restore, RestoreFinish,
 };
 use ledger::level::Level;
 use ledger::name::{HolderName, Name, Subject};
@@ -53,6 +53,10 @@ pub(crate) struct Site {
     pub(crate) time: ClusterTime,
     /// Where requests come from.
     pub(crate) machine: &'static str,
+    /// Empty for none.
+    pub(crate) project: &'static str,
+    /// The minute of the last activity, for requests that report it.
+    pub(crate) idle_since: BTreeMap<usize, u64>,
     pub(crate) product: ProductName,
     pub(crate) pages_read: usize,
 }
@@ -70,6 +74,8 @@ impl Site {
             minute,
             time,
             machine: "ws",
+            project: "",
+            idle_since: BTreeMap::new(),
             product: cad(),
             pages_read,
         };
@@ -113,7 +119,14 @@ impl Site {
             self.down_until(self.minute + step);
             let live = (0..self.requests.len()).filter_map(|id| self.held(id));
             let renew = |Release { lease, subject, token }| {
-                Command::Renew(Renew { lease, subject, token, hold_ended: false })
+                let renew = Renew { lease, subject, token, hold_ended: false };
+                match self.idle_since.get(&(renew.lease.0 as usize - 1)) {
+                    Some(since) if *since < self.minute => Command::RenewIdle(RenewIdle {
+                        renew,
+                        idle_ms: (self.minute - since) * 60_000,
+                    }),
+                    _ => Command::Renew(renew),
+                }
             };
             self.apply(live.map(renew).collect());
         }
@@ -145,7 +158,8 @@ impl Site {
             wait_until: wait_ms.map(|millis| self.time.plus_millis(millis)),
         };
         let requester = Requester { machine: Name::parse(self.machine).ok(), ..requester(user) };
-        let options = vec![AcquireOption::Requester(requester), AcquireOption::Count(count)];
+        let mut options = vec![AcquireOption::Requester(requester), AcquireOption::Count(count)];
+        options.extend(Name::parse(self.project).map(AcquireOption::Project));
         self.apply(vec![match self.ledger.level() {
             Level::LOWEST => Command::Acquire(acquire),
             _ => Command::AcquireWith(AcquireWith { acquire, options }),

@@ -12,7 +12,8 @@ use super::plan::Step;
 const USERS: u32 = 50_000;
 
 /// Applies a policy that refuses nobody. Each group has five rules: every user matches an
-/// allow rule, a shared maximum, a personal maximum and a priority, and misses a deny rule.
+/// allow rule, a shared maximum, a personal maximum and an idle timeout. The fifth rule is
+/// either a priority that they match or a deny rule that they miss.
 pub(super) async fn apply(operator: Target, rules: u32, steps: &[Step]) -> Result<(), Failure> {
     let products = Vec::from_iter(steps.iter().map(|step| &step.product).collect::<BTreeSet<_>>());
     let groups = rules.div_ceil(5);
@@ -30,7 +31,11 @@ pub(super) async fn apply(operator: Target, rules: u32, steps: &[Step]) -> Resul
             0 => format!("[[allow]]\n{members}"),
             1 => format!("[[max]]\n{members}\nseats = 1000000"),
             2 => format!("[[max]]\n{members}\nseats = 1000000\nper = 'user'"),
-            3 => format!("[[priority]]\n{members}\nlevel = 1"),
+            3 => format!(
+                "[[idle]]\n{members}\ntimeout = '30m'\nonly_if_waiting = {}",
+                group % 3 == 0
+            ),
+            _ if group % 2 == 0 => format!("[[priority]]\n{members}\nlevel = 1"),
             _ => format!("[[deny]]\nhosts = ['kiosk{group}-*']\nsubnets = ['fd00:{group}::/32']"),
         };
         source += &format!("\nproducts = {products:?}\n");
