@@ -17,7 +17,8 @@ use super::Call;
 /// List held seats and queued requests, or revoke a seat
 ///
 /// A seat is identified by its token. Operators see its count, user, machine, holder,
-/// subject, start and deadline. The lease id is the holder's secret and is never shown.
+/// subject, start, deadline, project and idle time. The lease id is the holder's secret and
+/// is never shown.
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -25,7 +26,8 @@ use super::Call;
 Examples:
   trine seats
   trine seats cad-pro
-  trine seats --search alice
+  trine seats --user alice
+  trine seats --search ci-
   trine seats revoke 42
   trine --json seats | jq '.seats[] | select(.holder | startswith(\"ci-\"))'"
 )]
@@ -35,6 +37,12 @@ pub struct Seats {
     /// Filter by text in the user, machine, holder or subject, ignoring case
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
+    /// Show only this user's seats, of all products
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Show only this machine's seats
+    #[arg(long, value_name = "NAME")]
+    machine: Option<String>,
     /// Show only borrowed seats
     #[arg(long)]
     borrowed: bool,
@@ -51,7 +59,8 @@ enum Action {
 ///
 /// Recorded in the ledger with the operator's name. The holder is told at its next
 /// renewal and may use the seat until the deadline it was granted, so no seat is ever
-/// granted twice.
+/// granted twice. The seat is free as soon as the holder releases it. To bound the wait,
+/// limit the TTL with a [[max_ttl]] rule of the site policy.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -82,7 +91,9 @@ impl Seats {
                         search: self.search.unwrap_or_default(),
                         borrowed_only: self.borrowed,
                         limit: 1_000,
-                        cursor: 0,
+                        user: self.user.unwrap_or_default(),
+                        machine: self.machine.unwrap_or_default(),
+                        ..ListSeatsRequest::default()
                     };
                     list(call, &connection, &filter).await
                 }
@@ -111,7 +122,8 @@ async fn list(
     connection: &Connection,
     filter: &ListSeatsRequest,
 ) -> Result<Exit, Failure> {
-    let is_searching = !filter.search.is_empty() || filter.borrowed_only;
+    let is_by_name = !filter.user.is_empty() || !filter.machine.is_empty();
+    let is_searching = is_by_name || !filter.search.is_empty() || filter.borrowed_only;
     let operator = connection.operator();
     let listed = match Listed::fetch(&operator, filter).await {
         // The leader runs release 0.1.0.
@@ -121,6 +133,13 @@ async fn list(
         listed => listed,
     };
     let listed = listed.map_err(|error| connection.unread(&error))?;
+    if is_by_name && !listed.filters_names {
+        return Err(Failure::refused(
+            "UNKNOWN_CALL",
+            "the leader is too old for --user and --machine",
+        )
+        .next("use --search, or upgrade the nodes"));
+    }
     if !filter.product.is_empty() && listed.is_empty() {
         require_licensed(connection, &filter.product).await?;
     }

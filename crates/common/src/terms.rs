@@ -44,6 +44,7 @@ pub fn model_facts(model: &Model) -> Vec<(&'static str, String)> {
         ("trial", model.trial.then(|| "yes".to_owned())),
         ("maintenance until", model.maintenance_until.map(show_end)),
         ("linger", period(model.linger_ms)),
+        ("minimum idle timeout", period(model.idle_timeout_min_ms)),
         ("overdraft", number(model.overdraft)),
         ("outage tolerance", period(model.outage_tolerance_ms)),
         ("emergency starts", number(model.emergencies)),

@@ -23,7 +23,7 @@ use license::product::{
 use license::share::{ShareProof, TermSignature};
 use license::terms::Feature;
 use license::trust::VendorRoot;
-pub use options::{AcquireOption, AcquireWith, ExtendBorrow, Item, Requester, Unlock};
+pub use options::{AcquireOption, AcquireWith, ExtendBorrow, Item, RenewIdle, Requester, Unlock};
 pub use replace::{
     AbandonReplacement, BeginReplacement, FinishReplacement, OrderRepair, RepairRefusal,
     RepairShare, ReplacementRefusal,
@@ -171,6 +171,8 @@ pub enum Command {
     ExtendBorrow(ExtendBorrow),
     /// One node signs the term for all licenses, in place of a [`Command::SignTerm`] for each.
     SignNodeTerm(NodeTerm),
+    /// A renewal by a holder that is idle.
+    RenewIdle(RenewIdle),
 }
 
 /// Who forms the cluster, and whom it trusts.

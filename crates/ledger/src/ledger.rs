@@ -172,6 +172,7 @@ impl Ledger {
             Command::Acquire(body) => self.acquire(body, &[], log_id, entry),
             Command::AcquireWith(body) => self.acquire_with(body, log_id, entry),
             Command::Renew(body) => self.renew(body, entry),
+            Command::RenewIdle(body) => self.renew_idle(&body.renew, body.idle_ms, entry),
             Command::ExtendBorrow(body) => self.extend_borrow(body, entry),
             Command::Release(body) => self.release(body, None, entry),
             Command::Cancel(body) => self.cancel(body, None, entry),

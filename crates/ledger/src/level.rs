@@ -16,8 +16,9 @@ use std::cmp::Ordering;
 pub use license::build::Level;
 use license::product::NodeId;
 
-use crate::command::{Batch, Command, RaiseLevel, Refusal};
+use crate::command::{Batch, Command, RaiseLevel, Refusal, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
+use crate::policy::PolicyRefusal;
 use crate::usage::Fact;
 
 /// The highest level this build knows.
@@ -32,7 +33,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::THREE,
-        "100,000 licenses, 256 vendors, 64 products in a request, cheaper proofs, one user under all of a site's spellings, reservations that add up, corrected queue and linger rules, and extending a borrow",
+        "100,000 licenses, 256 vendors, 64 products in a request, cheaper proofs, one user under all of a site's spellings, reservations that add up, corrected queue and linger rules, extending a borrow, idle timeouts, alternatives, projects, and more kinds of policy rules",
     ),
 ];
 
@@ -73,7 +74,7 @@ impl Command {
             | Self::RaiseLevel(_) => Level::LOWEST,
             Self::PolicyPart(_) | Self::ApplyPolicy(_) => Level::TWO,
             Self::AcquireWith(body) => body.level(),
-            Self::ExtendBorrow(_) | Self::SignNodeTerm(_) => Level::THREE,
+            Self::ExtendBorrow(_) | Self::SignNodeTerm(_) | Self::RenewIdle(_) => Level::THREE,
             Self::Unlock(_)
             | Self::RotateRoot(_)
             | Self::RemoveLicense(_)
@@ -134,6 +135,8 @@ impl Refusal {
             | Self::BuildUnknown { .. }
             | Self::BuildTooOld { .. }
             | Self::Trust(_) => Level::LOWEST,
+            Self::Rule(rule) if matches!(**rule, RuleRefusal::Idle { .. }) => Level::THREE,
+            Self::Policy(rule) if matches!(**rule, PolicyRefusal::Unborrowable(..)) => Level::THREE,
             Self::Policy(_) | Self::Rule(_) => Level::TWO,
             Self::ReleaseLocked | Self::OptionsInvalid | Self::Firm(_) | Self::TableFull { .. } => {
                 Level::TWO

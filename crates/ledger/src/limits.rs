@@ -179,3 +179,9 @@ pub const BATCH_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub const CHECKPOINT_EVERY: u64 = 256;
 /// Checkpoints kept.
 pub const CHECKPOINTS_KEPT: usize = 8;
+
+/// Alternatives of one request, after its first product.
+pub const ALTERNATIVES_MAX: usize = 7;
+/// Idle time from which listings and the history count a lease as idle, unless its timeout
+/// is shorter.
+pub const IDLE_MILLIS: u64 = 5 * 60 * 1_000;

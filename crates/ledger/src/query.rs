@@ -195,7 +195,7 @@ impl Ledger {
             holder: lease.wanted.holder.clone(),
             granted: lease.grant.granted,
             deadline: lease.deadline,
-            ttl: lease.wanted.ttl,
+            ttl: lease.wanted.ttl(),
             revoked_by: lease.revoked.clone(),
             surplus: lease.surplus,
         })

@@ -3,6 +3,7 @@
 
 pub(crate) mod accounting;
 mod admission;
+mod alternatives;
 pub(crate) mod charge;
 pub(crate) mod checkout;
 mod claims;
@@ -10,8 +11,10 @@ pub mod counters;
 pub mod evidence;
 mod extend;
 mod headroom;
+pub(crate) mod idle;
 pub(crate) mod lease;
 mod linger;
+pub(crate) mod names;
 mod options;
 mod overlap;
 pub(crate) mod placement;

@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{ShareState, Token};
 use crate::name::{HolderName, Subject};
-pub use crate::query::leases::{Filter, Flags, HolderView, LeaseDetails, Paged, QueuedView};
+pub use crate::query::leases::{
+    Filter, Flags, HolderView, LeaseDetails, NameFilter, Paged, QueuedView,
+};
 pub use crate::query::products::{Entitlement, ProductView};
 use crate::state::table::Sum;
 use crate::time::{ClusterTime, Ttl};

@@ -222,6 +222,25 @@ fn an_extension_of_a_borrow_has_the_bytes_it_always_had() {
     golden("batch-2-level-3-extend.bin", &Batch { stamp, commands }.encode().unwrap());
 }
 
+#[test]
+fn idle_time_a_project_and_alternatives_keep_their_bytes() {
+    use ledger::command::{AcquireOption, AcquireWith, Item, Renew, RenewIdle};
+
+    let Command::Acquire(acquire) = acquire(1, None) else { panic!("an acquire") };
+    let (lease, subject) = (acquire.lease, acquire.subject.clone());
+    let renew = Renew { lease, subject, token: Token(2), hold_ended: false };
+    let product = ProductName::parse("cam").unwrap();
+    let item = Item { lease: LeaseId(2), product, count: 3, version: None, release_lock: None };
+    let project = ledger::name::Name::parse("p-7").unwrap();
+    let options = vec![AcquireOption::Project(project), AcquireOption::Alternatives(vec![item])];
+    let commands = vec![
+        Command::RenewIdle(RenewIdle { renew, idle_ms: 5_000 }),
+        Command::AcquireWith(AcquireWith { acquire, options }),
+    ];
+    let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
+    golden("batch-2-level-3-idle.bin", &Batch { stamp, commands }.encode().unwrap());
+}
+
 /// The page that the batch writes: seats, a place given up, an operator's word.
 #[test]
 fn a_page_of_history_has_the_bytes_it_always_had() {

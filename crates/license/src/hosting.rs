@@ -129,6 +129,7 @@ impl Placement {
             (model.borrow_max_ms.is_none(), "a node-locked license cannot allow borrowing"),
             (model.named_users.is_none(), "a node-locked license cannot have named users"),
             (model.linger_ms == 0, "a node-locked license cannot have a linger time"),
+            (model.idle_timeout_min_ms == 0, "a node-locked license has no idle timeout"),
             (model.overdraft == 0, "a node-locked license cannot have an overdraft"),
             (
                 model.outage_tolerance_ms == 0,

@@ -10,6 +10,10 @@ use crate::terms::{Counting, Extension, Terms};
 pub const EXTENSION_TAG: u16 = 17;
 /// The extension that holds the vendor's spelling of the product name.
 pub const SPELLING_TAG: u16 = 6;
+/// The extension that holds the shortest idle timeout. It is not critical, because a cluster
+/// that does not know it reclaims no seats.
+#[doc(hidden)]
+pub const IDLE_TAG: u16 = 34;
 
 pub(crate) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -43,6 +47,26 @@ pub struct Model {
     pub emergencies: u32,
     /// Devices that a production line may license.
     pub devices: Option<DeviceQuota>,
+    /// The shortest idle timeout that a site may apply. It has an extension of its own.
+    #[serde(default, with = "text_only", skip_serializing_if = "text_only::is_zero")]
+    pub idle_timeout_min_ms: u64,
+}
+
+/// Writes a number to JSON, and nothing to the frozen binary format.
+mod text_only {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    pub(super) fn is_zero(number: &u64) -> bool {
+        *number == 0
+    }
+
+    pub(super) fn serialize<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
+        if to.is_human_readable() { to.serialize_u64(*number) } else { to.serialize_unit() }
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+        if from.is_human_readable() { u64::deserialize(from) } else { Ok(0) }
+    }
 }
 
 /// The devices that a license sells.
@@ -150,6 +174,10 @@ impl Model {
                 self.outage_tolerance_ms <= 30 * DAY_MS,
                 "the outage tolerance must be at most 30 days",
             ),
+            (
+                self.idle_timeout_min_ms <= 366 * DAY_MS,
+                "the minimum idle timeout must be at most 366 days",
+            ),
         ];
         InvalidModel::first(rules)
     }
@@ -165,12 +193,16 @@ impl Terms {
     /// The license model. Meaningful only for terms that passed [`Terms::validate`].
     pub fn model(&self) -> Model {
         let value = self.extension(EXTENSION_TAG);
-        value.and_then(|value| postcard::from_bytes(value).ok()).unwrap_or_default()
+        let model = value.and_then(|value| postcard::from_bytes(value).ok()).unwrap_or_default();
+        let idle = self.extension(IDLE_TAG).and_then(|value| postcard::from_bytes(value).ok());
+        Model { idle_timeout_min_ms: idle.unwrap_or(0), ..model }
     }
 
     /// Stores the model. Any but the default needs a cluster at feature level 2.
     pub fn set_model(&mut self, model: &Model) {
-        self.set_extension(EXTENSION_TAG, (*model != Model::default()).then(|| codec::body(model)));
+        let (idle, model) = (model.idle_timeout_min_ms, Model { idle_timeout_min_ms: 0, ..*model });
+        self.set_extension(EXTENSION_TAG, (model != Model::default()).then(|| codec::body(&model)));
+        self.set_extension(IDLE_TAG, (idle > 0).then(|| codec::body(&idle)));
     }
 
     /// The product name as the vendor spelled it. It differs from `name` only in case,

@@ -22,6 +22,16 @@ pub fn proofs(call: &Call) -> usize {
     }
 }
 
+/// Explains the INVALID `message` with which release 0.1.1 refuses a request that
+/// [needs level 3](SeatRequest::needs_level_three).
+pub fn older_server(call: &Call, message: &str) -> Option<&'static str> {
+    let is_moved = matches!(call, Call::Acquire(call) if !call.product.is_empty());
+    (is_moved && message.contains("product name \"\"")).then_some(
+        "the server or agent is too old for a project or alternatives; upgrade it, and raise \
+         the cluster to feature level 3 with `trine cluster upgrade`",
+    )
+}
+
 /// How far ahead of cluster time a request's `not_after` is set. It is half of what the
 /// ledger allows, so that an estimate of cluster time may err either way. Nodes of different
 /// releases must agree on it to recognize a REST retry.

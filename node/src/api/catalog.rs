@@ -1,15 +1,20 @@
-//! `trine.v2.Catalog`: the licensed products, for applications and operators.
+//! `trine.v2.Catalog`: the licensed products and their holders, for applications and operators.
 
 use ledger::Ledger;
+use ledger::command::Refusal;
 use ledger::view::{ProductView, Service as State};
 use license::product::ProductName;
 use tonic::{Request, Response, Status};
 use wire::v2;
 
 use super::listing::Listing;
-use super::{Answers, error};
+use super::origin::Origin;
+use super::seats::visible_holders;
+use super::{Answers, convert, error};
 use crate::base::outcome::NotAnswered;
 use crate::raft::service::Service;
+
+const HOLDERS_MAX: usize = 1_000;
 
 #[derive(Clone)]
 pub(super) struct Catalog {
@@ -18,14 +23,35 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    /// Reads this node's ledger, because plain clients do not follow a redirect to the leader.
     pub(super) async fn list(&self, page: Option<v2::Page>) -> Result<v2::ProductsReply, Status> {
-        let why = match self.service.node_status().unready {
-            None => {
-                let listing = Listing::of(page).map_err(|no| self.answers.tell(no))?;
-                let (products, next) = listing.finish(&self.service, show).await;
-                return Ok(v2::ProductsReply { products, next });
+        self.require_ready()?;
+        let listing = Listing::of(page).map_err(|no| self.answers.tell(no))?;
+        let (products, next) = listing.finish(&self.service, show).await;
+        Ok(v2::ProductsReply { products, next })
+    }
+
+    pub(super) async fn holders(
+        &self,
+        origin: Origin,
+        request: v2::HoldersRequest,
+    ) -> Result<v2::HoldersReply, Status> {
+        self.require_ready()?;
+        let look = |ledger: &Ledger| {
+            let product = convert::product(&request.product)?;
+            let requester = origin.requester(request.requester)?;
+            if ledger.lease_count(&product).is_none() {
+                return Err(error::refused_here(&Refusal::UnknownProduct { product }));
             }
+            visible_holders(ledger, (&origin.caller, &requester), &product, HOLDERS_MAX)
+                .ok_or_else(|| error::holders_hidden(&product))
+        };
+        self.service.peek(look).map_err(|no| self.answers.tell(no))
+    }
+
+    /// Listings read this node's ledger, because plain clients do not follow a redirect.
+    fn require_ready(&self) -> Result<(), Status> {
+        let why = match self.service.node_status().unready {
+            None => return Ok(()),
             Some(_) if self.service.is_draining() => NotAnswered::Draining,
             Some(detail) => NotAnswered::NoQuorum { detail: detail.to_owned() },
         };
@@ -40,6 +66,14 @@ impl v2::catalog_server::Catalog for Catalog {
         request: Request<v2::ProductsRequest>,
     ) -> Result<Response<v2::ProductsReply>, Status> {
         self.list(request.into_inner().page).await.map(Response::new)
+    }
+
+    async fn holders(
+        &self,
+        request: Request<v2::HoldersRequest>,
+    ) -> Result<Response<v2::HoldersReply>, Status> {
+        let origin = self.answers.origin(request.extensions())?;
+        Catalog::holders(self, origin, request.into_inner()).await.map(Response::new)
     }
 }
 

@@ -151,7 +151,9 @@ pub(super) fn refused_with(
 
 fn policy_verdict(refusal: &PolicyRefusal) -> (Code, &'static str) {
     match refusal {
-        PolicyRefusal::Maximum(..) => (Code::ResourceExhausted, "POLICY_MAXIMUM"),
+        PolicyRefusal::Maximum(..) | PolicyRefusal::Unborrowable(..) => {
+            (Code::ResourceExhausted, "POLICY_MAXIMUM")
+        }
         PolicyRefusal::Reserved(..) => (Code::ResourceExhausted, "SEATS_RESERVED"),
         PolicyRefusal::Changed(_) | PolicyRefusal::Incomplete => {
             (Code::FailedPrecondition, "POLICY_CHANGED")
@@ -164,6 +166,14 @@ fn policy_verdict(refusal: &PolicyRefusal) -> (Code, &'static str) {
 /// The ledger would refuse, and was not asked.
 pub(super) fn refused_here(refusal: &Refusal) -> No {
     No::new(verdict(refusal), refusal.to_string(), NOT_DONE, [])
+}
+
+/// No rule lets the caller see who holds a product.
+pub(super) fn holders_hidden(product: &ProductName) -> No {
+    let message = format!(
+        "the site policy does not let you see who holds {product}; an operator can allow it with a [[show_holders]] rule"
+    );
+    No::new((Code::FailedPrecondition, "POLICY_DENIED"), message, NOT_DONE, [])
 }
 
 /// A single server does not install a cluster's license.
@@ -352,6 +362,12 @@ pub(super) fn wrong_role(role: Role, call: &str) -> No {
         "{call} is for operators, and this caller is an {}; use an operator's certificate",
         role.name()
     );
+    No::new((Code::PermissionDenied, "WRONG_ROLE"), message, NOT_DONE, [])
+}
+
+/// A viewer or a backup credential, beyond its calls.
+pub(super) fn restricted(role: pki::Restricted, call: &str) -> No {
+    let message = format!("a {} credential may not call {call}", role.as_str());
     No::new((Code::PermissionDenied, "WRONG_ROLE"), message, NOT_DONE, [])
 }
 

@@ -2,15 +2,21 @@
 //! `rest` decode a call, pass it to [`Seats`] and encode the answer.
 
 mod acquire;
+mod holders;
 mod request;
 
 use std::sync::Arc;
 
 use ledger::Ledger;
-use ledger::command::{Command, ExtendBorrow, LeaseId, LogId, Outcome, Reply, Token, Unlock};
+use ledger::command::{
+    Command, ExtendBorrow, LeaseId, LogId, Outcome, RenewIdle, Reply, Token, Unlock,
+};
+use ledger::level::Level;
+use ledger::time::Ttl;
 use tonic::Status;
 use wire::{v1, v2};
 
+pub(super) use self::holders::visible_holders;
 use self::request::required;
 use super::error::{self, No};
 use super::origin::Origin;
@@ -44,7 +50,8 @@ impl Seats {
     ) -> Result<v2::RenewReply, Status> {
         let nonce = self.valid(request::challenge(&request.nonce, request.proof_format))?;
         let renew = request.request.unwrap_or_default();
-        let (reply, decided) = self.renewed(caller, renew, request.borrow_ms).await?;
+        let (reply, decided) =
+            self.renewed(caller, renew, request.borrow_ms, request.idle_ms).await?;
         let proof = self.prove(decided, nonce).await?;
         let look = || self.service.peek(|ledger| details(ledger, decided.lease));
         Ok(v2::RenewReply {
@@ -108,7 +115,7 @@ impl Seats {
     ) -> Result<v2::ContentKeyReply, Status> {
         let recipient = self.valid(required("recipient", &request.recipient))?;
         // The renewal authorizes the caller and rules out a stale ledger.
-        let (_, decided) = self.renewed(caller, request.request.unwrap_or_default(), 0).await?;
+        let (_, decided) = self.renewed(caller, request.request.unwrap_or_default(), 0, 0).await?;
         let parts = self.prover.content_parts(decided, recipient).await;
         let parts = parts.map_err(|why| self.answers.tell(error::not_proved(&why)))?;
         Ok(v2::ContentKeyReply { parts })
@@ -119,10 +126,15 @@ impl Seats {
         caller: Caller,
         request: v1::RenewRequest,
         borrow_ms: u64,
+        idle_ms: u64,
     ) -> Result<(v1::RenewReply, Decided), Status> {
         let renew = self.valid(convert::renew(&request, caller.subject))?;
         let lease = renew.lease;
+        // No idle timeout is shorter than a second, and none exists below level 3.
+        let is_idle =
+            idle_ms >= Ttl::MILLIS_MIN && self.service.peek(Ledger::level) >= Level::THREE;
         let command = match borrow_ms {
+            0 if is_idle => Command::RenewIdle(RenewIdle { renew, idle_ms }),
             0 => Command::Renew(renew),
             period_ms => Command::ExtendBorrow(ExtendBorrow { renew, period_ms }),
         };
@@ -171,5 +183,6 @@ fn details(ledger: &Ledger, lease: LeaseId) -> Option<v2::Details> {
         emergency: details.flags.emergency,
         outage_tolerance_ms: details.outage_tolerance_ms,
         borrowed: details.flags.borrowed,
+        idle_timeout_ms: details.idle_timeout_ms.unwrap_or(0),
     })
 }

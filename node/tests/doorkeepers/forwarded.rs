@@ -18,12 +18,13 @@ use wire::peer::{ForwardRequest, Packed, PresentRequest};
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 5] = [
+const EVERY_COMMAND: [&[u8]; 6] = [
     include_bytes!("../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-extend.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-term.bin"),
+    include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-idle.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.
@@ -59,6 +60,7 @@ table! {
     Command::Genesis(_) => "Genesis" Own,
     Command::Acquire(_) => "Acquire" OnBehalf,
     Command::Renew(_) => "Renew" OnBehalf,
+    Command::RenewIdle(_) => "RenewIdle" OnBehalf,
     Command::ExtendBorrow(_) => "ExtendBorrow" OnBehalf,
     Command::Release(_) => "Release" OnBehalf,
     Command::Cancel(_) => "Cancel" OnBehalf,
@@ -106,6 +108,7 @@ fn in_the_name_of(command: &Command, subject: &str) -> Command {
     match &mut command {
         Command::Acquire(acquire) => acquire.subject = subject,
         Command::Renew(renew) => renew.subject = subject,
+        Command::RenewIdle(idle) => idle.renew.subject = subject,
         Command::ExtendBorrow(extend) => extend.renew.subject = subject,
         Command::Release(release) => release.subject = subject,
         Command::Cancel(cancel) => cancel.subject = subject,

@@ -118,6 +118,8 @@ optional_terms! {
     borrow: String,
     usage_period: String,
     linger: String,
+    /// The shortest idle timeout that the customer's site may apply.
+    min_idle_timeout: String,
     outage_tolerance: String,
     named_users: u32,
     devices_per_user: u32,
@@ -206,6 +208,8 @@ impl Terms {
         model.borrow_max_ms = period("borrow", &self.borrow, 366);
         period("contact_every", &self.contact_every, 366);
         model.linger_ms = period("linger", &self.linger, 30).unwrap_or(0);
+        model.idle_timeout_min_ms =
+            period("min_idle_timeout", &self.min_idle_timeout, 366).unwrap_or(0);
         model.outage_tolerance_ms =
             period("outage_tolerance", &self.outage_tolerance, 30).unwrap_or(0);
         let devices = self.devices_per_user.unwrap_or(NamedUsers::DEVICES_DEFAULT);
@@ -307,6 +311,7 @@ impl Terms {
             refuse("borrow", self.borrow.is_some(), message);
             refuse("named_users", self.named_users.is_some(), message);
             refuse("linger", self.linger.is_some(), message);
+            refuse("min_idle_timeout", self.min_idle_timeout.is_some(), message);
             refuse("overdraft", self.overdraft > Some(0), message);
             refuse("outage_tolerance", self.outage_tolerance.is_some(), message);
             refuse("emergencies", self.emergencies > Some(0), message);
@@ -343,6 +348,7 @@ impl Terms {
             borrow: model.borrow_max_ms.and_then(period),
             usage_period: usage_period.and_then(period),
             linger: period(model.linger_ms),
+            min_idle_timeout: period(model.idle_timeout_min_ms),
             outage_tolerance: period(model.outage_tolerance_ms),
             named_users: model.named_users.map(|named| named.users),
             devices_per_user: model.named_users.map(|named| named.devices),
@@ -372,6 +378,7 @@ mod tests {
             "text": "gold", "borrow": "7d", "linger": "15m", "outage_tolerance": "2h",
             "named_users": 8, "devices_per_user": 2, "overdraft": 3, "emergencies": 1, "units": 70,
             "devices": 500, "development": true, "offline_stations": false, "hosting": "server",
+            "min_idle_timeout": "30m",
         }))
         .unwrap();
         let (sold, model) = terms.sold().unwrap();

@@ -43,6 +43,7 @@ pub(super) const TERMS: &[Term] = &[
     ("borrow", Text, "Longest borrow", "Such as 7d"),
     ("usage_period", Text, "Usage period", "From the first use, such as 90d"),
     ("linger", Text, "Linger time", "Such as 5m"),
+    ("min_idle_timeout", Text, "Minimum idle timeout", "Such as 30m"),
     ("outage_tolerance", Text, "Outage tolerance", "Such as 1h"),
     ("named_users", Number, "Named users", ""),
     ("devices_per_user", Number, "Machines per user", ""),

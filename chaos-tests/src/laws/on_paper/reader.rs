@@ -170,6 +170,8 @@ impl Cluster {
                 self.model.consume(it.id.0, asked, it.not_after.0);
                 return Ok(None);
             }
+            // Simulated policies have no idle timeout.
+            Command::RenewIdle(idle) => return self.write(&Command::Renew(idle.renew.clone())),
             Command::Renew(asked) => {
                 let subject = self.subject(&asked.subject);
                 let said = self.model.renew(asked.lease.0, subject, asked.token.0);
@@ -205,7 +207,9 @@ impl Cluster {
             match option {
                 AcquireOption::Count(count) => extras.count = (*count).into(),
                 AcquireOption::Borrow(millis) => extras.borrow = Some(*millis),
-                AcquireOption::Requester(_) | AcquireOption::ReleaseLock(_) => {}
+                AcquireOption::Requester(_)
+                | AcquireOption::ReleaseLock(_)
+                | AcquireOption::Project(_) => {}
                 other => return Err(format!("the model has no option {other:?}")),
             }
         }

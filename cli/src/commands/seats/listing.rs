@@ -15,6 +15,9 @@ pub(super) struct Listed {
     seats: Vec<Seat>,
     /// Requests in the queues.
     waiting: Vec<Waiter>,
+    /// Whether the leader applied the filters by user and machine.
+    #[serde(skip)]
+    pub(super) filters_names: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -41,6 +44,10 @@ struct Seat {
     emergency: bool,
     /// Released, and kept for its user and machine.
     lingering: bool,
+    /// Its last activity in cluster time (milliseconds), or null unless it is idle.
+    idle_since_ms: Option<u64>,
+    /// Its holder was told to give it up, because it is idle.
+    reclaiming: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -71,6 +78,7 @@ struct Checkout {
     machine_authenticated: bool,
     address: Option<String>,
     borrowed: bool,
+    project: Option<String>,
 }
 
 impl Listed {
@@ -91,6 +99,7 @@ impl Listed {
         next = Some(0);
         while let Some(cursor) = next {
             let page = operator.list_holders(&page_at(cursor)).await?;
+            listed.filters_names = page.filters_names;
             listed.seats.extend(page.holders.into_iter().map(Seat::from));
             (listed.as_of_ms, next) = (page.as_of.unwrap_or_default().stamp_ms, page.next);
         }
@@ -105,16 +114,21 @@ impl Listed {
         let span = |from: u64, to: u64| show_millis(to.saturating_sub(from) / 1_000 * 1_000);
         let ago = |ms| format!("{} ago", span(ms, self.as_of_ms));
         let ahead = |ms| format!("in {}", span(self.as_of_ms, ms));
+        let waiters = self.waiting.iter().map(|waiter| &waiter.checkout);
+        let mut all = self.seats.iter().map(|seat| &seat.checkout).chain(waiters);
+        let columns = if all.any(|checkout| checkout.project.is_some()) { 4 } else { 3 };
         if self.seats.is_empty() {
             page.line(if_none);
         } else {
             let rows = self.seats.iter().map(|seat| {
-                let until = match seat.notes().as_str() {
-                    "" => ahead(seat.until_ms).into(),
-                    notes => {
-                        Cell::toned(Tone::Warning, format!("{}, {notes}", ahead(seat.until_ms)))
-                    }
-                };
+                let until =
+                    match seat.notes(seat.idle_since_ms.map(|ms| span(ms, self.as_of_ms))).as_str()
+                    {
+                        "" => ahead(seat.until_ms).into(),
+                        notes => {
+                            Cell::toned(Tone::Warning, format!("{}, {notes}", ahead(seat.until_ms)))
+                        }
+                    };
                 let mut row = vec![
                     Cell::from(seat.seat.to_string()),
                     seat.product.clone().into(),
@@ -124,12 +138,12 @@ impl Listed {
                     until,
                     seat.license.clone().into(),
                 ];
-                row.extend(seat.checkout.cells().map(Cell::from));
+                row.extend(seat.checkout.cells().into_iter().take(columns).map(Cell::from));
                 row
             });
             let head =
                 ["seat", "product", "holder", "subject", "since", "ends unless renewed", "license"];
-            page.table(&[&head[..], &Checkout::HEAD].concat(), rows);
+            page.table(&[&head[..], &Checkout::HEAD[..columns]].concat(), rows);
         }
         if !self.waiting.is_empty() {
             let rows = self.waiting.iter().map(|waiter| {
@@ -141,24 +155,27 @@ impl Listed {
                     ago(waiter.since_ms),
                     ahead(waiter.until_ms),
                 ];
-                row.extend(waiter.checkout.cells());
+                row.extend(waiter.checkout.cells().into_iter().take(columns));
                 row
             });
             page.line("");
             let head = ["waits for", "place", "holder", "subject", "since", "times out"];
-            page.table(&[&head[..], &Checkout::HEAD].concat(), rows);
+            page.table(&[&head[..], &Checkout::HEAD[..columns]].concat(), rows);
         }
     }
 }
 
 impl Seat {
-    fn notes(&self) -> String {
+    fn notes(&self, idle: Option<String>) -> String {
+        let idle = idle.map(|span| format!("idle for {span}"));
         let revoked = self.revoked_by.as_ref().map(|by| format!("revoked by {by}"));
         let notes = [
             self.checkout.borrowed.then_some("borrowed"),
             self.overdraft.then_some("overdraft"),
             self.emergency.then_some("emergency"),
             self.lingering.then_some("lingering"),
+            idle.as_deref(),
+            self.reclaiming.then_some("being reclaimed"),
             revoked.as_deref(),
         ];
         notes.into_iter().flatten().collect::<Vec<_>>().join(", ")
@@ -166,11 +183,11 @@ impl Seat {
 }
 
 impl Checkout {
-    const HEAD: [&str; 3] = ["count", "user", "machine"];
+    const HEAD: [&str; 4] = ["count", "user", "machine", "project"];
 
-    fn cells(&self) -> [String; 3] {
+    fn cells(&self) -> [String; 4] {
         let name = |name: &Option<String>| name.as_deref().unwrap_or("-").to_owned();
-        [self.count.to_string(), name(&self.user), name(&self.machine)]
+        [self.count.to_string(), name(&self.user), name(&self.machine), name(&self.project)]
     }
 }
 
@@ -182,6 +199,7 @@ impl From<v1::SeatsReply> for Listed {
             as_of_ms: reply.as_of.unwrap_or_default().stamp_ms,
             seats: reply.seats.into_iter().map(holder).collect(),
             waiting: reply.waiters.into_iter().map(queued).collect(),
+            filters_names: false,
         }
     }
 }
@@ -202,6 +220,8 @@ impl From<v2::Holder> for Seat {
             overdraft: holder.overdraft,
             emergency: holder.emergency,
             lingering: holder.lingering,
+            idle_since_ms: holder.idle_since_ms,
+            reclaiming: holder.reclaiming,
         }
     }
 }
@@ -225,6 +245,7 @@ impl From<v2::Checkout> for Checkout {
             machine_authenticated: checkout.machine_authenticated,
             address: non_empty(checkout.address),
             borrowed: checkout.borrowed,
+            project: non_empty(checkout.project),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Acquires with options, and the commands that end a locked lease and extend a borrowed one.
+//! Acquires with options, and the commands that end a locked lease, extend a borrowed one and
+//! renew an idle one.
 
 use std::net::IpAddr;
 
@@ -7,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Acquire, LeaseId, Renew, Token};
 use crate::level::Level;
-use crate::limits::{COUNT_MAX, PRODUCTS, PRODUCTS_MAX};
+use crate::limits::{ALTERNATIVES_MAX, COUNT_MAX, PRODUCTS, PRODUCTS_MAX};
 use crate::name::{Name, Subject};
 use crate::time::Ttl;
 
@@ -40,6 +41,11 @@ pub enum AcquireOption {
     ReleaseDate(WallTime),
     /// Borrows for so many milliseconds, or until the license ends. Needs release locks.
     Borrow(u64),
+    /// What the use is charged to (level 3).
+    Project(Name),
+    /// Products to take instead of the first, in order of preference (level 3). Their ids
+    /// only name their queue positions: the lease has the request's id and release lock.
+    Alternatives(Vec<Item>),
 }
 
 /// The user and machine behind a request, as the node that received it determined them.
@@ -87,6 +93,8 @@ impl AcquireOption {
             Self::More(_) => (3, Level::TWO),
             Self::ReleaseDate(_) => (4, Level::TWO),
             Self::Borrow(_) => (5, Level::TWO),
+            Self::Project(_) => (6, Level::THREE),
+            Self::Alternatives(_) => (7, Level::THREE),
         }
     }
 }
@@ -106,6 +114,12 @@ impl AcquireWith {
                         && self.are_distinct(items)
                 }
                 AcquireOption::Borrow(millis) => is_locked && *millis >= Ttl::MILLIS_MIN,
+                AcquireOption::Alternatives(items) => {
+                    (1..=ALTERNATIVES_MAX).contains(&items.len())
+                        && items.iter().all(|it| is_count(it.count) && it.release_lock.is_none())
+                        && self.are_distinct(items)
+                        && !self.options.iter().any(|it| matches!(it, AcquireOption::More(_)))
+                }
                 _ => true,
             })
     }
@@ -145,4 +159,13 @@ pub struct ExtendBorrow {
     pub renew: Renew,
     /// The lease lasts at least this long from now, or until its license ends.
     pub period_ms: u64,
+}
+
+/// A renewal that reports idle time (level 3). A plain [`Renew`] reports none.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RenewIdle {
+    /// The lease and its holder.
+    pub renew: Renew,
+    /// The time since the holder's last activity.
+    pub idle_ms: u64,
 }

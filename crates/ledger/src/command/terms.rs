@@ -119,6 +119,11 @@ pub enum RuleRefusal {
     Lingering { left_ms: u64 },
     #[error(transparent)]
     Device(DeviceRefusal),
+    #[error(
+        "the seat was idle for {}, and the site policy reclaims it; release it, and acquire a new one when work resumes",
+        Span(*idle_ms)
+    )]
+    Idle { idle_ms: u64 },
 }
 
 impl RuleRefusal {
@@ -139,6 +144,7 @@ impl RuleRefusal {
             Self::NoEmergency { .. } => "EMERGENCY_REFUSED",
             Self::Lingering { .. } => "LEASE_ENDED",
             Self::Device(refusal) => refusal.code(),
+            Self::Idle { .. } => "SEAT_IDLE",
         }
     }
 
@@ -154,6 +160,7 @@ impl RuleRefusal {
             Self::UsagePeriodOver { .. } => Reason::LicenseExpired,
             Self::MaintenanceExpired { .. } => Reason::VersionTooHigh,
             Self::Lingering { .. } => Reason::LeaseEnded,
+            Self::Idle { .. } => Reason::SeatRevoked,
             _ => Reason::TooManySeats,
         }
     }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Grant, LeaseId, Outcome, Requester, Standing, Token};
 use crate::ledger::Ledger;
 use crate::name::Name;
+use crate::policy::fold;
 use crate::seats::checkout::Demand;
 use crate::seats::lease::told;
 use crate::seats::requests::Lease;
@@ -42,6 +43,8 @@ pub struct LeaseDetails {
     pub end: Option<WallTime>,
     /// The shortest outage tolerance of its licenses.
     pub outage_tolerance_ms: u64,
+    /// The idle time from which it may be reclaimed.
+    pub idle_timeout_ms: Option<u64>,
 }
 
 /// Selects a page of holders or waiters.
@@ -57,6 +60,18 @@ pub struct Filter {
     pub cursor: u64,
     /// The page size; 0 means 100.
     pub limit: usize,
+}
+
+/// Narrows a [`Filter`] by names, which are indexed. Each ignores case, and is empty for any.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct NameFilter {
+    /// The user, under any of the site's spellings.
+    pub user: String,
+    /// The machine.
+    pub machine: String,
+    /// The beginning of the user or of the machine.
+    pub prefix: String,
 }
 
 /// One page of a list.
@@ -81,6 +96,12 @@ pub struct HolderView {
     pub count: u32,
     /// How it is held.
     pub flags: Flags,
+    /// What it is charged to.
+    pub project: Option<Name>,
+    /// Its last activity, if it is idle.
+    pub idle_since: Option<ClusterTime>,
+    /// Whether its holder was told to give it up, because it is idle.
+    pub reclaiming: bool,
 }
 
 /// A queued request. One for several products appears in each of their queues.
@@ -95,16 +116,41 @@ pub struct QueuedView {
     pub count: u32,
     /// Whether it wants to borrow them.
     pub borrowed: bool,
+    /// What they will be charged to.
+    pub project: Option<Name>,
+}
+
+impl NameFilter {
+    /// The names as the ledger spells them.
+    fn normalized(&self, ledger: &Ledger) -> Self {
+        let user = |name: &str| ledger.index.policy.normalize_user(name);
+        Self { user: user(&self.user), machine: fold(&self.machine), prefix: user(&self.prefix) }
+    }
+
+    fn matches(&self, requester: &Requester) -> bool {
+        let spelled = |name: &Option<Name>| fold(name.as_ref().map_or("", Name::as_str));
+        let is = |wanted: &str, name| wanted.is_empty() || spelled(name) == wanted;
+        let begins = |name| self.prefix.is_empty() || spelled(name).starts_with(&self.prefix);
+        let Requester { user, machine, .. } = requester;
+        is(&self.user, user) && is(&self.machine, machine) && (begins(user) || begins(machine))
+    }
+
+    /// A name to look up, and whether it is a prefix.
+    fn lookup(&self) -> Option<(&str, bool)> {
+        let names = [(&self.user, false), (&self.machine, false), (&self.prefix, true)];
+        names.into_iter().map(|(name, it)| (name.as_str(), it)).find(|(name, _)| !name.is_empty())
+    }
 }
 
 impl Filter {
-    fn matcher(&self) -> impl Fn(Demand<'_>) -> bool + '_ {
+    fn matcher<'a>(&'a self, by_name: &'a NameFilter) -> impl Fn(Demand<'_>) -> bool + 'a {
         let search = self.search.to_lowercase();
         move |demand| {
             let Requester { user, machine, .. } = &demand.checkout().requester;
             let names = user.iter().chain(machine).map(Name::as_str);
             let mut texts = names.chain([demand.wanted.holder.as_str(), demand.subject.as_str()]);
             (!self.borrowed_only || demand.checkout().borrow_ms.is_some())
+                && by_name.matches(demand.requester())
                 && (search.is_empty() || texts.any(|text| text.to_lowercase().contains(&search)))
         }
     }
@@ -141,6 +187,7 @@ impl Ledger {
             display_name: self.known_license(lease.charged)?.current.license.terms().display_name(),
             end: self.lease_end(lease),
             outage_tolerance_ms: rules.map(|rules| rules.model.outage_tolerance_ms).min()?,
+            idle_timeout_ms: self.idle_timeout_ms(lease, true),
         })
     }
 
@@ -163,7 +210,14 @@ impl Ledger {
 
     /// Live leases by token. Without `search` and `borrowed_only` it visits one page of them.
     pub fn holders(&self, filter: &Filter) -> Paged<HolderView> {
-        let (start, matches) = (Token(filter.cursor), filter.matcher());
+        self.holders_named(filter, &NameFilter::default())
+    }
+
+    /// The same for some users or machines. It visits only their leases.
+    #[doc(hidden)]
+    pub fn holders_named(&self, filter: &Filter, names: &NameFilter) -> Paged<HolderView> {
+        let names = names.normalized(self);
+        let (start, matches) = (Token(filter.cursor), filter.matcher(&names));
         let is_selected = |product| filter.product.as_ref().is_none_or(|only| only == product);
         let pools = self.index.pools.iter().filter(|(product, _)| is_selected(*product));
         let view = |id: &LeaseId| {
@@ -172,12 +226,25 @@ impl Ledger {
                 .lease(*id)
                 .filter(|(lease, subject)| matches(lease.wanted.by(subject)))?;
             let checkout = lease.wanted.checkout();
-            let (requester, count) = (checkout.requester.clone(), checkout.count);
-            let view =
-                HolderView { seat: self.seat(*id)?, requester, count, flags: self.flags(lease) };
+            let view = HolderView {
+                seat: self.seat(*id)?,
+                requester: checkout.requester.clone(),
+                count: checkout.count,
+                flags: self.flags(lease),
+                project: lease.wanted.project().cloned(),
+                idle_since: lease.idle().map(|idle| idle.since),
+                reclaiming: lease.reclaiming_seats() > 0,
+            };
             Some((lease.grant.token.0, view))
         };
-        if filter.borrowed_only {
+        if let Some((name, is_prefix)) = names.lookup() {
+            let leases = match &filter.product {
+                Some(product) => self.index.pools.get(product).map(|pool| &pool.leases),
+                None => Some(&self.index.seats),
+            };
+            let tokens = self.index.names.find(name, is_prefix, start);
+            filter.page(tokens.filter_map(|token| view(leases?.get(&token)?)))
+        } else if filter.borrowed_only {
             let pinned = pools.flat_map(|(_, pool)| pool.pinned.keys());
             let tokens =
                 pinned.filter_map(|(_, id)| Some((self.state.lease(*id)?.0.grant.token, id)));
@@ -195,21 +262,35 @@ impl Ledger {
         }
     }
 
+    /// The number of a product's live leases; `None` if it is unknown.
+    #[doc(hidden)]
+    pub fn lease_count(&self, product: &ProductName) -> Option<u64> {
+        Some(self.index.pools.get(product)?.leases.len() as u64)
+    }
+
     /// Queued requests by product and position.
     pub fn queue(&self, filter: &Filter) -> Paged<QueuedView> {
-        let matches = filter.matcher();
+        self.queue_named(filter, &NameFilter::default())
+    }
+
+    /// The same for some users or machines.
+    #[doc(hidden)]
+    pub fn queue_named(&self, filter: &Filter, names: &NameFilter) -> Paged<QueuedView> {
+        let names = names.normalized(self);
+        let matches = filter.matcher(&names);
         let is_selected = |product| filter.product.as_ref().is_none_or(|only| only == product);
         let pools = self.index.pools.iter().filter(|(product, _)| is_selected(*product));
         let queued = pools.flat_map(|(_, pool)| pool.queue.iter().zip(1..)).zip(0..);
         let rest = queued.skip_while(|(_, cursor)| *cursor < filter.cursor);
         filter.page(rest.filter_map(|((queued, position), cursor)| {
-            let checkout =
-                self.state.demand(queued.lease).filter(|demand| matches(*demand))?.checkout();
+            let demand = self.state.demand(queued.lease).filter(|demand| matches(*demand))?;
+            let checkout = demand.checkout();
             let view = QueuedView {
                 waiter: self.waiter(queued.lease, position)?,
                 requester: checkout.requester.clone(),
                 count: checkout.count,
                 borrowed: checkout.borrow_ms.is_some(),
+                project: demand.wanted.project().cloned(),
             };
             Some((cursor, view))
         }))

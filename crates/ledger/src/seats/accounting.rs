@@ -1,5 +1,5 @@
-//! What level 3 adds to a live or queued request: the names that it counts under, and the
-//! linger time that it took over.
+//! What level 3 adds to a live or queued request: the names that it counts under, the
+//! linger time that it took over, its project, its alternatives and its idle state.
 //!
 //! The names only ever become more normalized. A change of the site's domains can therefore
 //! join two counted seats, but cannot split one.
@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::Requester;
+use crate::command::{LeaseId, Requester};
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
 use crate::name::Name;
 use crate::policy::fold;
 use crate::seats::checkout::Demand;
+use crate::seats::idle::Idle;
 use crate::seats::linger::Linger;
 use crate::seats::requests::{Request, Wanted};
-use crate::usage::detail::Detail;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Accounting {
@@ -25,6 +25,11 @@ pub(crate) struct Accounting {
     pub(crate) requester: Option<Requester>,
     /// The lingering seats that the lease replaced.
     pub(crate) replaced: Option<Linger>,
+    pub(crate) project: Option<Name>,
+    /// The queue positions of a request with alternatives, in order of preference. The first
+    /// has the request's id. Empty once granted.
+    pub(crate) alternatives: Vec<LeaseId>,
+    pub(crate) idle: Option<Idle>,
 }
 
 impl<'a> Demand<'a> {
@@ -39,6 +44,16 @@ impl Wanted {
     /// Creates the row if there is none, which only level 3 may do.
     pub(crate) fn accounting_mut(&mut self) -> &mut Accounting {
         Arc::make_mut(self.accounting.get_or_insert_default())
+    }
+
+    /// Changes the row, and drops it if it is left empty.
+    pub(crate) fn edit_accounting(&mut self, edit: impl FnOnce(&mut Accounting)) {
+        edit(self.accounting_mut());
+        self.accounting.take_if(|row| **row == Accounting::default());
+    }
+
+    pub(crate) fn project(&self) -> Option<&Name> {
+        self.accounting.as_ref()?.project.as_ref()
     }
 }
 
@@ -62,9 +77,7 @@ impl Ledger {
                 request.wanted_mut().map(|it| it.accounting_mut().requester = Some(requester))
             });
             if let Some((lease, subject)) = self.state.lease(id) {
-                let (seat, since) = (lease.held(subject), lease.grant.granted);
-                let detail = self.seat_detail(lease, subject, 0);
-                entry.note_detail(Detail::Carried { seat, since, detail });
+                self.restate(lease, subject).for_each(|detail| entry.note_detail(detail));
             }
         }
     }

@@ -30,7 +30,7 @@ impl Ledger {
             return Ok(known);
         }
         self.check_times(body.not_after, body.wait_until)?;
-        let lines = self.lines(body, options);
+        let mut lines = self.lines(body, options);
         for line in &lines[1..] {
             self.settle(line.id, entry);
             if self.state.requests.get(&line.id).is_some() {
@@ -46,7 +46,14 @@ impl Ledger {
             not_after: body.not_after,
             state: RequestState::Open,
         };
-        let mut blocked = match self.admit_newcomer(&body.subject, &lines) {
+        let admitted = self.check_subject_room(&body.subject, &lines).and_then(|()| {
+            if matches!(options.last(), Some(AcquireOption::Alternatives(_))) {
+                self.admit_first(&body.subject, &mut lines)
+            } else {
+                self.admit_newcomer(&body.subject, &lines)
+            }
+        });
+        let mut blocked = match admitted {
             Ok(admitted) => {
                 return Ok(self.grant_all(
                     &open,
@@ -126,24 +133,37 @@ impl Ledger {
         Bound::Memories.check_room(self.state.requests.len() + new as u64 - 1)
     }
 
-    fn admit_newcomer(
-        &mut self,
-        subject: &Subject,
-        lines: &[Line],
-    ) -> Result<Vec<Admitted>, Blocked> {
+    fn check_subject_room(&self, subject: &Subject, lines: &[Line]) -> Result<(), Blocked> {
         let leases = self.index.subjects.get(subject).copied().unwrap_or(0);
         if leases + lines.len() as u32 > SUBJECT_SEATS_MAX {
             let (subject, limit) = (subject.clone(), SUBJECT_SEATS_MAX);
             return Err(Blocked::for_good(Refusal::TooManySeats { subject, limit }));
         }
+        Ok(())
+    }
+
+    pub(crate) fn admit_newcomer(
+        &mut self,
+        subject: &Subject,
+        lines: &[Line],
+    ) -> Result<Vec<Admitted>, Blocked> {
         match self.admit(subject, lines, Turn::of(&lines[0].wanted, u64::MAX)) {
             Err(blocked) if !blocked.may_wait => Err(blocked),
             admitted => self.check_not_quiet().map_err(Blocked::for_now).and(admitted),
         }
     }
 
-    /// S7: never revives, never shortens.
     pub(crate) fn renew(&mut self, body: &Renew, entry: &mut Entry) -> Result<Outcome, Refusal> {
+        self.renew_idle(body, 0, entry)
+    }
+
+    /// S7: never revives, never shortens.
+    pub(crate) fn renew_idle(
+        &mut self,
+        body: &Renew,
+        idle_ms: u64,
+        entry: &mut Entry,
+    ) -> Result<Outcome, Refusal> {
         self.settle(body.lease, entry);
         let lease = match self.own(body.lease, &body.subject, body.token)? {
             RequestState::Live(lease) => lease,
@@ -155,7 +175,7 @@ impl Ledger {
         if let Some(ending) = lease.lingering() {
             return Err(Refusal::LeaseEnded { ending });
         }
-        let (before, ttl) = (lease.deadline, lease.wanted.ttl);
+        let (before, ttl) = (lease.deadline, lease.wanted.ttl());
         if let Some(by) = &lease.revoked {
             return Err(Refusal::SeatRevoked { by: by.clone(), deadline: before });
         }
@@ -175,6 +195,9 @@ impl Ledger {
         let is_apart = lease.surplus && self.licenses_beside(lease, &body.subject).next().is_some();
         let carried = self.carried(lease, &body.subject);
         let stays = carried.is_ok();
+        if idle_ms > 0 || lease.idle().is_some() {
+            self.report_idle(body.lease, idle_ms, entry)?;
+        }
         if let Err(why) = carried {
             self.carry_over(body.lease, why, entry)?;
         }
@@ -317,6 +340,7 @@ impl Ledger {
         }
         let freed = self.mark_unseated(&lease, &subject, entry);
         let fact = Fact::Ended { seat: lease.held(&subject), ending, since: lease.grant.granted };
+        entry.note_project(&lease, &subject);
         entry.note_with(fact, self.seat_note(&lease, &subject, freed));
     }
 

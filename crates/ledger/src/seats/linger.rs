@@ -67,6 +67,7 @@ impl Ledger {
     /// The holder's use is over: the lease lingers if its license says so, and ends otherwise.
     pub(crate) fn end_or_linger(&mut self, id: LeaseId, ending: Ending, entry: &mut Entry) {
         let Some((lease, subject)) = self.state.lease(id) else { return };
+        self.note_reclaimed(lease, subject, entry);
         let linger_of = |(license, _)| {
             let linger_ms = self.rules(license)?.model.linger_ms;
             let applies = linger_ms > 0
@@ -97,6 +98,7 @@ impl Ledger {
             if let RequestState::Live(lease) = &mut request.state {
                 lease.deadline = until;
                 lease.wanted.checkout_mut().lingering = Some(ending);
+                lease.wanted.edit_accounting(|row| row.idle = None);
             }
         });
         self.end_borrow(id);

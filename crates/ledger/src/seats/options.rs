@@ -42,6 +42,7 @@ impl Ledger {
     /// One line for each product of a request, in request order.
     pub(crate) fn lines(&self, body: &Acquire, options: &[AcquireOption]) -> Vec<Line> {
         let (mut first, mut more) = (PLAIN.clone(), &[][..]);
+        let mut project = None;
         for option in options {
             match option {
                 AcquireOption::ReleaseLock(lock) => first.release_lock = Some(*lock),
@@ -54,8 +55,11 @@ impl Ledger {
                 }
                 AcquireOption::ReleaseDate(date) => first.release_date = Some(*date),
                 AcquireOption::Borrow(millis) => first.borrow_ms = Some(*millis),
+                AcquireOption::Project(name) => project = Some(name),
+                AcquireOption::Alternatives(items) => more = items.as_slice(),
             }
         }
+        let is_group = !first.group.is_empty();
         let line = |id, product, version, checkout: Checkout| {
             let mut wanted = Wanted {
                 product: self.index.interned(product),
@@ -69,13 +73,18 @@ impl Ledger {
             if let Cow::Owned(requester) = self.normalized(&wanted.checkout().requester) {
                 wanted.accounting_mut().requester = Some(requester);
             }
+            if let Some(project) = project {
+                wanted.accounting_mut().project = Some(project.clone());
+            }
             let products = more.iter().map(|item| &item.product).chain([&body.product]);
+            let products = products.filter(|_| is_group);
             wanted.ruling = self.rule(wanted.by(&body.subject), products);
             Line { id, wanted }
         };
         let mut lines = Vec::with_capacity(1 + more.len());
         lines.extend(more.iter().map(|item| {
-            let (count, release_lock) = (item.count, item.release_lock);
+            let count = item.count;
+            let release_lock = if is_group { item.release_lock } else { first.release_lock };
             line(
                 item.lease,
                 &item.product,

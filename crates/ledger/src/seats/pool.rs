@@ -29,6 +29,8 @@ pub(crate) struct Pool {
     pub(crate) quotas: Quotas,
     /// Seats of borrowed leases.
     pub(crate) borrowed: u64,
+    /// Seats of idle leases whose holders were told to give them up.
+    pub(crate) reclaiming: u64,
     /// Seats of borrowed and lingering leases, by their fixed deadlines.
     pub(crate) pinned: BTreeMap<(ClusterTime, LeaseId), u32>,
     pub(crate) lingering: BTreeSet<(Owner, LeaseId)>,
@@ -104,6 +106,7 @@ impl Pool {
     ) {
         let demand = lease.wanted.by(subject);
         self.leases.insert(lease.grant.token, id);
+        self.reclaiming += lease.reclaiming_seats();
         for (license, count) in lease.parts() {
             self.charges.add(license, &rules.sharing(license, demand), count);
         }
@@ -129,6 +132,7 @@ impl Pool {
     ) {
         let demand = lease.wanted.by(subject);
         self.leases.remove(&lease.grant.token);
+        self.reclaiming -= lease.reclaiming_seats();
         for (license, count) in lease.parts() {
             self.charges.remove(&license, &rules.sharing(license, demand), count);
         }

@@ -41,7 +41,7 @@ impl Ledger {
             let waiting = Waiting { ticket, wanted, since, wait_until, ask_before };
             self.put(id, request.with(RequestState::Waiting(Box::new(waiting))));
         }
-        self.worst_place(&ids)
+        self.group_place(&ids)
     }
 
     /// A waiting caller asked again: it keeps its place and its session lives on.
@@ -55,13 +55,14 @@ impl Ledger {
                 }
             });
         }
-        self.worst_place(&group)
+        self.group_place(&group)
     }
 
     /// The ids that wait together with this one, itself included. The caller awaits the first.
     pub(crate) fn group(&self, id: LeaseId) -> Vec<LeaseId> {
-        let group = self.state.demand(id).map(|demand| &demand.checkout().group);
-        group.filter(|group| group.contains(&id)).cloned().unwrap_or_else(|| vec![id])
+        let groups = self.state.demand(id).into_iter();
+        let mut groups = groups.flat_map(|it| [&it.checkout().group[..], it.wanted.alternatives()]);
+        groups.find(|group| group.contains(&id)).map_or_else(|| vec![id], <[_]>::to_vec)
     }
 
     pub(crate) fn waiting(&self, id: LeaseId) -> Option<(&Waiting, &Request)> {
@@ -72,11 +73,16 @@ impl Ledger {
         }
     }
 
-    fn worst_place(&self, group: &[LeaseId]) -> Outcome {
-        let places = group.iter().filter_map(|id| Some(self.place(self.waiting(*id)?.0)));
-        places
-            .max_by_key(|place| place.position)
-            .map_or(Outcome::Refused(Refusal::NoSuchLease), Outcome::Queued)
+    /// The worst place of several products, or the best of alternatives.
+    fn group_place(&self, group: &[LeaseId]) -> Outcome {
+        let waiters = group.iter().filter_map(|id| Some(self.waiting(*id)?.0));
+        let places = waiters.clone().map(|waiting| self.place(waiting));
+        let place = if waiters.clone().all(|waiting| waiting.wanted.alternatives().is_empty()) {
+            places.max_by_key(|place| place.position)
+        } else {
+            places.min_by_key(|place| place.position)
+        };
+        place.map_or(Outcome::Refused(Refusal::NoSuchLease), Outcome::Queued)
     }
 
     fn place(&self, waiting: &Waiting) -> Place {
@@ -135,18 +141,26 @@ impl Ledger {
         let (group, log_id) = (self.group(id), entry.log_id());
         for id in &group {
             let Some((waiting, request)) = self.waiting(*id) else { continue };
-            let demand = waiting.wanted.by(&request.subject);
-            let fact = gave_up(waiting, &request.subject, self.clock(), refusal.reason());
-            entry.note_with(fact, self.request_detail(demand, &refusal).map(Detail::Request));
-            let pool = self.index.pools.get(&waiting.wanted.product);
-            let is_capped = pool.is_some_and(|pool| pool.capped.contains_key(&waiting.turn()));
-            if demand.checkout().is_large() || is_capped {
-                entry.chances.for_the_next(&waiting.wanted.product);
+            if waiting.wanted.alternatives().first().is_none_or(|first| first == id) {
+                let demand = waiting.wanted.by(&request.subject);
+                let fact = gave_up(waiting, &request.subject, self.clock(), refusal.reason());
+                entry.note_with(fact, self.request_detail(demand, &refusal).map(Detail::Request));
             }
+            self.mark_left(*id, entry);
             self.refuse_known(*id, refusal.clone());
         }
         let reply = Box::new(entry.reply(log_id, Outcome::Refused(refusal)));
         entry.events.push(Event::Settled { lease: group[0], reply });
+    }
+
+    /// Notes that a waiter is about to leave its queue, and with it any claim on seats.
+    pub(crate) fn mark_left(&self, id: LeaseId, entry: &mut Entry) {
+        let Some((waiting, _)) = self.waiting(id) else { return };
+        let pool = self.index.pools.get(&waiting.wanted.product);
+        let is_capped = pool.is_some_and(|pool| pool.capped.contains_key(&waiting.turn()));
+        if waiting.wanted.checkout().is_large() || is_capped {
+            entry.chances.for_the_next(&waiting.wanted.product);
+        }
     }
 
     /// Settles a known request as refused.
@@ -169,6 +183,7 @@ impl Ledger {
         let mut group =
             waiting.wanted.checkout().group.iter().filter_map(|id| self.state.demand(*id));
         let short = group.find(|demand| self.admit_line(*demand, waiting.turn(), false).is_err());
+        let short = short.or_else(|| self.state.demand(*waiting.wanted.alternatives().first()?));
         let product = short.map_or(&waiting.wanted, |demand| demand.wanted).product.clone();
         let in_vain = Refusal::WaitedInVain { product };
         self.check_not_quiet().err().unwrap_or(in_vain)

@@ -102,6 +102,14 @@ pub(crate) struct Wanted {
     pub(crate) ruling: Option<Arc<Ruling>>,
 }
 
+impl Wanted {
+    /// The requested TTL, within the site policy's limit.
+    pub(crate) fn ttl(&self) -> Ttl {
+        let limit = self.ruling().ttl_max_ms.and_then(|millis| Ttl::from_millis(millis).ok());
+        limit.map_or(self.ttl, |limit| limit.min(self.ttl))
+    }
+}
+
 /// A seat held until a deadline.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lease {

@@ -13,12 +13,13 @@ use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
 use crate::limits::PRODUCTS;
 use crate::name::Subject;
-use crate::seats::admission::{Blocked, Line};
+use crate::seats::admission::{Admitted, Blocked, Line};
 use crate::seats::charge::{Rules, Sharing};
 use crate::seats::headroom::Headroom;
 use crate::seats::pool::{Pool, Queued, Turn};
 use crate::seats::quota::NO_RULE;
-use crate::seats::requests::{Lease, RequestState};
+use crate::seats::requests::{Lease, Request, RequestState};
+use crate::time::ClusterTime;
 use crate::view::Service;
 
 impl Ledger {
@@ -231,10 +232,13 @@ impl Ledger {
         if waiting.due() <= self.clock() {
             return self.settle(id, entry);
         }
+        if !waiting.wanted.alternatives().is_empty() {
+            return self.serve_alternative(id, entry);
+        }
         if self.is_short(id, &mut 0) {
             return;
         }
-        let (turn, waited_ms) = (waiting.turn(), self.clock().millis_since(waiting.since));
+        let (turn, since) = (waiting.turn(), waiting.since);
         let request = request.with(RequestState::Open);
         let line = |id| Some(Line { id, wanted: self.waiting(id)?.0.wanted.clone() });
         let lines: Vec<_> = self.group(id).into_iter().filter_map(line).collect();
@@ -244,13 +248,7 @@ impl Ledger {
             return entry.chances.for_turns(pending, [turn].into_iter());
         }
         match self.admit(&request.subject, &lines, turn) {
-            Ok(admitted) => {
-                let (lease, log_id) = (lines[0].id, entry.log_id());
-                let lines = lines.into_iter().zip(admitted);
-                let outcome = self.grant_all(&request, lines, (log_id, Some(waited_ms)), entry);
-                let reply = Box::new(entry.reply(log_id, outcome));
-                entry.events.push(Event::Settled { lease, reply });
-            }
+            Ok(admitted) => self.grant_waiter(&request, lines, admitted, since, entry),
             // A license that does not serve is waited for (S12); a rule is not.
             Err(Blocked { may_wait: false, refusal, .. }) if is_by_rule(&refusal) => {
                 self.end_wait(id, refusal, entry);
@@ -258,9 +256,26 @@ impl Ledger {
             Err(_) => {}
         }
     }
+
+    /// Grants a request that was queued at `since`, and tells its caller.
+    pub(crate) fn grant_waiter(
+        &mut self,
+        request: &Request,
+        lines: Vec<Line>,
+        admitted: Vec<Admitted>,
+        since: ClusterTime,
+        entry: &mut Entry,
+    ) {
+        let (lease, log_id) = (lines[0].id, entry.log_id());
+        let (lines, waited_ms) =
+            (lines.into_iter().zip(admitted), self.clock().millis_since(since));
+        let outcome = self.grant_all(request, lines, (log_id, Some(waited_ms)), entry);
+        let reply = Box::new(entry.reply(log_id, outcome));
+        entry.events.push(Event::Settled { lease, reply });
+    }
 }
 
-fn is_by_rule(refusal: &Refusal) -> bool {
+pub(crate) fn is_by_rule(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::StationHolds { .. } | Refusal::Rule(_) | Refusal::Policy(_))
 }
 

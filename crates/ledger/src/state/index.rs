@@ -16,6 +16,7 @@ use crate::licenses::watch::Watch;
 use crate::name::Subject;
 use crate::policy::Compiled;
 use crate::seats::charge::Rules;
+use crate::seats::names::NameIndex;
 use crate::seats::pool::{LicenseRules, Pool};
 use crate::seats::quota::Quotas;
 use crate::seats::recent_rows::RecentRows;
@@ -34,6 +35,8 @@ pub(crate) struct Index {
     pub(crate) bearer_ends: BTreeSet<(WallTime, [u8; 32])>,
     /// Every live lease by its token.
     pub(crate) seats: BTreeMap<Token, LeaseId>,
+    /// Every live lease by its user and by its machine.
+    pub(crate) names: NameIndex,
     /// Every product with a license, a lease or a waiting request.
     pub(crate) pools: BTreeMap<ProductName, Pool>,
     /// Every subject with a lease or a waiting request, and how many.
@@ -130,6 +133,7 @@ impl Index {
             RequestState::Live(live) => {
                 let pool = pool_in(&mut self.pools, &self.policy, &live.wanted.product);
                 pool.charge(&self.rules, lease, live, &request.subject);
+                self.names.insert(live.wanted.by(&request.subject).requester(), live.grant.token);
             }
             RequestState::Waiting(waiting) => {
                 let pool = pool_in(&mut self.pools, &self.policy, &waiting.wanted.product);
@@ -155,6 +159,7 @@ impl Index {
         let product = match &request.state {
             RequestState::Live(live) => {
                 self.seats.remove(&live.grant.token);
+                self.names.remove(live.wanted.by(&request.subject).requester(), live.grant.token);
                 let pool = pool_in(&mut self.pools, &self.policy, &live.wanted.product);
                 pool.discharge(&self.rules, lease, live, &request.subject);
                 &live.wanted.product

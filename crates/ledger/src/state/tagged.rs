@@ -121,6 +121,8 @@ tables! {
     30, Level::THREE, accounting: LeaseId => Arc<Accounting>;
     /// The last term that each member has signed.
     31, Level::THREE, signed_terms: NodeId => u64;
+    /// Only in a backup that is being restored: the nodes are given its history.
+    36, Level::THREE, history_supplied: () => bool;
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ impl Ledger {
         let number = actions.iter().next_back().map_or(0, |(last, _)| last + 1);
         actions.insert(number, (date, action.clone()));
         if actions.len() > ACTIONS_KEPT {
-            actions.pop_first();
+            self.drop_oldest_action();
         }
         entry.note_detail(Detail::Action(action));
     }

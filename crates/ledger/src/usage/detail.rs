@@ -112,12 +112,27 @@ pub enum Detail {
     Action(Action),
     /// A lease of `from` seats gave up some, and the rest linger (level 3).
     Reduced { seat: Held, since: ClusterTime, from: u32, detail: SeatDetail },
+    /// What a lease is charged to. Precedes its `Granted`, `Carried` and `Ended` (level 3).
+    Project { seat: Held, project: Name },
+    /// The holder has been idle since then. Restated after `Carried` (level 3).
+    Idle { seat: Held, since: ClusterTime },
+    /// The idle period ended `at` this time. It also ends when the lease does (level 3).
+    Active { seat: Held, at: ClusterTime },
+    /// The lease is given up because it was idle. Precedes its `Ended` or `Lingering` (level 3).
+    Reclaimed { seat: Held, idle_ms: u64 },
 }
 
 impl Detail {
     /// The level from which it may be written to the history.
     pub(crate) fn level(&self) -> Level {
-        if matches!(self, Self::Reduced { .. }) { Level::THREE } else { Level::TWO }
+        match self {
+            Self::Reduced { .. }
+            | Self::Project { .. }
+            | Self::Idle { .. }
+            | Self::Active { .. }
+            | Self::Reclaimed { .. } => Level::THREE,
+            _ => Level::TWO,
+        }
     }
 }
 

@@ -85,6 +85,10 @@ impl Entry {
     pub(crate) fn note_detail(&mut self, detail: Detail) {
         self.records.push((None, Some(detail)));
     }
+
+    pub(crate) fn note_project(&mut self, lease: &Lease, subject: &Subject) {
+        self.records.extend(lease.project_note(subject).map(|detail| (None, Some(detail))));
+    }
 }
 
 impl Lease {
@@ -97,6 +101,11 @@ impl Lease {
             subject: subject.clone(),
             holder: self.wanted.holder.clone(),
         }
+    }
+
+    fn project_note(&self, subject: &Subject) -> Option<Detail> {
+        let project = self.wanted.project()?.clone();
+        Some(Detail::Project { seat: self.held(subject), project })
     }
 }
 
@@ -294,14 +303,22 @@ impl Ledger {
             return None;
         }
         let leases = self.index.seats.values().filter_map(|id| self.state.lease(*id));
-        let carried = leases.map(|(lease, subject)| Detail::Carried {
+        let carried: Vec<_> =
+            leases.flat_map(|(lease, subject)| self.restate(lease, subject)).collect();
+        let bytes = encoding::encode(Vec::new(), &carried).len() as u64;
+        (bytes <= self.state.scalars.history.retention.part_bytes() / 2).then_some(carried)
+    }
+
+    /// The records that describe a live lease.
+    pub(crate) fn restate(&self, lease: &Lease, subject: &Subject) -> impl Iterator<Item = Detail> {
+        let carried = Detail::Carried {
             seat: lease.held(subject),
             since: lease.grant.granted,
             detail: self.seat_detail(lease, subject, 0),
-        });
-        let carried: Vec<_> = carried.collect();
-        let bytes = encoding::encode(Vec::new(), &carried).len() as u64;
-        (bytes <= self.state.scalars.history.retention.part_bytes() / 2).then_some(carried)
+        };
+        let idle =
+            lease.idle().map(|idle| Detail::Idle { seat: lease.held(subject), since: idle.since });
+        [lease.project_note(subject), Some(carried), idle].into_iter().flatten()
     }
 
     /// After a restore the history goes on where the backup ends: its chain is

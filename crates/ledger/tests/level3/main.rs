@@ -1,11 +1,15 @@
 //! The rules of feature level 3, and those of level 2 that still hold at it.
 
+mod alternatives;
 #[path = "../level2/cluster.rs"]
 #[expect(dead_code, reason = "shared with the tests of level 2")]
 mod cluster;
+mod conditions;
 #[path = "../level2/counts.rs"]
 mod counts;
+mod idle;
 mod linger;
+mod listing;
 mod many_licenses;
 #[path = "../level2/models.rs"]
 mod models;
@@ -13,6 +17,7 @@ mod models;
 mod quotas;
 #[path = "../level2/requests.rs"]
 mod requests;
+mod site;
 mod sharing;
 mod spellings;
 #[path = "../support/mod.rs"]

@@ -32,12 +32,22 @@ pub struct SeatRequest {
     pub nonce: Vec<u8>,
     /// The newest format of proof that the caller reads.
     pub proof_format: u32,
+    /// What the use is charged to, unless empty.
+    pub project: String,
+    /// Products to take instead of the only item, in order of preference. They use its lease
+    /// id and release lock.
+    pub alternatives: Vec<Item>,
 }
 
 impl SeatRequest {
     /// A request for these items, with every other field empty.
     pub fn new(items: Vec<Item>) -> Self {
         Self { items, ..Self::default() }
+    }
+
+    /// Whether it has a field that release 0.1.1 and feature level 2 do not know.
+    pub fn needs_level_three(&self) -> bool {
+        !self.project.is_empty() || !self.alternatives.is_empty()
     }
 
     /// Sets the items' lease ids, in order.
@@ -58,6 +68,7 @@ pub fn item_lease(first: u128, product: &str) -> u128 {
 // Both conversions name every field, so that a new one cannot be forgotten.
 impl From<SeatRequest> for v2::AcquireRequest {
     fn from(request: SeatRequest) -> Self {
+        let needs_level_three = request.needs_level_three();
         let SeatRequest {
             items,
             holder,
@@ -70,10 +81,15 @@ impl From<SeatRequest> for v2::AcquireRequest {
             hold_open_ms,
             nonce,
             proof_format,
+            project,
+            alternatives,
         } = request;
         let mut items = items.into_iter();
         let Item { product, count, version, lease, release_lock } =
             items.next().unwrap_or_default();
+        // Without its product, an older server refuses the request instead of misreading it.
+        let (product, moved) =
+            if needs_level_three { (String::new(), product) } else { (product, String::new()) };
         Self {
             request: Some(v1::AcquireRequest {
                 lease,
@@ -93,6 +109,9 @@ impl From<SeatRequest> for v2::AcquireRequest {
             more: items.collect(),
             release_date_ms,
             borrow_ms,
+            project,
+            alternatives,
+            product: moved,
         }
     }
 }
@@ -109,6 +128,9 @@ impl From<v2::AcquireRequest> for SeatRequest {
             more,
             release_date_ms,
             borrow_ms,
+            project,
+            alternatives,
+            product: moved,
         } = message;
         let v1::AcquireRequest {
             lease,
@@ -120,6 +142,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             wait_until_ms,
             hold_open_ms,
         } = request.unwrap_or_default();
+        let product = if moved.is_empty() { product } else { moved };
         let first = Item { product, count, version, lease, release_lock };
         Self {
             items: std::iter::once(first).chain(more).collect(),
@@ -133,6 +156,8 @@ impl From<v2::AcquireRequest> for SeatRequest {
             hold_open_ms,
             nonce,
             proof_format,
+            project,
+            alternatives,
         }
     }
 }
@@ -150,8 +175,12 @@ pub(super) fn fits_v1(message: &v2::AcquireRequest) -> bool {
         count,
         more,
         borrow_ms,
+        project,
+        alternatives,
+        product,
     } = message;
-    release_lock.is_empty() && nonce.is_empty() && *count <= 1 && more.is_empty() && *borrow_ms == 0
+    (release_lock.is_empty() && nonce.is_empty() && *count <= 1 && *borrow_ms == 0)
+        && (more.is_empty() && project.is_empty() && alternatives.is_empty() && product.is_empty())
 }
 
 #[cfg(test)]
@@ -181,6 +210,7 @@ mod tests {
             hold_open_ms: 8,
             nonce: vec![9],
             proof_format: 2,
+            ..SeatRequest::default()
         };
         let bytes = [
             &b"\x0a\x14\x0a\x01\xa1\x12\x01a\x1a\x01h\x22\x011\x28\x03\x30\x06\x38\x07\x40\x08"[..],
@@ -190,6 +220,22 @@ mod tests {
         .concat();
         assert_eq!(v2::AcquireRequest::from(request.clone()).encode_to_vec(), bytes);
         assert_eq!(SeatRequest::from(v2::AcquireRequest::decode(&bytes[..]).unwrap()), request);
+    }
+
+    #[test]
+    fn an_older_server_finds_no_product_in_a_request_that_it_would_misread() {
+        let item = |product: &str| Item { product: product.into(), ..Item::default() };
+        let plain = SeatRequest::new(vec![item("a")]);
+        let requests = [
+            SeatRequest { project: "p".into(), ..plain.clone() },
+            SeatRequest { alternatives: vec![item("b")], ..plain },
+        ];
+        for request in requests {
+            let message = v2::AcquireRequest::from(request.clone());
+            assert_eq!(message.request.as_ref().unwrap().product, "");
+            assert!(!fits_v1(&message));
+            assert_eq!(SeatRequest::from(message), request);
+        }
     }
 
     #[test]

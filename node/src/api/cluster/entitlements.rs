@@ -3,7 +3,7 @@
 use ledger::Ledger;
 use ledger::command::{Command, NamedUser, Refusal, Requester, StartEmergency};
 use ledger::name::Name;
-use ledger::view::{Entitlement, Filter};
+use ledger::view::{Entitlement, Filter, NameFilter};
 use license::model::Station;
 use license::product::LicenseId;
 use tonic::{Request, Response, Status};
@@ -21,18 +21,26 @@ impl entitlements_server::Entitlements for Cluster {
         &self,
         request: Request<v2::ListSeatsRequest>,
     ) -> Result<Response<v2::ListHoldersReply>, Status> {
-        let filter = self.seat_filter(request)?;
-        let (as_of, page) = self.read(|ledger| ledger.holders(&filter)).await?;
+        let (filter, names) = self.seat_filter(request)?;
+        let (as_of, page) = self.read(|ledger| ledger.holders_named(&filter, &names)).await?;
         let holders = page.items.into_iter().map(|holder| v2::Holder {
             seat: Some(show::seat(holder.seat)),
-            checkout: Some(checkout(holder.requester, holder.count, holder.flags.borrowed)),
+            checkout: Some(checkout(
+                holder.requester,
+                holder.count,
+                holder.flags.borrowed,
+                holder.project,
+            )),
             overdraft: holder.flags.overdraft,
             emergency: holder.flags.emergency,
             lingering: holder.flags.lingering,
+            idle_since_ms: holder.idle_since.map(|since| since.0),
+            reclaiming: holder.reclaiming,
         });
         Ok(Response::new(v2::ListHoldersReply {
             as_of,
             holders: holders.collect(),
+            filters_names: true,
             next: page.next,
         }))
     }
@@ -41,15 +49,21 @@ impl entitlements_server::Entitlements for Cluster {
         &self,
         request: Request<v2::ListSeatsRequest>,
     ) -> Result<Response<v2::ListWaitersReply>, Status> {
-        let filter = self.seat_filter(request)?;
-        let (as_of, page) = self.read(|ledger| ledger.queue(&filter)).await?;
+        let (filter, names) = self.seat_filter(request)?;
+        let (as_of, page) = self.read(|ledger| ledger.queue_named(&filter, &names)).await?;
         let waiters = page.items.into_iter().map(|queued| v2::QueuedRequest {
             waiter: Some(show::waiter(queued.waiter)),
-            checkout: Some(checkout(queued.requester, queued.count, queued.borrowed)),
+            checkout: Some(checkout(
+                queued.requester,
+                queued.count,
+                queued.borrowed,
+                queued.project,
+            )),
         });
         Ok(Response::new(v2::ListWaitersReply {
             as_of,
             waiters: waiters.collect(),
+            filters_names: true,
             next: page.next,
         }))
     }
@@ -117,16 +131,35 @@ impl entitlements_server::Entitlements for Cluster {
 }
 
 impl Cluster {
-    fn seat_filter(&self, request: Request<v2::ListSeatsRequest>) -> Result<Filter, Status> {
+    fn seat_filter(
+        &self,
+        request: Request<v2::ListSeatsRequest>,
+    ) -> Result<(Filter, NameFilter), Status> {
         self.operator(&request)?;
-        let v2::ListSeatsRequest { product, search, borrowed_only, limit, cursor } =
-            request.into_inner();
-        if search.len() > SEARCH_BYTES_MAX {
-            return Err(self.invalid(format!("search is longer than {SEARCH_BYTES_MAX} bytes")));
+        let v2::ListSeatsRequest {
+            product,
+            search,
+            borrowed_only,
+            limit,
+            cursor,
+            user,
+            machine,
+            name_prefix,
+        } = request.into_inner();
+        let texts = [
+            ("search", &search),
+            ("user", &user),
+            ("machine", &machine),
+            ("name_prefix", &name_prefix),
+        ];
+        if let Some((field, _)) = texts.iter().find(|(_, text)| text.len() > SEARCH_BYTES_MAX) {
+            return Err(self.invalid(format!("{field} is longer than {SEARCH_BYTES_MAX} bytes")));
         }
         let product = (!product.is_empty()).then(|| convert::product(&product)).transpose();
         let product = product.map_err(|no| self.answers.tell(no))?;
-        Ok(Filter { product, search, borrowed_only, cursor, limit: PAGE_MAX.min(limit as usize) })
+        let limit = PAGE_MAX.min(limit as usize);
+        let names = NameFilter { user, machine, prefix: name_prefix };
+        Ok((Filter { product, search, borrowed_only, cursor, limit }, names))
     }
 
     async fn change_named_user(
@@ -151,7 +184,12 @@ impl Cluster {
     }
 }
 
-fn checkout(requester: Requester, count: u32, borrowed: bool) -> v2::Checkout {
+fn checkout(
+    requester: Requester,
+    count: u32,
+    borrowed: bool,
+    project: Option<Name>,
+) -> v2::Checkout {
     v2::Checkout {
         count,
         user: text(requester.user),
@@ -160,6 +198,7 @@ fn checkout(requester: Requester, count: u32, borrowed: bool) -> v2::Checkout {
         machine_authenticated: requester.machine_authenticated,
         address: text(requester.address),
         borrowed,
+        project: text(project),
     }
 }
 
@@ -183,6 +222,7 @@ fn terms(license: &Entitlement) -> v2::LicenseTerms {
         trial: model.trial,
         maintenance_until_ms: model.maintenance_until.map(|end| end.0),
         linger_ms: model.linger_ms,
+        idle_timeout_min_ms: model.idle_timeout_min_ms,
         overdraft: model.overdraft,
         outage_tolerance_ms: model.outage_tolerance_ms,
         emergencies_left: license.emergencies_left,

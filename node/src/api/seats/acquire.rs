@@ -17,7 +17,7 @@ use wire::seats::{SeatGrant, SeatReply, SeatRequest};
 use wire::v2;
 
 use super::request::{self, Parsed};
-use super::{Seats, details};
+use super::{Seats, details, holders};
 use crate::api::concurrency::Place;
 use crate::api::origin::Origin;
 use crate::api::{convert, error};
@@ -30,9 +30,20 @@ impl Seats {
         origin: Origin,
         request: SeatRequest,
     ) -> Result<SeatReply, Status> {
-        let Parsed { acquire, options, hold_open, nonce, count, more } =
+        let Parsed { acquire, options, hold_open, nonce, requester, count, alternatives, more } =
             self.valid(request::acquire(&origin, request))?;
         let reply = self.acquire_or_wait(acquire, options, hold_open, origin.place).await;
+        if let Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) = &reply
+            && let Some(product) = holders::short_of(refusal)
+        {
+            let asker = (&origin.caller, &requester);
+            let held_by = self.service.peek(|ledger| holders::held_by(ledger, asker, product));
+            let mut message = format!("{refusal}{}", held_by.unwrap_or_default());
+            if !alternatives.is_empty() {
+                message += "; no alternative is available either";
+            }
+            return Err(self.answers.tell(error::refused_with(refusal, message, *log_id, *stamp)));
+        }
         let Reply { log_id, stamp, outcome } = self.answers.granted(reply)?;
         let envelope = convert::envelope(log_id, stamp);
         let (grant, standing) = match outcome {
@@ -44,7 +55,8 @@ impl Seats {
         };
         let details = match standing {
             Standing::Live { .. } if self.with_details => {
-                self.grant_details(&grant, count, log_id).await?
+                let chosen = alternatives.iter().find(|(product, _)| *product == grant.product);
+                self.grant_details(&grant, chosen.map_or(count, |it| it.1), log_id).await?
             }
             _ => None,
         };

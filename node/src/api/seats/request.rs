@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ledger::command::{Acquire, AcquireOption, Consume, Item, LeaseId};
-use ledger::limits::{COUNT_MAX, PRODUCTS_MAX};
+use ledger::command::{Acquire, AcquireOption, Consume, Item, LeaseId, Requester};
+use ledger::limits::{ALTERNATIVES_MAX, COUNT_MAX, PRODUCTS_MAX};
 use ledger::name::HolderName;
 use ledger::time::{ClusterTime, Ttl};
-use license::product::WallTime;
+use license::product::{ProductName, WallTime};
 use wire::seats::{HOLD_OPEN_MS_MAX, SeatRequest, item_lease};
 use wire::v2;
 
 use crate::api::convert;
 use crate::api::error::{No, invalid};
-use crate::api::origin::Origin;
+use crate::api::origin::{self, Origin};
 use crate::licensing::prover::Challenge;
 
 pub(super) struct Parsed {
@@ -21,7 +21,10 @@ pub(super) struct Parsed {
     pub(super) options: Vec<AcquireOption>,
     pub(super) hold_open: Duration,
     pub(super) nonce: Option<Challenge>,
+    pub(super) requester: Requester,
     pub(super) count: u32,
+    /// The count of each alternative.
+    pub(super) alternatives: Vec<(ProductName, u32)>,
     /// The leases of the further products.
     pub(super) more: Vec<LeaseId>,
 }
@@ -48,23 +51,28 @@ pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, N
         wait_until: (request.wait_until_ms != 0).then_some(ClusterTime(request.wait_until_ms)),
     };
     let count = count(first.count)?;
+    let choices = alternatives(&acquire, &request)?;
+    let alternatives = choices.iter().map(|item| (item.product.clone(), item.count)).collect();
     let items = items(&acquire, more, lock.is_some())?;
     let more = items.iter().map(|item| item.lease).collect();
     if (1..1_000).contains(&request.borrow_ms) {
         return Err(invalid("borrow_ms is too short: borrow for at least a second"));
     }
+    let requester = origin.requester(Some(request.requester))?;
     // The ledger recognizes a retry by a digest of these. Append new options; never reorder.
     let options = [
         lock.map(AcquireOption::ReleaseLock),
-        Some(AcquireOption::Requester(origin.requester(Some(request.requester))?)),
+        Some(AcquireOption::Requester(requester.clone())),
         (count > 1).then_some(AcquireOption::Count(count)),
         (!items.is_empty()).then_some(AcquireOption::More(items)),
         request.release_date_ms.map(WallTime).map(AcquireOption::ReleaseDate),
         (request.borrow_ms > 0).then_some(AcquireOption::Borrow(request.borrow_ms)),
+        origin::name("project", &request.project)?.map(AcquireOption::Project),
+        (!choices.is_empty()).then_some(AcquireOption::Alternatives(choices)),
     ];
     let options = options.into_iter().flatten().collect();
     let hold_open = Duration::from_millis(request.hold_open_ms.into());
-    Ok(Parsed { acquire, options, hold_open, nonce, count, more })
+    Ok(Parsed { acquire, options, hold_open, nonce, requester, count, alternatives, more })
 }
 
 pub(super) fn challenge(nonce: &[u8], format: u32) -> Result<Option<Challenge>, No> {
@@ -74,6 +82,22 @@ pub(super) fn challenge(nonce: &[u8], format: u32) -> Result<Option<Challenge>, 
 /// Feature level 1 has no rule that depends on these options.
 pub(super) fn is_ignored_at_level_one(option: &AcquireOption) -> bool {
     matches!(option, AcquireOption::Requester(_) | AcquireOption::ReleaseDate(_))
+}
+
+fn alternatives(first: &Acquire, request: &SeatRequest) -> Result<Vec<Item>, No> {
+    let listed = &request.alternatives;
+    if listed.len() > ALTERNATIVES_MAX {
+        return Err(invalid(format!("a request may name at most {ALTERNATIVES_MAX} alternatives")));
+    }
+    if !listed.is_empty() && request.items.len() > 1 {
+        return Err(invalid("a request for several products cannot have alternatives"));
+    }
+    if listed.iter().any(|item| !item.lease.is_empty() || !item.release_lock.is_empty()) {
+        return Err(invalid(
+            "an alternative uses the request's lease and release_lock; omit its own",
+        ));
+    }
+    items(first, listed, false)
 }
 
 fn items(first: &Acquire, more: &[v2::Item], is_locked: bool) -> Result<Vec<Item>, No> {

@@ -147,6 +147,9 @@ impl Auditor {
         if self.last.is_some_and(|(last, _)| log_id < last) {
             return Err("its log id is below that of the record before it".to_owned());
         }
+        if self.last.is_some_and(|(last, _)| last.epoch < log_id.epoch) {
+            self.seats.restore();
+        }
         self.last = Some((log_id, page.time));
         let lease = if let Some(Detail::Seat(lease)) = detail { Some(lease) } else { None };
         match &record.fact {

@@ -80,6 +80,11 @@ impl Seats {
         Ok(())
     }
 
+    /// After a restore, no license serves until its shares are proved again.
+    pub(super) fn restore(&mut self) {
+        self.licenses.values_mut().for_each(|it| it.terms.service = Service::SharesMissing);
+    }
+
     /// A license began or ceased to serve.
     pub(super) fn serve(&mut self, license: &LicenseId, service: Service) -> Result<(), String> {
         self.license_mut(license)?.terms.service = service;
@@ -143,7 +148,10 @@ impl Seats {
                 self.details.insert(seat.token, detail.clone());
                 self.count(seat.token, 1);
             }
-            Detail::Lingering { seat, .. } => self.known(seat)?,
+            Detail::Lingering { seat, .. }
+            | Detail::Idle { seat, .. }
+            | Detail::Active { seat, .. }
+            | Detail::Reclaimed { seat, .. } => self.known(seat)?,
             Detail::EmergencyStarted { license, end, .. } => {
                 let known = &mut self.license_mut(license)?.detail;
                 if known.model.emergencies == 0 {

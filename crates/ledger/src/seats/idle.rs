@@ -1,0 +1,123 @@
+//! Reclaiming idle seats (level 3).
+//!
+//! Renewals carry the holder's idle time, so the ledger needs no timer and no scan. Past the
+//! timeout it refuses the renewal. The lease then ends as any other does, by a release or at
+//! its deadline, unless a later renewal reports activity.
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::{LeaseId, Refusal, RuleRefusal};
+use crate::ledger::{Entry, Ledger};
+use crate::limits::IDLE_MILLIS;
+use crate::name::Subject;
+use crate::seats::charge::Sharing;
+use crate::seats::pool::Highest;
+use crate::seats::quota::NO_RULE;
+use crate::seats::requests::Lease;
+use crate::time::ClusterTime;
+use crate::usage::detail::Detail;
+
+/// The waiters that one renewal looks at.
+const WAITERS_MAX: usize = 1_024;
+
+/// An idle period. It is stored when it begins, and not again by each renewal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Idle {
+    pub(crate) since: ClusterTime,
+    /// Whether the last renewal was refused.
+    pub(crate) reclaiming: bool,
+}
+
+impl Lease {
+    pub(crate) fn idle(&self) -> Option<Idle> {
+        self.wanted.accounting.as_ref()?.idle
+    }
+
+    pub(crate) fn reclaiming_seats(&self) -> u64 {
+        self.idle()
+            .filter(|idle| idle.reclaiming)
+            .map_or(0, |_| self.wanted.checkout().count.into())
+    }
+}
+
+impl Ledger {
+    /// Records the idle time that a renewal reports, and refuses it past the timeout.
+    pub(crate) fn report_idle(
+        &mut self,
+        id: LeaseId,
+        idle_ms: u64,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
+        let Some((lease, subject)) = self.state.lease(id) else { return Ok(()) };
+        let idle_ms = idle_ms.min(self.clock().millis_since(lease.grant.granted));
+        let since = ClusterTime(self.clock().0 - idle_ms);
+        let threshold = self.idle_timeout_ms(lease, true).unwrap_or(IDLE_MILLIS).min(IDLE_MILLIS);
+        let is_past = |someone_waits| {
+            self.idle_timeout_ms(lease, someone_waits).is_some_and(|timeout| idle_ms >= timeout)
+        };
+        let reclaiming = is_past(false) || (is_past(true) && self.is_awaited(lease));
+        let (before, is_idle) = (lease.idle(), idle_ms >= threshold);
+        // Reports of one period differ by network delays. The next begins a threshold later.
+        let continued = before.filter(|it| is_idle && since.millis_since(it.since) < threshold);
+        if continued.is_none() {
+            let seat = || lease.held(subject);
+            if let Some(before) = before {
+                entry.note_detail(Detail::Active { seat: seat(), at: since.max(before.since) });
+            }
+            if is_idle {
+                entry.note_detail(Detail::Idle { seat: seat(), since });
+            }
+        }
+        let after =
+            is_idle.then(|| Idle { since: continued.map_or(since, |it| it.since), reclaiming });
+        if after != before {
+            self.change(id, |request| {
+                request.wanted_mut().map(|it| it.edit_accounting(|row| row.idle = after))
+            });
+        }
+        if reclaiming { Err(RuleRefusal::Idle { idle_ms }.into()) } else { Ok(()) }
+    }
+
+    /// The site's timeout, raised to the vendor's minimum.
+    pub(crate) fn idle_timeout_ms(&self, lease: &Lease, someone_waits: bool) -> Option<u64> {
+        let ruling = lease.wanted.ruling();
+        let if_waiting = ruling.idle_waiting_ms.filter(|_| someone_waits);
+        let timeout = ruling.idle_ms.into_iter().chain(if_waiting).min()?;
+        let minimums =
+            lease.parts().filter_map(|(id, _)| Some(self.rules(id)?.model.idle_timeout_min_ms));
+        (!lease.is_borrowed()).then(|| minimums.fold(timeout, u64::max))
+    }
+
+    /// Whether a waiter needs this lease's seats beyond those that are free or being reclaimed,
+    /// so that one waiter does not cost every idle holder its seat.
+    fn is_awaited(&self, lease: &Lease) -> bool {
+        let Some(pool) = self.index.pools.get(&lease.wanted.product) else { return false };
+        let covered = Highest::from(self.terms(lease.charged).and_then(|terms| terms.version_max));
+        let (free, vacancy) = (self.room(pool).free(), self.vacancy(pool));
+        let (reclaimed, mut ahead) = (pool.reclaiming - lease.reclaiming_seats(), 0);
+        pool.queue.iter().take(WAITERS_MAX).filter(|it| covered.covers(it.version)).any(|waiter| {
+            let (ruling, count) = (waiter.ruling.as_deref().unwrap_or(&NO_RULE), waiter.count);
+            let exceeded = |ruling| pool.quotas.exceeded(ruling, &Sharing::Alone, count);
+            if let Some(maximum) = exceeded(ruling) {
+                return reclaimed < count.into()
+                    && exceeded(lease.wanted.ruling()) == Some(maximum);
+            }
+            if pool.quotas.stays_reserved(lease.wanted.ruling(), ruling) {
+                return false;
+            }
+            ahead += u64::from(count);
+            let reserved =
+                pool.quotas.reserved_against(ruling, &Sharing::Alone, count, count.into());
+            let free = if vacancy.is_some_and(|it| it.covers(waiter.version)) { free } else { 0 };
+            ahead + reserved > free.saturating_add(reclaimed)
+        })
+    }
+
+    /// Records why a lease is about to end, if it was reclaimed.
+    pub(crate) fn note_reclaimed(&self, lease: &Lease, subject: &Subject, entry: &mut Entry) {
+        if let Some(idle) = lease.idle().filter(|idle| idle.reclaiming && lease.revoked.is_none()) {
+            let idle_ms = self.clock().millis_since(idle.since);
+            entry.note_detail(Detail::Reclaimed { seat: lease.held(subject), idle_ms });
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! What applications may learn about each other's leases.
+
+use ledger::Ledger;
+use ledger::command::{Refusal, Requester, RuleRefusal};
+use ledger::name::Name;
+use ledger::policy::PolicyRefusal;
+use ledger::time::Span;
+use ledger::view::Filter;
+use license::product::ProductName;
+use wire::v2;
+
+use crate::net::identity::{Caller, Role};
+
+/// The holders that a refusal names.
+const NAMED_MAX: usize = 5;
+
+/// The oldest leases of a product; `None` if the site policy does not show them to the caller.
+pub(in crate::api) fn visible_holders(
+    ledger: &Ledger,
+    (caller, requester): (&Caller, &Requester),
+    product: &ProductName,
+    limit: usize,
+) -> Option<v2::HoldersReply> {
+    if caller.role == Role::Application
+        && !ledger.may_list_holders(&caller.subject, requester, product)
+    {
+        return None;
+    }
+    let text = |name: Option<Name>| name.map(|name| name.to_string()).unwrap_or_default();
+    let filter = Filter { product: Some(product.clone()), limit, ..Filter::default() };
+    let holders = ledger.holders(&filter).items.into_iter().map(|lease| v2::ProductHolder {
+        user: text(lease.requester.user),
+        machine: text(lease.requester.machine),
+        holder: lease.seat.holder.to_string(),
+        count: lease.count,
+        held_ms: ledger.clock().millis_since(lease.seat.granted),
+        idle_ms: lease.idle_since.map_or(0, |since| ledger.clock().millis_since(since)),
+        borrowed: lease.flags.borrowed,
+        lingering: lease.flags.lingering,
+    });
+    Some(v2::HoldersReply {
+        holders: holders.collect(),
+        total: ledger.lease_count(product).unwrap_or(0),
+    })
+}
+
+/// The product whose seats were too few, if that is the reason of the refusal.
+pub(super) fn short_of(refusal: &Refusal) -> Option<&ProductName> {
+    match refusal {
+        Refusal::NoSeatFree { product, .. } | Refusal::WaitedInVain { product } => Some(product),
+        Refusal::Rule(rule) => match &**rule {
+            RuleRefusal::TooFewFree { product, .. } | RuleRefusal::HeldForQueue { product } => {
+                Some(product)
+            }
+            _ => None,
+        },
+        Refusal::Policy(rule) => match &**rule {
+            PolicyRefusal::Maximum(_, product, _) | PolicyRefusal::Reserved(_, product) => {
+                Some(product)
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// The end of a refusal's message, such as `; held by ann on ws-1 (borrowed), and 3 more`.
+pub(super) fn held_by(
+    ledger: &Ledger,
+    asker: (&Caller, &Requester),
+    product: &ProductName,
+) -> Option<String> {
+    // Operators have `trine seats`, so their refusals stay as they are.
+    let as_application = Caller { subject: asker.0.subject.clone(), role: Role::Application };
+    let listed = visible_holders(ledger, (&as_application, asker.1), product, NAMED_MAX)?;
+    let more = listed.total - listed.holders.len() as u64;
+    let more = (more > 0).then(|| format!("and {more} more"));
+    let names: Vec<_> = listed.holders.iter().map(describe).chain(more).collect();
+    (!names.is_empty()).then(|| format!("; held by {}", names.join(", ")))
+}
+
+fn describe(holder: &v2::ProductHolder) -> String {
+    let name = [&holder.user, &holder.holder].into_iter().find(|name| !name.is_empty());
+    let mut words = name.map_or("an unnamed holder", String::as_str).to_owned();
+    if !holder.machine.is_empty() {
+        words += &format!(" on {}", holder.machine);
+    }
+    let notes = [
+        (holder.count > 1).then(|| format!("{} seats", holder.count)),
+        (holder.idle_ms > 0).then(|| format!("idle for {}", Span(holder.idle_ms / 1_000 * 1_000))),
+        holder.borrowed.then(|| "borrowed".to_owned()),
+        holder.lingering.then(|| "lingering".to_owned()),
+    ];
+    let notes: Vec<_> = notes.into_iter().flatten().collect();
+    if notes.is_empty() { words } else { format!("{words} ({})", notes.join(", ")) }
+}
