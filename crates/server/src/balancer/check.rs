@@ -1,6 +1,6 @@
 //! `trine balancer check`: keepalived's health script. Cheap and strict.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use tokio::net::TcpStream;
 
-use super::{Call, Exit, Failure, read};
+use super::{Call, Exit, Failure, read, read_pair};
 
 /// Below keepalived's own timeout of one second.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(800);
@@ -27,6 +27,9 @@ pub(super) struct Check {
     /// The balancer's configuration
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
+    /// Check instead that the host has keepalived.address, which keepalived needs to start
+    #[arg(long)]
+    address: bool,
 }
 
 #[derive(Serialize)]
@@ -37,14 +40,19 @@ struct Answers {
 
 impl Check {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        if self.address {
+            return check_address(call, read_pair(&self.config)?.address);
+        }
         let config = read(&self.config)?;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))?;
         let (door, health) = (local(config.listen), local(config.health));
+        // For `trine cluster doctor`. The balancer's sandbox hides the interfaces from it.
+        let holds_ip = config.keepalived.is_some_and(|pair| is_own(pair.virtual_ip.address));
         let asked = async {
-            match health::get_at(health, "/livez").await {
+            match health::get_at(health, &format!("/livez?holds_ip={holds_ip}")).await {
                 Some(answer) if answer.status == 200 => {}
                 Some(answer) => return Err(format!("{health} answers {}", answer.status)),
                 None => return Err(format!("no response from {health}")),
@@ -63,6 +71,24 @@ impl Check {
             .result(&Answers { answers: true }, |page| page.line("the balancer answers"))?;
         Ok(Exit::Done)
     }
+}
+
+fn check_address(call: &Call, address: IpAddr) -> Result<Exit, Failure> {
+    // A new IPv6 address is listed before it can be used. A link-local one is not listed,
+    // and cannot be bound without its interface.
+    let is_link_local = matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
+    if !(is_link_local || is_own(address) && UdpSocket::bind((address, 0)).is_ok()) {
+        let what = format!("this host does not have the address {address} yet");
+        return Err(Failure::unreachable("NO_ADDRESS", what)
+            .next("check the host's network, and keepalived.address in the configuration"));
+    }
+    let result = serde_json::json!({ "address": address });
+    call.console.result(&result, |page| page.line(format_args!("this host has {address}")))?;
+    Ok(Exit::Done)
+}
+
+fn is_own(address: IpAddr) -> bool {
+    if_addrs::get_if_addrs().is_ok_and(|all| all.iter().any(|own| own.ip() == address))
 }
 
 /// Where a listener on all addresses is reached from its own machine.
