@@ -9,11 +9,14 @@ use admin::context::environment;
 use admin::terminal::{Page, Tone};
 use clap::Args;
 use common::failure::Failure;
+use common::files;
+use node::api::diagnostics::{self, RecentLog};
 use serde::Serialize;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::Notify;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 
 /// The flags of every server.
 #[derive(Debug, Args)]
@@ -101,22 +104,31 @@ pub fn log_to_stderr(style: LogStyle<'_>) -> Result<(), Failure> {
 pub(crate) fn log_with(style: LogStyle<'_>, more: &str) -> Result<(), Failure> {
     // Below trace, libraries are heard only when something is wrong: their
     // info is about themselves, not about seats.
+    // openraft warns of every failed message; the node logs each outage once instead.
+    let raft = if style.level == "debug" { "warn" } else { "error" };
     let directives = match style.level {
         "trace" => "trace".to_owned(),
         level => format!(
-            "warn,agent={level},balancer={level},node={level},server={level},trine_cli={level},trine_device={level},web={level}{more}"
+            "warn,openraft={raft},agent={level},balancer={level},node={level},server={level},trine_cli={level},trine_device={level},web={level}{more}"
         ),
     };
     let filter = EnvFilter::try_new(&directives)
         .map_err(|error| Failure::usage(format!("log level {:?}: {error}", style.level)))?;
     let color = std::io::stderr().is_terminal() && environment("NO_COLOR").is_none();
-    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let writer = std::io::stderr.and(RecentLog::default);
+    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     let started = if style.json {
         logs.json().flatten_event(true).try_init()
     } else {
         logs.with_ansi(color).try_init()
     };
     started.map_err(|error| Failure::failed(format!("cannot start logging: {error}")))
+}
+
+/// Keeps a node's configuration for `trine cluster support-bundle`.
+pub(crate) fn remember_config(file: &Path) {
+    let text = files::read_text("configuration", file, 1 << 20);
+    diagnostics::remember_config(text.unwrap_or_else(|failure| failure.to_string()));
 }
 
 /// Listens for the wish to end.

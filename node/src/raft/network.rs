@@ -4,6 +4,7 @@
 //! connection open. An answer counts only if who gives it still keeps what this
 //! node remembered of it before it asked (S21).
 
+mod outages;
 mod pace;
 
 use std::collections::VecDeque;
@@ -31,6 +32,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 use wire::peer::Packed;
 
+use self::outages::Outages;
 use self::pace::Pace;
 use super::message::{pack, pack_entries, unpack};
 use super::{Endpoints, LeaderId, LogId, Snapshot, SnapshotHeader, TypeConfig, Vote};
@@ -61,6 +63,7 @@ pub(crate) struct Factory {
     view: View,
     log: Log,
     lag_max: u64,
+    outages: Outages,
 }
 
 impl Factory {
@@ -72,7 +75,7 @@ impl Factory {
         snapshots: Snapshots,
     ) -> Self {
         let lag_max = u64::from(snapshots.log_kept) + u64::from(snapshots.every);
-        Self { peers, acquaintances, view, log, lag_max }
+        Self { peers, acquaintances, view, log, lag_max, outages: Outages::default() }
     }
 }
 
@@ -91,6 +94,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
             view: self.view.clone(),
             log: self.log.clone(),
             lag_max: self.lag_max,
+            outages: self.outages.clone(),
             sends: None,
             led_by: leader(&self.log),
         }
@@ -109,6 +113,7 @@ pub(crate) struct Network {
     log: Log,
     /// See [`Pace`].
     lag_max: u64,
+    outages: Outages,
     /// The snapshot that the peer needs, kept between tries to send it: Raft reads it anew
     /// for each, and finds it read.
     sends: Option<SnapshotBytes>,
@@ -133,6 +138,10 @@ impl Network {
     fn failed(&self, status: &Status) -> RpcError {
         self.peers.heed(status);
         let what = format!("{}: {}", self.target, status.message());
+        // A node that is still fenced has sent nothing.
+        if self.client().is_ok() && self.outages.failed(self.id, status.message()) {
+            tracing::warn!(peer = self.target, error = status.message(), "a peer is failing");
+        }
         let is_unknown = status.code() == Code::Unauthenticated;
         if is_unknown {
             self.acquaintances.is_unknown_to(self.id);
@@ -159,6 +168,9 @@ impl Network {
         remembered: Promise,
     ) -> Result<A, Status> {
         self.acquaintances.compare(self.id, answer, remembered)?;
+        if self.outages.answered(self.id) {
+            tracing::info!(peer = self.target, "a peer has recovered");
+        }
         unpack(answer)
     }
 
@@ -385,8 +397,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let answer = tokio::select! {
             closed = cancel => return Err(closed.into()),
             () = stalled => {
-                let why = format!("{}: snapshot not accepted in time", self.target);
-                return Err(NetworkError::from_string(why).into());
+                let stalled = Status::deadline_exceeded("snapshot not accepted in time");
+                return Err(self.failed(&stalled).into());
             }
             answer = send => answer.map_err(|status| self.failed(&status))?,
         };
