@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use crate::config::{Config, HostPort};
 use crate::keepalived::{Fitness, Standing};
 use crate::probe::ProbeError;
+use crate::report::Reporter;
 use crate::telemetry::Telemetry;
 use crate::topology::{Change, Health, Leadership, NodeId, Observation, Report, Topology};
 
@@ -23,8 +24,8 @@ pub(crate) struct Board {
     nodes: BTreeMap<NodeId, (HostPort, HostPort)>,
     /// Whether each node has sent bytes to a client since its last probe ended.
     heard: BTreeMap<NodeId, Arc<AtomicBool>>,
-    /// Whether keepalived is configured.
-    paired: bool,
+    /// Present if keepalived is configured.
+    pub(crate) reporter: Option<Reporter>,
     standing: watch::Sender<Standing>,
     leader_is_suspect: watch::Sender<bool>,
 }
@@ -86,7 +87,7 @@ impl Board {
             }),
             nodes: addresses.collect(),
             heard: ids().map(|id| (id, Arc::default())).collect(),
-            paired,
+            reporter: config.keepalived.clone().map(|pair| Reporter::new(pair, &config.probe)),
             standing: watch::Sender::new(Standing::Unknown),
             leader_is_suspect: watch::Sender::new(false),
         }
@@ -181,6 +182,7 @@ impl Board {
         let before = self.standing.send_replace(standing);
         if before != standing {
             info!(standing = standing.word(), "keepalived reported this balancer's state");
+            self.reporter.iter().for_each(Reporter::state_changed);
         }
         self.telemetry.stands(standing);
     }
@@ -231,11 +233,16 @@ impl Board {
         Status {
             ready,
             draining: state.draining,
-            standing: self.paired.then(|| self.standing()),
+            standing: self.reporter.as_ref().map(|_| self.standing()),
             leader: state.topology.leader(),
             connections: self.telemetry.connections(),
             nodes: nodes.collect(),
         }
+    }
+
+    /// What the nodes are told with each probe.
+    pub(crate) fn report(&self) -> Option<String> {
+        Some(self.reporter.as_ref()?.report(self.standing()))
     }
 
     fn standing(&self) -> Standing {

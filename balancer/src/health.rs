@@ -8,7 +8,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use http::{StatusCode, header};
+use http::{StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use proxy_protocol::{begins_header, skip_header};
@@ -21,9 +21,10 @@ const CONNECTION_PERIOD: Duration = Duration::from_secs(10);
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-pub(crate) fn router(board: Arc<Board>) -> Router {
+/// The routes for callers on this host if `is_local`, else for those on other hosts.
+pub(crate) fn router(board: Arc<Board>, is_local: bool) -> Router {
     Router::new()
-        .route("/livez", get(|| async { "live\n" }))
+        .route("/livez", if is_local { get(checked) } else { get(|| async { "live\n" }) })
         .route("/readyz", get(ready))
         .route("/metrics", get(metrics))
         .route("/status", get(status))
@@ -45,6 +46,15 @@ pub(crate) async fn serve(router: Router, stream: impl AsyncRead + AsyncWrite + 
     };
     // A caller that hangs up or dawdles is its own loss.
     let _ = tokio::time::timeout(CONNECTION_PERIOD, answer).await;
+}
+
+/// `trine balancer check` says in the query whether the host has the virtual IP.
+async fn checked(State(board): State<Arc<Board>>, uri: Uri) -> &'static str {
+    let holds_ip = uri.query().and_then(|query| query.strip_prefix("holds_ip=")?.parse().ok());
+    if let Some((reporter, holds_ip)) = board.reporter.as_ref().zip(holds_ip) {
+        reporter.checked(holds_ip);
+    }
+    "live\n"
 }
 
 async fn ready(State(board): State<Arc<Board>>) -> Response {

@@ -16,6 +16,7 @@ pub mod net;
 pub mod pair;
 mod probe;
 mod proxy;
+mod report;
 mod serve;
 mod telemetry;
 pub mod topology;

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::board::Board;
 use crate::config::{HostPort, Node, Probe};
 use crate::net::Connector;
+use crate::report;
 use crate::topology::Report;
 
 /// Longest answer read; a report is some hundred bytes.
@@ -47,7 +48,8 @@ pub(crate) enum ProbeError {
 pub(crate) async fn watch<C: Connector>(board: &Board, connector: &C, node: &Node, probe: &Probe) {
     loop {
         let started = Instant::now();
-        let found = match tokio::time::timeout(probe.timeout, ask(connector, &node.health)).await {
+        let asked = ask(connector, &node.health, board.report());
+        let found = match tokio::time::timeout(probe.timeout, asked).await {
             Ok(Ok(report)) if report.node != node.id => Err(ProbeError::OtherNode(report)),
             Ok(found) => found,
             Err(_) => Err(ProbeError::TimedOut(probe.timeout)),
@@ -68,11 +70,19 @@ pub(crate) async fn watch<C: Connector>(board: &Board, connector: &C, node: &Nod
 
 /// One question on a connection of its own, so that a probe also shows whether
 /// the node still accepts any.
-async fn ask<C: Connector>(connector: &C, address: &HostPort) -> Result<Report, ProbeError> {
+async fn ask<C: Connector>(
+    connector: &C,
+    address: &HostPort,
+    state: Option<String>,
+) -> Result<Report, ProbeError> {
     let stream = connector.connect(address).await.map_err(ProbeError::Connect)?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get("/leader")
+    let mut request = Request::get("/leader");
+    if let Some(state) = state {
+        request = request.header(report::HEADER, state);
+    }
+    let request = request
         .header(header::HOST, address.to_string())
         .header(header::CONNECTION, "close")
         .body(String::new())?;

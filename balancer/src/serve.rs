@@ -170,13 +170,15 @@ impl<C: Connector> Door<C> {
 }
 
 async fn serve_health<H: Incoming>(mut incoming: H, board: Arc<Board>) -> Result<(), ServeError> {
-    let router = health::router(board);
+    let [local, remote] = [true, false].map(|is_local| health::router(board.clone(), is_local));
     let room = Arc::new(Semaphore::new(HEALTH_CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {
         let accepted = accept(&mut incoming, "health").await?;
         let room = room.clone().acquire_owned().await;
-        let router = router.clone();
+        let caller = accepted.caller.ip();
+        let is_local = caller.is_loopback() || caller == accepted.called.ip();
+        let router = if is_local { local.clone() } else { remote.clone() };
         connections.spawn(async move {
             health::serve(router, accepted.stream).await;
             drop(room);
@@ -191,6 +193,7 @@ async fn accept<I: Incoming>(
     incoming: &mut I,
     listener: &'static str,
 ) -> Result<Accepted<I::Stream>, ServeError> {
+    let mut is_failing = false;
     loop {
         match incoming.accept().await {
             Ok(accepted) => return Ok(accepted),
@@ -203,7 +206,9 @@ async fn accept<I: Incoming>(
                 return Err(ServeError::Listener { listener, source });
             }
             Err(error) => {
-                warn!(listener, %error, "accepting a connection failed");
+                if !std::mem::replace(&mut is_failing, true) {
+                    warn!(listener, %error, "accepting a connection failed");
+                }
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }

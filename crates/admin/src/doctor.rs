@@ -1,14 +1,23 @@
 //! Cluster diagnosis: [`gather`] queries the servers, and [`diagnose`] turns their
 //! replies into findings.
 
+#[doc(hidden)]
+pub mod backups;
 pub mod before_restore;
+#[doc(hidden)]
+pub mod credentials;
 pub mod diagnose;
+#[doc(hidden)]
+pub mod direct;
 pub mod finding;
 pub mod gather;
 pub mod lost_share;
 pub mod observations;
 pub mod other_cluster;
+#[doc(hidden)]
+pub mod queries;
 pub mod settling;
 #[doc(hidden)]
 pub mod single_server;
 pub mod stale_groups;
+mod virtual_ip;

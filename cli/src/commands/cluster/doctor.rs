@@ -5,7 +5,7 @@ use admin::context::Target;
 use admin::doctor::diagnose::{Thresholds, diagnose};
 use admin::doctor::finding::{Finding, Severity};
 use admin::doctor::observations::Seen;
-use admin::doctor::{gather, stale_groups};
+use admin::doctor::{gather, queries};
 use admin::terminal::{Cell, Page, Tone};
 use clap::Args;
 use common::exit::Exit;
@@ -19,7 +19,8 @@ use super::Call;
 ///
 /// Queries every node, every server in the context and the given balancer health
 /// listeners. Checks clocks, disks, certificates, builds, the feature level, shares,
-/// ledgers, replication, LDAP groups and connectivity. Client ports are tested directly, and
+/// ledgers, replication, LDAP groups, backups, the virtual IP and connectivity.
+/// Client ports are tested directly, and
 /// each node reports the peer ports it cannot reach. The nodes' health ports are probed only
 /// by the balancers and your monitoring. Also works when a node is down or there is no
 /// quorum.
@@ -65,21 +66,20 @@ impl Doctor {
         let seen = gather::gather(&connection, &seeds, &self.balancer).await;
         if let Some(refused) = seen.turned_away() {
             return Err(Failure::not_allowed(refused.reason.as_str(), &refused.message)
-                .next("check your credentials: this command needs an unexpired operator certificate from this cluster's CA (TRINE_CERT, TRINE_KEY, TRINE_CA)"));
+                .next("check your credentials: this command needs an unexpired operator or viewer certificate from this cluster's CA (TRINE_CERT, TRINE_KEY, TRINE_CA)"));
         }
         if seen.is_nobody_there() {
             let asked: Vec<&str> =
                 seen.nodes.iter().chain(&seen.doors).map(Seen::address).collect();
             let what = format!("no server accepts connections at {}", asked.join(", "));
             return Err(Failure::unreachable("UNREACHABLE", what)
-                .next("check the addresses (--host, TRINE_HOST, the context); if they are correct, all nodes are down or a firewall blocks them"));
+                .next("check the addresses (--host, TRINE_HOST, the context); if they are correct, the servers are down or a firewall blocks them. If this is a virtual IP, check keepalived on the balancers, and name a node with --host"));
         }
         let thresholds = Thresholds { disk_free: self.disk_free.saturating_mul(1 << 20) };
-        let mut findings = diagnose(&seen, &thresholds, call.world.wall_time());
-        if seen.cluster.is_ok() {
-            findings.extend(stale_groups::findings(&connection).await);
-            findings.sort_by_key(|finding| finding.severity);
-        }
+        let now = call.world.wall_time();
+        let mut findings = diagnose(&seen, &thresholds, now);
+        findings.extend(queries::findings(&connection, &seen, now).await);
+        findings.sort_by_key(|finding| finding.severity);
         let (verdict, exit) = match findings.first().map(|finding| finding.severity) {
             None => ("healthy", Exit::Done),
             Some(Severity::Warning) => ("warnings", Exit::Warnings),

@@ -8,7 +8,7 @@ use admin::connection::Connection;
 use admin::context::Target;
 use admin::doctor::before_restore::FromBefore;
 use admin::doctor::settling::is_unheard;
-use admin::doctor::{other_cluster, single_server};
+use admin::doctor::{direct, other_cluster, single_server};
 use admin::report;
 use admin::validity::{self, PendingUpdate};
 use clap::Args;
@@ -209,18 +209,28 @@ impl From<v1::CertificateInUse> for InUse {
 
 impl Status {
     pub(super) async fn run(self, call: &Call, target: Target) -> Result<Exit, Failure> {
-        let connection = Connection::to(target).await?;
+        let mut connection = Connection::to(target).await?;
         let nodes = super::nodes(&connection.target, call);
-        let operator = connection.operator();
-        let status = async { Ok((operator.status().await?, validity::fetch(&connection).await?)) };
-        let status: Result<_, CallError> = tokio::select! {
-            status = status => status,
+        let mut status = tokio::select! {
+            status = read(&connection) => status,
             // A leader is waited for, but not where there can be none.
             () = unformed(&connection, &nodes) => {
                 return Err(Failure::refused("NOT_FORMED", "the cluster is not formed")
                     .next("form a new one with `trine --host NODE cluster init`; or, to restore a backup, `trine --host NODE,NODE,NODE cluster restore FILE` without `init`"));
             }
         };
+        let mut words = Vec::new();
+        if status.as_ref().is_err_and(|error| connection.unread(error).exit() == Exit::Unreachable)
+        {
+            words = in_own_words(&connection, &nodes).await;
+            let answers = words.iter().filter_map(|(at, it)| Some((at.clone(), it.as_ref().ok()?)));
+            if let Some(direct) = direct::connect(&connection, answers.collect()).await
+                && let Ok(found) = read(&direct).await
+            {
+                call.console.progress("Warning: the nodes answer, but not through the balancers; run `trine cluster doctor`");
+                (connection, status) = (direct, Ok(found));
+            }
+        }
         match status {
             Ok((status, validity)) => {
                 let report = Report::whole(&connection, status, validity).await;
@@ -232,7 +242,7 @@ impl Status {
                 if failure.exit() != Exit::Unreachable {
                     return Err(failure);
                 }
-                let report = Report::pieces(&connection, &nodes, &error).await;
+                let report = Report::pieces(words, &error);
                 if report.nodes.iter().all(|node| node.problem.is_some()) {
                     return Err(failure);
                 }
@@ -241,6 +251,12 @@ impl Status {
             }
         }
     }
+}
+
+async fn read(
+    connection: &Connection,
+) -> Result<(v1::StatusReply, Vec<wire::v2::Validity>), CallError> {
+    Ok((connection.operator().status().await?, validity::fetch(connection).await?))
 }
 
 impl Report {
@@ -341,8 +357,7 @@ impl Report {
         }
     }
 
-    async fn pieces(connection: &Connection, nodes: &[Endpoint], error: &CallError) -> Self {
-        let words = in_own_words(connection, nodes).await;
+    fn pieces(words: OwnWords, error: &CallError) -> Self {
         let from_before = from_before(&words);
         Self {
             quorum: false,

@@ -8,7 +8,7 @@ use trine_client::{CallError, Endpoint, Reason};
 use wire::{v1, v2};
 
 use super::observations::{BalancerStatus, Observations, Problem, Seen};
-use super::single_server;
+use super::{direct, single_server};
 use crate::connection::Connection;
 use crate::{health, validity};
 
@@ -22,14 +22,22 @@ pub async fn gather(
     seeds: &[Endpoint],
     balancers: &[Endpoint],
 ) -> Observations {
-    let (cluster, first) = join(status(connection), checkups(connection, seeds)).await;
+    let (mut cluster, first) = join(status(connection), checkups(connection, seeds)).await;
+    let mut bypass = None;
+    if cluster.is_err() {
+        let answers = first.iter().filter_map(|(at, it)| Some((at.to_string(), it.as_ref().ok()?)));
+        bypass = direct::connect(connection, answers.collect()).await;
+    }
+    if let Some(bypass) = &bypass {
+        cluster = status(bypass).await;
+    }
     let (cluster, validity) = match cluster {
         Ok((status, validity)) => (Ok(status), validity),
         Err(problem) => (Err(problem), Vec::new()),
     };
     // Without a leader there is nobody to ask.
     let revoked = match &cluster {
-        Ok(_) => revoked(connection).await,
+        Ok(_) => revoked(bypass.as_ref().unwrap_or(connection)).await,
         Err(_) => BTreeSet::new(),
     };
     let answering = first.iter().find_map(|(asked, answer)| Some((asked, answer.as_ref().ok()?)));

@@ -72,7 +72,7 @@ fn of_door(seen: &Observations, door: &Seen<v1::NodeStatusReply>) -> Option<Find
             "DOOR_CLOSED",
             &door.address,
             format!("no node is reached through it: {}", problem.message),
-            "if it is a balancer, start it and read its log (systemctl status trine-balancer), and see its /status with --balancer HOST:PORT; if it was a node that was replaced, take it out of the host list or the context",
+            "if it is the virtual IP, check keepalived on both balancers; if it is a balancer, start it and read its log (systemctl status trine-balancer), and see its /status with --balancer HOST:PORT; if it was a node that was replaced, take it out of the host list or the context",
         )),
     }
 }

@@ -1,0 +1,26 @@
+//! The checks that need calls of their own, beyond what `gather` observes.
+
+use license::product::WallTime;
+
+use super::finding::Finding;
+use super::observations::Observations;
+use super::{backups, credentials, direct, stale_groups, virtual_ip};
+use crate::connection::Connection;
+
+/// Their findings, unsorted.
+pub async fn findings(connection: &Connection, seen: &Observations, now: WallTime) -> Vec<Finding> {
+    let mut bypass = None;
+    if seen.doors.iter().any(|door| door.answer.is_err()) {
+        let answers =
+            seen.nodes.iter().filter_map(|it| Some((it.address.clone(), it.answer.as_ref().ok()?)));
+        bypass = direct::connect(connection, answers.collect()).await;
+    }
+    let connection = bypass.as_ref().unwrap_or(connection);
+    let mut findings = virtual_ip::findings(connection, seen).await;
+    findings.extend(credentials::findings(connection, seen, now).await);
+    if seen.cluster.is_ok() {
+        findings.extend(stale_groups::findings(connection).await);
+        findings.extend(backups::findings(connection).await);
+    }
+    findings
+}

@@ -1,0 +1,37 @@
+//! `trine.v2.Diagnostics`: what the doctor and the support bundle ask of one node.
+
+mod balancers;
+mod process;
+
+use tonic::{Request, Response, Status};
+use wire::v2;
+use wire::v2::diagnostics_server::{self, DiagnosticsServer};
+
+pub(crate) use self::balancers::Balancers;
+pub use self::process::{RecentLog, remember_config};
+
+/// The requests have no fields.
+const REQUEST_BYTES_MAX: usize = 1_024;
+
+pub(super) struct Diagnostics(Balancers);
+
+pub(super) fn service(balancers: Balancers) -> DiagnosticsServer<Diagnostics> {
+    DiagnosticsServer::new(Diagnostics(balancers)).max_decoding_message_size(REQUEST_BYTES_MAX)
+}
+
+#[tonic::async_trait]
+impl diagnostics_server::Diagnostics for Diagnostics {
+    async fn list_balancers(
+        &self,
+        _: Request<v2::ListBalancersRequest>,
+    ) -> Result<Response<v2::ListBalancersReply>, Status> {
+        Ok(Response::new(self.0.list()))
+    }
+
+    async fn get_log(
+        &self,
+        _: Request<v2::GetLogRequest>,
+    ) -> Result<Response<v2::GetLogReply>, Status> {
+        Ok(Response::new(v2::GetLogReply { log: process::log(), config: process::config() }))
+    }
+}
