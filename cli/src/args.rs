@@ -92,4 +92,5 @@ pub enum Verb {
     Device(Box<commands::device::Device>),
     Local(commands::local::Local),
     Serve(Box<commands::serve::Serve>),
+    Notify(notify::Notify),
 }

@@ -55,6 +55,7 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Up(up) => up.run(&call),
         Verb::Console(console) => console.run(&call),
         Verb::Serve(serve) => serve.run(&call),
+        Verb::Notify(notify) => notify.run(&call),
         Verb::Local(local) => local.run(&call),
         Verb::Node(node) => node.run(&call),
         Verb::Balancer(balancer) => balancer.run(&call),

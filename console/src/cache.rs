@@ -209,10 +209,18 @@ async fn refresh<T>(
                 slot.due = now + (pace.reuse)(now - began) + pause(&value);
                 (slot.value, slot.error) = (Some((Arc::new(value), now)), None);
             }
-            Some(Err(error)) => (slot.error, slot.due) = (Some(error), now + TICK),
+            Some(Err(error)) => (slot.error, slot.due) = (Some(without_leader(error)), now + TICK),
             None => {}
         }
     });
+}
+
+/// A node's own message names the leader that it last knew, which may be down.
+fn without_leader(error: Failure) -> Failure {
+    match error.reason() {
+        "NOT_LEADER" | "NO_QUORUM" => Failure::unreachable("NO_QUORUM", "no leader answers"),
+        _ => error,
+    }
 }
 
 #[cfg(test)]
@@ -238,6 +246,14 @@ mod tests {
         assert_eq!(get(Ok(3)).await, (3, false));
         cache.make_due("");
         assert_eq!(get(Ok(4)).await, (4, false));
+    }
+
+    #[tokio::test]
+    async fn the_banner_does_not_repeat_a_followers_claim_about_the_leader() {
+        let claim = Failure::unreachable("NOT_LEADER", "this node does not lead; node-1 does");
+        let cache = Cache::<()>::new(Pace { wait: HOUR, ..Pace::LIVE });
+        let banner = cache.get("", |_| ready(Err(claim))).await.freshness.to_string();
+        assert!(banner.contains("no leader answers") && !banner.contains("node-1"), "{banner}");
     }
 
     #[tokio::test]

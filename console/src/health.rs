@@ -20,6 +20,7 @@ use wire::v1;
 
 use crate::App;
 use crate::cache::{Cache, Loaded, Pace, pause_for};
+use crate::conditions::Conditions;
 use crate::show::{Count, Label, Text};
 
 /// The default of `trine cluster doctor`.
@@ -39,9 +40,9 @@ pub(crate) struct Monitor {
 pub(crate) struct Health {
     pub(crate) verdict: Label,
     pub(crate) servers: Vec<Server>,
-    pub(crate) findings: Vec<(Label, Finding)>,
+    pub(crate) findings: Vec<Finding>,
     /// Licenses that end soon, have ended or were revoked. They do not affect the verdict.
-    pub(crate) notices: Vec<(Label, Finding)>,
+    pub(crate) notices: Vec<Finding>,
     pub(crate) has_balancers: bool,
     pub(crate) is_single: bool,
     licenses: usize,
@@ -75,8 +76,11 @@ impl Health {
 
     async fn check(app: Arc<App>) -> Result<Self, Failure> {
         let balancers = &app.monitor.balancers;
-        let (seen, virtual_ips) =
-            tokio::join!(observe(&app), join_all(balancers.iter().map(virtual_ip)));
+        let (seen, virtual_ips, conditions) = tokio::join!(
+            observe(&app),
+            join_all(balancers.iter().map(virtual_ip)),
+            Conditions::load(&app),
+        );
         if let Some(refused) = seen.turned_away() {
             return Err(Failure::not_allowed(refused.reason.as_str(), &refused.message)
                 .next("give the console a valid operator certificate"));
@@ -107,6 +111,12 @@ impl Health {
             servers.extend(seen.doors.iter().enumerate().map(endpoint));
         }
         let mut findings = diagnose(&seen, &THRESHOLDS, WallTime(app.now_ms()));
+        if let Some(conditions) = conditions.value.filter(|_| !conditions.freshness.stale) {
+            let is_new = |it: &&Finding| !findings.contains(it);
+            let faults: Vec<_> = conditions.faults().filter(is_new).cloned().collect();
+            findings.extend(faults);
+            findings.sort_by_key(|finding| finding.severity);
+        }
         // The doctor cannot recognize one that is down.
         findings.iter_mut().filter(|_| is_single).for_each(single_server::reword);
         let (notices, findings): (Vec<_>, Vec<_>) =
@@ -121,8 +131,6 @@ impl Health {
                 Severity::NotKnownYet => Label::new("", "Settling"),
             },
         };
-        let [findings, notices] = [findings, notices]
-            .map(|all| all.into_iter().map(|it| (severity(it.severity), it)).collect::<Vec<_>>());
         let (has_balancers, licenses) = (!balancers.is_empty(), seen.validity.len());
         Ok(Self { verdict, servers, findings, notices, has_balancers, is_single, licenses })
     }
@@ -218,12 +226,4 @@ fn route(leader: Option<u64>) -> Label {
 
 fn no_answer() -> (Label, Label) {
     (Label::new("bad", "Down"), Label::new("bad", "Does not answer"))
-}
-
-fn severity(severity: Severity) -> Label {
-    match severity {
-        Severity::Error => Label::new("bad", "Error"),
-        Severity::Warning => Label::new("warn", "Warning"),
-        Severity::NotKnownYet => Label::new("", "Checking"),
-    }
 }

@@ -37,6 +37,8 @@ const PACE: Pace = Pace {
 pub(crate) struct History {
     cache: Cache<Report>,
     running: Semaphore,
+    /// The `time_zone` of the site policy.
+    pub(crate) site_zone: Cache<Option<TimeZone>>,
 }
 
 /// A report's parameters as typed. Dates replace the period.
@@ -44,6 +46,8 @@ pub(crate) struct History {
 #[serde(default)]
 pub(crate) struct Selection {
     pub(crate) product: String,
+    pub(crate) user: String,
+    pub(crate) project: String,
     pub(crate) period: String,
     pub(crate) from: String,
     pub(crate) through: String,
@@ -52,27 +56,39 @@ pub(crate) struct Selection {
 
 impl History {
     pub(crate) fn new() -> Self {
-        Self { cache: Cache::new(PACE), running: Semaphore::new(RUNNING_MAX) }
+        let site_zone = Cache::new(Pace { reuse: |_| Duration::from_secs(10), ..Pace::LIVE });
+        Self { cache: Cache::new(PACE), running: Semaphore::new(RUNNING_MAX), site_zone }
     }
 }
 
 impl Selection {
     /// Does not wait for the report. Fails if a parameter is invalid.
     pub(crate) async fn load(&self, app: &Arc<App>) -> Result<Loaded<Report>, String> {
-        let query = self.parse(app.now_ms())?;
-        let key = self.with_product(&self.product);
+        let (query, key) = self.query(app).await?;
         Ok(app.history.cache.get(&key, |percent| compute(app.clone(), query, percent)).await)
     }
 
     /// Makes the next load compute the report again.
-    pub(crate) fn make_due(&self, app: &App) {
-        app.history.cache.make_due(&self.with_product(&self.product));
+    pub(crate) async fn make_due(&self, app: &Arc<App>) {
+        app.history.site_zone.make_due("");
+        if let Ok((_, key)) = self.query(app).await {
+            app.history.cache.make_due(&key);
+        }
+    }
+
+    /// With its key in the cache.
+    async fn query(&self, app: &Arc<App>) -> Result<(Query, String), String> {
+        let query = self.parse(app.now_ms(), self.time_zone(app).await?)?;
+        let key = format!("{} {:?}", self.with_product(&self.product), query.zone);
+        Ok((query, key))
     }
 
     /// The query string for the same period and another product.
     pub(crate) fn with_product(&self, product: &str) -> String {
         show::query(&[
             ("product", product),
+            ("user", &self.user),
+            ("project", &self.project),
             ("period", &self.period),
             ("from", &self.from),
             ("through", &self.through),
@@ -80,20 +96,26 @@ impl Selection {
         ])
     }
 
-    pub(crate) fn time_zone(&self) -> Result<TimeZone, String> {
-        match self.zone.trim() {
-            "" => Ok(TimeZone::try_system().unwrap_or(TimeZone::UTC)),
-            name => reports::time_zone(name),
+    /// The typed zone, or else the site's, or else this host's.
+    pub(crate) async fn time_zone(&self, app: &Arc<App>) -> Result<TimeZone, String> {
+        if !self.zone.trim().is_empty() {
+            return reports::time_zone(self.zone.trim());
         }
+        let operator = app.connection.operator();
+        let read = |_| async move { admin::policy::time_zone(&operator).await };
+        let site = app.history.site_zone.get("", read).await.value.and_then(Arc::unwrap_or_clone);
+        Ok(site.or_else(|| TimeZone::try_system().ok()).unwrap_or(TimeZone::UTC))
     }
 
-    fn parse(&self, now_ms: i64) -> Result<Query, String> {
+    fn parse(&self, now_ms: i64, zone: TimeZone) -> Result<Query, String> {
         let mut query = Query::default();
-        query.zone = self.time_zone()?;
+        query.zone = zone;
         if !self.product.is_empty() {
             let product = common::text::parse_product(&self.product);
             query.product = Some(product.map_err(|error| error.to_string())?);
         }
+        query.user = Some(self.user.trim().to_owned()).filter(|user| !user.is_empty());
+        query.project = Some(self.project.trim().to_owned()).filter(|name| !name.is_empty());
         query.from = midnight(&self.from, Ok, &query.zone)?;
         query.to = midnight(&self.through, Date::tomorrow, &query.zone)?;
         if query.from.is_none() {
@@ -133,10 +155,9 @@ mod tests {
 
     #[test]
     fn the_last_day_is_included_in_the_chosen_zone() {
-        let (day, zone) = ("1970-01-02", "+02:00".into());
-        let selection =
-            Selection { from: day.into(), through: day.into(), zone, ..Selection::default() };
-        let query = selection.parse(0).unwrap();
+        let (day, zone) = ("1970-01-02", reports::time_zone("+02:00").unwrap());
+        let selection = Selection { from: day.into(), through: day.into(), ..Selection::default() };
+        let query = selection.parse(0, zone).unwrap();
         let hours = [query.from, query.to].map(|time| time.unwrap().0 / 3_600_000);
         assert_eq!(hours, [22, 46]);
     }

@@ -7,11 +7,13 @@
 
 mod cache;
 mod chart;
+mod conditions;
 mod health;
 mod history;
 mod inventory;
 pub mod links;
 mod pages;
+mod seats;
 mod show;
 mod terms;
 
@@ -42,12 +44,16 @@ pub struct Config {
     pub pki: Option<PathBuf>,
     /// The provider for single sign-on.
     pub oidc: Option<Oidc>,
+    /// When denials and units need attention.
+    #[doc(hidden)]
+    pub thresholds: notify::Thresholds,
 }
 
 impl Config {
     /// A console with login links only.
     pub fn new(target: Target, address: Address) -> Self {
-        Self { target, address, balancers: Vec::new(), pki: None, oidc: None }
+        let thresholds = notify::Thresholds::default();
+        Self { target, address, balancers: Vec::new(), pki: None, oidc: None, thresholds }
     }
 }
 
@@ -77,6 +83,7 @@ pub async fn build(
         connection,
         clock,
         pki: config.pki,
+        conditions: conditions::Monitor::new(config.balancers.clone(), config.thresholds),
         monitor: health::Monitor::new(config.balancers),
         history: history::History::new(),
         inventory: Cache::<inventory::Inventory>::live()
@@ -85,6 +92,7 @@ pub async fn build(
         policy: Cache::live(),
         access: Cache::live(),
         devices: Cache::live(),
+        assignments: Cache::live(),
     };
     let site = Site::new(application, config.address, config.oidc, clock);
     let key = site.link_key();
@@ -96,13 +104,15 @@ struct App {
     connection: Connection,
     clock: fn() -> SystemTime,
     pki: Option<PathBuf>,
+    conditions: conditions::Monitor,
     monitor: health::Monitor,
     history: history::History,
     inventory: Cache<inventory::Inventory>,
-    seats: Cache<pages::product::Seats>,
+    seats: Cache<seats::Seats>,
     policy: Cache<admin::policy::Current>,
     access: Cache<pages::access::Access>,
     devices: Cache<pages::devices::Devices>,
+    assignments: Cache<pages::users::Assignments>,
 }
 
 impl App {
@@ -113,12 +123,20 @@ impl App {
         call: impl FnOnce(Operator) -> F,
     ) -> Result<T, Failure> {
         let result = call(self.connection.operator().acting_for(&visitor.name)).await;
+        self.expire();
+        result.map_err(|error| self.connection.failed(&error))
+    }
+
+    /// Makes pages read the cluster again after a change.
+    fn expire(&self) {
         self.inventory.expire();
         self.seats.expire();
         self.policy.expire();
         self.access.expire();
         self.devices.expire();
-        result.map_err(|error| self.connection.failed(&error))
+        self.assignments.expire();
+        self.conditions.expire();
+        self.history.site_zone.expire();
     }
 
     fn now_ms(&self) -> i64 {

@@ -1,14 +1,21 @@
 //! The routes. The `web` crate requires a login for all, and the operator role for POST.
 
 pub(crate) mod access;
+mod activation;
 mod credentials;
 pub(crate) mod devices;
+mod license_actions;
 mod licenses;
+mod named_users;
+mod notifications;
 mod overview;
 mod policy;
-pub(crate) mod product;
+mod product;
+mod refusals;
 mod reports;
 mod search;
+pub(crate) mod users;
+mod vendors;
 
 use std::sync::Arc;
 
@@ -22,6 +29,8 @@ use crate::show::Text;
 
 pub(crate) const SECTIONS: &[(&str, &str)] = &[
     ("Overview", "/"),
+    ("Users", "/users"),
+    ("Refusals", "/refusals"),
     ("Licenses", "/licenses"),
     ("Devices", "/devices"),
     ("Policy", "/policy"),
@@ -30,19 +39,34 @@ pub(crate) const SECTIONS: &[(&str, &str)] = &[
 ];
 
 /// The most rows of one table on a page.
-const ROWS_MAX: usize = 50;
+pub(crate) const ROWS_MAX: usize = 50;
 
 pub(crate) fn routes() -> Router<Arc<App>> {
     use credentials::{confirm_certificate, confirm_token, revoke_certificate, revoke_token};
+    use license_actions::{confirm_emergency, confirm_removal, remove, start_emergency};
     Router::new()
         .route("/", get(overview::show))
         .route("/products/{product}", get(product::show))
         .route("/products/{product}/revoke/{seat}", get(product::confirm).post(product::revoke))
+        .route("/users", get(users::show))
+        .route("/refusals", get(refusals::show))
+        .route("/notifications", get(notifications::show))
         .route("/licenses", get(licenses::show))
         .route("/licenses/request", get(licenses::request))
         .route("/licenses/cluster.request", get(licenses::download_request))
         .route("/licenses/preview", post(licenses::preview))
         .route("/licenses/install", post(licenses::install))
+        .route("/licenses/activate", get(activation::show).post(activation::activate))
+        .route("/licenses/{license}/remove", get(confirm_removal).post(remove))
+        .route("/licenses/{license}/emergency", get(confirm_emergency).post(start_emergency))
+        .route("/licenses/{license}/users", get(named_users::show).post(named_users::add))
+        .route(
+            "/licenses/{license}/users/remove",
+            get(named_users::confirm).post(named_users::remove),
+        )
+        .route("/vendors", get(vendors::show))
+        .route("/vendors/preview", post(vendors::preview))
+        .route("/vendors/trust", post(vendors::trust))
         .route("/devices", get(devices::show))
         .route("/devices/deny", post(devices::deny))
         .route("/policy", get(policy::show))
@@ -58,7 +82,7 @@ pub(crate) fn routes() -> Router<Arc<App>> {
         .route("/access/certificates/revoke", get(confirm_certificate).post(revoke_certificate))
 }
 
-/// Asks before a revocation. Its form posts to the page's own URL.
+/// Asks before a change that takes something away. Its form posts to the page's own URL.
 #[derive(Template)]
 #[template(path = "confirm.html")]
 struct Confirm<'a> {

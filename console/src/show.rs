@@ -1,5 +1,6 @@
 //! Formatting for templates. These are methods because templates pass references.
 
+use admin::doctor::finding::{Finding, Severity};
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
 
@@ -55,6 +56,17 @@ impl Count for u32 {
     }
 }
 
+/// A part of a whole, from 0 to 1.
+pub(crate) trait Share {
+    fn percent(&self) -> String;
+}
+
+impl Share for f64 {
+    fn percent(&self) -> String {
+        format!("{:.0}%", self * 100.0)
+    }
+}
+
 /// Milliseconds since 1970, shown in UTC as on the command line.
 pub(crate) trait Date {
     /// The time is omitted at midnight.
@@ -101,6 +113,8 @@ pub(crate) trait Text {
     fn visible(&self) -> String;
     /// `not-yet-active` as `Not yet active`.
     fn words(&self) -> String;
+    /// A date in RFC 3339, as [`Date::moment`] shows it.
+    fn as_moment(&self) -> String;
 }
 
 impl Text for str {
@@ -114,6 +128,10 @@ impl Text for str {
             first.make_ascii_uppercase();
         }
         words
+    }
+
+    fn as_moment(&self) -> String {
+        common::dates::parse_date(self).map_or_else(|_| self.to_owned(), |date| date.0.moment())
     }
 }
 
@@ -130,6 +148,14 @@ impl askama::filters::HtmlSafe for Label {}
 impl Label {
     pub(crate) fn new(tone: &'static str, text: impl Into<String>) -> Self {
         Self { tone, text: text.into() }
+    }
+}
+
+pub(crate) fn severity(finding: &Finding) -> Label {
+    match finding.severity {
+        Severity::Error => Label::new("bad", "Error"),
+        Severity::Warning => Label::new("warn", "Warning"),
+        Severity::NotKnownYet => Label::new("", "Checking"),
     }
 }
 

@@ -41,6 +41,7 @@ impl License {
         model.linger_ms = terms.linger_ms;
         model.overdraft = terms.overdraft;
         model.outage_tolerance_ms = terms.outage_tolerance_ms;
+        model.idle_timeout_min_ms = terms.idle_timeout_min_ms;
         let mut status = self.status.clone();
         if !terms.station.is_empty() {
             status.counting = status.counting.replace("station", &terms.station);

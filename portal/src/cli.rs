@@ -11,7 +11,7 @@ use clap::{Args, Parser, Subcommand};
 use common::failure::Failure;
 use common::files;
 use ipnet::IpNet;
-use lettre::message::Mailbox;
+use send::mail::{Mailbox, Smtp};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -19,7 +19,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::domain::{Actor, KeyInput, Mailer, Scope};
 use crate::issuing::{Import, Passphrase};
 use crate::portal::Portal;
-use crate::send::mail::Smtp;
 
 const EXAMPLES: &str = "\
 Examples:

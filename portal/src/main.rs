@@ -14,7 +14,6 @@ mod outbox;
 mod pages;
 mod portal;
 mod reports;
-mod send;
 
 use std::process::ExitCode;
 

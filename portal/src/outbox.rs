@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use crate::domain::{Actor, Claimed, Destination};
 use crate::error::Result;
 use crate::portal::{Portal, now};
-use crate::send::{Undelivered, webhook};
+use send::{Undelivered, webhook};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Mail providers allow a client as few as three connections.

@@ -60,6 +60,8 @@ pub struct Console {
     #[arg(long, value_name = "DIR")]
     pki: Option<PathBuf>,
     #[command(flatten)]
+    thresholds: notify::Thresholds,
+    #[command(flatten)]
     oidc: oidc::OidcArgs,
     #[command(subcommand)]
     action: Option<Action>,
@@ -119,6 +121,7 @@ impl Console {
         let mut config = Config::new(target, self.address(local)?);
         config.oidc = self.oidc.provider(&config.address)?;
         (config.balancers, config.pki) = (self.balancer, self.pki);
+        config.thresholds = self.thresholds;
         process::log_to_stderr(LogStyle { level: "info", json: call.console.json() })?;
         let ending = process::Ending::listen(false)?;
         let (started, serving) = start(call, config, listener, tls).await?;

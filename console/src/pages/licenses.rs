@@ -21,7 +21,7 @@ use crate::show::{Count, Date};
 use crate::terms::Preview;
 use crate::{App, problem};
 
-const PATH: &str = "/licenses";
+pub(super) const PATH: &str = "/licenses";
 /// The preview sends the file back in hexadecimal, in a form of at most 8 MiB.
 const FILE_BYTES_MAX: usize = 3 << 20;
 const LICENSES_MAX: usize = 2_000;
@@ -58,7 +58,7 @@ pub(super) async fn show(
     let inventory = Inventory::load(&app).await;
     let licenses = inventory.value.as_ref().map_or(&[][..], |it| &it.licenses);
     let found =
-        search.apply(licenses, |it| [&it.terms.display_name, &it.status.id, &it.status.vendor]);
+        search.apply(licenses, |it| [&*it.terms.display_name, &*it.status.id, &*it.status.vendor]);
     Page::new("Licenses", &Licenses { visitor, inventory: &inventory, found })
         .section(PATH)
         .refresh(TICK * 2)

@@ -9,7 +9,8 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Redirect, Response};
 use common::failure::Failure;
-use policy::{Explanation, Who};
+use license::product::{LicenseId, Version};
+use policy::{Context, Explanation, Who};
 use serde::Deserialize;
 use tokio::task::spawn_blocking;
 use web::{Form, Page, Problem, Prose, Visitor};
@@ -29,6 +30,7 @@ const LINES_MAX: usize = 5_000;
 pub(super) struct Question {
     product: String,
     user: String,
+    version: String,
     machine: String,
     address: String,
     credential: String,
@@ -73,7 +75,7 @@ pub(super) async fn show(
     let (current, inventory) =
         tokio::join!(app.policy.get("", |_| read(app.clone())), Inventory::load(&app));
     let asked = current.value.as_ref().filter(|_| !question.product.is_empty());
-    let answer = asked.map(|current| question.answer(current));
+    let answer = asked.map(|current| question.answer(current, inventory.value.as_deref()));
     let refresh = current.freshness.until_current().max(inventory.freshness.until_current());
     let page = Policy { visitor, current, inventory, question, answer };
     Page::new("Policy", &page).section(PATH).refresh(refresh)
@@ -172,7 +174,11 @@ impl IntoResponse for Draft {
 }
 
 impl Question {
-    fn answer(&self, current: &Current) -> Result<Explanation, String> {
+    fn answer(
+        &self,
+        current: &Current,
+        inventory: Option<&Inventory>,
+    ) -> Result<Explanation, String> {
         let product = common::text::parse_product(&self.product).map_err(|it| it.to_string())?;
         let [user, machine, address, credential] =
             [&self.user, &self.machine, &self.address, &self.credential]
@@ -186,6 +192,11 @@ impl Question {
             machine_authenticated: matches!(&*self.authenticated, "machine" | "both"),
             subject: &credential.map(policy::subject).unwrap_or_default(),
         };
-        Ok(policy::explain(&current.compile(), &who, &product))
+        let license = inventory.and_then(|it| it.licenses_of(product.as_str()).first());
+        let vendor = license.and_then(|it| LicenseId::parse(&it.status.id).ok()).map(|id| id.firm);
+        let version = Some(self.version.trim()).filter(|text| !text.is_empty());
+        let version = version.map(Version::parse).transpose().map_err(|it| it.to_string())?;
+        let context = Context { vendor, version, ..Context::default() };
+        Ok(policy::explain_in(&current.compile(), &who, &product, context))
     }
 }

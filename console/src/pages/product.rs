@@ -6,21 +6,19 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::{Path, Query, State};
 use axum::response::Redirect;
-use common::failure::Failure;
 use common::text::parse_product;
 use serde::Deserialize;
 use web::{Page, Problem, Visitor};
 use wire::v2;
 
-use super::{Confirm, ROWS_MAX, require_operator};
+use super::{Confirm, ROWS_MAX, require_operator, search};
 use crate::cache::{Freshness, Loaded, TICK};
 use crate::chart::Timeline;
 use crate::history::{PERIODS, Selection};
 use crate::inventory::Inventory;
+use crate::seats::Seats;
 use crate::show::{self, Count, Date, Text};
 use crate::{App, problem};
-
-const SEARCH_BYTES_MAX: usize = 128;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -28,15 +26,10 @@ pub(super) struct Filter {
     q: String,
     /// `borrowed`, or empty for all.
     only: String,
+    /// `all` to search inside names, holder labels and credentials, which reads every lease.
+    fields: String,
     period: String,
     cursor: u64,
-}
-
-/// One page of holders, and the head of the queue.
-pub(crate) struct Seats {
-    page: v2::ListHoldersReply,
-    queue: v2::ListWaitersReply,
-    reservations: Vec<v2::Reservation>,
 }
 
 #[derive(Template)]
@@ -61,23 +54,20 @@ pub(super) async fn show(
     Query(mut filter): Query<Filter>,
 ) -> Result<Page, Problem> {
     let name = parse_product(&name).map_err(Problem::not_found)?.to_string();
-    if filter.q.len() > SEARCH_BYTES_MAX {
-        return Err(Problem::invalid(format!("Search for at most {SEARCH_BYTES_MAX} bytes.")));
-    }
+    let text = search::text(&filter.q)?.to_owned();
     if filter.period.is_empty() {
         filter.period = "24h".into();
     }
-    let request = v2::ListSeatsRequest {
+    let mut request = v2::ListSeatsRequest {
         product: name.clone(),
-        search: filter.q.trim().to_owned(),
         borrowed_only: filter.only == "borrowed",
-        limit: ROWS_MAX as u32,
         cursor: filter.cursor,
+        ..Default::default()
     };
-    // A filter makes the leader scan the leases, so it is repeated less often.
-    let ticks = if request.search.is_empty() && !request.borrowed_only { 2 } else { 10 };
-    let key = format!("{request:?}");
-    let seats = app.seats.get(&key, |_| Seats::read(app.clone(), request));
+    *(if filter.fields == "all" { &mut request.search } else { &mut request.name_prefix }) = text;
+    // That search makes the leader read every lease, so it is repeated less often.
+    let ticks = if request.search.is_empty() { 2 } else { 10 };
+    let seats = Seats::load(&app, request);
     let (inventory, seats) = tokio::join!(Inventory::load(&app), seats);
     let product = inventory.value.iter().flat_map(|it| &it.products).find(|it| it.name == name);
     if product.is_none() && inventory.freshness.until_current().is_zero() {
@@ -86,7 +76,7 @@ pub(super) async fn show(
     let selection =
         Selection { product: name.clone(), period: filter.period.clone(), ..Selection::default() };
     let report = selection.load(&app).await.map_err(Problem::invalid)?;
-    let zone = selection.time_zone().map_err(Problem::invalid)?;
+    let zone = selection.time_zone(&app).await.map_err(Problem::invalid)?;
     let page = Product {
         visitor,
         name: &name,
@@ -127,7 +117,7 @@ pub(super) async fn confirm(
     } else {
         format!(
             "The program is told to stop at its next renewal and may lose unsaved work. The seat \
-             is free in {left} at the latest."
+             is free when the program releases it, or in {left} at the latest."
         )
     };
     let facts = vec![
@@ -135,6 +125,7 @@ pub(super) async fn confirm(
         ("User", checkout.user),
         ("Machine", checkout.machine),
         ("Holder", seat.holder),
+        ("Project", checkout.project),
     ];
     let action = &format!("Revoke seat {number}");
     Ok(Confirm { visitor: &visitor, action, facts, consequence: &consequence, back: &back }.page())
@@ -150,28 +141,9 @@ pub(super) async fn revoke(
     Ok(visitor.done(&format!("/products/{product}"), format!("Seat {seat} is revoked.")))
 }
 
-impl Seats {
-    async fn read(app: Arc<App>, request: v2::ListSeatsRequest) -> Result<Self, Failure> {
-        let operator = app.connection.operator();
-        let head = v2::ListSeatsRequest { cursor: 0, borrowed_only: false, ..request.clone() };
-        let (page, queue, reservations) = tokio::try_join!(
-            operator.list_holders(&request),
-            operator.list_waiters(&head),
-            operator.list_reservations(&request.product),
-        )
-        .map_err(|error| app.connection.unread(&error))?;
-        Ok(Self { page, queue, reservations })
-    }
-
-    /// The distance between the listing and a cluster time.
-    fn distance(&self, time_ms: &u64) -> String {
-        self.page.as_of.unwrap_or_default().stamp_ms.abs_diff(*time_ms).span()
-    }
-}
-
 impl Filter {
     /// The query string of the first page, with the same search.
     fn with(&self, period: &str, only: &str) -> String {
-        show::query(&[("period", period), ("only", only), ("q", &self.q)])
+        show::query(&[("period", period), ("only", only), ("q", &self.q), ("fields", &self.fields)])
     }
 }

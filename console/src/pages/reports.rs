@@ -13,7 +13,7 @@ use crate::cache::{Loaded, TICK};
 use crate::chart::{HeatMap, Timeline};
 use crate::history::{PERIODS, Selection};
 use crate::inventory::Inventory;
-use crate::show::{Count, Date, Label, Text};
+use crate::show::{Count, Date, Label, Share, Text};
 use crate::{App, problem};
 
 #[derive(Template)]
@@ -32,7 +32,7 @@ struct Reports<'a> {
 pub(super) async fn show(State(app): State<Arc<App>>, Query(selection): Query<Selection>) -> Page {
     let selection = with_period(selection);
     let (loaded, inventory) = tokio::join!(selection.load(&app), Inventory::load(&app));
-    let zone = selection.time_zone().unwrap_or(jiff::tz::TimeZone::UTC);
+    let zone = selection.time_zone(&app).await.unwrap_or(jiff::tz::TimeZone::UTC);
     let report = loaded.as_ref().ok().and_then(|loaded| loaded.value.as_deref());
     let charts = report.and_then(|report| {
         let product =
@@ -66,7 +66,7 @@ pub(super) async fn csv(
     let view: View = name.parse().map_err(|_| Problem::not_found("There is no such table."))?;
     let selection = with_period(selection);
     // A file cannot be marked as stale, so this waits for a current report.
-    selection.make_due(&app);
+    selection.make_due(&app).await;
     loop {
         let Loaded { value, freshness } = selection.load(&app).await.map_err(Problem::invalid)?;
         match (freshness.pending, freshness.error, value) {

@@ -2,7 +2,9 @@
 
 import re
 import shutil
+import subprocess
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 import requests
@@ -59,6 +61,17 @@ def press(scope, name):
     """Clicks the button or link with this name."""
     button, link = (scope.get_by_role(role, name=name, exact=True) for role in ("button", "link"))
     button.or_(link).click()
+
+
+def accessibility_faults(tab):
+    """What axe-core finds on the page against WCAG 2.1 AA."""
+    home = Path(__file__).parent / "axe"
+    if not (home / "node_modules").exists():
+        subprocess.run(["npm", "ci", "--ignore-scripts"], cwd=home, check=True)
+    tab.evaluate((home / "node_modules/axe-core/axe.min.js").read_text())
+    tags = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa"]
+    found = tab.evaluate("tags => axe.run({runOnly: tags, resultTypes: ['violations']})", tags)
+    return [(it["id"], [node["html"] for node in it["nodes"]]) for it in found["violations"]]
 
 
 def http(ca=True):

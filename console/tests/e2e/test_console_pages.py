@@ -60,7 +60,11 @@ def test_markup_stays_text_and_a_revocation_asks_first(tab, cluster):
         assert tab.locator("main img, main b").count() == 0
 
     shown_as_text()
-    for path in ("/licenses", "/reports?product=markup", f"/products/markup?q={MARKUP}"):
+    for path in ("/licenses", "/reports?product=markup", f"/users?name={MARKUP}"):
+        tab.goto(path)
+        shown_as_text()
+    acquire(cluster, "markup", MARKUP, "--count", 2, code=3)
+    for path in ("/refusals", f"/products/markup?q={MARKUP}"):
         tab.goto(path)
         shown_as_text()
     revoke = f"Revoke seat {cluster.json('seats', 'markup')['seats'][0]['seat']}"
@@ -87,6 +91,10 @@ def test_holders_are_paged_filtered_and_searched(tab, cluster):
     # The live updates have kept the focus and the typed text.
     tab.keyboard.press("Enter")
     expect(users).to_have_text(["user-50"])
+    tab.goto("/products/many?q=ravel")
+    expect(tab.locator("#holders")).to_contain_text("No holder matches")
+    press(tab, "Also search inside names, holders and credentials")
+    expect(users).to_have_text(["traveler"])
     tab.goto("/products/many")
     press(tab, "Next page")
     expect(users).to_have_text(["user-50", "traveler"])
@@ -191,13 +199,14 @@ def test_reports_show_demand_and_export_csv(tab, cluster):
     press(tab, "Usage report")
     tab.get_by_role("combobox", name="Period").select_option("7d")
     press(tab, "Show report")
-    figures = ["2", "2", re.compile(r"0\.\d"), "2", "1", "3", "3", "1 short"]
+    figures = ["2", "2", re.compile(r"0\.\d"), "0%", "0", "2", "1", "3", "3", "1 short"]
     expect(tab.locator("#by-product td")).to_have_text(figures)
     expect(tab.locator("#denials")).to_contain_text(re.compile("No seat free.*bob", re.S))
     expect(tab.locator("#by-group")).to_contain_text("design")
     expect(tab.locator(".heat-5").first).to_have_text("2")
-    views = {"product": "mesh", "user": "'=1+1", "group": "design"}
-    for view, cell in (views | dict.fromkeys(("denial", "hour", "time"), "mesh")).items():
+    views = {"user": "'=1+1", "group": "design"}
+    others = ("product", "project", "machine", "month", "denial", "hour", "time")
+    for view, cell in (views | dict.fromkeys(others, "mesh")).items():
         rows = csv.reader(download(tab, f"CSV by {view}").read_text().splitlines())
         assert any(cell in row for row in rows), view
     tab.goto("/reports?from=2001-01-01&through=2001-01-31")
@@ -265,10 +274,15 @@ def test_without_a_quorum_the_nodes_are_named_and_data_is_marked(tab, cluster):
         expect(tab.locator("#verdict")).to_have_text("No quorum")
         expect(tab.locator("[id^=node-] .badge")).to_have_text(["Down", "Waiting", "Down"])
         expect(tab.locator("#products.stale #product-demo")).to_contain_text("Unknown")
+        expect(tab.locator("#faults")).to_contain_text("no leader answers")
         expect(tab.locator("#balancer-1")).not_to_contain_text(re.compile("node-[13]"))
         for path in ("/policy", "/access", "/reports?period=1y", "/licenses", "/"):
             tab.goto(path)
             expect(tab.get_by_role("alert").first).to_have_text(re.compile("Stale|Cannot read"))
+            expect(tab.locator("main .banner", has_text="node-")).to_have_count(0)
+        press(tab, "Notifications")
+        expect(tab.locator("section header .badge")).to_have_text(["Active"] + ["Unknown"] * 6)
+        tab.goto("/")
     expect(tab.locator(".stale")).to_have_count(0)
     expect(tab.locator("#servers")).to_contain_text("Leader")
 

@@ -19,12 +19,20 @@ pub mod validity;
 
 // Shared by the crates that make up the `trine` binary. Not a public API.
 #[doc(hidden)]
+pub mod activation;
+#[doc(hidden)]
 pub mod authority;
 #[doc(hidden)]
 pub mod call;
 #[doc(hidden)]
+pub mod receipts;
+#[doc(hidden)]
+pub mod renewal;
+#[doc(hidden)]
 pub mod roots;
 #[doc(hidden)]
 pub mod summary;
+#[doc(hidden)]
+pub mod support;
 #[doc(hidden)]
 pub mod world;

@@ -13,7 +13,7 @@ use super::{
 use crate::db::Tx;
 use crate::error::{Error, Result};
 use crate::portal::{Client, Portal};
-use crate::send::mail::{Smtp, parse_address};
+use send::mail::{Smtp, parse_address};
 
 const RESET_HOURS: i64 = 1;
 /// Keeps strangers from filling a user's mailbox.

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 use super::{Filter, List, Select};
 use crate::db::Tx;
 use crate::error::{Error, Result};
-use crate::send::Undelivered;
+use send::Undelivered;
 
 pub(super) const HOUR: i64 = 3_600;
 /// Longer than an attempt and the wait for the write lock.

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 use super::{AuditEntry, Filter, HOUR, List, Queued, Select};
 use crate::db::Tx;
 use crate::error::{Error, Result};
-use crate::send::webhook;
+use send::webhook;
 
 /// Each one adds a row to every change.
 const WEBHOOKS_MAX: i64 = 20;

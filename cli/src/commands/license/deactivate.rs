@@ -1,6 +1,7 @@
 //! `trine license deactivate`: gives a ticket back, so that another cluster can activate it.
 
 use admin::connection::Connection;
+use admin::receipts::Signer;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
@@ -9,9 +10,9 @@ use license::trust::VendorRoot;
 use serde_json::json;
 use trine_activation::{File, Offer};
 
+use super::Call;
 use super::install::Installed;
 use super::portal::PortalArgs;
-use super::{Call, receipt};
 
 /// Give up a ticket, to activate it on another cluster or server
 ///
@@ -72,7 +73,7 @@ impl Deactivate {
             products.push(package.claimed_terms().name.to_string());
         }
         Installed::await_all(call, connection, &revisions).await.map_err(unfinished)?;
-        let (mut signer, mut licenses) = (receipt::Signer::new(connection), Vec::new());
+        let (mut signer, mut licenses) = (Signer::new(connection), Vec::new());
         for (product, (license, serial)) in products.iter().zip(&revisions) {
             let receipt = signer.receipt(product, license).await.map_err(unfinished)?;
             portal.upload(receipt).await.map_err(unfinished)?;

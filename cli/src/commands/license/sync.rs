@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::context::Purpose;
+use admin::receipts::Signer;
 use admin::terminal::Page;
 use admin::{summary, validity};
 use clap::Args;
@@ -23,9 +24,9 @@ use trine_activation::{Contact, File, Offer, Portal, printable};
 use wire::v2::Validity;
 
 use self::reports::ReportArgs;
+use super::Call;
 use super::install::Installed;
 use super::portal::PortalArgs;
-use super::{Call, receipt};
 use crate::commands::progress::Progress;
 
 /// The longest pause after a round in which the portal or the cluster did not answer.
@@ -95,7 +96,7 @@ struct Round<'a> {
     portal: &'a Portal,
     allowed: &'a ReportArgs,
     connection: &'a Connection,
-    signer: receipt::Signer<'a>,
+    signer: Signer<'a>,
     root: VendorRoot,
     cluster: String,
     /// The cluster date.
@@ -141,7 +142,7 @@ impl SyncLicenses {
             portal,
             allowed: &self.reports,
             connection: &connection,
-            signer: receipt::Signer::new(&connection),
+            signer: Signer::new(&connection),
             root,
             cluster: contact.cluster,
             now: WallTime(status.wall_floor_ms.unwrap_or(0)),

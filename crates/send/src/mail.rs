@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lettre::message::Mailbox;
+pub use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::{Address, AsyncSmtpTransport, AsyncTransport, Message, Tokio1Executor};
 use url::Url;
@@ -14,18 +14,20 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const URL_FORMS: &str = "the mail server must be smtp://USER:PASSWORD@HOST for STARTTLS, \
     smtps://USER:PASSWORD@HOST for TLS, or smtp://HOST?tls=none without a password";
 
-pub(crate) struct Smtp {
+/// A mail server and a sender.
+pub struct Smtp {
     transport: AsyncSmtpTransport<Tokio1Executor>,
     from: Mailbox,
 }
 
-pub(crate) fn parse_address(text: &str) -> Result<Address, &'static str> {
+/// Parses a recipient's address.
+pub fn parse_address(text: &str) -> Result<Address, &'static str> {
     text.parse().map_err(|_| "Enter an address such as name@example.com.")
 }
 
 impl Smtp {
     /// Connects only to send. An error never repeats `url`, which can hold a password.
-    pub(crate) fn new(url: &str, from: Mailbox) -> Result<Self, String> {
+    pub fn new(url: &str, from: Mailbox) -> Result<Self, String> {
         let mut url = Url::parse(url).map_err(|_| URL_FORMS)?;
         // lettre's default for smtp:// is no encryption.
         match (url.scheme(), url.query(), url.username(), url.password()) {
@@ -48,7 +50,7 @@ impl Smtp {
     }
 
     /// `id` stays the same when a mail is sent again.
-    pub(crate) async fn send(
+    pub async fn send(
         &self,
         id: &str,
         to: &str,

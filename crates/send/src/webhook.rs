@@ -14,13 +14,20 @@ const SECRET_PREFIX: &str = "whsec_";
 const TIMEOUT: Duration = Duration::from_secs(15);
 const URL_BYTES_MAX: usize = 2_000;
 
-pub(crate) fn new_secret() -> Result<String, getrandom::Error> {
+/// A random signing secret.
+pub fn new_secret() -> Result<String, getrandom::Error> {
     let mut key = [0; 32];
     getrandom::fill(&mut key)?;
     Ok(format!("{SECRET_PREFIX}{}", BASE64_STANDARD.encode(key)))
 }
 
-pub(crate) fn parse_url(text: &str) -> Result<Url, &'static str> {
+/// Whether `text` can sign events.
+pub fn is_secret(text: &str) -> bool {
+    sign(text, "").is_ok()
+}
+
+/// Parses a receiver's address.
+pub fn parse_url(text: &str) -> Result<Url, &'static str> {
     let url = Url::parse(text).ok().filter(web::is_private);
     let url = url.ok_or("Enter an https:// address. Plain HTTP is allowed only on loopback.")?;
     if url.as_str().len() > URL_BYTES_MAX {
@@ -33,7 +40,7 @@ pub(crate) fn parse_url(text: &str) -> Result<Url, &'static str> {
 }
 
 /// Signs with each of `secrets`. `id` stays the same when an event is sent again.
-pub(crate) async fn post(
+pub async fn post(
     url: &str,
     secrets: &[String],
     id: &str,
@@ -43,13 +50,15 @@ pub(crate) async fn post(
     let signed = format!("{id}.{unix_seconds}.{body}");
     let signatures: Result<Vec<_>, _> = secrets.iter().map(|it| sign(it, &signed)).collect();
     let signatures = signatures.map_err(|error| Undelivered::temporary(&error))?;
-    let request = client(url.starts_with("https:"))?
+    let mut request = client(url.starts_with("https:"))?
         .post(url)
         .header(header::CONTENT_TYPE, "application/json")
         .header("webhook-id", id)
         .header("webhook-timestamp", unix_seconds)
-        .header("webhook-signature", signatures.join(" "))
         .body(body.to_owned());
+    if !signatures.is_empty() {
+        request = request.header("webhook-signature", signatures.join(" "));
+    }
     let reply = request.send().await.map_err(|it| Undelivered::temporary(&it.without_url()))?;
     let status = reply.status();
     if status.is_success() {

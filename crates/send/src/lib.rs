@@ -1,7 +1,9 @@
-//! One attempt to send a mail or a webhook event. Nothing here knows the portal's database.
+//! One attempt to send a mail or a webhook event, for the portal and for `trine notify`.
 
-pub(crate) mod mail;
-pub(crate) mod webhook;
+#![forbid(unsafe_code)]
+
+pub mod mail;
+pub mod webhook;
 
 use std::error::Error;
 use std::fmt::Display;
@@ -9,7 +11,10 @@ use std::time::Duration;
 
 const REASON_CHARS_MAX: usize = 300;
 
-pub(crate) struct Undelivered {
+/// Why a message did not arrive.
+#[derive(Debug)]
+pub struct Undelivered {
+    /// For people. It contains no secret.
     pub reason: String,
     /// The least wait that the receiver asks for, or `None` if it refuses for good.
     pub retry_after: Option<Duration>,

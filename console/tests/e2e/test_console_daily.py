@@ -1,0 +1,165 @@
+"""An administrator's daily tasks, and axe-core on each page that they use."""
+
+import os
+import re
+from pathlib import Path
+
+import pytest
+from console_browser import accessibility_faults, http, press
+from playwright.sync_api import expect
+from portal_fixtures import Portal
+
+from conftest import eventually
+
+pytest_plugins = ["console_browser"]
+
+
+def inspect(tab, name):
+    """Checks the page on a phone, where tables scroll. Saves pictures in $TRINE_SCREENSHOTS."""
+    if folder := os.environ.get("TRINE_SCREENSHOTS"):
+        tab.screenshot(path=Path(folder) / f"{name}.png", full_page=True)
+    size = tab.viewport_size
+    tab.set_viewport_size({"width": 360, "height": 700})
+    expect(tab.locator("html")).to_have_js_property("scrollWidth", 360)
+    assert not accessibility_faults(tab), name
+    tab.set_viewport_size(size)
+
+
+def card(tab, product):
+    return tab.locator("article", has=tab.get_by_role("link", name=product, exact=True))
+
+
+def new_vendor(cluster, name, firm):
+    cluster.run("vendor", "init", "--dir", cluster.home / name, "--name", name, "--firm", firm)
+    return cluster.home / name
+
+
+def test_a_user_is_followed_across_products(tab, cluster):
+    cluster.license("cad", "--seats", 2, "--units", 100)
+    cluster.license("cam", "--seats", 1, "--named-users", 3)
+    (cluster.home / "policy.toml").write_text(
+        'time_zone = "Asia/Tokyo"\n[[deny]]\nname = "no demos"\nproducts = ["demo"]\n'
+        'users = ["ana"]\n[[idle]]\ntimeout = "1s"\n[[max_ttl]]\nttl = "2h"\n'
+    )
+    cluster.run("policy", "apply", "policy.toml", "--yes")
+    ana = ("--user", "ana", "--machine", "ws-1", "--ttl", "1h")
+    lease = cluster.json("acquire", "cad", *ana, "--project", "bridge")
+    cluster.run("acquire", "cam", *ana)
+    cluster.run("acquire", "cad", "--user", "anatol", "--ttl", "1h")
+    cluster.start("acquire", "cad", *ana, "--wait", "5m")
+    cluster.run("acquire", "demo", *ana, code=3)
+    cluster.run("units", "consume", "cad", 95)
+
+    expect(tab.locator("#notices")).to_contain_text("5 of 100 units are left")
+    expect(tab.locator("main h2")).to_have_text(["Findings", "Products", "Servers"])
+    inspect(tab, "overview")
+    press(tab, "Notifications")
+    expect(tab.locator("section", has_text="Few units")).to_contain_text("Active")
+    expect(tab.locator("section", has_text="denied repeatedly")).to_contain_text("Clear")
+    inspect(tab, "notifications")
+
+    url = f"https://{cluster.hosts[0]}/v1/leases/{lease['lease']}-{lease['token']}/renew"
+    renewal = {"json": {"idle": 3_600}, "cert": cluster.application}
+    eventually(lambda: "SEAT_IDLE" in http(cluster.ca).post(url, **renewal).text)
+    tab.goto("/products/cad")
+    expect(tab.locator("#holders")).to_contain_text(re.compile("bridge.*Idle for.*reclaimed", re.S))
+    inspect(tab, "product")
+    press(tab, "Refusals")
+    expect(tab.locator("#refusals")).to_contain_text(re.compile("demo.*ana.*no demos", re.S))
+    inspect(tab, "refusals")
+    press(tab, "ana")
+    expect(tab.locator("#holders tbody th")).to_have_text(["cad", "cam"])
+    expect(tab.locator("#queue tbody th")).to_have_text(["cad"])
+    expect(tab.locator("#assignments")).to_contain_text(re.compile("cam.*ws-1", re.S))
+    expect(tab.locator("#refusals")).to_contain_text("no demos")
+    inspect(tab, "user")
+    press(tab, "Usage report")
+    expect(tab.locator("#by-project")).to_contain_text("bridge")
+    expect(tab.locator("#by-user")).not_to_contain_text("anatol")
+    expect(tab.locator("#by-hour")).to_contain_text("Asia/Tokyo")
+    inspect(tab, "reports")
+    tab.goto("/policy?user=ana&product=cad&version=2")
+    expect(tab.locator("#explain .facts")).to_contain_text(re.compile("timeout1s.*limit2h", re.S))
+    inspect(tab, "policy")
+    for path in ("policy/edit", "access", "devices", "users"):
+        tab.goto(f"/{path}")
+        inspect(tab, path.replace("/", "-"))
+
+
+def test_named_users_emergency_mode_and_removal(tab, cluster):
+    cluster.license("mesh", "--seats", 1, "--named-users", 1, "--allow-emergency")
+    tab.goto("/licenses")
+    expect(card(tab, "mesh")).to_be_visible()
+    inspect(tab, "licenses")
+    press(card(tab, "mesh"), "Named users")
+    tab.get_by_label("User to add").fill("bo&<b>")
+    press(tab, "Add user")
+    expect(tab.locator("#users")).to_contain_text(re.compile("1 of 1 assigned.*bo&<b>", re.S))
+    inspect(tab, "named-users")
+    cluster.run("acquire", "mesh", "--user", "cy", code=3)
+    press(tab, "Remove bo&<b>")
+    press(tab, "Remove user")
+    expect(tab.locator("#users")).to_contain_text("No users are assigned")
+
+    tab.goto("/licenses")
+    press(card(tab, "mesh"), "Emergency mode")
+    inspect(tab, "emergency")
+    press(tab, "Start emergency mode")
+    expect(card(tab, "mesh")).to_contain_text("emergency mode ends")
+    cluster.run("acquire", "mesh", "--user", "cy", "--count", 5)
+    press(card(tab, "mesh"), "Remove")
+    cluster.run("license", "show", "mesh")
+    press(tab, "Remove license")
+    expect(tab.locator("#notice")).to_contain_text("is removed")
+    cluster.run("license", "show", "mesh", code=3)
+    tab.goto("/access")
+    for action in ("Add named user", "Remove named user", "Start emergency", "Remove license"):
+        expect(tab.locator("#changes")).to_contain_text(action)
+
+
+def test_a_vendor_is_trusted_after_its_fingerprint_and_a_ca_never(tab, cluster):
+    root = new_vendor(cluster, "Beta", 7_100_001) / "vendor.root"
+    for file in (cluster.ca, root):
+        tab.goto("/vendors")
+        tab.get_by_label("Vendor root file").set_input_files(file)
+        press(tab, "Show fingerprint")
+        expect(tab.locator("main")).to_contain_text("Beta" if file == root else "not a vendor root")
+    fingerprint = tab.locator("dd code").inner_text()
+    assert fingerprint in cluster.run("vendor", "inspect", root).stdout
+    assert fingerprint not in cluster.run("trust", "list").stdout
+    inspect(tab, "trust")
+    form = {"csrf": tab.locator("main [name=csrf]").input_value()}
+    form["root"] = Path(cluster.ca).read_bytes().hex()
+    assert tab.request.post("/vendors/trust", form=form).status == 400
+    press(tab, "Trust vendor")
+    expect(tab.locator("#vendors")).to_contain_text(fingerprint)
+    inspect(tab, "vendors")
+
+
+@pytest.fixture
+def portal(tmp_path):
+    with Portal(tmp_path) as running:
+        yield running
+
+
+def test_a_ticket_of_a_new_vendor_is_activated(tab, cluster, portal):
+    vendor = new_vendor(cluster, "Gamma", 7_100_002)
+    (vendor / "root.key").unlink()
+    fingerprint = portal.json("import", vendor)["root_fingerprint"]
+    product = portal.api.product()
+    ticket = portal.api.ticket(product)
+    tab.goto("/licenses")
+    press(tab, "Activate a ticket")
+    tab.get_by_label("Portal address").fill(portal.url)
+    for code in ("AAAAA-AAAAA-AAAAA-AAAAA-AAAAA", ticket["code"]):
+        tab.get_by_label("Ticket code").fill(code)
+        press(tab, "Activate")
+        expect(tab.locator("dd code")).to_have_text(fingerprint)
+        press(tab, "Trust vendor")
+        if code != ticket["code"]:
+            expect(tab.get_by_role("alert").last).to_contain_text("the portal refused")
+            assert fingerprint not in cluster.run("trust", "list").stdout
+            inspect(tab, "activate")
+    expect(tab.locator("#notice")).to_contain_text(f"{product['name']} is activated")
+    expect(card(tab, product["name"])).to_contain_text("Serving")
+    assert portal.api.get(f"tickets/{ticket['id']}")["delivery"] == "confirmed"
