@@ -1,9 +1,10 @@
 //! Files sealed to an operator's key: the age format, which the `age` tool reads too.
 
 use std::fs::File;
-use std::io::{BufReader, Read, Write};
+use std::io::{BufReader, Cursor, Read, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 
 use age::secrecy::{ExposeSecret, SecretString};
 use age::stream::StreamWriter;
@@ -105,15 +106,27 @@ impl Lock {
 impl Key {
     /// Opens a sealed file of at most `bytes_max`, whole.
     pub fn open(&self, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Failure> {
+        let mut bytes = Vec::new();
+        (self.stream(path)?.take(bytes_max.saturating_add(1)).read_to_end(&mut bytes))
+            .map_err(|error| unreadable_stream(path, error))?;
+        if bytes.len() as u64 > bytes_max {
+            let what = format!("{} is larger than {bytes_max} bytes", path.display());
+            return Err(Failure::refused("BACKUP_REFUSED", what));
+        }
+        Ok(bytes)
+    }
+
+    /// Decrypts a file as it is read. Only its end shows that it is complete.
+    pub(crate) fn stream(&self, path: &Path) -> Result<Box<dyn Read>, Failure> {
         let unreadable = |error| Failure::reading("backup", path, &error);
-        let file = File::open(path).map_err(unreadable)?;
+        let file = Arc::new(File::open(path).map_err(unreadable)?);
         let wrong = |error: DecryptError| refused(path, &error);
         // The age library puts no limit on a header, so it first sees only this much.
         let mut start = Vec::new();
-        (&file).take(HEADER_BYTES_MAX).read_to_end(&mut start).map_err(unreadable)?;
+        (&*file).take(HEADER_BYTES_MAX).read_to_end(&mut start).map_err(unreadable)?;
         let is_scrypt = Decryptor::new_buffered(&start[..]).map_err(wrong)?.is_scrypt();
         let decrypt = |identities: Vec<Box<dyn age::Identity>>| {
-            Decryptor::new_buffered(start.as_slice().chain(BufReader::new(&file)))?
+            Decryptor::new_buffered(Cursor::new(start.clone()).chain(BufReader::new(file.clone())))?
                 .decrypt(identities.iter().map(|identity| &**identity as &dyn age::Identity))
         };
         let opened = match (decrypt(self.identities(is_scrypt)?), self) {
@@ -124,17 +137,19 @@ impl Key {
             }
             (result, _) => result,
         };
-        let opened = opened.map_err(wrong)?;
-        let mut bytes = Vec::new();
-        opened
-            .take(bytes_max.saturating_add(1))
-            .read_to_end(&mut bytes)
-            .map_err(|error| refused(path, &DecryptError::Io(error)))?;
-        if bytes.len() as u64 > bytes_max {
-            let what = format!("{} is larger than {bytes_max} bytes", path.display());
-            return Err(Failure::refused("BACKUP_REFUSED", what));
-        }
-        Ok(bytes)
+        Ok(Box::new(opened.map_err(wrong)?))
+    }
+
+    /// Decrypts what a node or a plan encrypted to a backup key. `None` if it is not this key.
+    pub(crate) fn decrypt(&self, bytes: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, Failure> {
+        let identities = self.identities(false)?;
+        let decrypt = || {
+            let identities = identities.iter().map(|identity| &**identity as &dyn age::Identity);
+            let mut stream = Decryptor::new_buffered(bytes).ok()?.decrypt(identities).ok()?;
+            let mut plain = Zeroizing::new(Vec::new());
+            stream.read_to_end(&mut plain).ok().map(|_| plain)
+        };
+        Ok(decrypt())
     }
 
     fn identities(&self, is_scrypt: bool) -> Result<Vec<Box<dyn age::Identity>>, Failure> {
@@ -174,6 +189,11 @@ impl Key {
 
 fn secret(text: &Zeroizing<String>) -> SecretString {
     SecretString::from(text.as_str().to_owned())
+}
+
+/// The failure of a read from [`Key::stream`].
+pub(crate) fn unreadable_stream(path: &Path, error: std::io::Error) -> Failure {
+    refused(path, &DecryptError::Io(error))
 }
 
 fn refused(path: &Path, error: &DecryptError) -> Failure {

@@ -3,7 +3,7 @@
 //! openraft drives [`log`] and [`state_machine`]. Both write through the [`Disk`]
 //! trait, which RocksDB, redb and the simulator's [`sim_disk`] implement.
 
-mod directory;
+pub(crate) mod directory;
 pub mod entry;
 pub mod frame;
 pub mod history;
@@ -12,9 +12,13 @@ mod journal;
 pub mod keys;
 pub mod log;
 pub mod peer_watermarks;
+#[doc(hidden)]
+pub mod recovery;
 mod redb;
 #[cfg(feature = "rocksdb")]
 mod rocks;
+#[doc(hidden)]
+pub mod salvage;
 pub mod sim_disk;
 mod snapshots;
 pub mod state_machine;

@@ -8,8 +8,10 @@ use std::path::PathBuf;
 
 use ledger::backup::{Backup, Front, Header};
 use ledger::command::{
-    Acquire, Batch, Command, LeaseId, Outcome, Refusal, Restore, RestoreFinish, RestoreRefusal,
+    Acquire, Action, Batch, Command, LeaseId, Outcome, Refusal, Restore, RestoreFinish,
+    RestoreRefusal,
 };
+use ledger::level::Level;
 use ledger::limits::{CA_BYTES_MAX, RESTORE_BYTES_MAX, RESTORE_PART_BYTES};
 use ledger::name::HolderName;
 use ledger::time::{ClusterTime, Stamp, Ttl};
@@ -253,4 +255,25 @@ proptest! {
         let _ = Backup::decode(bytes.clone());
         let _ = Front::decode(&[b"TRBK\x01\0", &bytes[..]].concat());
     }
+}
+
+#[test]
+fn the_record_of_the_last_backup_outlasts_later_actions() {
+    let world = World::new(3);
+    let Command::Genesis(mut genesis) = world.genesis() else { panic!("a genesis") };
+    genesis.level = Level::THREE;
+    let action = |name: &str| {
+        let (by, action) = (subject("ops"), name.to_owned());
+        Command::RecordAction(Action { by, person: None, action, detail: String::new() })
+    };
+    let mut ledger = Ledger::new();
+    ledger.apply(1, 1, &Batch { stamp: STAMP, commands: vec![Command::Genesis(genesis)] });
+    assert_eq!(ledger.last_backup(), None);
+    let names = ["backup", "backup"].into_iter().chain(["revoke-seat"; 1_100]);
+    for (index, name) in (2..).zip(names) {
+        ledger.apply(index, 1, &Batch { stamp: STAMP, commands: vec![action(name)] });
+    }
+    assert!(ledger.last_backup().is_some());
+    let backups = ledger.actions().filter(|(_, it)| it.action == "backup").count();
+    assert_eq!((backups, ledger.actions().count()), (1, 1_000));
 }

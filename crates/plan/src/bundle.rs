@@ -8,6 +8,8 @@ use common::failure::Failure;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use crate::spec::{Host, Spec};
+
 const BYTES_MAX: u64 = 4 << 20;
 const FORMAT: u32 = 1;
 const MANIFEST: &str = "manifest.json";
@@ -18,6 +20,9 @@ pub(crate) const CA: &str = "etc/trine/tls/ca.pem";
 pub(crate) const CERTIFICATE: &str = "etc/trine/tls/node.pem";
 pub(crate) const KEY: &str = "etc/trine/tls/node.key";
 pub(crate) const VENDOR_ROOT: &str = "etc/trine/trust/vendor.root";
+pub(crate) const PLAN: &str = "etc/trine/plan.encrypted";
+/// For `trine node prepare-restore`. It is not installed as a file.
+pub(crate) const RESTORE: &str = "restore.json";
 pub(crate) const NODE_UNIT: &str = "etc/systemd/system/trine-node.service";
 pub(crate) const BALANCER_CONFIG: &str = "etc/trine/balancer.toml";
 pub(crate) const BALANCER_UNIT: &str = "etc/systemd/system/trine-balancer.service";
@@ -64,11 +69,30 @@ pub(crate) struct Manifest {
     pub(crate) role: Role,
     pub(crate) number: u64,
     pub(crate) address: IpAddr,
+    /// That of the plan's history.
+    #[serde(default)]
+    pub(crate) revision: i64,
+    /// Whether the host has a node and a balancer.
+    #[serde(default)]
+    pub(crate) shared: bool,
+    /// The nodes that have left, such as `node-3`. A node may take over the host of one.
+    #[serde(default)]
+    pub(crate) retired: Vec<String>,
 }
 
 impl Manifest {
-    pub(crate) fn new(plan: &str, role: Role, number: u64, address: IpAddr) -> Self {
-        Self { format: FORMAT, plan: plan.to_owned(), role, number, address }
+    pub(crate) fn new(spec: &Spec, role: Role, number: u64, host: &Host) -> Self {
+        let has_balancer = spec.balancers.iter().any(|it| it.address == host.address);
+        Self {
+            format: FORMAT,
+            plan: spec.id.clone(),
+            role,
+            number,
+            address: host.address,
+            revision: spec.history.revision,
+            shared: has_balancer && spec.has_node_at(host),
+            retired: spec.history.retired.iter().map(|it| format!("node-{}", it.id)).collect(),
+        }
     }
 
     /// Such as `node-1`.
@@ -117,7 +141,13 @@ impl Bundle {
                 .next("use the same version of trine here as for `trine cluster plan`")
         })?;
         let paths = manifest.role.paths();
-        if files.len() != paths.len() || !paths.iter().all(|path| files.contains_key(*path)) {
+        let is_optional = |path: &&String| {
+            manifest.role == Role::Node && [PLAN, RESTORE].contains(&path.as_str())
+        };
+        let optional = files.keys().filter(is_optional).count();
+        if files.len() != paths.len() + optional
+            || !paths.iter().all(|path| files.contains_key(*path))
+        {
             return Err(damaged("it holds other files than a plan writes"));
         }
         Ok(Self { manifest, files })
@@ -144,5 +174,5 @@ pub(crate) fn checksum(bytes: impl AsRef<[u8]>) -> String {
 }
 
 pub(crate) fn mode(path: &str) -> u32 {
-    if path == KEY { 0o600 } else { 0o644 }
+    if path == KEY || path == RESTORE { 0o600 } else { 0o644 }
 }

@@ -1,6 +1,7 @@
 //! `trine node`: one node in the foreground, its enrollment, its host.
 
 mod enroll;
+mod prepare_restore;
 mod traits;
 
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use node::config::{Config, Format};
 use node::entropy::Entropy;
 use node::host::{HostError, Machine};
 use node::node::NodeError;
+use node::store::recovery::Recovery;
 use rand::TryRng;
 
 use crate::open_files::Budget;
@@ -46,6 +48,7 @@ pub struct Node {
 #[derive(Debug, Subcommand)]
 enum Action {
     Enroll(enroll::Enroll),
+    PrepareRestore(prepare_restore::PrepareRestore),
     Traits(traits::ShowTraits),
 }
 
@@ -54,12 +57,14 @@ impl Node {
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let server = match (self.action, self.server) {
             (Some(Action::Enroll(enroll)), _) => return enroll.run(call),
+            (Some(Action::PrepareRestore(prepare)), _) => return prepare.run(call),
             (Some(Action::Traits(traits)), _) => return traits.run(call),
             (None, Some(server)) => server,
             (None, None) => return Err(Failure::usage("--config is missing")),
         };
         let (mut config, extras) =
             Config::load_with_extras(&server.config).map_err(Failure::usage)?;
+        Recovery::recipients(&extras.backup_recipients).map_err(Failure::usage)?;
         if server.check {
             extras.load_service_accounts(&config).map_err(Failure::usage)?;
             let now = call.world.wall_time();
@@ -79,6 +84,7 @@ impl Node {
         }
         let json = config.log.format == Format::Json;
         process::log_to_stderr(LogStyle { level: config.log.level.name(), json })?;
+        process::remember_config(&server.config);
         config.limits.connections = Budget::NODE.fit(config.limits.connections.into()) as u32;
         let runtime = process::runtime()?;
         runtime.block_on(async {

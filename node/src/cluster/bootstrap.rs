@@ -165,6 +165,13 @@ impl Formation {
         self.entropy.fill(&mut cluster);
         let cluster = ClusterId(cluster);
         let members = once_all_are_up(|| self.members(cluster)).await?;
+        if let Some((odd, act)) = odd_one(&members) {
+            return Err(FormationError::Containers(format!(
+                "the container of {odd} has a different activation id from the others: move its \
+                 data directory aside and start it with an empty one and `act = {act}` in its \
+                 configuration"
+            )));
+        }
 
         self.start_raft().await?;
         let genesis = Genesis {
@@ -196,14 +203,7 @@ impl Formation {
             container: request.identity().clone(),
         };
         let members: Vec<Member> = requests.iter().map(member).collect();
-        match odd_one(&members) {
-            None => Ok(members),
-            Some((odd, act)) => Err(FormationError::Containers(format!(
-                "the container of {odd} has a different activation id from the others: move its \
-                 data directory aside and start it with an empty one and `act = {act}` in its \
-                 configuration"
-            ))),
-        }
+        Ok(members)
     }
 
     /// Gives Raft its first members.

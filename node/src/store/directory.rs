@@ -19,6 +19,11 @@ use crate::store::redb::Embedded;
 /// Version of the layout above. Raised when an older binary must not open it.
 const LAYOUT: u32 = 1;
 
+/// The file that names the restore which the directory was prepared for.
+pub(crate) const RESTORE_MARKER: &str = "restore";
+/// How the names of subdirectories with data from before a restore begin.
+pub(crate) const SET_ASIDE: &str = "before-restore-";
+
 /// A data directory that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -180,14 +185,14 @@ fn refuse_foreign(dir: &Path) -> Result<(), OpenError> {
         let entry = entry.map_err(io_error("list", dir))?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let ours = match name.as_str() {
-            "lock" | "engine.part" => true,
+            "lock" | "engine.part" | "renewals" => true,
             // Made by enrolling before the first start, or put back before a
             // restore, so that the node's shares open again.
             "container" | "container.part" | "container.pem" => true,
             "data" => {
                 std::fs::read_dir(entry.path()).is_ok_and(|mut inside| inside.next().is_none())
             }
-            _ => false,
+            name => name == RESTORE_MARKER || name.starts_with(SET_ASIDE),
         };
         if !ours {
             return Err(OpenError::Foreign { path: dir.to_owned(), found: name });
@@ -196,7 +201,7 @@ fn refuse_foreign(dir: &Path) -> Result<(), OpenError> {
     Ok(())
 }
 
-fn lock(dir: &Path) -> Result<File, OpenError> {
+pub(crate) fn lock(dir: &Path) -> Result<File, OpenError> {
     let path = dir.join("lock");
     let file = File::options()
         .create(true)
@@ -211,7 +216,7 @@ fn lock(dir: &Path) -> Result<File, OpenError> {
     }
 }
 
-fn read_marker(dir: &Path) -> Result<Option<EngineKind>, OpenError> {
+pub(super) fn read_marker(dir: &Path) -> Result<Option<EngineKind>, OpenError> {
     let path = dir.join("engine");
     let text = match std::fs::read(&path) {
         Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),

@@ -174,6 +174,42 @@ impl History {
         Ok(())
     }
 
+    /// Stores pages of a backup before its restore. Unless they are the `first`, they must
+    /// continue those on the disk.
+    pub(crate) async fn stage(&self, pages: &[Vec<u8>], first: bool) -> io::Result<()> {
+        let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidInput, why);
+        let (mut writes, mut head) = (Writes::new(), None);
+        for bytes in pages {
+            let page = Page::decode(bytes).map_err(|error| invalid(error.to_string()))?;
+            let continues = match head {
+                Some(head) => head == page.previous,
+                None => first || self.has_page_before(&page).await,
+            };
+            if !continues {
+                return Err(invalid(format!("page {} does not continue the history", page.number)));
+            }
+            let key = keys::page(page.number);
+            writes.put(key.clone(), frame::seal(&key, bytes));
+            head = Some(usage::hash(bytes));
+        }
+        Ok(self.0.disk.commit(writes).await?)
+    }
+
+    /// After a restore whose own pages begin with `first`, notes the backup's as missing
+    /// unless this node was given them.
+    pub(super) async fn resume(&self, first: &[u8], reach: Reach) -> io::Result<()> {
+        let page = Page::decode(first).map_err(io::Error::other)?;
+        if page.number <= reach.kept || self.has_page_before(&page).await {
+            return Ok(());
+        }
+        self.skip(reach.kept, &Reach { pages: page.number, head: page.previous, ..reach }).await
+    }
+
+    async fn has_page_before(&self, page: &Page) -> bool {
+        let before = self.read(page.number.saturating_sub(1)..page.number, usize::MAX).await;
+        matches!(before.as_deref(), Ok([before]) if usage::hash(before) == page.previous)
+    }
+
     /// What is missing, if anything.
     pub fn missing(&self) -> Option<Missing> {
         let state = self.0.state();
@@ -251,13 +287,12 @@ impl History {
         let (mut pages, mut bytes) = (Vec::new(), 0);
         for number in range.clone() {
             let key = keys::page(number);
-            let page = match on_disk.next_if(|(found, _)| *found == key) {
-                Some((key, value)) => frame::open(&key, &value)?.to_vec(),
-                None => match behind.get(&number) {
-                    Some(page) => page.to_vec(),
-                    None if pages.is_empty() => return Err(Damaged::missing(&key).into()),
-                    None => break,
-                },
+            // The disk may still have a page of a restore that was given up.
+            let page = match (behind.get(&number), on_disk.next_if(|(found, _)| *found == key)) {
+                (Some(page), _) => page.to_vec(),
+                (None, Some((key, value))) => frame::open(&key, &value)?.to_vec(),
+                (None, None) if pages.is_empty() => return Err(Damaged::missing(&key).into()),
+                (None, None) => break,
             };
             bytes += page.len();
             if bytes > bytes_max && !pages.is_empty() {

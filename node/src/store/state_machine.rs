@@ -203,7 +203,13 @@ impl Machine {
         Ok(Some(spawn_blocking(apply).await?))
     }
 
-    fn apply_entry(&self, entry: Entry, aside: Option<(Ledger, ledger::Applied)>) -> Replies {
+    /// Also returns the first page that the entry wrote, if it finished a restore.
+    fn apply_entry(
+        &self,
+        entry: Entry,
+        aside: Option<(Ledger, ledger::Applied)>,
+    ) -> (Replies, Option<Vec<u8>>) {
+        let mut resumed = None;
         let (replies, events) = {
             let shared = &self.view.0;
             let mut applied = shared.applied.write().unwrap_or_else(PoisonError::into_inner);
@@ -216,12 +222,16 @@ impl Machine {
                 }
                 EntryPayload::Normal(proposal) => {
                     let LogId { leader_id, index } = entry.log_id;
+                    let was_restoring = applied.ledger.restoring().is_some();
                     let outcome = if let Some((ledger, outcome)) = aside {
                         applied.ledger = ledger;
                         outcome
                     } else {
                         applied.ledger.apply(index, leader_id.term, proposal.batch())
                     };
+                    if was_restoring {
+                        resumed = outcome.pages.first().map(|page| page.bytes.clone());
+                    }
                     let commands = proposal.batch().commands.len().max(1) as u64;
                     shared.commands_uncovered.fetch_add(commands, Ordering::Relaxed);
                     if applied.ledger.level() >= Level::THREE {
@@ -247,7 +257,7 @@ impl Machine {
             // Nobody may be listening.
             drop(self.view.0.events.send(happened));
         }
-        Replies(replies)
+        (Replies(replies), resumed)
     }
 }
 
@@ -267,7 +277,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
             let (entry, responder) = next?;
             self.view.history().room().await?;
             let aside = self.apply_aside(&entry).await?;
-            let replies = self.apply_entry(entry, aside);
+            let (replies, resumed) = self.apply_entry(entry, aside);
+            if let Some(first) = resumed {
+                self.view.history().resume(&first, self.view.look(Ledger::history)).await?;
+            }
             if !self.view.look(Ledger::is_within_reach) {
                 // What this build knows of the entries behind it is not all of it.
                 return Err(io::Error::other("the feature level is above this build's"));

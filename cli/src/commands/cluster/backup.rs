@@ -1,8 +1,10 @@
-//! `trine cluster backup`: the ledger in a file, sealed to the operator.
+//! `trine cluster backup`: everything that a restore needs, in one encrypted file.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{BufWriter, Write};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt};
+pub(crate) mod contents;
+mod output;
+mod take;
+pub(super) mod unpack;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -14,44 +16,38 @@ use common::dates::{show_date, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Existing};
-use ledger::backup::{Backup as Read, Front, HEADER_BYTES_MAX, Header};
-use ledger::limits::RESTORE_BYTES_MAX;
+use ledger::backup::Header;
 use license::keyfile::PASSPHRASE_MIN;
 use serde::Serialize;
-use server::serve::Keys;
-use sha2::{Digest, Sha256};
-use trine_client::Operator;
+use trine_client::Reason;
 
+use self::contents::Opened;
+use self::output::{Series, Unfinished};
+use self::take::Taking;
 use super::Call;
 use crate::passphrase::{self, Typing};
 use crate::sealed::{self, Key, Lock};
 
-/// Every byte of a backup, and a little more.
-const FILE_BYTES_MAX: u64 = RESTORE_BYTES_MAX + (HEADER_BYTES_MAX + Keys::BYTES_MAX) as u64 + 64;
-
 /// How long the leader may take to write its ledger down.
 const ANSWER_MAX: Duration = Duration::from_secs(60);
 
-/// How long nothing may come of a backup that is on its way.
-const CHUNK_MAX: Duration = Duration::from_secs(30);
-
-/// Write an encrypted backup of the ledger
+/// Write an encrypted backup of the cluster
 ///
-/// The backup contains licenses, leases, queues, bearer token digests and trust roots.
-/// Each share stays encrypted to its node's container. The backup contains no private
-/// keys, so also keep each node's container file, certificate and key, the cluster CA
-/// and the vendor's license files. The cluster keeps serving during a backup.
+/// The backup holds the ledger and the usage history. If the nodes name backup keys, as
+/// those of a plan do, it also holds their containers and the plan, encrypted to those
+/// keys: the file and the key are then enough to restore on new hosts. The cluster keeps
+/// serving during a backup.
 ///
 /// With --verify, checks an existing backup completely, offline.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine cluster backup-key -o backup.key > backup.pub
-  trine cluster backup today.backup --recipient backup.pub
+  trine cluster backup today.backup --recipient cluster/backup.pub
+  trine cluster backup /srv/backups --keep 14 --recipient backup.pub
   trine cluster backup --verify today.backup --identity backup.key
-  trine cluster backup today.backup --passphrase-file secret.txt")]
+  trine cluster backup last.backup --from-data /var/lib/trine/node --recipient backup.pub")]
 pub(crate) struct Backup {
-    /// Backup file
+    /// Backup file, or with --keep a directory
     file: PathBuf,
     /// Encrypt to this recipient: age1…, or a file of them. May be repeated
     #[arg(long, value_name = "AGE1|FILE", conflicts_with_all = ["passphrase", "passphrase_file"])]
@@ -59,9 +55,21 @@ pub(crate) struct Backup {
     /// Overwrite an existing backup
     #[arg(long)]
     force: bool,
+    /// Write a dated file into the directory, then remove all but the latest COUNT
+    #[arg(long, value_name = "COUNT", conflicts_with = "force", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+    /// Leave out history, containers and plan, so that release 0.1.1 can read the file
+    #[arg(long)]
+    ledger_only: bool,
+    /// Read the data directory of a stopped node instead of asking the cluster
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["keep", "ledger_only"])]
+    from_data: Option<PathBuf>,
     /// Verify an existing backup offline
-    #[arg(long, conflicts_with_all = ["recipient", "force"])]
+    #[arg(long, conflicts_with_all = ["recipient", "force", "keep", "ledger_only", "from_data"])]
     verify: bool,
+    /// Also write the history and each node's decrypted container into this new directory
+    #[arg(long, value_name = "DIR", requires = "verify")]
+    unpack: Option<PathBuf>,
     #[command(flatten)]
     opening: Opening,
 }
@@ -78,6 +86,9 @@ pub(super) struct Opening {
     /// Read the passphrase from this file
     #[arg(long, value_name = "FILE")]
     passphrase_file: Option<PathBuf>,
+    /// Key of the containers and the plan in the backup, if it is not --identity
+    #[arg(long, value_name = "FILE")]
+    recovery_key: Option<PathBuf>,
     /// Require this SHA-256, as printed when the backup was taken
     ///
     /// Encryption does not prove origin: anyone who knows the recipient can encrypt a
@@ -111,6 +122,23 @@ pub(super) struct Report {
     state_hash: String,
     /// What is in it; null until it was opened with --verify.
     contents: Option<Contents>,
+    included: Included,
+    /// Old backups that --keep removed.
+    removed: Vec<PathBuf>,
+    /// The files that --unpack wrote.
+    unpacked: Vec<PathBuf>,
+}
+
+/// What a backup holds besides the ledger.
+#[derive(Debug, Default, Serialize)]
+struct Included {
+    /// Encrypted containers of nodes.
+    containers: usize,
+    plan: bool,
+    history: bool,
+    /// Whether something that a restore needs could not be read.
+    incomplete: bool,
+    warnings: Vec<String>,
 }
 
 /// What a backup holds.
@@ -128,28 +156,27 @@ pub(super) struct Contents {
 
 impl Opening {
     /// Reads and checks a whole backup.
-    pub(super) fn read(&self, file: &Path) -> Result<(Read, Keys), Failure> {
-        let key = match &self.identity {
+    pub(super) fn read(&self, file: &Path) -> Result<Opened, Failure> {
+        let opened = Opened::read(file, self.key()?)?;
+        let found = hex(&opened.header.digest);
+        if self.sha256.as_ref().is_some_and(|wanted| !wanted.eq_ignore_ascii_case(&found)) {
+            let what =
+                format!("{} is not the expected backup: its SHA-256 is {found}", file.display());
+            return Err(Failure::refused("BACKUP_REFUSED", what));
+        }
+        Ok(opened)
+    }
+
+    pub(super) fn key(&self) -> Result<Key, Failure> {
+        Ok(match &self.identity {
             Some(path) => Key::Identity(path.clone()),
             None => Key::Passphrase(self.find_passphrase(Typing::Once)?),
-        };
-        let mut bytes = key.open(file, FILE_BYTES_MAX)?;
-        let keys = Keys::take_from(&mut bytes)?;
-        let read = Read::decode(bytes).map_err(|error| {
-            let what = format!("{} was decrypted but failed verification: {error}", file.display());
-            Failure::refused("BACKUP_REFUSED", what)
-        })?;
-        let found = hex(&read.header.digest);
-        match &self.sha256 {
-            Some(wanted) if !wanted.eq_ignore_ascii_case(&found) => {
-                let what = format!(
-                    "{} is not the expected backup: its SHA-256 is {found}",
-                    file.display()
-                );
-                Err(Failure::refused("BACKUP_REFUSED", what))
-            }
-            _ => Ok((read, keys)),
-        }
+        })
+    }
+
+    /// The key of the containers and the plan.
+    pub(super) fn recovery_key(&self) -> Option<Key> {
+        self.recovery_key.clone().or_else(|| self.identity.clone()).map(Key::Identity)
     }
 
     fn find_passphrase(&self, typing: Typing) -> Result<zeroize::Zeroizing<String>, Failure> {
@@ -167,19 +194,54 @@ impl Opening {
 impl Backup {
     /// Whether nobody is to be asked.
     pub(crate) fn is_offline(&self) -> bool {
-        self.verify
+        self.verify || self.from_data.is_some()
     }
 
-    /// Checks a backup to the last byte.
-    pub(crate) fn check(self, call: &Call) -> Result<Exit, Failure> {
-        let (read, _) = self.opening.read(&self.file)?;
-        let contents = Contents {
-            licenses: read.ledger.license_ids(None).count(),
-            seats: read.ledger.live(),
-            waiting: read.ledger.waiters(None).len(),
-            tokens: read.ledger.bearer_tokens().len(),
+    /// Verifies a backup, or takes one from a data directory.
+    pub(crate) async fn run_offline(self, call: &Call) -> Result<Exit, Failure> {
+        let Some(data) = &self.from_data else { return self.check(call) };
+        let (existing, lock) = (Existing::forced(self.force), self.lock()?);
+        files::must_be_new("backup", &self.file, existing)?;
+        let part = Unfinished::create(&self.file)?;
+        let mut taking = Taking::new(call, &lock, &part)?;
+        let header = taking.disk(data).await?;
+        let included = taking.finish()?;
+        part.keep(&self.file, existing)?;
+        let report = Report::of(&header, self.file, included);
+        call.console.result(&report, |page| {
+            page.line("The node's data is saved. It may lack the cluster's last changes.");
+            report.show(page);
+        })?;
+        Ok(Exit::Done)
+    }
+
+    fn check(self, call: &Call) -> Result<Exit, Failure> {
+        let opened = self.opening.read(&self.file)?;
+        let (ledger, secrets) = (&opened.backup.ledger, &opened.secrets);
+        let mut included = Included {
+            containers: secrets.containers.len(),
+            plan: secrets.plan.is_some(),
+            history: opened.history.is_some(),
+            ..Included::default()
         };
-        let report = Report::of(&read.header, self.file, Some(contents));
+        let key = self.opening.recovery_key();
+        match opened.containers(key.as_ref()) {
+            Ok(found) => included.containers = found.count(),
+            Err(failure) => {
+                call.console.progress(format_args!("warning: {failure}"));
+                included.warnings.push(failure.message().to_owned());
+            }
+        }
+        let mut report = Report::of(&opened.header, self.file, included);
+        report.contents = Some(Contents {
+            licenses: ledger.license_ids(None).count(),
+            seats: ledger.live(),
+            waiting: ledger.waiters(None).len(),
+            tokens: ledger.bearer_tokens().len(),
+        });
+        if let Some(dir) = &self.unpack {
+            report.unpacked = opened.unpack(dir, key.as_ref(), call.world.wall_time())?;
+        }
         call.console.result(&report, |page| {
             page.line("The backup is valid: checksums, state hash and invariants verified");
             report.show(page);
@@ -187,36 +249,67 @@ impl Backup {
         Ok(Exit::Done)
     }
 
-    /// Writes `keys` in front of the ledger: a single server's encoded [`Keys`], or nothing.
+    /// Writes `keys` in front of the ledger: a single server's encoded keys, or nothing.
     pub(crate) async fn run(
         self,
         call: &Call,
         target: Target,
         keys: &[u8],
     ) -> Result<Exit, Failure> {
-        let existing = Existing::forced(self.force);
+        let existing = Existing::forced(self.force || self.keep.is_some());
         files::must_be_new("backup", &self.file, existing)?;
         let lock = self.lock()?;
-        let opens = match &lock {
-            Lock::Passphrase(_) => "--passphrase",
-            Lock::Recipients(_) => "--identity KEY",
-        };
         let connection = Connection::patient(target, ANSWER_MAX).await?;
-        let part = Unfinished::create(&self.file)?;
-        let header = match part.fill(&lock, keys, &connection, call).await {
-            Ok(header) => header,
-            Err(failure) => {
-                part.discard();
-                return Err(failure);
+        let status = connection.operator().status_without_licenses().await;
+        let status = status.map_err(|error| connection.unread(&error))?;
+        let series = self.keep.map(|_| Series::open(&self.file, &status.cluster_id)).transpose()?;
+        let mut file = series.as_ref().map_or_else(|| self.file.clone(), Series::incomplete);
+
+        let part = Unfinished::create(&file)?;
+        let mut taking = Taking::new(call, &lock, &part)?;
+        let header = taking.ledger(keys, &connection).await?;
+        if !self.ledger_only {
+            taking.extras(&connection, &status).await?;
+        }
+        let included = taking.finish()?;
+        if let Some(series) = series.as_ref().filter(|_| !included.incomplete) {
+            file = series.name(header.taken);
+        }
+        part.keep(&file, existing)?;
+
+        let mut report = Report::of(&header, file, included);
+        if let Some((series, keep)) = series.zip(self.keep) {
+            if report.included.incomplete {
+                let why = report.included.warnings.join("; ");
+                let what = format!("{} is incomplete: {why}", report.file.display());
+                return Err(Failure::unreachable("BACKUP_INCOMPLETE", what).next(
+                    "no older backup was removed; see `trine cluster doctor`, and try again",
+                ));
             }
-        };
-        part.keep(existing)?;
-        let report = Report::of(&header, self.file, None);
+            report.removed = series.prune(&report.file, keep)?;
+        }
+        if !report.included.incomplete
+            && let Err(error) = connection.operator().record_backup(header.digest).await
+            && error.reason() != Reason::UnknownCall
+        {
+            let what = format!("the cluster did not record the backup: {error}");
+            call.console.progress(format_args!("warning: {what}"));
+            report.included.warnings.push(what);
+        }
         call.console.result(&report, |page| {
             let (what, command) =
                 if keys.is_empty() { ("cluster", "cluster") } else { ("server", "serve") };
+            let opens = match &lock {
+                Lock::Passphrase(_) => "--passphrase",
+                Lock::Recipients(_) => "--identity KEY",
+            };
             page.line(format_args!("The {what} is backed up"));
             report.show(page);
+            if keys.is_empty() && report.included.containers == 0 {
+                page.line(
+                    "It holds no containers, so keep those separately: see docs/operate/backup.md",
+                );
+            }
             page.line(format_args!(
                 "Next: trine {command} backup --verify {} {opens}",
                 report.file.display()
@@ -230,7 +323,7 @@ impl Backup {
             return Err(Failure::usage("--sha256 applies only to an existing backup")
                 .next("leave it out, or add --verify"));
         }
-        if self.opening.identity.is_some() {
+        if self.opening.recovery_key().is_some() {
             return Err(Failure::usage("taking a backup needs a recipient, not a secret key")
                 .next("give --recipient, which `trine cluster backup-key` printed"));
         }
@@ -249,7 +342,7 @@ impl Backup {
 }
 
 impl Report {
-    fn of(header: &Header, file: PathBuf, contents: Option<Contents>) -> Self {
+    fn of(header: &Header, file: PathBuf, included: Included) -> Self {
         Self {
             file,
             cluster: header.cluster.to_string(),
@@ -261,7 +354,10 @@ impl Report {
             bytes: header.bytes,
             sha256: hex(&header.digest),
             state_hash: hex(&header.state_hash),
-            contents,
+            contents: None,
+            included,
+            removed: Vec::new(),
+            unpacked: Vec::new(),
         }
     }
 
@@ -274,6 +370,16 @@ impl Report {
             ("cluster time", show_millis(self.cluster_time_ms)),
             ("ledger", format!("{} bytes, SHA-256 {}", self.bytes, self.sha256)),
         ]);
+        let Included { containers, plan, history, .. } = self.included;
+        let answer = |is_in| if is_in { "yes" } else { "no" }.to_owned();
+        let mut facts = vec![("usage history", answer(history))];
+        if containers > 0 {
+            facts.extend([("containers", format!("{containers} of 3")), ("plan", answer(plan))]);
+        }
+        for (label, paths) in [("removed", &self.removed), ("wrote", &self.unpacked)] {
+            facts.extend(paths.iter().map(|path| (label, path.display().to_string())));
+        }
+        page.facts(&facts);
         if let Some(Contents { licenses, seats, waiting, tokens }) = &self.contents {
             page.facts(&[
                 ("licenses", licenses.to_string()),
@@ -285,110 +391,10 @@ impl Report {
     }
 }
 
-/// A backup on its way to its file, under another name until it is whole.
-struct Unfinished<'a> {
-    whole: &'a Path,
-    part: PathBuf,
-    file: File,
-}
-
-impl<'a> Unfinished<'a> {
-    fn create(whole: &'a Path) -> Result<Self, Failure> {
-        let mut name = whole.as_os_str().to_owned();
-        name.push(".part");
-        let part = PathBuf::from(name);
-        let unwritten = |error: std::io::Error| Failure::writing("backup", &part, &error);
-        let mut options = OpenOptions::new();
-        options.write(true).create(true).truncate(false).mode(0o600);
-        let file = options.open(&part).map_err(unwritten)?;
-        let is_ours = match file.try_lock() {
-            Ok(()) => {
-                // The backup that it was may have become whole since it was opened.
-                let there = fs::metadata(&part).map(|there| there.ino()).ok();
-                there == file.metadata().map(|ours| ours.ino()).ok()
-            }
-            Err(TryLockError::WouldBlock) => false,
-            // Some network file systems know no locks.
-            Err(TryLockError::Error(_)) => true,
-        };
-        if !is_ours {
-            let what = format!("another backup is being written to {}", whole.display());
-            return Err(Failure::refused("BACKUP_UNDER_WAY", what)
-                .next("wait until it is done, or name another file"));
-        }
-        // What an interrupted backup left is of no use.
-        file.set_len(0).map_err(unwritten)?;
-        Ok(Self { whole, part, file })
-    }
-
-    /// Streams the backup through, sealing and checking it on the way.
-    async fn fill(
-        &self,
-        lock: &Lock,
-        keys: &[u8],
-        connection: &Connection,
-        call: &Call,
-    ) -> Result<Header, Failure> {
-        let unwritten = |error: std::io::Error| Failure::writing("backup", &self.part, &error);
-        let operator: Operator = connection.operator();
-        let mut chunks = operator.backup().await.map_err(|error| connection.failed(&error))?;
-        let mut output = lock.seal(BufWriter::new(&self.file))?;
-        output.write_all(keys).map_err(unwritten)?;
-        let mut front: Option<Front> = None;
-        let (mut checksum, mut arrived) = (Sha256::new(), 0_u64);
-        loop {
-            let next = tokio::time::timeout(CHUNK_MAX, chunks.message()).await;
-            let next = next.map_err(|_| broken_off("timed out waiting for data"))?;
-            let Some(chunk) = next.map_err(|status| broken_off(status.message()))? else { break };
-            output.write_all(&chunk.bytes).map_err(unwritten)?;
-            let Some(front) = &front else {
-                front = Some(
-                    Front::decode(&chunk.bytes).map_err(|error| broken_off(&error.to_string()))?,
-                );
-                continue;
-            };
-            checksum.update(&chunk.bytes);
-            tell_progress(call, arrived, chunk.bytes.len() as u64, front.header.bytes);
-            arrived += chunk.bytes.len() as u64;
-        }
-        let header =
-            front.map(|front| front.header).ok_or_else(|| broken_off("no data was received"))?;
-        if arrived != header.bytes || checksum.finalize()[..] != header.digest {
-            return Err(broken_off(
-                "the data received does not match the expected size or checksum",
-            ));
-        }
-        let mut buffer = output.finish().map_err(unwritten)?;
-        buffer.flush().map_err(unwritten)?;
-        drop(buffer);
-        self.file.sync_all().map_err(unwritten)?;
-        Ok(header)
-    }
-
-    fn keep(self, existing: Existing) -> Result<(), Failure> {
-        let unwritten = |error: std::io::Error| Failure::writing("backup", self.whole, &error);
-        files::must_be_new("backup", self.whole, existing)?;
-        fs::rename(&self.part, self.whole).map_err(unwritten)?;
-        let directory = self.whole.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let directory = File::open(directory.unwrap_or(Path::new(".")));
-        directory.and_then(|directory| directory.sync_all()).map_err(unwritten)
-    }
-
-    fn discard(self) {
-        // The first failure is the one to tell.
-        let _ = fs::remove_file(&self.part);
-    }
-}
-
 /// What a large backup tells a person on the way.
 pub(super) fn tell_progress(call: &Call, before: u64, more: u64, of: u64) {
     const STEP: u64 = 64 << 20;
     if before / STEP != (before + more) / STEP {
         call.console.progress(format_args!("{} of {} MiB", (before + more) >> 20, of >> 20));
     }
-}
-
-fn broken_off(why: &str) -> Failure {
-    Failure::unreachable("NO_ANSWER", format!("the backup was interrupted: {why}"))
-        .next("nothing was written; try again, and see `trine cluster status`")
 }

@@ -1,27 +1,34 @@
 //! `trine cluster restore`: a cluster formed anew from a backup.
 
+mod history;
+mod planned;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use admin::connection::Connection;
-use admin::context::Target;
+use admin::context::{Purpose, Target};
 use admin::summary;
 use admin::terminal::Tone;
 use clap::Args;
 use common::dates::{parse_duration, show_date, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
+use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ledger::backup::{Backup, Front, HEADER_BYTES_MAX, Header};
+use ledger::charter::Charter;
+use ledger::level::Level;
 use ledger::time::Ttl;
 use license::container::ContainerSerial;
+use license::enrollment::EnrollmentRequest;
 use license::product::WallTime;
 use serde::Serialize;
-use server::serve::Keys;
 use trine_client::{CallError, Endpoint, Outcome, Reason};
 use wire::v1;
 
+use super::backup::contents::Opened;
 use super::backup::{Opening, tell_progress};
 use super::{Call, nodes};
 
@@ -34,13 +41,12 @@ const FINISH_MAX: Duration = Duration::from_secs(600);
 /// Parts on their way at once.
 const PARTS_AT_ONCE: usize = 8;
 
-/// Restore a cluster from a backup after losing all three nodes
+/// Restore a cluster from a backup after losing two or three nodes
 ///
-/// All three nodes must be up and not yet formed: new machines, or the old ones with
-/// empty data directories. First copy each node's container file, if you have it, into
-/// its data directory so that the node can decrypt its shares. If one container is
-/// lost, licenses serve with the other two. If more are lost, the vendor must reissue
-/// them.
+/// Stop all old nodes first. With --dir, this writes a bundle for each host, waits until
+/// you have installed them, and restores. Without it, three empty nodes must be up and
+/// enrolled, each with its old container if you have it. If one container is lost,
+/// licenses serve with the other two. If more are lost, the vendor must reissue them.
 ///
 /// The cluster keeps its identity and starts a new epoch. Licenses, holders, queues and
 /// bearer tokens return to their state in the backup. Seats granted after the backup
@@ -53,10 +59,34 @@ const PARTS_AT_ONCE: usize = 8;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine --host node1,node2,node3 cluster restore today.backup --identity backup.key
+  trine cluster restore today.backup --identity backup.key --dir cluster --nodes m1,m2,m3
   trine --host node1,node2,node3 cluster restore today.backup --identity backup.key --quiet 10m
 
 If interrupted, run the same command again to resume or to see the result.")]
+pub(super) struct RestoreCluster {
+    #[command(flatten)]
+    restore: Restore,
+    #[command(flatten)]
+    planned: planned::Planned,
+}
+
+impl RestoreCluster {
+    pub(super) async fn run(self, call: &Call) -> Result<Exit, Failure> {
+        let Self { restore, planned } = self;
+        let restored = match &planned.dir {
+            Some(dir) => planned.run(dir, &restore, call).await?,
+            None => {
+                let target = Target::resolve(&call.global, Purpose::Operator)?;
+                restore.apply(call, target, &restore.read(call)?).await?
+            }
+        };
+        call.console.result(&restored, |page| restored.show(page))?;
+        Ok(Exit::Done)
+    }
+}
+
+// The flags that a cluster and a single server have in common.
+#[derive(Debug, Args)]
 pub(crate) struct Restore {
     /// Backup file
     file: PathBuf,
@@ -98,6 +128,8 @@ pub(crate) struct Restored {
     tokens: Vec<Token>,
     /// Whether it was restored from this very backup before, and nothing was done now.
     already: bool,
+    /// Whether the usage history from before the backup is restored.
+    history: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -109,49 +141,62 @@ struct Token {
 }
 
 impl Restore {
-    pub(super) async fn run(self, call: &Call, target: Target) -> Result<Exit, Failure> {
-        let restored = self.apply(call, target, &self.read(call)?.0).await?;
-        call.console.result(&restored, |page| restored.show(page))?;
-        Ok(Exit::Done)
-    }
-
     /// Checks the flags and the backup, and has the grant freeze confirmed.
-    pub(crate) fn read(&self, call: &Call) -> Result<(Backup, Keys), Failure> {
+    pub(crate) fn read(&self, call: &Call) -> Result<Opened, Failure> {
         let longest = Duration::from_millis(Ttl::MILLIS_MAX);
         if self.quiet.is_some_and(|quiet| quiet > longest) {
             return Err(Failure::usage("--quiet is longer than the longest TTL, 24h")
                 .next("give 24h or less, or leave it out"));
         }
-        let (backup, keys) = self.opening.read(&self.file)?;
+        let opened = self.opening.read(&self.file)?;
         if self.quiet.is_none() && !self.yes {
-            confirm(call, &backup)?;
+            confirm(call, &opened.backup)?;
         }
-        Ok((backup, keys))
+        Ok(opened)
     }
 
     pub(crate) async fn apply(
         &self,
         call: &Call,
         mut target: Target,
-        backup: &Backup,
+        opened: &Opened,
     ) -> Result<Restored, Failure> {
+        let backup = &opened.backup;
+        let history = opened.history.as_ref().filter(|_| backup.ledger.level() >= Level::THREE);
         // Balancers lead to whoever leads, and nobody does yet.
         target.hosts = nodes(&target, call);
         let connection = Connection::patient(target, ANSWER_MAX).await?;
+        check_containers(&connection, opened.charter()).await?;
         let request = self.request(&backup.header);
         let already = match begin(&connection, request).await {
             Ok(begun) => {
                 hand_over(&connection, call, backup, &begun).await?;
+                if let Some(reach) = history {
+                    history::send(&connection, call, opened, reach).await?;
+                }
                 finish(&connection, backup.header.digest).await?;
                 false
             }
             // Interrupted after its end: what it would have said is said now.
-            Err(refused) if was_restored(&connection, &refused, backup).await => true,
+            Err(refused)
+                if refused.reason() == Reason::RestoreRefused.as_str()
+                    && is_restored(&connection, backup).await =>
+            {
+                true
+            }
             Err(failure) => return Err(failure),
         };
-        let restored = self.restored(&connection, backup).await;
-        let restored = restored.map_err(|failure| failure.after("the cluster is restored"))?;
-        Ok(Restored { already, ..restored })
+        let afterwards = |failure: Failure| failure.after("the cluster is restored");
+        if let Some(reach) = history {
+            history::wait(&connection, reach).await.map_err(afterwards)?;
+        } else if opened.history.is_some() {
+            call.console.progress(
+                "warning: below feature level 3 the usage history is not restored; write it to a \
+                 file with `trine cluster backup --verify FILE --unpack DIR`",
+            );
+        }
+        let restored = self.restored(&connection, backup).await.map_err(afterwards)?;
+        Ok(Restored { already, history: history.is_some(), ..restored })
     }
 
     fn request(&self, header: &Header) -> v1::BeginRestoreRequest {
@@ -199,6 +244,7 @@ impl Restore {
             to_reissue,
             tokens: tokens.tokens.into_iter().map(token).collect(),
             already: false,
+            history: false,
         })
     }
 }
@@ -242,6 +288,29 @@ fn comes_back(editions: &[[(ContainerSerial, bool); 3]], here: &BTreeSet<String>
     editions.iter().map(judge).max().unwrap_or(ComesBack::Not)
 }
 
+/// Refuses new containers whose activation id differs from that of one from the backup, as it
+/// does after a CA rotation. The nodes cannot tell which is which.
+async fn check_containers(connection: &Connection, charter: &Charter) -> Result<(), Failure> {
+    let ask = async |host: &Endpoint| {
+        let reply = connection.operator().at(host.clone()).enrollment().await.ok()?;
+        EnrollmentRequest::decode(&reply.request).ok()
+    };
+    let shown = join_all(connection.target.hosts.iter().map(ask)).await;
+    let (old, new): (Vec<_>, Vec<_>) =
+        shown.into_iter().flatten().partition(|it| it.container().act() == charter.act);
+    if old.is_empty() || new.is_empty() {
+        return Ok(());
+    }
+    let [old, new] = [old, new]
+        .map(|all| all.iter().map(|it| it.node().to_string()).collect::<Vec<_>>().join(" and "));
+    let message = format!("the activation id of {new} differs from the backup's");
+    Err(Failure::refused(Reason::RestoreRefused.as_str(), message).next(format!(
+        "leave {old} unchanged; start {new} with an empty data directory and `act = {}` in the \
+         configuration, enroll again, and repeat this",
+        charter.act.0
+    )))
+}
+
 /// Asks the first node that is there. Asking again is harmless, so a node that
 /// did not answer may be followed by another.
 async fn begin(
@@ -272,9 +341,8 @@ async fn begin(
 ///
 /// Asked only of a cluster that is formed, which has a status. Of one that is not, it would
 /// put in force what an earlier command had handed over, on terms that this one does not have.
-async fn was_restored(connection: &Connection, refused: &Failure, backup: &Backup) -> bool {
-    refused.reason() == Reason::RestoreRefused.as_str()
-        && connection.operator().status_without_licenses().await.is_ok()
+async fn is_restored(connection: &Connection, backup: &Backup) -> bool {
+    connection.operator().status_without_licenses().await.is_ok()
         && connection.operator().finish_restore(backup.header.digest).await.is_ok()
 }
 
@@ -353,6 +421,7 @@ impl Restored {
             ("epoch", self.epoch.to_string()),
             ("seats held", format!("{}, which their holders may renew", self.seats)),
             ("grants", format!("none for {} (cluster time)", show_millis(self.quiet_ms))),
+            ("usage history", if self.history { "restored" } else { "begins now" }.to_owned()),
             ("licenses", summary::some_of(&self.licenses)),
         ]);
         let subjects = match &self.with_two_shares[..] {

@@ -11,15 +11,25 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::ledger::{Ledger, Still};
+use crate::level::Level;
 use crate::limits::{EPOCH_MAX, RESTORE_BYTES_MAX, TOKENS_PER_EPOCH};
 use crate::state::State;
 use crate::state::codec::{CodecError, Format};
 use crate::time::ClusterTime;
+use crate::usage::Reach;
 
 const BACKUP: Format = Format { what: "backup", magic: *b"TRBK", version: 1 };
 
 /// The longest header, in bytes: it holds numbers and one short text.
 pub const HEADER_BYTES_MAX: usize = 4_096;
+
+/// The operator action that records a stored backup.
+#[doc(hidden)]
+pub const BACKUP_ACTION: &str = "backup";
+
+/// Begins what a file holds after the ledger, which this crate does not read.
+#[doc(hidden)]
+pub const EXTRAS: &[u8] = b"trine backup extras 1\n";
 
 /// Before the header: magic, version, its length.
 const FRONT_BYTES: usize = 10;
@@ -152,6 +162,10 @@ impl Backup {
     /// [`CodecError`] says what is wrong with it.
     pub fn decode(mut file: Vec<u8>) -> Result<Self, CodecError> {
         let Front { header, length } = Front::decode(&file)?;
+        let end = length + header.bytes as usize;
+        if file.get(end..).is_some_and(|rest| rest.starts_with(EXTRAS)) {
+            file.truncate(end);
+        }
         let snapshot = file.split_off(length);
         drop(file);
         let found = snapshot.len() as u64;
@@ -170,6 +184,49 @@ impl Backup {
         }
         ledger.state.verify_licenses().map_err(|detail| BACKUP.damaged(detail))?;
         Ok(Self { header, ledger, snapshot })
+    }
+
+    /// Drops the parts of the history that begin before page `first`, and gives the reach of
+    /// the others, if there are any. From level 3, a restore of the result keeps them, and
+    /// whoever restores it must give the nodes their pages.
+    #[doc(hidden)]
+    pub fn supply_history(&mut self, first: u64) -> Option<Reach> {
+        let parts = &mut self.ledger.state.history_parts;
+        parts.iter().next_back().filter(|(last, _)| **last >= first)?;
+        while parts.iter().next().is_some_and(|(page, _)| *page < first) {
+            parts.pop_first();
+        }
+        if self.ledger.level() >= Level::THREE {
+            self.ledger.state.tagged.history_supplied.insert((), true);
+            self.snapshot = Vec::new();
+            self.snapshot = self.ledger.snapshot();
+            self.header.state_hash = self.ledger.hash();
+            self.header.bytes = self.snapshot.len() as u64;
+            self.header.digest = Sha256::digest(&self.snapshot).into();
+        }
+        Some(self.ledger.history())
+    }
+}
+
+impl Ledger {
+    /// When the last backup was recorded. Level 1 records none.
+    #[doc(hidden)]
+    pub fn last_backup(&self) -> Option<WallTime> {
+        let (date, _) = self.actions().find(|(_, action)| action.action == BACKUP_ACTION)?;
+        // A cluster has no date in its first second.
+        date.or(self.charter().map(|charter| charter.formed))
+    }
+
+    /// From level 3, the record of the last backup outlasts all other actions.
+    pub(crate) fn drop_oldest_action(&mut self) {
+        let spares = self.level() >= Level::THREE;
+        let actions = &mut self.state.tagged.actions;
+        let last = actions.iter().rfind(|(_, (_, it))| it.action == BACKUP_ACTION);
+        let spared = last.filter(|_| spares).map(|(number, _)| *number);
+        let oldest = actions.iter().map(|(number, _)| *number).find(|it| Some(*it) != spared);
+        if let Some(oldest) = oldest {
+            actions.remove(&oldest);
+        }
     }
 }
 

@@ -103,7 +103,12 @@ impl Ledger {
             Ok(backup) => {
                 self.adopt(backup, plan);
                 entry.enter(&self.state);
+                let supplied = self.state.tagged.history_supplied.remove(&());
+                let parts = supplied.map(|_| self.state.history_parts.clone());
                 self.resume_history(entry);
+                for (page, part) in parts.iter().flat_map(|parts| parts.iter()) {
+                    self.state.history_parts.insert(*page, part.clone());
+                }
                 Ok(())
             }
             Err(refusal) => {

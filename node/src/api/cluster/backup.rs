@@ -85,7 +85,7 @@ impl Cluster {
         Ok(reply)
     }
 
-    fn digest(&self, bytes: &[u8]) -> Result<[u8; 32], Status> {
+    pub(super) fn digest(&self, bytes: &[u8]) -> Result<[u8; 32], Status> {
         bytes.try_into().map_err(|_| self.invalid("a backup is named by its SHA-256, 32 bytes"))
     }
 }

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use ledger::Ledger;
 use ledger::backup::{Front, Header};
-use ledger::command::{Command, Outcome, Refusal, Reply, Restore, RestorePlan, RestoreRefusal};
+use ledger::command::{
+    Command, Member, Outcome, Refusal, Reply, Restore, RestorePlan, RestoreRefusal,
+};
 use ledger::name::Subject;
 use license::product::ClusterId;
 
@@ -47,6 +49,16 @@ impl Formation {
         }
         once_all_are_up(|| self.require_unformed(header.cluster)).await?;
         let members = self.members(header.cluster).await?;
+        if super::odd_one(&members).is_some() {
+            // Which one is the backup's is not known here; it need not be the majority's.
+            let act = |it: &Member| format!("{} has {}", it.node, it.container.act().0);
+            return Err(FormationError::Containers(format!(
+                "their activation ids differ ({}): keep every container that came from the old \
+                 cluster, and start each other node with an empty data directory and `act` set to \
+                 that container's id",
+                members.iter().map(act).collect::<Vec<_>>().join(", ")
+            )));
+        }
         let mut plan = RestorePlan {
             backup: header.digest,
             bytes: header.bytes,

@@ -40,6 +40,7 @@ pub(super) async fn open(
     let path = file(data);
     if let Some(opened) = read(data, host)? {
         host.renew(&path, &opened, entropy)?;
+        host.export(data, &opened.container)?;
         return Ok(opened.container);
     }
     let failed = |reason: String| HostError::Container { path: path.clone(), reason };
@@ -51,6 +52,7 @@ pub(super) async fn open(
     }
     let container = Container::create(act, &mut EntropyRng(entropy.clone()));
     host.seal(&path, &container, entropy)?;
+    host.export(data, &container)?;
     Ok(container)
 }
 

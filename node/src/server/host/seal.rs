@@ -10,8 +10,9 @@ use license::traits::{Tolerance, Traits};
 use trine_host::tpm::{self, OpenError, TpmError, TpmKey};
 
 use super::{HostError, container, traits};
-use crate::base::config::{Config, FILE_BYTES_MAX};
+use crate::base::config::{Config, Extras, FILE_BYTES_MAX};
 use crate::base::entropy::{Entropy, EntropyRng};
+use crate::store::recovery::Recovery;
 
 /// What containers are sealed to here, and how tightly.
 pub(super) struct Host {
@@ -21,16 +22,35 @@ pub(super) struct Host {
     tpm: Option<bool>,
     /// The TPM key of the container that was opened.
     bound: OnceLock<TpmKey>,
+    /// `backup.recipients` and `backup.plan`.
+    backup: (Vec<String>, Option<PathBuf>),
 }
 
 impl Host {
     /// This host, with the key file that `config` names.
-    pub(super) fn of(config: &Config, tpm: Option<bool>) -> Result<Self, HostError> {
+    pub(super) fn of(config: &Config, extras: &Extras) -> Result<Self, HostError> {
         let key =
             config.container_key().map_err(|wrong| HostError::Config { wrong: vec![wrong] })?;
         let traits = traits::gather(Path::new("/"), key.as_deref());
-        let tpm = tpm.or(key.is_some().then_some(false));
-        Ok(Self { traits, tolerance: config.container.tolerance, tpm, bound: OnceLock::new() })
+        let tpm = extras.tpm.or(key.is_some().then_some(false));
+        let backup = (extras.backup_recipients.clone(), extras.backup_plan.clone());
+        let tolerance = config.container.tolerance;
+        Ok(Self { traits, tolerance, tpm, bound: OnceLock::new(), backup })
+    }
+
+    /// Writes the container's copy for backups, or removes it if no recipient is configured.
+    pub(super) fn export(&self, data: &Path, container: &Container) -> Result<(), HostError> {
+        let (path, (recipients, plan)) = (Recovery::path(data), &self.backup);
+        let export = || {
+            if recipients.is_empty() {
+                return if path.exists() { std::fs::remove_file(&path) } else { Ok(()) };
+            }
+            tracing::info!(?recipients, "these backup keys can restore the container on any host");
+            let plan = plan.as_deref().map(std::path::absolute).transpose()?;
+            let recovery = Recovery::new(container, recipients, plan)?;
+            container::keep(&path, &serde_json::to_vec(&recovery)?)
+        };
+        export().map_err(|error| failed(&path, format!("cannot write it: {error}")))
     }
 
     /// Opens the sealed container that was read from `path`.
@@ -156,7 +176,7 @@ pub struct Standing {
 /// # Errors
 /// [`HostError`] when the key file or the container cannot be read.
 pub fn look(config: &Config) -> Result<Seal, HostError> {
-    let Host { traits, tolerance, .. } = Host::of(config, None)?;
+    let Host { traits, tolerance, .. } = Host::of(config, &Extras::default())?;
     let path = container::file(&config.data);
     let container = match input::read(&path, FILE_BYTES_MAX) {
         Ok(bytes) => {
