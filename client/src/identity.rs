@@ -11,7 +11,7 @@ use crate::credentials::CredentialsFile;
 use crate::options::OptionsError;
 
 /// The largest certificate, key or token file.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A file and the variable that names it.
 #[derive(Debug, Clone)]
@@ -68,6 +68,13 @@ impl Files {
     pub(crate) fn is_under_cluster_ca(&self, chain: &[pki::CertificateDer<'_>]) -> bool {
         let above: Vec<Ca> = self.shown.iter().flat_map(Shown::issuers).skip(1).collect();
         self.trust.cas().iter().any(|ca| !above.contains(ca) && ca.signed(chain))
+    }
+
+    /// The path of our certificate, and what the files hold now.
+    pub(crate) fn own(&self) -> Option<(&str, Credentials)> {
+        let pair = self.pair.as_ref()?;
+        let (_, own) = parse(&self.ca, Some(pair), &contents(&self.ca, Some(pair)).ok()?).ok()?;
+        Some((&pair.0.path, own?))
     }
 
     /// Reads them again. Files that do not hold, as when they are half replaced,

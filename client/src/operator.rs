@@ -3,7 +3,10 @@
 //! Answered by the leader; others name it and are followed there. What a
 //! single node says of itself is asked [`at`](Operator::at) that node.
 
+mod backup;
+mod credentials;
 mod devices;
+mod diagnostics;
 mod enrollment;
 mod entitlements;
 mod policy;

@@ -216,6 +216,32 @@ tests:
         alertname: TrineCertificateEnding
         exp_alerts: []
 
+  - name: a caller's credential alerts once, however many nodes report it
+    interval: 1m
+    input_series:
+      - {series: 'trine_credential_expiry_timestamp_seconds{cluster="p",instance="a",subject="app:ci",kind="token"}', values: "172800x5"}
+      - {series: 'trine_credential_expiry_timestamp_seconds{cluster="p",instance="b",subject="app:ci",kind="token"}', values: "172800x5"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TrineCredentialExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, subject: "app:ci", kind: token}
+            exp_annotations:
+              summary: The token of app:ci expires within 14 days, or has expired
+              runbook: docs/operate/alerts.md#trinecredentialexpiring
+
+  - name: a missing backup is noticed, except where none can be recorded
+    interval: 1m
+    input_series:
+      - {series: 'trine_last_backup_timestamp_seconds{cluster="fresh",instance="a"}', values: "1x5"}
+      - {series: 'trine_last_backup_timestamp_seconds{cluster="never",instance="b"}', values: "0x5"}
+      - {series: 'trine_last_backup_timestamp_seconds{cluster="unformed",instance="c"}', values: "-1+0x5"}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertname=~"TrineBackup.*"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="TrineBackupMissing",cluster="never"}', value: 1}
+
   - name: a certificate of which nobody has renewed anything is critical
     interval: 5s
     input_series:

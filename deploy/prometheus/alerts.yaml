@@ -175,6 +175,29 @@ groups:
           summary: "{{ $labels.instance }}: new certificate files were rejected; the old certificate is in use"
           runbook: docs/operate/alerts.md#trinecertificaterefused
 
+      - alert: TrineCredentialExpiring
+        expr: min by (cluster, subject, kind) (trine_credential_expiry_timestamp_seconds) - time() < 14 * 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.kind }} of {{ $labels.subject }} expires within 14 days, or has expired"
+          runbook: docs/operate/alerts.md#trinecredentialexpiring
+
+      - alert: TrineBackupOld
+        expr: time() - max by (cluster) (trine_last_backup_timestamp_seconds > 0) > 2 * 24 * 3600
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The last backup is more than two days old
+          runbook: docs/operate/alerts.md#trinebackupold
+
+      - alert: TrineBackupMissing
+        expr: max by (cluster) (trine_last_backup_timestamp_seconds) == 0
+        for: 24h
+        labels: {severity: warning}
+        annotations:
+          summary: No backup has been taken
+          runbook: docs/operate/alerts.md#trinebackupmissing
+
       - alert: TrineCallsUnknown
         expr: sum by (cluster) (rate(trine_calls_unknown_total[5m])) > 1
         for: 5m

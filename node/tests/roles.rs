@@ -51,7 +51,10 @@ fn gate(limits: &Limits) -> Router {
         Response::new(Body::from(caller.subject.to_string()))
     };
     let find_token = |digest: &[u8; 32]| {
-        (*digest == token_digest(SECRET)).then(|| application("robot").expect("a name"))
+        let tokens = [(SECRET, "app:robot"), ("viewer", "viewer:x"), ("backup", "backup:x")];
+        let (_, subject) =
+            tokens.into_iter().find(|(secret, _)| token_digest(secret) == *digest)?;
+        ledger::name::Subject::parse(subject).ok()
     };
     let metrics = Arc::new(Metrics::new("embedded"));
     Gate::new(limits, metrics, find_token).guard(Router::new().fallback(nod))
@@ -59,6 +62,11 @@ fn gate(limits: &Limits) -> Router {
 
 /// What the gate says to one call.
 async fn ask(identity: Option<&str>, token: Option<&str>, path: &str) -> Status {
+    let response = respond(identity, token, path).await;
+    Status::from_header_map(response.headers()).unwrap_or_else(|| Status::ok(""))
+}
+
+async fn respond(identity: Option<&str>, token: Option<&str>, path: &str) -> Response<Body> {
     let identity = identity.map(|uri| uri.parse().expect("an identity"));
     let mut request = Request::post(path).body(Body::empty()).expect("a request");
     request.extensions_mut().insert(Peer {
@@ -70,8 +78,7 @@ async fn ask(identity: Option<&str>, token: Option<&str>, path: &str) -> Status 
         let value = format!("Bearer {token}").parse().expect("a header value");
         request.headers_mut().insert("authorization", value);
     }
-    let response = gate(&limits()).oneshot(request).await.expect("an answer");
-    Status::from_header_map(response.headers()).unwrap_or_else(|| Status::ok(""))
+    gate(&limits()).oneshot(request).await.expect("an answer")
 }
 
 fn reason(status: &Status) -> String {
@@ -103,7 +110,7 @@ async fn each_role_makes_its_calls_and_no_others() {
             ask(Some("trine://application/cad"), None, &path).await,
             ask(None, Some(SECRET), &path).await,
         ] {
-            if is_licensing {
+            if is_licensing || name == "GetRenewal" {
                 assert_eq!(application.code(), Code::Ok, "application {name}");
             } else {
                 assert_eq!(application.code(), Code::PermissionDenied, "application {name}");
@@ -118,6 +125,36 @@ async fn each_role_makes_its_calls_and_no_others() {
         for nobody in [ask(None, None, &path).await, ask(None, Some("guess"), &path).await] {
             assert_eq!(nobody.code(), Code::Unauthenticated, "nobody {name}");
             assert_eq!(reason(&nobody), "NO_IDENTITY");
+        }
+    }
+}
+
+/// Every gRPC call and REST route, by certificate and by token.
+#[tokio::test]
+async fn viewers_and_backup_credentials_make_exactly_these_calls() {
+    let viewer = "Clock Products Holders GetRenewal ListExpiring Status NodeStatus Seats \
+        ListLicenses UsagePages ListTokens ListRevoked ListTrust ListValidity ListLicenseRoots \
+        ListHolders ListWaiters ListTerms ListNamedUsers ListChanges GetPolicy ListReservations \
+        ListDeviceQuotas ListBalancers GetLastBackup products holders license-usage product-usage \
+        seat-usage";
+    let backup = "Clock GetRenewal Backup UsagePages Status NodeStatus GetRecovery RecordBackup \
+        GetLastBackup";
+    let routes = include_str!("../src/api/roles.rs").split('"').filter(|it| it.starts_with("/v1/"));
+    let calls = declared().into_iter().map(|(service, name)| format!("/{service}/{name}"));
+    let paths: Vec<_> = calls.chain(routes.map(|it| it.replace(['{', '}'], ""))).collect();
+    for (role, allowed) in [("viewer", viewer), ("backup", backup)] {
+        let uri = format!("trine://{role}/x");
+        for (identity, token) in [(Some(uri.as_str()), None), (None, Some(role))] {
+            let mut admitted = BTreeSet::new();
+            for path in &paths {
+                let response = respond(identity, token, path).await;
+                match Status::from_header_map(response.headers()) {
+                    Some(status) => assert_eq!(reason(&status), "WRONG_ROLE", "{path}"),
+                    None if response.status() == 200 => admitted.extend(path.rsplit('/').next()),
+                    None => assert_eq!(response.status(), 403, "{path}"),
+                }
+            }
+            assert_eq!(admitted, allowed.split(' ').collect(), "{role}");
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `trine pki`: a small cluster CA and the certificates it signs.
 
+mod autorenew;
 mod check;
 mod enroll;
 mod list;
@@ -9,7 +10,7 @@ mod revoke;
 
 use std::path::{Path, PathBuf};
 
-use admin::authority::{unix_time, validity, write_pair};
+use admin::authority::{issue_to, unix_time, validity, write_pair};
 use admin::certificates;
 use admin::terminal::Tone;
 use admin::world::World;
@@ -19,7 +20,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use common::files::Existing;
 use license::product::WallTime;
-use pki::{Authority, Profile};
+use pki::{Authority, Identity, Profile, Restricted, Role};
 use serde::Serialize;
 
 use super::Call;
@@ -58,6 +59,7 @@ enum Action {
     Enroll(enroll::Enroll),
     List(list::List),
     Renew(renew::Renew),
+    Autorenew(autorenew::Autorenew),
     Revoke(revoke::Revoke),
     Revoked(revoke::Revoked),
 }
@@ -127,6 +129,26 @@ Examples:
         #[command(flatten)]
         terms: IssueTerms,
     },
+    /// For a monitor that only reads: writes viewer-NAME.pem and .key
+    #[command(after_help = "\
+Examples:
+  trine pki issue viewer grafana")]
+    Viewer {
+        /// Its name: 1 to 120 letters, digits and -._~!$&'()*+,;=:@
+        name: String,
+        #[command(flatten)]
+        terms: IssueTerms,
+    },
+    /// For a job that only takes backups: writes backup-NAME.pem and .key
+    #[command(after_help = "\
+Examples:
+  trine pki issue backup nightly")]
+    Backup {
+        /// Its name: 1 to 120 letters, digits and -._~!$&'()*+,;=:@
+        name: String,
+        #[command(flatten)]
+        terms: IssueTerms,
+    },
     /// For enrolling nodes without ca.key, for ten years: writes enroller.pem and .key
     #[command(after_help = "\
 Examples:
@@ -178,6 +200,9 @@ impl Pki {
             Action::Enroll(enroll) => return enroll.run(call),
             Action::List(list) => return list.run(call),
             Action::Renew(renew) => return renew.run(call),
+            Action::Autorenew(renew) => {
+                return admin::connection::runtime()?.block_on(renew.run(call));
+            }
             Action::Revoke(revoke) => return revoke.run(call),
             Action::Revoked(revoked) => return revoked.run(call),
         };
@@ -210,16 +235,27 @@ impl Init {
 
 impl Issue {
     fn run(self, world: &World) -> Result<Written, Failure> {
-        let (request, terms) = match self.whom {
-            Whom::Node { id, san, terms } => (Certificate::Node { id, hosts: san }, terms),
-            Whom::Application { name, terms } => (Certificate::Application(name), terms),
-            Whom::Operator { name, terms } => (Certificate::Operator(name), terms),
+        let mut hosts = Vec::new();
+        let (identity, terms) = match self.whom {
+            Whom::Node { id, san, terms } => {
+                hosts = san;
+                (Identity::node(id), terms)
+            }
+            Whom::Application { name, terms } => (Identity::new(Role::Application, &name), terms),
+            Whom::Operator { name, terms } => (Identity::new(Role::Operator, &name), terms),
+            Whom::Viewer { name, terms } => {
+                (Identity::restricted(Restricted::Viewer, &name), terms)
+            }
+            Whom::Backup { name, terms } => {
+                (Identity::restricted(Restricted::Backup, &name), terms)
+            }
             Whom::Enroller(place) => return place.issue_enroller(world),
         };
         let (dir, existing) = (&terms.place.dir, Existing::forced(terms.place.force));
-        let authority = terms.place.open_to_issue(&request.file_stem())?;
-        let files = issue(&authority, dir, &request, terms.days, existing, world)?;
-        written(dir, &files, request.identity()?, terms.days, &authority, world)
+        let (identity, validity) = (identity.map_err(Failure::usage)?, validity(terms.days, world));
+        let authority = terms.place.open_to_issue(&identity.file_stem())?;
+        let files = issue_to(&authority, dir, &identity, &hosts, validity, existing)?;
+        written(dir, &files, identity.to_string(), terms.days, &authority, world)
     }
 }
 

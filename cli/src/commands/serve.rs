@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use admin::authority::ClientRole;
 use admin::context::Target;
 use clap::{Args, Subcommand};
 use common::dates::show_date;
@@ -52,14 +53,18 @@ enum Action {
 #[command(after_help = "\
 Examples:
   trine serve credentials alice
+  trine serve credentials grafana --role viewer
   trine serve credentials contractor --days 90 -o /tmp/contractor.credentials")]
 struct WriteCredentials {
     /// The application's name: 1 to 120 letters, digits and -._~!$&'()*+,;=:@
     name: String,
+    /// What the holder may do
+    #[arg(long, value_enum, default_value_t)]
+    role: ClientRole,
     /// Where to write the file [default: NAME.credentials]
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
-    /// Issue a new certificate that lasts so long [default: 3650]
+    /// Issue a new certificate that lasts so long; from 365 days on, it is renewed [default: 3650]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=36_500))]
     days: Option<u32>,
     /// Overwrite an existing file
@@ -69,10 +74,9 @@ struct WriteCredentials {
     dir: DirArg,
 }
 
-/// Write an encrypted backup of the running server: ledger, CA, containers and settings
+/// Write an encrypted backup of the running server: ledger, history, CA, containers and settings
 ///
 /// The containers stay bound to this machine, or to the key file that the settings name.
-/// The usage history is not included; use `trine usage export`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -121,11 +125,12 @@ impl Serve {
 
 impl WriteCredentials {
     fn run(self, call: &Call) -> Result<Exit, Failure> {
-        let Self { name, output, days, force, dir } = self;
+        let Self { name, role, output, days, force, dir } = self;
         let output = output.unwrap_or_else(|| format!("{name}.credentials").into());
         let (what, existing) = ("credentials file", Existing::forced(force));
         files::must_be_new(what, &output, existing)?;
-        let (file, expires) = dir.resolve()?.credentials(&name, days, &call.world)?;
+        let (file, expires) =
+            dir.resolve()?.credentials(&role.identity(&name)?, days, &call.world)?;
         files::write(what, &output, file.encode().as_bytes(), Access::Secret, existing)?;
         let expires = show_date(expires);
         let path = output.display().to_string();
@@ -144,7 +149,7 @@ impl WriteCredentials {
 impl BackUpServer {
     fn run(self, call: &Call) -> Result<Exit, Failure> {
         if self.backup.is_offline() {
-            return self.backup.check(call);
+            return admin::connection::runtime()?.block_on(self.backup.run_offline(call));
         }
         let dir = self.dir.resolve()?;
         let keys = dir.keys()?.encode()?;
@@ -156,13 +161,13 @@ impl BackUpServer {
 impl RestoreServer {
     fn run(self, call: &Call) -> Result<Exit, Failure> {
         let dir = self.dir.resolve()?;
-        let (backup, keys) = self.restore.read(call)?;
-        let (state, _lock) = dir.begin_restore(&backup, &keys)?;
+        let opened = self.restore.read(call)?;
+        let (state, _lock) = dir.begin_restore(&opened.backup, &opened.keys)?;
         process::log_to_stderr(LogStyle { level: "error", json: call.console.json() })?;
-        let restoring = async |target| self.restore.apply(call, target, &backup).await;
+        let restoring = async |target| self.restore.apply(call, target, &opened).await;
         let restoring = serve::while_restoring(&dir, &state, &call.world, restoring);
         let restored = process::runtime()?.block_on(restoring)?;
-        dir.finish_restore(state, &backup)?;
+        dir.finish_restore(state, &opened.backup)?;
         call.console.result(&restored, |page| {
             restored.show(page);
             page.line(format_args!("Start the server: trine serve --dir {}", dir.path().display()));

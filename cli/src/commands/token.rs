@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin::authority::ClientRole;
 use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use clap::{Args, Subcommand};
@@ -15,9 +16,9 @@ use super::Call;
 
 /// Manage bearer tokens, an alternative to application certificates
 ///
-/// Tokens are for applications only. A token is valid on all nodes until it expires or
-/// is revoked. Revocation takes effect immediately. The cluster stores only the token's
-/// digest.
+/// Tokens never grant the operator role. A token is valid on all nodes until it expires
+/// or is revoked. Revocation takes effect immediately. The cluster stores only the
+/// token's digest.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -41,10 +42,11 @@ enum Action {
 #[command(after_help = "\
 Examples:
   trine token issue ci-runner > ci-runner.token && chmod 600 ci-runner.token
-  TRINE_TOKEN_FILE=ci-runner.token trine acquire cad-pro")]
+  TRINE_TOKEN_FILE=ci-runner.token trine acquire cad-pro
+  trine token issue grafana --role viewer")]
 struct Issue {
-    /// Application name
-    name: String,
+    #[command(flatten)]
+    holder: Holder,
     /// Days until the token expires
     #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..=365))]
     days: u32,
@@ -64,8 +66,28 @@ struct List {}
 Examples:
   trine token revoke ci-runner")]
 struct Revoke {
-    /// The application
+    #[command(flatten)]
+    holder: Holder,
+}
+
+#[derive(Debug, Args)]
+struct Holder {
+    /// The holder's name
     name: String,
+    /// The holder's role
+    #[arg(long, value_enum, default_value_t)]
+    role: ClientRole,
+}
+
+impl Holder {
+    /// As the cluster lists it.
+    fn name(self) -> String {
+        match self.role {
+            ClientRole::Application => self.name,
+            ClientRole::Viewer => format!("viewer/{}", self.name),
+            ClientRole::Backup => format!("backup/{}", self.name),
+        }
+    }
 }
 
 /// `trine token issue --json`
@@ -119,10 +141,11 @@ impl Token {
 impl Issue {
     async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
         let lifetime = Duration::from_secs(u64::from(self.days) * 24 * 60 * 60);
-        let issued = connection.operator().issue_token(&self.name, lifetime).await;
+        let name = self.holder.name();
+        let issued = connection.operator().issue_token(&name, lifetime).await;
         let issued = issued.map_err(|error| connection.failed(&error))?;
         let expires = show_date(WallTime(issued.expires_ms));
-        let issued = Issued { name: self.name, token: issued.secret, expires };
+        let issued = Issued { name, token: issued.secret, expires };
         // On stderr, so that stdout can go straight into a file.
         call.console.progress(format_args!(
             "A token for {} until {}. It is shown once; keep it secret.",
@@ -155,15 +178,16 @@ impl Revoke {
     async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
         let listed = connection.operator().list_tokens().await;
         let listed = listed.map_err(|error| connection.unread(&error))?.tokens;
-        let revoked = connection.operator().revoke_token(&self.name).await;
+        let name = self.holder.name();
+        let revoked = connection.operator().revoke_token(&name).await;
         revoked.map_err(|error| connection.failed(&error))?;
         // Revoked all the same: one may have been issued since.
-        if !listed.iter().any(|token| token.subject == self.name) {
-            let what = format!("{} has no active token", self.name);
+        if !listed.iter().any(|token| token.subject == name) {
+            let what = format!("{name} has no active token");
             return Err(Failure::refused("UNKNOWN_TOKEN", what)
                 .next("see `trine token list` for the active tokens"));
         }
-        let revoked = Revoked { name: self.name, revoked: true };
+        let revoked = Revoked { name, revoked: true };
         call.console.result(&revoked, |page| {
             page.line(format_args!("All tokens of {} are revoked", revoked.name));
         })?;

@@ -235,26 +235,49 @@ def test_certificates_follow_the_years_and_the_address(site):
     site.serve()
     shift(0)
     site.set_up()
-    site.credentials("bob", "--days", 750, "-o", "bob.credentials")
+    site.credentials("bob", "--days", 750)
+    site.credentials("monitor", "--days", 750, "--role", "viewer")
+
+    def fetch_renewal(name):
+        file = site.home / f"{name}.credentials"
+        before = file.read_text()
+        eventually(
+            lambda: (
+                site.run("products", env=site.as_user(name), code=None)
+                and file.read_text() != before
+            )
+        )
+
+    def is_refused(name):
+        return site.run("products", env=site.as_user(name), code=None).returncode == 5
 
     shift(2 * YEAR)
     eventually(lambda: site.run("cluster", "status", code=None).returncode == 0)
     site.take_a_seat()
-    eventually(lambda: "the credentials of bob expire" in site.log.read_text())
+    fetch_renewal("monitor")
+
+    # Bob has missed his renewal. The cluster's date takes a moment to follow the clock.
+    site.stop()
+    shift(int(3.5 * YEAR))
+    site.serve()
+    eventually(lambda: is_refused("bob"))
+    fetch_renewal("monitor")
+    site.run("seats", env=site.as_user("monitor"))
+    site.run("acquire", "cad", env=site.as_user("monitor"), code=5)
 
     # It was switched off for years, and has a new name. The name need not resolve.
     site.stop()
     shift(9 * YEAR)
     site.serve("--address", "localhost,licenses.example")
     site.take_a_seat()
-    site.run("acquire", "cad", env=site.as_user("bob"), code=5)
+    eventually(lambda: is_refused("monitor"))
     assert site.credentials("bob")["address"] == f"localhost:{site.port}"
     site.take_a_seat("bob")
     show = ["openssl", "x509", "-in", site.dir / "pki/node-1.pem", "-noout", "-text"]
     assert "licenses.example" in subprocess.check_output(show, text=True)
 
     site.run("pki", "revoke", "application-bob", "--dir", site.dir / "pki")
-    site.run("acquire", "cad", env=site.as_user("bob"), code=5)
+    eventually(lambda: is_refused("bob"))
     site.credentials("bob")
     site.take_a_seat("bob")
 
@@ -275,7 +298,7 @@ def test_a_backup_restores_on_a_new_machine(site, key_file):
     site.prefix = Machine(site.home, "old").prefix
     cluster = site.set_up()["cluster"]
     site.run("acquire", "cad", "--ttl", "1h", env=site.as_user())
-    held = site.holders()
+    held, history = site.holders(), site.run("usage", "--csv").stdout
     recipient = site.run("cluster", "backup-key", "-o", "key").stdout.strip()
     flags = ("--dir", site.dir, "--recipient", recipient, "--force")
     taken = site.json("serve", "backup", "backup", *flags)
@@ -306,6 +329,7 @@ def test_a_backup_restores_on_a_new_machine(site, key_file):
 
     assert site.serve()["cluster"] == cluster
     assert site.holders() == held
+    eventually(lambda: site.run("usage", "--csv", code=None).stdout.startswith(history))
     if not key_file:
         site.license("cad", "--seats", 2, "--containers-gone")
     site.take_a_seat()

@@ -6,7 +6,9 @@ use std::time::Duration;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::enrollment::EnrollmentRequest;
-use pki::{Authority, ContainerSubject, Issued, UnixTime, Validity};
+use pki::{
+    Authority, ContainerSubject, Identity, Issued, Profile, Restricted, Role, UnixTime, Validity,
+};
 
 use crate::certificates::PemFile;
 use crate::world::World;
@@ -30,12 +32,16 @@ pub enum Certificate {
 impl Certificate {
     #[doc(hidden)]
     pub fn identity(&self) -> Result<String, Failure> {
-        let identity = match self {
-            Self::Node { id, .. } => pki::Identity::node(*id),
-            Self::Application(name) => pki::Identity::new(pki::Role::Application, name),
-            Self::Operator(name) => pki::Identity::new(pki::Role::Operator, name),
+        Ok(self.parts()?.0.to_string())
+    }
+
+    fn parts(&self) -> Result<(Identity, &[String]), Failure> {
+        let (identity, hosts) = match self {
+            Self::Node { id, hosts } => (Identity::node(*id), &hosts[..]),
+            Self::Application(name) => (Identity::new(Role::Application, name), &[][..]),
+            Self::Operator(name) => (Identity::new(Role::Operator, name), &[][..]),
         };
-        identity.map(|identity| identity.to_string()).map_err(Failure::usage)
+        Ok((identity.map_err(Failure::usage)?, hosts))
     }
 
     /// What its files are called, without the ending.
@@ -45,6 +51,30 @@ impl Certificate {
             Self::Application(name) => format!("application-{name}"),
             Self::Operator(name) => format!("operator-{name}"),
         }
+    }
+}
+
+/// The role of a credentials file or a token.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum ClientRole {
+    /// Takes seats
+    #[default]
+    Application,
+    /// Reads status, seats and reports, and changes nothing
+    Viewer,
+    /// Takes backups, and nothing else
+    Backup,
+}
+
+impl ClientRole {
+    /// The identity with this role and name.
+    pub fn identity(self, name: &str) -> Result<Identity, Failure> {
+        match self {
+            Self::Application => Identity::new(Role::Application, name),
+            Self::Viewer => Identity::restricted(Restricted::Viewer, name),
+            Self::Backup => Identity::restricted(Restricted::Backup, name),
+        }
+        .map_err(Failure::usage)
     }
 }
 
@@ -83,17 +113,26 @@ pub fn issue(
     existing: Existing,
     world: &World,
 ) -> Result<String, Failure> {
-    let validity = validity(days, world);
-    let issued = match certificate {
-        Certificate::Node { id, hosts } => {
-            let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-            authority.issue_node(*id, &hosts, validity)
-        }
-        Certificate::Application(name) => authority.issue_application(name, validity),
-        Certificate::Operator(name) => authority.issue_operator(name, validity),
+    let (identity, hosts) = certificate.parts()?;
+    issue_to(authority, dir, &identity, hosts, validity(days, world), existing)
+}
+
+/// Like [`issue`], for any identity. Only a node has `hosts`.
+pub fn issue_to(
+    authority: &Authority,
+    dir: &Path,
+    identity: &Identity,
+    hosts: &[String],
+    validity: Validity,
+    existing: Existing,
+) -> Result<String, Failure> {
+    let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+    let issued = match identity.node_id() {
+        Some(id) => authority.issue_node(id, &hosts, validity),
+        None => Profile::new(identity, &[]).and_then(|it| authority.issue_for(&it, validity)),
     }
     .map_err(Failure::usage)?;
-    let stem = certificate.file_stem();
+    let stem = identity.file_stem();
     write_pair(dir, &stem, &issued, existing)?;
     Ok(stem)
 }

@@ -212,11 +212,9 @@ impl Connection {
             Reason::IdReused => failure.next(
                 "to retry an earlier request, repeat all its arguments, including --not-after; the same id with other arguments is a different request",
             ),
-            Reason::NoSeatFree => {
-                failure.next("see `trine seats` for who holds them, or wait with --wait 5m")
-            }
+            Reason::NoSeatFree => failure.next("wait for a seat with --wait 5m"),
             Reason::UnknownProduct => {
-                failure.next("see `trine license list` for the available products")
+                failure.next("see `trine products` for the available products")
             }
             Reason::LicenseExpired if failure.message().contains("revoked by the vendor") => {
                 failure.next("contact the vendor")
@@ -279,7 +277,7 @@ pub fn options(target: &Target) -> Result<Options, Failure> {
         ("TRINE_CERT", Credential::Certificate(pair)) => Some(text(&pair.cert)),
         ("TRINE_KEY", Credential::Certificate(pair)) => Some(text(&pair.key)),
         ("TRINE_TOKEN_FILE", Credential::TokenFile(path)) => Some(text(path)),
-        ("TRINE_USER" | "TRINE_MACHINE" | "TRINE_PROXY", _) => {
+        ("TRINE_USER" | "TRINE_MACHINE" | "TRINE_PROJECT" | "TRINE_PROXY", _) => {
             environment(name).map(|value| value.to_string_lossy().into_owned())
         }
         _ => None,

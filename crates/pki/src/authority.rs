@@ -271,7 +271,7 @@ pub(crate) fn named(common_name: &str) -> CertificateParams {
     params
 }
 
-fn dated(
+pub(crate) fn dated(
     mut params: CertificateParams,
     validity: Validity,
 ) -> Result<CertificateParams, AuthorityError> {

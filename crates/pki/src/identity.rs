@@ -35,6 +35,34 @@ impl fmt::Display for Role {
     }
 }
 
+/// A role that only reads, and takes no seats.
+///
+/// Release 0.1.0 fixed the variants of [`Role`], so such an identity reports the weakest of
+/// them, [`Role::Application`]. Older nodes refuse its URI.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Restricted {
+    /// Sees status, seats and reports.
+    Viewer,
+    /// Takes backups.
+    Backup,
+}
+
+impl Restricted {
+    /// Its name in URIs, file names and subjects.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Backup => "backup",
+        }
+    }
+
+    /// The role of this name.
+    pub fn parse(name: &str) -> Option<Self> {
+        [Self::Viewer, Self::Backup].into_iter().find(|role| role.as_str() == name)
+    }
+}
+
 /// Who is at the other end: shown and parsed as `trine://ROLE/NAME`.
 ///
 /// A name is 1 to 120 of `A-Z a-z 0-9` and `-._~!$&'()*+,;=:@`: what a URI
@@ -43,6 +71,7 @@ impl fmt::Display for Role {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     role: Role,
+    restriction: Option<Restricted>,
     name: String,
 }
 
@@ -95,7 +124,42 @@ impl Identity {
         if role == Role::Peer && node_number(name).is_none() {
             return Err(invalid("a peer's name is node-N, N counting from 1"));
         }
-        Ok(Self { role, name: name.to_owned() })
+        Ok(Self { role, restriction: None, name: name.to_owned() })
+    }
+
+    /// An identity of a restricted role.
+    pub fn restricted(role: Restricted, name: &str) -> Result<Self, InvalidIdentity> {
+        Ok(Self { restriction: Some(role), ..Self::new(Role::Application, name)? })
+    }
+
+    /// Its restricted role, which takes the place of [`role`](Self::role).
+    pub fn restriction(&self) -> Option<Restricted> {
+        self.restriction
+    }
+
+    /// The name of its files without the extension: `ROLE-NAME` or `node-N`.
+    #[doc(hidden)]
+    pub fn file_stem(&self) -> String {
+        match self.role {
+            Role::Peer => self.name.clone(),
+            _ => format!("{}-{}", self.role_name(), self.name),
+        }
+    }
+
+    /// Its name in the ledger: `app:NAME`, `op:NAME`, `viewer:NAME`, `backup:NAME` or `node-N`.
+    #[doc(hidden)]
+    pub fn subject(&self) -> String {
+        let prefix = match (self.restriction, self.role) {
+            (Some(role), _) => role.as_str(),
+            (None, Role::Application) => "app",
+            (None, Role::Operator) => "op",
+            (None, Role::Peer) => return self.name.clone(),
+        };
+        format!("{prefix}:{}", self.name)
+    }
+
+    fn role_name(&self) -> &'static str {
+        self.restriction.map_or(self.role.as_str(), Restricted::as_str)
     }
 
     /// The identity of node `id`, which is at least 1.
@@ -128,7 +192,7 @@ fn node_number(name: &str) -> Option<u64> {
 
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{SCHEME}{}/{}", self.role, self.name)
+        write!(f, "{SCHEME}{}/{}", self.role_name(), self.name)
     }
 }
 
@@ -138,10 +202,13 @@ impl FromStr for Identity {
     fn from_str(uri: &str) -> Result<Self, InvalidIdentity> {
         let wrong = || InvalidIdentity {
             value: uri.chars().take(80).collect(),
-            rule: "write it as trine://application/NAME, trine://operator/NAME or trine://peer/node-N",
+            rule: "write it as trine://peer/node-N, or trine://ROLE/NAME with application, operator, viewer or backup",
         };
         let (role, name) =
             uri.strip_prefix(SCHEME).and_then(|path| path.split_once('/')).ok_or_else(wrong)?;
+        if let Some(role) = Restricted::parse(role) {
+            return Self::restricted(role, name);
+        }
         let role = Role::ALL.into_iter().find(|r| r.as_str() == role).ok_or_else(wrong)?;
         Self::new(role, name)
     }
@@ -175,8 +242,10 @@ mod tests {
 
     #[test]
     fn an_identity_reads_back_as_it_was_written() {
-        for uri in ["trine://application/cad@ws-7", "trine://operator/ana", "trine://peer/node-1"] {
-            let identity: Identity = uri.parse().expect(uri);
+        for path in ["application/cad@ws-7", "operator/ana", "peer/node-1", "viewer/a", "backup/a"]
+        {
+            let uri = format!("trine://{path}");
+            let identity: Identity = uri.parse().expect(path);
             assert_eq!(identity.to_string(), uri);
         }
         assert_eq!(Identity::node(3).expect("3").node_id(), Some(3));

@@ -19,6 +19,7 @@ mod enroller;
 mod identity;
 mod pem;
 mod profile;
+mod renewal;
 mod shown;
 mod summary;
 mod tls;
@@ -30,7 +31,7 @@ pub use container::{
 };
 pub use credentials::{Ca, CredentialError, Credentials, expires};
 pub use enroller::{Enroller, enroller_of};
-pub use identity::{Identity, IdentityError, InvalidIdentity, Role, identity_of};
+pub use identity::{Identity, IdentityError, InvalidIdentity, Restricted, Role, identity_of};
 pub use pem::{Pem, PemError};
 pub use profile::{Profile, SigningRequest};
 pub use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};

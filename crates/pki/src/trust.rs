@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use rustls::client::WebPkiServerVerifier;
@@ -19,21 +19,26 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::credentials::{Ca, CredentialError};
 use crate::identity::identity_of;
+use crate::summary::Summary;
 use crate::tls::{ClientAuth, provider, refused, roots};
 
 /// Names one certificate: the SHA-256 of the part that its CA signed.
 ///
 /// The signature is not in it. An ECDSA signature has a second form that is as good, and
 /// anybody can make it: under the whole file's hash a revoked certificate would come back.
+///
+/// A renewal has the fingerprint of its original, so that it cannot escape a revocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint(pub [u8; 32]);
 
 impl Fingerprint {
     /// Of this certificate; of all of it if it is not X.509, which nobody believes.
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
-        let x509 = X509Certificate::from_der(certificate);
-        let signed = x509.map(|(_, x509)| Sha256::digest(x509.tbs_certificate.as_ref()));
-        Self(signed.unwrap_or_else(|_| Sha256::digest(certificate)).into())
+        let Ok((_, x509)) = X509Certificate::from_der(certificate) else {
+            return Self(Sha256::digest(certificate).into());
+        };
+        let own = || Self(Sha256::digest(x509.tbs_certificate.as_ref()).into());
+        crate::renewal::original(&x509).map_or_else(own, |(fingerprint, _)| fingerprint)
     }
 }
 
@@ -55,6 +60,8 @@ struct Shared {
     /// Another date than the machine's clock, in seconds since 1970; 0 before
     /// there is one.
     date: AtomicU64,
+    /// The last chain that a caller was refused for because it had expired.
+    expired: Mutex<Vec<CertificateDer<'static>>>,
 }
 
 /// A refusal that may be about dates alone.
@@ -114,7 +121,8 @@ impl Trust {
             judges: None,
         };
         let current = RwLock::new(Arc::new(believed));
-        Self(Arc::new(Shared { current, version: AtomicU64::new(0), date: AtomicU64::new(0) }))
+        let (version, date, expired) = Default::default();
+        Self(Arc::new(Shared { current, version, date, expired }))
     }
 
     /// Believes what these CAs signed, and no longer what others did.
@@ -170,6 +178,21 @@ impl Trust {
             _ if !error.is_out_of_date() => Err(error),
             date => verify(UnixTime::since_unix_epoch(Duration::from_secs(date))),
         })
+    }
+
+    /// The certificate for which a handshake has just failed with `error`, if it is a trusted
+    /// CA's and has expired. TLS itself reports only the date.
+    #[doc(hidden)]
+    pub fn take_expired(&self, error: &Error) -> Option<Summary> {
+        let Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) = error
+        else {
+            return None;
+        };
+        let chain =
+            std::mem::take(&mut *self.0.expired.lock().unwrap_or_else(PoisonError::into_inner));
+        // Another handshake may have failed in between.
+        let own = Summary::of(chain.first()?).ok().filter(|own| own.expires == *not_after)?;
+        self.current().cas.iter().any(|ca| ca.signed(&chain)).then_some(own)
     }
 
     /// Whether this node belongs to the cluster no more.
@@ -300,7 +323,13 @@ impl ClientCertVerifier for Callers {
             ClientAuth::Optional => self.trust.judges_of(certificate)?,
         };
         let verify = |at| judges.clients.verify_client_cert(certificate, intermediates, at);
-        self.trust.in_date(now, verify)
+        self.trust.in_date(now, verify).inspect_err(|error| {
+            if error.is_out_of_date() {
+                let chain = std::iter::once(certificate).chain(intermediates);
+                *self.trust.0.expired.lock().unwrap_or_else(PoisonError::into_inner) =
+                    chain.map(|one| one.clone().into_owned()).collect();
+            }
+        })
     }
 
     tls_signatures!();

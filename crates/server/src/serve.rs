@@ -302,7 +302,7 @@ async fn maintain(
     hangups: &Notify,
     world: &World,
 ) {
-    let (mut checked, mut warned) = (world.wall_time(), None);
+    let mut checked = world.wall_time();
     loop {
         match dir.growth() {
             Ok(Some(growth)) if growth.done => return,
@@ -317,10 +317,6 @@ async fn maintain(
             if let Err(failure) = certificates::renew(dir, state, world).await {
                 tracing::error!(%failure, "cannot renew the certificates; trying again in 10 min");
             }
-        }
-        let today = Some(now.0 / 86_400_000);
-        if std::mem::replace(&mut warned, today) != today {
-            certificates::warn_of_applications(dir, now);
         }
     }
 }

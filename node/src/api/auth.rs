@@ -27,6 +27,7 @@ use crate::api::session_auth::Turnstile;
 use crate::base::config::Limits;
 use crate::base::outcome::NotAnswered;
 use crate::base::telemetry::Metrics;
+use crate::base::throttle::Throttle;
 use crate::net::http::Admission;
 use crate::net::identity::{Caller, NoCaller, Peer, Role, application, bearer_token, caller_of};
 
@@ -55,6 +56,7 @@ pub struct Gate {
     /// Whether a token may be there that `find_token` does not find yet.
     may_lag: Box<dyn Fn() -> bool + Send + Sync>,
     tokens_sought: Semaphore,
+    token_warnings: Throttle,
     accounts: Option<Arc<Verifier>>,
     room: Room,
     /// Counted apart, so that no amount of new work keeps out a renewal.
@@ -83,6 +85,7 @@ impl Gate {
             is_revoked: Box::new(|_| false),
             may_lag: Box::new(|| false),
             tokens_sought: Semaphore::new(TOKENS_SOUGHT_MAX),
+            token_warnings: Throttle::default(),
             accounts: None,
             room: Room::new(limits),
             renewals: Room::new(limits),
@@ -134,8 +137,12 @@ impl Gate {
             Some((verifier, token)) => self.account_caller(verifier, &token).await?,
             None => self.caller(request).await.map_err(|why| error::no_caller(&why))?,
         };
-        if !call.allows(caller.role) {
-            return Err(error::wrong_role(caller.role, call.name));
+        match caller.restriction() {
+            Some(role) if !call.is_open_to(role) => return Err(error::restricted(role, call.name)),
+            None if !call.allows(caller.role) => {
+                return Err(error::wrong_role(caller.role, call.name));
+            }
+            _ => {}
         }
         let place = self.place(&caller, call.name)?;
         if call.is_session() || call.waits() {
@@ -216,6 +223,10 @@ impl Gate {
             }
             sleep(TOKEN_PAUSE).await;
             found = look();
+        }
+        // The ledger forgets an expired token, so its name is not known.
+        if found == Err(NoCaller::UnknownToken) && self.token_warnings.allows() {
+            tracing::warn!(from = %peer.address, "refused an expired, revoked or unknown token");
         }
         found
     }

@@ -2,11 +2,13 @@
 
 mod backup;
 mod certificates;
+pub(super) mod credentials;
 pub(super) mod devices;
 pub(super) mod enroll;
 mod entitlements;
 mod history;
 pub(super) mod policy;
+pub(super) mod recovery;
 mod reports;
 mod show;
 mod trust;
@@ -21,10 +23,12 @@ use ledger::command::{
     Command, Distrust, GenesisRefusal, Install, IssueToken, OrderRepair, Refusal, Reply,
     ResetClock, Revoke, RevokeToken, Token, Trust, WithdrawShare,
 };
+use ledger::level::Level;
 use ledger::name::{Address, Subject};
 use license::package::Package;
 use license::product::{LicenseId, NodeId};
 use license::reset::ClockReset;
+use pki::{Identity, Restricted};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 use wire::v1;
@@ -38,7 +42,7 @@ use crate::cluster::bootstrap::Formation;
 use crate::cluster::diagnostics;
 use crate::cluster::replace::{self, Order, Replacer};
 use crate::licensing::reporter::Reporter;
-use crate::net::identity::{application, token_digest};
+use crate::net::identity::{subject_of, token_digest};
 use crate::peer::handshake::Acquaintances;
 use crate::raft::leader_transfer;
 use crate::raft::service::Service;
@@ -132,11 +136,27 @@ impl Cluster {
         LicenseId::parse(text).map_err(|name| self.answers.tell(error::invalid_name(&name)))
     }
 
-    /// The subject of the application a token call names.
+    /// The subject that a token call names: an application, `viewer/NAME` or `backup/NAME`.
     fn token_subject(&self, name: &str) -> Result<Subject, Status> {
-        pki::Identity::new(pki::Role::Application, name)
-            .map_err(|invalid| self.invalid(invalid.to_string()))?;
-        application(name).map_err(|name| self.answers.tell(error::invalid_name(&name)))
+        let parts = name.split_once('/');
+        let identity = match parts.and_then(|(role, name)| Some((Restricted::parse(role)?, name))) {
+            Some((role, name)) => {
+                // An older node would take the bearer for an application.
+                self.require_level_three()?;
+                Identity::restricted(role, name)
+            }
+            None => Identity::new(pki::Role::Application, name),
+        };
+        let identity = identity.map_err(|invalid| self.invalid(invalid.to_string()))?;
+        subject_of(&identity).map_err(|name| self.answers.tell(error::invalid_name(&name)))
+    }
+
+    fn require_level_three(&self) -> Result<(), Status> {
+        let (needs, level) = (Level::THREE, self.service.peek(Ledger::level));
+        if level >= needs {
+            return Ok(());
+        }
+        Err(self.answers.tell(error::refused_here(&Refusal::LevelTooLow { needs, level })))
     }
 }
 

@@ -1,4 +1,6 @@
-//! Who may call what, and with how long a request: one table, and nothing else decides.
+//! Who may call what, and with how long a request: the tables here, and nothing else, decide.
+
+use pki::Restricted;
 
 use crate::net::identity::Role;
 
@@ -22,11 +24,14 @@ const LICENSING: &str = "trine.v1.Licensing";
 const LICENSING_V2: &str = "trine.v2.Licensing";
 const ENTITLEMENTS: &str = "trine.v2.Entitlements";
 const ENROLLMENT: &str = "trine.v2.Enrollment";
+const CREDENTIALS: &str = "trine.v2.Credentials";
 const CLUSTER: &str = "trine.v1.Cluster";
 const CLUSTER_V2: &str = "trine.v2.Cluster";
 const REPORTS: &str = "trine.v2.Reports";
 const DEVICES: &str = "trine.v2.Devices";
 const DEVICE_ADMIN: &str = "trine.v2.DeviceAdmin";
+const DIAGNOSTICS: &str = "trine.v2.Diagnostics";
+const BACKUPS: &str = "trine.v2.Backups";
 const POLICY: &str = "trine.v2.SitePolicy";
 const CATALOG: &str = "trine.v2.Catalog";
 const HEALTH: &str = "grpc.health.v1.Health";
@@ -58,8 +63,12 @@ pub const CALLS: &[Call] = &[
     call(LICENSING_V2, "Session", ANYONE),
     call(LICENSING_V2, "ContentKey", ANYONE),
     call(CATALOG, "Products", ANYONE),
+    call(CATALOG, "Holders", ANYONE),
     call(ENROLLMENT, "GetEnrollment", OPERATORS),
     call(ENROLLMENT, "InstallEnrollment", OPERATORS),
+    call(CREDENTIALS, "GetRenewal", ANYONE),
+    call(CREDENTIALS, "PublishRenewal", OPERATORS),
+    call(CREDENTIALS, "ListExpiring", OPERATORS),
     call(CLUSTER, "Init", OPERATORS),
     call(CLUSTER, "Status", OPERATORS),
     call(CLUSTER, "NodeStatus", OPERATORS),
@@ -100,6 +109,12 @@ pub const CALLS: &[Call] = &[
     call(CLUSTER_V2, "RotateRoot", OPERATORS),
     call(CLUSTER_V2, "ListValidity", OPERATORS),
     call(CLUSTER_V2, "Status", OPERATORS),
+    call(DIAGNOSTICS, "ListBalancers", OPERATORS),
+    call(DIAGNOSTICS, "GetLog", OPERATORS),
+    call(BACKUPS, "GetRecovery", OPERATORS),
+    call(BACKUPS, "RecordBackup", OPERATORS),
+    call(BACKUPS, "GetLastBackup", OPERATORS),
+    call(BACKUPS, "RestoreHistory", OPERATORS),
     call(REPORTS, "SignReport", OPERATORS),
     call(REPORTS, "ListChanges", OPERATORS),
     call(POLICY, "GetPolicy", OPERATORS),
@@ -132,10 +147,40 @@ const ROUTES: &[(&str, Call)] = &[
     ("/v1/leases/{id}/renew", call(REST, "Renew", ANYONE)),
     ("/v1/leases/{id}", call(REST, "Release", ANYONE)),
     ("/v1/products", call(REST, "Products", ANYONE)),
+    ("/v1/products/{product}/holders", call(REST, "Holders", ANYONE)),
     ("/v1/products/{product}/consume", call(REST, "Consume", ANYONE)),
     ("/v1/reports/license-usage", call(REST, "LicenseUsage", OPERATORS)),
     ("/v1/reports/product-usage", call(REST, "ProductUsage", OPERATORS)),
+    ("/v1/reports/seat-usage", call(REST, "SeatUsage", OPERATORS)),
     (rest::OPENAPI_PATH, call(REST, "OpenApi", PUBLIC)),
+];
+
+/// All that a viewer may call. None may change anything or return a secret. `Session` must not
+/// be listed here or below, because the calls within a session are not checked by role.
+const VIEWER_CALLS: &[(&str, &[&str])] = &[
+    (LICENSING, &["Clock"]),
+    (CATALOG, &["Products", "Holders"]),
+    (CREDENTIALS, &["GetRenewal", "ListExpiring"]),
+    (CLUSTER, &["Status", "NodeStatus", "Seats", "ListLicenses", "UsagePages"]),
+    (CLUSTER, &["ListTokens", "ListRevoked", "ListTrust"]),
+    (CLUSTER_V2, &["Status", "ListValidity", "ListLicenseRoots"]),
+    (ENTITLEMENTS, &["ListHolders", "ListWaiters", "ListTerms", "ListNamedUsers"]),
+    (REPORTS, &["ListChanges"]),
+    (BACKUPS, &["GetLastBackup"]),
+    (DIAGNOSTICS, &["ListBalancers"]),
+    (POLICY, &["GetPolicy", "ListReservations"]),
+    (DEVICES, &["ListDeviceQuotas"]),
+    (REST, &["Products", "Holders", "LicenseUsage", "ProductUsage", "SeatUsage"]),
+    (HEALTH, &["Watch"]),
+];
+
+/// All that a backup credential may call.
+const BACKUP_CALLS: &[(&str, &[&str])] = &[
+    (LICENSING, &["Clock"]),
+    (CREDENTIALS, &["GetRenewal"]),
+    (CLUSTER, &["Backup", "UsagePages", "Status", "NodeStatus"]),
+    (CLUSTER_V2, &["Status"]),
+    (BACKUPS, &["GetRecovery", "RecordBackup", "GetLastBackup"]),
 ];
 
 impl Call {
@@ -170,7 +215,7 @@ impl Call {
 
     /// Its longest request, in bytes, where no call may have more than `most`.
     pub(crate) fn request_bytes(&self, most: u32) -> u32 {
-        if matches!(self.service, LICENSING | LICENSING_V2 | CATALOG)
+        if matches!(self.service, LICENSING | LICENSING_V2 | CATALOG | CREDENTIALS)
             || STANDARD_CALLS.contains(self)
         {
             most.min(SEAT_REQUEST_BYTES)
@@ -184,6 +229,16 @@ impl Call {
     /// Whether it carries other calls.
     pub(crate) fn is_session(&self) -> bool {
         matches!((self.service, self.name), (LICENSING | LICENSING_V2, "Session"))
+    }
+
+    /// Whether this restricted role may make it.
+    pub(super) fn is_open_to(&self, role: Restricted) -> bool {
+        let calls = match role {
+            Restricted::Viewer => VIEWER_CALLS,
+            Restricted::Backup => BACKUP_CALLS,
+            _ => &[],
+        };
+        calls.iter().any(|(service, names)| *service == self.service && names.contains(&self.name))
     }
 
     /// Whether this role may make it.

@@ -73,6 +73,10 @@ pub struct Extras {
     pub tpm: Option<bool>,
     /// The nodes of the single server that the members replace.
     pub replaces: Vec<MemberConfig>,
+    /// The age keys to which the node encrypts a copy of its container for backups.
+    pub backup_recipients: Vec<String>,
+    /// The encrypted copy of the plan, for backups. It need not exist.
+    pub backup_plan: Option<PathBuf>,
 }
 
 impl Default for Extras {
@@ -84,6 +88,8 @@ impl Default for Extras {
             handshakes_per_second,
             tpm: None,
             replaces: Vec::new(),
+            backup_recipients: Vec::new(),
+            backup_plan: None,
         }
     }
 }

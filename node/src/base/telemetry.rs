@@ -28,6 +28,7 @@
 //! | `trine_devices_remaining` | gauge | product, kind | cluster | devices that can still be issued or drawn |
 //! | `trine_devices_low` | gauge | product, kind | cluster | 1 when at most a tenth of the stock after the latest refill is left |
 //! | `trine_ldap_groups_stale` | gauge | | cluster | LDAP groups that were never synced, or whose last sync failed |
+//! | `trine_last_backup_timestamp_seconds` | gauge | | cluster | when the last backup was taken; 0 if never, -1 if the cluster cannot record it |
 //! | `trine_cluster_time_seconds` | gauge | | cluster | cluster time |
 //! | `trine_calls_turned_away_total` | counter | reason | node | calls that never reached the ledger, by reason of trine.v1 |
 //! | `trine_calls_refused_total` | counter | reason | node | calls that the ledger refused, by the reason that the caller got |
@@ -53,6 +54,7 @@
 //! | `trine_commit_duration_seconds` | histogram | | node | proposal to applied, on the leader |
 //! | `trine_clock_alarms_total` | counter | kind | node | clock jumps, disagreements, and a date that the clock does not bear out |
 //! | `trine_certificate_expiry_timestamp_seconds` | gauge | which | node | when this node's `client` or `peer` certificate, or the `ca`'s, expires (s since 1970) |
+//! | `trine_credential_expiry_timestamp_seconds` | gauge | subject, kind | node | when a caller's `certificate` or `token` expires, from 14 days before; at most 100 series |
 //! | `trine_disk_free_bytes` | gauge | | node | what may still be written on the disk of the data directory |
 //! | `trine_disk_size_bytes` | gauge | | node | how large that disk is |
 //! | `trine_ledgers_differing` | gauge | | node | nodes whose ledger is not this one's at the same entry |
@@ -61,6 +63,7 @@
 //!
 //! Beside these stand the figures that [every process tells](process_metrics).
 
+mod callers;
 mod devices;
 mod labels;
 mod reading;
@@ -156,6 +159,7 @@ pub struct Metrics {
     remaining: Family<LicenseProduct, Gauge>,
     devices: devices::DeviceGauges,
     ldap_groups_stale: Gauge,
+    last_backup: Gauge,
     cluster_time: Gauge<f64, AtomicU64>,
     calls_refused: Family<Reason, Counter>,
     turned_away: Family<Reason, Counter>,
@@ -187,6 +191,7 @@ pub struct Metrics {
     clock_alarms: Family<Kind, Counter>,
     certificate_expiry: Family<Which, Gauge>,
     certificate_reloads: Family<ReloadResult, Counter>,
+    pub(crate) callers: callers::Callers,
 }
 
 impl Metrics {
@@ -221,6 +226,12 @@ impl Metrics {
             ),
             devices: devices::DeviceGauges::new(r),
             ldap_groups_stale: named(r, "ldap_groups_stale", "LDAP groups that are not in sync"),
+            last_backup: seconds(
+                r,
+                "last_backup_timestamp",
+                "Last backup, in Unix time",
+                Gauge::default(),
+            ),
             cluster_time: seconds(r, "cluster_time", "Cluster time", Gauge::default()),
             calls_refused: named(r, "calls_refused", "Calls the ledger refused, by error reason"),
             turned_away: named(
@@ -284,6 +295,7 @@ impl Metrics {
                 Family::default(),
             ),
             certificate_reloads: named(r, "certificate_reloads", "Certificate reloads, by result"),
+            callers: callers::Callers::new(r),
             registry,
         };
         // `increase()` misses the first event of a counter that first appears at 1.
@@ -496,6 +508,9 @@ mod tests {
         let (fingerprint, expires) = (pki::Fingerprint([1; 32]), license::product::WallTime(1));
         metrics.set_expiries(&[InUse { which: "ca", fingerprint, expires }]);
         metrics.certificate_reloaded("taken");
+        let subject = ledger::name::Subject::parse("app:cad").expect("a subject");
+        let token = callers::Expiring { expires, kind: "token", subject, address: None };
+        metrics.callers.report(&[token]);
         let text = metrics.text();
         let table: Vec<&str> = include_str!("telemetry.rs")
             .lines()

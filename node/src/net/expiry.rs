@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ledger::Ledger;
 use license::product::WallTime;
-use pki::Fingerprint;
 
 use crate::base::certificates::{Certificates, InUse};
 use crate::base::clock::Clock;
 use crate::base::telemetry::Metrics;
+use crate::store::state_machine::View;
 
 /// Days before its end at which a certificate is told of, the nearest first;
 /// 0 is when it has expired.
@@ -31,18 +32,16 @@ fn due(expires: WallTime, now: WallTime) -> Option<i64> {
 
 /// What was told of so far.
 #[derive(Debug, Default)]
-struct Told(BTreeMap<(&'static str, Fingerprint), i64>);
+struct Told(BTreeMap<InUse, i64>);
 
 impl Told {
     /// The certificates with a notice that is nearer than their last.
     fn next(&mut self, in_use: &[InUse], now: WallTime) -> Vec<(InUse, i64)> {
-        self.0.retain(|(which, fingerprint), _| {
-            in_use.iter().any(|one| one.which == *which && one.fingerprint == *fingerprint)
-        });
+        self.0.retain(|one, _| in_use.contains(one));
         let mut news = Vec::new();
         for one in in_use {
             let Some(days) = due(one.expires, now) else { continue };
-            let last = self.0.insert((one.which, one.fingerprint), days);
+            let last = self.0.insert(*one, days);
             if last.is_none_or(|last| days < last) {
                 news.push((*one, days));
             }
@@ -51,12 +50,19 @@ impl Told {
     }
 }
 
-/// Warns of certificates before they expire, and keeps their figure. Never ends.
-pub(crate) async fn run(certificates: Certificates, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) {
+/// Warns of the node's and its callers' credentials, and updates their metrics. Never ends.
+pub(crate) async fn run(
+    view: View,
+    certificates: Certificates,
+    clock: Arc<dyn Clock>,
+    metrics: Arc<Metrics>,
+) {
     let mut told = Told::default();
     loop {
         let in_use = certificates.in_use();
         metrics.set_expiries(&in_use);
+        let (callers, tokens) = (&metrics.callers, view.look(Ledger::bearer_tokens));
+        callers.report(&callers.expiring(tokens, &certificates.trust, clock.wall()));
         for (InUse { which, fingerprint, .. }, days) in told.next(&in_use, clock.wall()) {
             if days == 0 {
                 tracing::error!(
@@ -66,7 +72,7 @@ pub(crate) async fn run(certificates: Certificates, clock: Arc<dyn Clock>, metri
             } else {
                 tracing::warn!(
                     which, %fingerprint, days,
-                    "this certificate expires soon: renew it with `trine pki renew` and put the files in place; the node loads them without a restart"
+                    "this certificate expires soon: run `trine pki autorenew`, or renew it with `trine pki renew` and put the files in place; the node loads them without a restart"
                 );
             }
         }
@@ -76,6 +82,8 @@ pub(crate) async fn run(certificates: Certificates, clock: Arc<dyn Clock>, metri
 
 #[cfg(test)]
 mod tests {
+    use pki::Fingerprint;
+
     use super::*;
 
     const NOW: WallTime = WallTime(1_800_000_000_000);
@@ -111,7 +119,7 @@ mod tests {
     fn a_renewed_certificate_is_told_of_anew_when_its_own_time_comes() {
         let mut told = Told::default();
         assert_eq!(days_told(&mut told, 80, &[in_days("client", 100)]), [30]);
-        let renewed = InUse { fingerprint: Fingerprint([2; 32]), ..in_days("client", 400) };
+        let renewed = in_days("client", 400);
         assert!(days_told(&mut told, 81, &[renewed]).is_empty());
         assert_eq!(days_told(&mut told, 380, &[renewed]), [30]);
     }

@@ -6,7 +6,7 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use ledger::name::Subject;
 use license::product::InvalidName;
-use pki::Fingerprint;
+use pki::{Fingerprint, Restricted};
 use sha2::{Digest, Sha256};
 
 /// The other end of one connection, as the door learned it. In the extensions
@@ -29,8 +29,15 @@ pub struct Peer {
 pub struct Caller {
     /// Its name in the ledger, which is also its station.
     pub subject: Subject,
-    /// Its role.
+    /// Its role; [`Role::Application`] if it has a restricted one.
     pub role: Role,
+}
+
+impl Caller {
+    /// The restricted role that its subject names, by certificate or by token.
+    pub(crate) fn restriction(&self) -> Option<Restricted> {
+        Restricted::parse(self.subject.as_str().split_once(':')?.0)
+    }
 }
 
 /// What a caller of the client listener may be. Nodes are none of these: they
@@ -94,6 +101,14 @@ pub(crate) fn application_name(subject: &Subject) -> &str {
     subject.as_str().strip_prefix("app:").unwrap_or(subject.as_str())
 }
 
+/// The name of a subject's tokens: an application's own, `viewer/NAME` or `backup/NAME`.
+pub(crate) fn token_name(subject: &Subject) -> String {
+    match subject.as_str().split_once(':') {
+        Some((role, name)) if Restricted::parse(role).is_some() => format!("{role}/{name}"),
+        _ => application_name(subject).to_owned(),
+    }
+}
+
 /// The subject of the operator `name`: `op:NAME`.
 pub fn operator(name: &str) -> Result<Subject, InvalidName> {
     Subject::parse(&format!("op:{name}"))
@@ -107,13 +122,9 @@ pub(crate) fn is_caller(subject: &Subject) -> bool {
 
 /// How the ledger and operators call whom a certificate speaks for.
 ///
-/// `app:NAME`, `op:NAME` or `node-N`.
+/// `app:NAME`, `op:NAME`, `viewer:NAME`, `backup:NAME` or `node-N`.
 pub fn subject_of(identity: &pki::Identity) -> Result<Subject, InvalidName> {
-    match identity.role() {
-        pki::Role::Application => application(identity.name()),
-        pki::Role::Operator => operator(identity.name()),
-        pki::Role::Peer => Subject::parse(identity.name()),
-    }
+    Subject::parse(&identity.subject())
 }
 
 /// What the ledger knows a bearer token by: its SHA-256.
@@ -196,7 +207,7 @@ mod tests {
     #[test]
     fn the_longest_name_is_a_subject() {
         let name = "x".repeat(pki::Identity::NAME_LENGTH_MAX);
-        for role in ["application", "operator"] {
+        for role in ["application", "operator", "viewer", "backup"] {
             let caller = ask(Some(&format!("trine://{role}/{name}")), &[]).expect("a caller");
             assert!(caller.subject.as_str().ends_with(&name));
         }

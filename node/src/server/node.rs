@@ -351,7 +351,12 @@ pub(super) async fn run_with(
         clock.clone(),
         metrics.clone(),
     )));
-    background.spawn(within(expiry::run(certificates.clone(), clock.clone(), metrics.clone())));
+    background.spawn(within(expiry::run(
+        view.clone(),
+        certificates.clone(),
+        clock.clone(),
+        metrics.clone(),
+    )));
     background.spawn(within(revocation::run(view.clone(), certificates.clone())));
     background.spawn(within(heartbeat::run(
         setup.id,
@@ -373,6 +378,7 @@ pub(super) async fn run_with(
     let (peer_closer, closing_peers) = closing();
     let bounds = Bounds::from(&setup.limits);
     let reporter = Arc::new(Reporter::new(witness.clone(), links.clone()));
+    let balancers = api::diagnostics::Balancers::new(&setup.proxies);
     let sources = api::Sources {
         service: service.clone(),
         entropy: entropy.clone(),
@@ -385,6 +391,7 @@ pub(super) async fn run_with(
         certificates: certificates.clone(),
         data: setup.data.clone(),
         proxies: setup.proxies.clone(),
+        balancers: balancers.clone(),
         acquaintances: acquaintances.clone(),
     };
     let routes = api::routes(sources, accounts, &setup.limits);
@@ -415,6 +422,7 @@ pub(super) async fn run_with(
     ));
     let health_routes =
         health::routes(service.clone(), metrics.clone(), acquaintances.clone(), setup.data.clone());
+    let health_routes = balancers.observe(health_routes);
     let serving_health =
         spawn(serve(health, health_routes, health::bounds(&setup.limits), closing_peers));
     tracing::info!(node = %setup.id, engine = setup.engine, "node is up");

@@ -79,7 +79,7 @@ enum Listener {
 }
 
 /// What a caller is to hear from every call of a service at a listener.
-fn expected(service: &str, at: Listener, caller: Caller) -> Heard {
+fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
     use Caller::{Anonymous, Certificate, Guesser, Stranger, Token};
     use pki::Role::{Application, Operator, Peer};
     let home = match service {
@@ -89,6 +89,9 @@ fn expected(service: &str, at: Listener, caller: Caller) -> Heard {
         }
         "trine.peer.v1.Peer" | "trine.peer.v2.Witness" => Listener::Peers,
         "trine.peer.v2.Reporter" => Listener::Peers,
+        "trine.v2.Diagnostics" => Listener::Clients,
+        "trine.v2.Backups" => Listener::Clients,
+        "trine.v2.Credentials" => Listener::Clients,
         "trine.v2.SitePolicy" | "trine.v2.Reports" => Listener::Clients,
         "trine.v2.Devices" | "trine.v2.DeviceAdmin" => Listener::Clients,
         other => panic!("nobody has said who may call {other}"),
@@ -106,6 +109,7 @@ fn expected(service: &str, at: Listener, caller: Caller) -> Heard {
             "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v2.Catalog" | "trine.v2.Devices",
             Certificate(Application) | Token,
         ) => Heard::LetIn,
+        (_, Certificate(Application) | Token) if name == "GetRenewal" => Heard::LetIn,
         (_, Certificate(Application) | Token) => Heard::NotYours,
     }
 }
@@ -175,7 +179,7 @@ async fn every_caller_hears_of_every_call_what_it_should() {
                         continue;
                     }
                     let heard = ask(&mut channel, token, service, name).await;
-                    let wanted = expected(service, at, caller);
+                    let wanted = expected(service, name, at, caller);
                     assert_eq!(heard, wanted, "{caller:?} asks {service}/{name} at {at:?}");
                 }
             }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin::authority::{issue_to, validity};
 use admin::certificates::{self, Filed};
 use admin::terminal::Tone;
 use clap::Args;
@@ -10,11 +11,11 @@ use common::dates::parse_duration;
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::Existing;
-use pki::{Role, Summary};
+use pki::{Identity, Summary};
 use serde::Serialize;
 
 use super::list::ends_within;
-use super::{Certificate, Written, issue, open_authority, written};
+use super::{Written, open_authority, written};
 use crate::commands::Call;
 
 /// Renew certificates, keeping their identities and names
@@ -56,18 +57,18 @@ impl Renew {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         let authority = open_authority(&self.dir)?;
         // All are looked at before the first is touched.
-        let chosen: Vec<(Filed, Certificate)> = self
+        let chosen: Vec<(Identity, Filed)> = self
             .chosen(call)?
             .into_iter()
-            .map(|old| Ok((certificate_of(&old.certificate, &old.name)?, old)))
-            .map(|pair: Result<_, Failure>| pair.map(|(certificate, old)| (old, certificate)))
-            .collect::<Result<_, _>>()?;
+            .map(|old| Ok((identity_of(&old.certificate, &old.name)?, old)))
+            .collect::<Result<_, Failure>>()?;
         let mut renewed = Vec::new();
-        for (old, certificate) in chosen {
+        for (identity, old) in chosen {
             certificates::keep(&self.dir, &old)?;
-            let anew = Existing::Replace;
-            let stem = issue(&authority, &self.dir, &certificate, self.days, anew, &call.world)?;
-            let identity = certificate.identity()?;
+            let (hosts, validity) = (&old.certificate.hosts, validity(self.days, &call.world));
+            let stem =
+                issue_to(&authority, &self.dir, &identity, hosts, validity, Existing::Replace)?;
+            let identity = identity.to_string();
             renewed.push(written(&self.dir, &stem, identity, self.days, &authority, &call.world)?);
         }
         let renewed = Renewed { renewed };
@@ -121,8 +122,8 @@ impl Renew {
     }
 }
 
-/// What to issue so that it speaks for the same one under the same names.
-fn certificate_of(old: &Summary, name: &str) -> Result<Certificate, Failure> {
+/// The identity in the file `name`, which must be named after it.
+fn identity_of(old: &Summary, name: &str) -> Result<Identity, Failure> {
     let identity = match &old.identity {
         Ok(identity) => identity,
         Err(_) if old.is_authority => {
@@ -131,17 +132,9 @@ fn certificate_of(old: &Summary, name: &str) -> Result<Certificate, Failure> {
         }
         Err(error) => return Err(Failure::usage(format!("{name}: {error}"))),
     };
-    let certificate = match (identity.role(), identity.node_id()) {
-        (Role::Peer, Some(id)) => Certificate::Node { id, hosts: old.hosts.clone() },
-        (Role::Operator, _) => Certificate::Operator(identity.name().to_owned()),
-        _ => Certificate::Application(identity.name().to_owned()),
-    };
-    if certificate.file_stem() != name {
+    if identity.file_stem() != name {
         return Err(Failure::usage(format!("{name}.pem holds the certificate of {identity}"))
-            .next(format!(
-                "rename the file to {}.pem, its original name",
-                certificate.file_stem()
-            )));
+            .next(format!("rename the file to {}.pem, its original name", identity.file_stem())));
     }
-    Ok(certificate)
+    Ok(identity.clone())
 }

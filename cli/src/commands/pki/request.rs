@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
-use pki::{Identity, Profile, Role};
+use pki::{Identity, Profile, Restricted, Role};
 use serde::Serialize;
 
 use super::Call;
@@ -27,7 +27,7 @@ Examples:
 pub(super) struct Request {
     /// What the certificate is for
     role: Kind,
-    /// The node's id, or the operator's or application's name
+    /// The node's id, or the holder's name
     name: Option<String>,
     /// A DNS name or IP address of the node; may be repeated [default: those in node-ID.pem]
     #[arg(long, value_name = "HOST")]
@@ -42,6 +42,8 @@ enum Kind {
     Node,
     Operator,
     Application,
+    Viewer,
+    Backup,
     Enroller,
 }
 
@@ -111,6 +113,8 @@ impl Request {
             (Kind::Node, Some(id)) => Ok(format!("node-{id}")),
             (Kind::Operator, Some(name)) => Ok(format!("operator-{name}")),
             (Kind::Application, Some(name)) => Ok(format!("application-{name}")),
+            (Kind::Viewer, Some(name)) => Ok(format!("viewer-{name}")),
+            (Kind::Backup, Some(name)) => Ok(format!("backup-{name}")),
             (Kind::Enroller, None) => Ok("enroller".to_owned()),
             (Kind::Enroller, Some(_)) => Err(Failure::usage("an enroller takes no name")),
             (_, None) => Err(Failure::usage("the id or name is missing").next(
@@ -126,10 +130,13 @@ pub(super) fn profile(stem: &str, hosts: &[String]) -> Result<Profile, Failure> 
         Some(("node", _)) => Identity::new(Role::Peer, stem),
         Some(("operator", name)) => Identity::new(Role::Operator, name),
         Some(("application", name)) => Identity::new(Role::Application, name),
+        Some(("viewer", name)) => Identity::restricted(Restricted::Viewer, name),
+        Some(("backup", name)) => Identity::restricted(Restricted::Backup, name),
         None if stem == "enroller" => return Ok(Profile::enroller()),
         _ => {
             return Err(Failure::usage(format!(
-                "{stem:?} is not one of node-ID, operator-NAME, application-NAME and enroller"
+                "{stem:?} is not one of node-ID, operator-NAME, application-NAME, viewer-NAME, \
+                 backup-NAME and enroller"
             )));
         }
     };

@@ -3,12 +3,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use admin::authority::{self, Certificate};
+use admin::authority;
 use admin::certificates::{self, Filed, PemFile};
+use admin::renewal::{self, Renewal};
 use admin::world::World;
 use common::failure::Failure;
 use common::files::{self, Existing};
 use license::product::WallTime;
+use node::config::Config;
 use pki::{Authority, Identity, Profile, Role, UnixTime, Validity};
 use trine_client::credentials::CredentialsFile;
 
@@ -21,8 +23,8 @@ pub const ADMIN: &str = "admin";
 const DAYS: u32 = 365;
 /// The server's own certificates are renewed so long before they expire.
 const RENEW_DAYS: i64 = 120;
-/// An application's certificate is reported so long before it expires, and then not reused.
-const NOTICE_DAYS: i64 = 90;
+/// An application's certificate is not reused for a new file so long before it expires.
+const REUSE_DAYS: i64 = 90;
 /// The CA is valid from 2000 to 2200. It is in every credentials file, so it must not
 /// expire, nor depend on a clock that may be wrong at the first start.
 const CA_SECONDS: [u64; 2] = [946_684_800, 7_258_118_400];
@@ -43,16 +45,18 @@ pub(super) async fn renew(dir: &ServerDir, state: &State, world: &World) -> Resu
     let ca = authority::open_authority(&pki)?;
     // Now, or root's first `trine pki renew` would create it as its own.
     files::private_dir("directory", &pki.join("superseded"))?;
-    let issue = |certificate: &Certificate| {
-        let name = reissue(&ca, &pki, certificate, DAYS, world)?;
+    let issue = |identity: &Identity| {
+        let name = reissue(&ca, &pki, identity, &state.names, DAYS, world)?;
         tracing::info!(name, "issued a certificate");
         sync(&pki)
     };
+    let is_due =
+        |identity: &Identity| valid(&pki, identity, &state.names, RENEW_DAYS, world).is_none();
     let (configs, extras) = dir.configs(state)?;
     let mut failed = None;
     for config in &configs {
-        let certificate = Certificate::Node { id: config.id.0, hosts: state.names.clone() };
-        let is_due = valid(&pki, &certificate, RENEW_DAYS, world).is_none();
+        let identity = Identity::node(config.id.0).map_err(Failure::failed)?;
+        let is_due = is_due(&identity);
         if is_due || !config.tls.container.exists() {
             // First, because the node's certificate tells whether both are done.
             match crate::node::ask_with_extras(config, &extras).await {
@@ -65,28 +69,38 @@ pub(super) async fn renew(dir: &ServerDir, state: &State, world: &World) -> Resu
             }
         }
         if is_due {
-            issue(&certificate)?;
+            issue(&identity)?;
         }
     }
-    let own = [Certificate::Operator(ADMIN.into()), Certificate::Application(ADMIN.into())];
-    own.iter().filter(|it| valid(&pki, it, RENEW_DAYS, world).is_none()).try_for_each(issue)
+    let own = [Role::Operator, Role::Application].map(|role| Identity::new(role, ADMIN));
+    own.iter().flatten().filter(|it| is_due(it)).try_for_each(issue)?;
+    // A damaged client certificate must not stop the server from starting.
+    if let Err(failure) = renew_clients(&ca, &pki, &configs, world) {
+        tracing::error!(%failure, "cannot renew the clients' certificates");
+    }
+    Ok(())
 }
 
-/// Logs the applications whose credentials expire soon. The server cannot replace their files.
-pub(super) fn warn_of_applications(dir: &ServerDir, now: WallTime) {
-    for filed in certificates::all(&dir.pki()).unwrap_or_default() {
-        let row = filed.row(now);
-        if let Some(name) = row.name.strip_prefix("application-")
-            && (0..NOTICE_DAYS).contains(&row.days_left)
-            && !(row.superseded || row.revoked)
-        {
-            let expires = row.expires;
-            tracing::warn!(
-                "the credentials of {name} expire at {expires}; replace them with a file from \
-                 `trine serve credentials {name}`"
-            );
+/// Renews the other clients' certificates, which they fetch from whichever node leads.
+fn renew_clients(
+    ca: &Authority,
+    pki: &Path,
+    nodes: &[Config],
+    world: &World,
+) -> Result<(), Failure> {
+    let wanted = |identity: &Identity, _: &Filed| identity.role() == Role::Application;
+    let now = authority::unix_time(world);
+    for Renewal { filed, is_new } in renewal::renew_due(ca, pki, renewal::MIN_DAYS, now, wanted)? {
+        if is_new {
+            tracing::info!(name = filed.name, "renewed a certificate");
+        }
+        // A node refuses a new directory that is not empty.
+        for node in nodes.iter().filter(|node| node.data.join("engine").exists()) {
+            node::base::renewals::store(&node.data, &filed.certificate)
+                .map_err(|error| Failure::writing("directory", &node.data, &error))?;
         }
     }
+    Ok(())
 }
 
 impl ServerDir {
@@ -95,13 +109,12 @@ impl ServerDir {
     /// A certificate that has time left is reused, unless `days` is given.
     pub fn credentials(
         &self,
-        name: &str,
+        identity: &Identity,
         days: Option<u32>,
         world: &World,
     ) -> Result<(CredentialsFile, WallTime), Failure> {
-        let (pki, certificate) = (self.pki(), Certificate::Application(name.to_owned()));
-        certificate.identity()?;
-        if name == ADMIN {
+        let pki = self.pki();
+        if identity.name() == ADMIN {
             return Err(Failure::usage(format!("the server itself uses the name {ADMIN}"))
                 .next("choose another"));
         }
@@ -110,11 +123,11 @@ impl ServerDir {
             return Err(Failure::usage("this server has grown into a cluster")
                 .next("use `trine cluster credentials`"));
         }
-        let stem = certificate.file_stem();
+        let stem = identity.file_stem();
         let [pem, key] = ["pem", "key"].map(|end| pki.join(format!("{stem}.{end}")));
-        if days.is_some() || valid(&pki, &certificate, NOTICE_DAYS, world).is_none() {
+        if days.is_some() || valid(&pki, identity, &[], REUSE_DAYS, world).is_none() {
             let ca = authority::open_authority(&pki)?;
-            reissue(&ca, &pki, &certificate, days.unwrap_or(10 * DAYS), world)?;
+            reissue(&ca, &pki, identity, &[], days.unwrap_or(10 * DAYS), world)?;
             let old = std::fs::read_dir(pki.join("superseded")).into_iter().flatten().flatten();
             for file in old.map(|entry| entry.path()).chain([pem.clone(), key.clone()]) {
                 owner::give(&file, self.path())?;
@@ -132,29 +145,38 @@ impl ServerDir {
 fn reissue(
     ca: &Authority,
     pki: &Path,
-    certificate: &Certificate,
+    identity: &Identity,
+    hosts: &[String],
     days: u32,
     world: &World,
 ) -> Result<String, Failure> {
-    let stem = certificate.file_stem();
+    let stem = identity.file_stem();
     if let Ok(old) = certificates::read(&pki.join(format!("{stem}.pem")), stem, false) {
         certificates::keep(pki, &old)?;
     }
-    authority::issue(ca, pki, certificate, days, Existing::Replace, world)
+    authority::issue_to(
+        ca,
+        pki,
+        identity,
+        hosts,
+        authority::validity(days, world),
+        Existing::Replace,
+    )
 }
 
 /// The certificate, if it fits its key and names, is not revoked and lasts for `days` from now.
-fn valid(pki: &Path, certificate: &Certificate, days: i64, world: &World) -> Option<Filed> {
-    let (identity, hosts) = match certificate {
-        Certificate::Node { id, hosts } => (Identity::node(*id), &hosts[..]),
-        Certificate::Application(name) => (Identity::new(Role::Application, name), &[][..]),
-        Certificate::Operator(name) => (Identity::new(Role::Operator, name), &[][..]),
-    };
+fn valid(
+    pki: &Path,
+    identity: &Identity,
+    hosts: &[String],
+    days: i64,
+    world: &World,
+) -> Option<Filed> {
     let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-    let stem = certificate.file_stem();
+    let stem = identity.file_stem();
     let paths = ["ca.pem", &format!("{stem}.pem"), &format!("{stem}.key")].map(|it| pki.join(it));
     let [ca, pem, key] = paths.each_ref().map(|path| PemFile::read("file", path).ok());
-    let profile = Profile::new(&identity.ok()?, &hosts).ok()?;
+    let profile = Profile::new(identity, &hosts).ok()?;
     profile.check(ca?.pem(), pem?.pem(), key?.pem(), authority::unix_time(world)).ok()?;
     let filed = certificates::read(&paths[1], stem, false).ok()?;
     let row = filed.row(world.wall_time());

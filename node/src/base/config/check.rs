@@ -13,6 +13,7 @@ use pki::{Ca, CredentialError, Credentials, Pem};
 
 use super::{Config, ConfigError, FILE_BYTES_MAX, Pair};
 use crate::base::certificates::unix;
+use crate::base::renewals;
 
 /// Shortest key file that a container is sealed to: what nobody guesses.
 const KEY_FILE_BYTES_MIN: usize = 16;
@@ -145,6 +146,9 @@ impl Config {
             Pem::new(&names[2], key),
         )
         .map_err(because)?;
+        // The configured files are read-only to the node, so their renewal is kept apart.
+        let renewal = renewals::find(&self.data, credentials.fingerprint());
+        let credentials = renewal.and_then(|it| credentials.renewed(&it)).unwrap_or(credentials);
         let at = now.map_or_else(|| credentials.first_moment(), |now| Ok(unix(now)));
         at.and_then(|at| credentials.check(at)).map_err(because)?;
         if credentials.identity().node_id() != Some(self.id.0) {

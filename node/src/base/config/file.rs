@@ -30,7 +30,10 @@ pub(super) fn parse(text: &str, file: &Path) -> Result<(Config, Extras), ConfigE
     })?;
     let reader = Reader { file };
     let rate = read.limits.as_ref().and_then(|limits| limits.handshakes_per_second);
+    let backup = read.backup.clone().unwrap_or_default();
     let extras = Extras {
+        backup_recipients: backup.recipients,
+        backup_plan: backup.plan.map(|path| reader.path("backup.plan", path)).transpose()?,
         allow_tls12: read.tls.allow_tls12.unwrap_or(false),
         tpm: read.container.as_ref().and_then(|container| container.tpm),
         replaces: reader.replaces(&read)?,
@@ -466,6 +469,7 @@ mod tests {
         let all = all.replace("\n# key_file = ", "\nkey_file = ");
         let all = all.replace("\n# tpm = ", "\ntpm = ");
         let all = all.replace("\n# service_accounts = ", "\nservice_accounts = ");
+        let all = all.replace("\n# plan = ", "\nplan = ");
         let file: File = toml::from_str(&all).expect("the example parses");
         parse(&all, Path::new("/etc/trine/node.toml")).expect("the whole example holds");
         let mut keys = Vec::new();

@@ -23,6 +23,14 @@ pub(super) struct File {
     pub(super) trust: TrustTable,
     pub(super) limits: Option<LimitsTable>,
     pub(super) log: Option<LogTable>,
+    pub(super) backup: Option<BackupTable>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct BackupTable {
+    pub(super) recipients: Vec<String>,
+    pub(super) plan: Option<PathBuf>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

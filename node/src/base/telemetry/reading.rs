@@ -25,6 +25,8 @@ pub(crate) struct Reading {
     /// Device quotas, each with its product.
     pub(crate) devices: Vec<(String, Stock)>,
     pub(crate) ldap_groups_stale: u64,
+    /// Seconds since 1970, or 0 if there was none. `None` if the ledger cannot record one.
+    pub(crate) last_backup: Option<i64>,
     pub(crate) cluster_time: Duration,
     pub(crate) is_leader: bool,
     pub(crate) has_quorum: bool,
@@ -136,6 +138,7 @@ impl Metrics {
         }
         self.devices.set(&reading.devices);
         self.ldap_groups_stale.set(figure(reading.ldap_groups_stale));
+        self.last_backup.set(reading.last_backup.unwrap_or(-1));
         self.cluster_time.set(reading.cluster_time.as_secs_f64());
         self.is_leader.set(i64::from(reading.is_leader));
         self.has_quorum.set(i64::from(reading.has_quorum));

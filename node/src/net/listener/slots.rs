@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use pki::Summary;
+
 use crate::base::telemetry::{Listener, Metrics};
+use crate::net::identity::subject_of;
 
 /// Connections of one node that is gone: it dials twice, and needs one answer.
 const OF_GONE_MAX: u32 = 2;
@@ -56,6 +59,8 @@ pub(crate) struct Slot {
     is_anonymous: bool,
     /// The node at the other end, if it is gone.
     gone: Option<u64>,
+    /// Marks the caller's certificate as in use.
+    certificate: Option<Arc<()>>,
 }
 
 impl Slots {
@@ -86,7 +91,8 @@ impl Slots {
             taken.total += 1;
         }
         shared.metrics.connection_opened(shared.listener);
-        Some(Slot { shared: shared.clone(), address: None, is_anonymous: false, gone: None })
+        let (address, gone, certificate) = Default::default();
+        Some(Slot { shared: shared.clone(), address, is_anonymous: false, gone, certificate })
     }
 
     /// Counts a connection that was closed at the door.
@@ -163,6 +169,14 @@ impl Slot {
         drop(taken);
         self.gone = Some(node);
         true
+    }
+
+    /// Tracks when the certificate of an application or operator ends.
+    pub(super) fn note_certificate(&mut self, shown: &Summary, address: IpAddr) {
+        let caller = shown.identity.as_ref().ok().filter(|it| it.node_id().is_none());
+        if let Some(Ok(subject)) = caller.map(subject_of) {
+            self.certificate = Some(self.shared.metrics.callers.saw(subject, shown, address));
+        }
     }
 
     /// Whether its caller is to be told that it is gone, and nothing else.

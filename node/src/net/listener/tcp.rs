@@ -46,6 +46,7 @@ impl LateListener {
     /// An error here is the machine's, most often that it is out of descriptors:
     /// connections that end will free some, so wait a little rather than give up.
     pub(super) async fn accept(&mut self) -> (TcpStream, SocketAddr) {
+        let mut is_failing = false;
         loop {
             let accepted = match self.listen() {
                 Ok(listener) => listener.accept().await,
@@ -58,7 +59,9 @@ impl LateListener {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot accept a connection");
+                    if !std::mem::replace(&mut is_failing, true) {
+                        tracing::warn!(%error, "cannot accept a connection");
+                    }
                     tokio::time::sleep(PAUSE).await;
                 }
             }

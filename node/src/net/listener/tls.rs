@@ -4,10 +4,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU32;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use pki::{Fingerprint, IdentityError, Trust};
+use pki::{IdentityError, Summary, Trust};
 use rustls::ServerConfig;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
@@ -21,7 +21,9 @@ use super::handshakes::{Handshakes, Turn};
 use super::proxy::{self, Forwarded, ProxyError};
 use super::slots::{Slot, station};
 use super::{Announced, ClientThreads, Connection, Incoming, Slots};
+use crate::base::certificates::wall;
 use crate::base::config::Network;
+use crate::base::throttle::Throttle;
 use crate::net::identity::Peer;
 use crate::net::listener::tcp::LateListener;
 use crate::net::revocable_stream::Guarded;
@@ -58,24 +60,15 @@ pub struct TlsIncoming {
     door: Door,
     /// Those that knocked; each task ends by the handshake's deadline.
     knocking: JoinSet<Option<Connection<Stream>>>,
-    warnings: Arc<Throttle>,
+    warnings: Arc<Warnings>,
     handshakes: Option<Handshakes>,
     runtime: Option<Handle>,
 }
 
-/// Allows one warning a minute.
 #[derive(Debug, Default)]
-struct Throttle(Mutex<Option<Instant>>);
-
-impl Throttle {
-    fn allows(&self) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = last.is_none_or(|last| last.elapsed() >= Duration::from_mins(1));
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
-    }
+struct Warnings {
+    proxy: Throttle,
+    expired: Throttle,
 }
 
 /// Why a connection was closed at the door.
@@ -250,12 +243,12 @@ impl Door {
         mut stream: TcpStream,
         from: SocketAddr,
         mut slot: Slot,
-        warnings: &Throttle,
+        warnings: &Warnings,
         handshakes: Option<&Handshakes>,
     ) -> Result<Connection<Stream>, Refused> {
         let too_slow = |_| Refused::TooSlow(self.handshake);
         let deadline = Instant::now() + self.handshake;
-        let first_bytes = self.first_bytes(&mut stream, from, &mut slot, warnings);
+        let first_bytes = self.first_bytes(&mut stream, from, &mut slot, &warnings.proxy);
         let (address, has_begun) = timeout_at(deadline, first_bytes).await.map_err(too_slow)??;
         let (mut stream, queued) = (Announced::new(stream), Instant::now());
         // A caller that closed without a byte, such as a TCP health check, needs no turn.
@@ -276,10 +269,24 @@ impl Door {
             }
             None => timeout_at(deadline, handshake).await,
         };
-        let stream = stream.map_err(too_slow)?.map_err(Refused::Handshake)?;
+        let stream = stream.map_err(too_slow)?.map_err(|error| {
+            let tls = error.get_ref().and_then(|inner| inner.downcast_ref());
+            if let Some(expired) = tls.and_then(|tls| self.trust.take_expired(tls)) {
+                slot.note_certificate(&expired, address);
+                if let Ok(identity) = &expired.identity
+                    && warnings.expired.allows()
+                {
+                    let expires = wall(expired.expires);
+                    tracing::warn!(%identity, from = %address, %expires, "refused an expired certificate");
+                }
+            }
+            Refused::Handshake(error)
+        })?;
         let shown = stream.get_ref().1.peer_certificates();
         let identity = pki::caller_of(shown)?;
-        let certificate = shown.and_then(<[_]>::first).map(Fingerprint::of);
+        let own = shown.and_then(<[_]>::first).map(Summary::of).transpose()?;
+        own.iter().for_each(|own| slot.note_certificate(own, address));
+        let certificate = own.map(|own| own.fingerprint);
         if identity.is_none() && !slot.count_anonymous() {
             return Err(Refused::TooManyAnonymous);
         }

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use crate::base::certificates::{Certificates, unix};
 use crate::base::clock::Clock;
 use crate::base::config::{Config, FILE_BYTES_MAX};
+use crate::base::renewals;
 use crate::base::telemetry::Metrics;
 
 /// How often the files are looked at. They must be the same twice, so that
@@ -82,7 +83,7 @@ impl Reload {
         done.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
     }
 
-    /// Changes with the files, and with whom the cluster trusts: what was
+    /// Changes with the files, their renewals, and whom the cluster trusts: what was
     /// refused because its CA was unknown is judged again once that is known.
     fn digest(&self) -> [u8; 32] {
         let tls = &self.config.tls;
@@ -92,6 +93,10 @@ impl Reload {
             let file = input::read(path, FILE_BYTES_MAX)
                 .unwrap_or_else(|error| error.kind().to_string().into());
             digest.update(Sha256::digest(file));
+        }
+        for shown in [&self.client, &self.peer] {
+            let renewal = renewals::find(&self.config.data, shown.fingerprint());
+            digest.update(renewal.map(|it| it.der.to_vec()).unwrap_or_default());
         }
         digest.finalize().into()
     }

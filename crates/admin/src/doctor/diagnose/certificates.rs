@@ -46,7 +46,9 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
             };
             let advice = match certificate.which.as_str() {
                 "ca" => "rotate the cluster CA (`trine trust`) before it expires",
-                _ => "renew it with `trine pki renew`; the node reloads it without a restart",
+                _ => {
+                    "run `trine pki autorenew`, or renew it with `trine pki renew`; the node reloads it without a restart"
+                }
             };
             findings.push(if left <= ERROR_MILLIS {
                 Finding::error("CERTIFICATE_ENDING", name(node.id), what, advice)

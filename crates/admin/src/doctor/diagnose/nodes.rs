@@ -69,7 +69,11 @@ fn cluster(seen: &Observations) -> Option<Finding> {
         // Whether there is one nobody says; each node has a finding of its own.
         return None;
     }
-    let what = format!("no quorum: {}", problem.message);
+    let what = match problem.reason {
+        // These messages name the last leader, which may be down.
+        Reason::NotLeader | Reason::NoQuorum => "no quorum: no leader answers".to_owned(),
+        _ => format!("no quorum: {}", problem.message),
+    };
     Some(Finding::error(
         "NO_QUORUM",
         "cluster",

@@ -1,0 +1,110 @@
+//! Fetches the renewal of our certificate and writes it into the certificate's file.
+//!
+//! The key stays the same, so one atomic rename is enough, and processes or machines that share
+//! the file can all do it. The check follows a successful call, so it costs no connection and
+//! also happens in a program that exits at once.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use pki::{Credentials, Pem, Summary, UnixTime};
+use tonic::Response;
+use wire::v2::GetRenewalRequest;
+use wire::v2::credentials_client::CredentialsClient;
+
+use crate::clock::Moment;
+use crate::core::{Core, origin};
+use crate::endpoints::Endpoint;
+use crate::identity::{FILE_BYTES_MAX, Files};
+
+const CHECK_INTERVAL: Duration = Duration::from_hours(1);
+/// Short, because the caller's answer waits meanwhile.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) struct Renewer {
+    files: Arc<Files>,
+    next_check: Mutex<Moment>,
+    /// When the certificate of the previous check ends.
+    checked: Mutex<Option<UnixTime>>,
+}
+
+impl Renewer {
+    pub(crate) fn new(files: Arc<Files>) -> Self {
+        Self { files, next_check: Mutex::new(Moment(Duration::ZERO)), checked: Mutex::default() }
+    }
+
+    /// True once in each interval.
+    pub(crate) fn take_turn(&self, now: Moment) -> bool {
+        let mut next = self.next_check.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_due = *next <= now;
+        if is_due {
+            *next = now + CHECK_INTERVAL;
+        }
+        is_due
+    }
+
+    /// Renews the certificate if that is due. A failure leaves the file as it was.
+    pub(crate) async fn check(&self, core: &Core, endpoint: &Endpoint) {
+        let Some((path, own)) = self.files.own() else { return };
+        let Ok(old) = Summary::of(&own.chain()[0]) else { return };
+        let now = UnixTime::since_unix_epoch(Duration::from_millis(crate::offline::now_ms()));
+        let checked =
+            self.checked.lock().unwrap_or_else(PoisonError::into_inner).replace(old.expires);
+        // Asking also tells the node of a changed file, so that it stops warning of the old one.
+        if !old.is_due(now) && checked.is_none_or(|checked| checked == old.expires) {
+            return;
+        }
+        let Some(new) = ask(core, endpoint, &own).await else { return };
+        let Some(renewed) = own.renewed(&new) else { return };
+        match replace(Path::new(path), &old, &new) {
+            Ok(()) => {
+                tracing::info!(path, "renewed the certificate");
+                ask(core, endpoint, &renewed).await;
+            }
+            Err(error) => tracing::warn!(
+                path, %error,
+                "cannot store the renewed certificate; make the file and its directory writable, \
+                 or replace the file before it expires"
+            ),
+        }
+    }
+}
+
+async fn ask(core: &Core, endpoint: &Endpoint, own: &Credentials) -> Option<Summary> {
+    let request = GetRenewalRequest { chain: own.chain_pem() };
+    let call = |connection| async move {
+        let mut node = CredentialsClient::with_origin(connection, origin());
+        node.get_renewal(request).await.map(Response::into_inner)
+    };
+    // Not the exchange's own limit, which would give up a connection that is only slow.
+    let reply = core.exchange(endpoint, core.answer_within, call);
+    let reply = tokio::time::timeout(ANSWER_MAX, reply).await.ok()?.ok()?;
+    Summary::read(Pem::new("", reply.certificate.as_bytes())).ok()
+}
+
+/// Replaces `old` in the file, keeping the file's other content, owner and permissions.
+fn replace(path: &Path, old: &Summary, new: &Summary) -> io::Result<()> {
+    let path = fs::canonicalize(path)?;
+    let metadata = OpenOptions::new().write(true).open(&path)?.metadata()?;
+    if metadata.permissions().readonly() {
+        return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    let before = input::read(&path, FILE_BYTES_MAX)?;
+    let mut draft = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::{MetadataExt as _, fchown};
+        fchown(draft.as_file(), Some(metadata.uid()), Some(metadata.gid()))?;
+    }
+    draft.as_file().set_permissions(metadata.permissions())?;
+    draft.write_all(old.replaced_in(&before, new).as_bytes())?;
+    draft.as_file().sync_all()?;
+    // An operator may have put another file there meanwhile.
+    if input::read(&path, FILE_BYTES_MAX)? == before {
+        draft.persist(&path)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,101 @@
+//! `trine.v2.Credentials`: hands renewed certificates to their holders, and lists what expires.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ledger::Ledger;
+use pki::{Identity, Pem, Summary};
+use tonic::{Request, Response, Status};
+use wire::v2;
+use wire::v2::credentials_server::{Credentials, CredentialsServer};
+
+use super::Cluster;
+use crate::api::error;
+use crate::api::roles::SEAT_REQUEST_BYTES;
+use crate::base::certificates::unix;
+use crate::base::renewals;
+use crate::net::identity::{NoCaller, Peer};
+
+pub(in crate::api) fn service(cluster: Arc<Cluster>) -> CredentialsServer<Cluster> {
+    CredentialsServer::from_arc(cluster).max_decoding_message_size(SEAT_REQUEST_BYTES as usize)
+}
+
+#[tonic::async_trait]
+impl Credentials for Cluster {
+    async fn get_renewal(
+        &self,
+        request: Request<v2::GetRenewalRequest>,
+    ) -> Result<Response<v2::GetRenewalReply>, Status> {
+        let caller = self.answers.caller(&request)?;
+        // Not the connection's certificate: that may have been renewed, or have expired, since.
+        let (own, identity) = self.in_force(&request.get_ref().chain)?;
+        let peer = request.extensions().get::<Peer>();
+        let Some(peer) = peer.filter(|peer| peer.identity.as_ref() == Some(&identity)) else {
+            return Err(self.invalid("the certificate is not the caller's"));
+        };
+        self.answers.metrics.callers.saw(caller.subject, &own, peer.address);
+        let of = own.fingerprint;
+        let found = self.on_disk(move |data| renewals::find(&data, of)).await?;
+        let later = found.filter(|renewal| renewal.expires > own.expires);
+        let certificate = later.map(|renewal| renewal.to_pem()).unwrap_or_default();
+        Ok(Response::new(v2::GetRenewalReply { certificate }))
+    }
+
+    async fn publish_renewal(
+        &self,
+        request: Request<v2::PublishRenewalRequest>,
+    ) -> Result<Response<v2::PublishRenewalReply>, Status> {
+        let by = self.operator(&request)?;
+        // An older node would accept the renewal of a revoked certificate.
+        self.require_level_three()?;
+        let (renewal, identity) = self.in_force(&request.get_ref().chain)?;
+        if !renewal.is_renewal() {
+            return Err(self.invalid("the certificate is not from `trine pki autorenew`"));
+        }
+        let stored = self.on_disk(move |data| renewals::store(&data, &renewal)).await?;
+        if stored.map_err(|why| self.invalid(format!("cannot store the renewal: {why}")))? {
+            tracing::info!(%by, %identity, "renewed certificate stored");
+        }
+        Ok(Response::new(v2::PublishRenewalReply {}))
+    }
+
+    async fn list_expiring(
+        &self,
+        request: Request<v2::ListExpiringRequest>,
+    ) -> Result<Response<v2::ListExpiringReply>, Status> {
+        self.operator(&request)?;
+        let (tokens, now) = (self.service.peek(Ledger::bearer_tokens), self.formation.clock.wall());
+        let expiring = self.answers.metrics.callers.expiring(tokens, &self.certificates.trust, now);
+        let credentials = expiring.into_iter().map(|one| v2::Expiring {
+            subject: one.subject.to_string(),
+            kind: one.kind.to_owned(),
+            expires_ms: one.expires.0,
+            address: one.address.map(|address| address.to_string()).unwrap_or_default(),
+        });
+        Ok(Response::new(v2::ListExpiringReply { credentials: credentials.collect() }))
+    }
+}
+
+impl Cluster {
+    /// Reads a certificate that is trusted, unrevoked and valid by this node's clock. The
+    /// cluster's date does not count, because it lags after an outage.
+    fn in_force(&self, chain: &str) -> Result<(Summary, Identity), Status> {
+        let (cas, now) = (self.certificates.trust.cas(), unix(self.formation.clock.wall()));
+        let read = Summary::verified(Pem::new("the request", chain.as_bytes()), &cas, now)
+            .map_err(|why| self.invalid(why.to_string()))?;
+        let identity = read.identity.clone().map_err(|why| self.invalid(why.to_string()))?;
+        if self.service.peek(|ledger| ledger.is_revoked(&read.fingerprint.0)) {
+            return Err(self.answers.tell(error::no_caller(&NoCaller::Revoked(identity))));
+        }
+        Ok((read, identity))
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(PathBuf) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        let data = self.data.clone().ok_or_else(|| self.invalid("this node has no disk"))?;
+        let done = tokio::task::spawn_blocking(move || work(data)).await;
+        done.map_err(|_| Status::unknown("the call ended without a reply"))
+    }
+}

@@ -1,0 +1,193 @@
+//! When the callers' credentials end, for the log, the metrics and the doctor.
+//!
+//! The ledger knows every token, but a node knows only the certificates that it has been shown.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ledger::name::Subject;
+use ledger::view::BearerView;
+use license::product::WallTime;
+use pki::{Fingerprint, Summary, Trust};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::time::Instant;
+
+use super::seconds;
+use crate::base::certificates::wall;
+
+const DAY: Duration = Duration::from_hours(24);
+/// A credential is reported so long before it ends.
+const NOTICE_MILLIS: i64 = 14 * 24 * 60 * 60 * 1_000;
+/// An unused certificate is forgotten after this time, or after a day if it has expired.
+const UNUSED_MAX: Duration = Duration::from_hours(30 * 24);
+const SUBJECTS_MAX: usize = 100_000;
+const REPORTED_MAX: usize = 100;
+
+/// A credential that ends soon, or an expired certificate that is still presented.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Expiring {
+    pub(crate) expires: WallTime,
+    /// `certificate` or `token`.
+    pub(crate) kind: &'static str,
+    pub(crate) subject: Subject,
+    pub(crate) address: Option<IpAddr>,
+}
+
+/// The certificate that is tracked for one subject.
+#[derive(Debug)]
+struct Seen {
+    fingerprint: Fingerprint,
+    expires: WallTime,
+    address: IpAddr,
+    used: Instant,
+    /// The latest end of any of the subject's certificates.
+    latest: WallTime,
+    /// Cloned for each open connection.
+    connections: Arc<()>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Labels {
+    subject: String,
+    kind: &'static str,
+}
+
+#[derive(Debug)]
+pub(crate) struct Callers {
+    seen: Mutex<BTreeMap<Subject, Seen>>,
+    /// What the last update reported.
+    reported: Mutex<BTreeSet<(&'static str, Subject, WallTime)>>,
+    gauge: Family<Labels, Gauge>,
+}
+
+impl Callers {
+    pub(super) fn new(registry: &mut Registry) -> Self {
+        let help = "End of a caller's certificate or token within 14 days, in Unix time";
+        let gauge = seconds(registry, "credential_expiry_timestamp", help, Family::default());
+        Self { seen: Mutex::default(), reported: Mutex::default(), gauge }
+    }
+
+    /// Notes a caller's certificate. It counts as in use until the result is dropped.
+    ///
+    /// Several machines may share a name. A new certificate replaces the tracked one, but an
+    /// older one that is presented after that is tracked until it has been unused for a day.
+    pub(crate) fn saw(&self, subject: Subject, shown: &Summary, address: IpAddr) -> Arc<()> {
+        let (fingerprint, expires, used) = (shown.fingerprint, wall(shown.expires), Instant::now());
+        let mut new = Seen {
+            fingerprint,
+            expires,
+            address,
+            used,
+            latest: expires,
+            connections: Arc::default(),
+        };
+        let mut seen = lock(&self.seen);
+        match seen.get(&subject) {
+            Some(old) if expires == old.expires => {
+                (new.latest, new.connections) = (old.latest, old.connections.clone());
+            }
+            Some(old) if expires > old.latest => {}
+            Some(old) if expires < old.expires || old.used.elapsed() > DAY => {
+                new.latest = old.latest;
+            }
+            None if seen.len() < SUBJECTS_MAX => {}
+            _ => return new.connections,
+        }
+        let connections = new.connections.clone();
+        seen.insert(subject, new);
+        connections
+    }
+
+    /// What ends soon, the first to end first. Of a subject's tokens only the last counts.
+    pub(crate) fn expiring(
+        &self,
+        tokens: Vec<BearerView>,
+        trust: &Trust,
+        now: WallTime,
+    ) -> Vec<Expiring> {
+        // Sorted by subject and end.
+        let tokens: BTreeMap<_, _> =
+            tokens.into_iter().map(|it| (it.subject, it.expires)).collect();
+        let mut found = Vec::new();
+        let mut add = |kind, subject: &Subject, expires: WallTime, address| {
+            if expires <= now.plus_millis(NOTICE_MILLIS) {
+                found.push(Expiring { expires, kind, subject: subject.clone(), address });
+            }
+        };
+        tokens.iter().for_each(|(subject, expires)| add("token", subject, *expires, None));
+        let this_moment = Instant::now();
+        lock(&self.seen).retain(|subject, seen| {
+            if Arc::strong_count(&seen.connections) > 1 {
+                seen.used = this_moment;
+            }
+            let unused_max = if seen.expires < now { DAY } else { UNUSED_MAX };
+            let is_kept = this_moment.duration_since(seen.used) <= unused_max
+                && !trust.is_revoked(&seen.fingerprint);
+            if is_kept {
+                add("certificate", subject, seen.expires, Some(seen.address));
+            }
+            is_kept
+        });
+        found.sort();
+        found.truncate(REPORTED_MAX);
+        found
+    }
+
+    /// Sets the metric, and logs each credential once.
+    pub(crate) fn report(&self, expiring: &[Expiring]) {
+        let mut reported = lock(&self.reported);
+        let key = |it: &Expiring| (it.kind, it.subject.clone(), it.expires);
+        let current: BTreeSet<_> = expiring.iter().map(key).collect();
+        for (kind, subject, _) in reported.difference(&current) {
+            self.gauge.remove(&Labels { subject: subject.to_string(), kind });
+        }
+        for (kind, subject, expires) in current.difference(&reported) {
+            let labels = Labels { subject: subject.to_string(), kind };
+            self.gauge.get_or_create(&labels).set(expires.0.div_euclid(1_000));
+            tracing::warn!(%subject, %expires, "a caller's {kind} is at or near its end; replace it");
+        }
+        *reported = current;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use pki::{Authority, Pem, UnixTime, Validity};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_certificate_is_reported_while_it_is_in_use() {
+        let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
+        let ca = Authority::create("ca", Validity::starting(now, 999 * DAY)).unwrap();
+        let [old, new] = [2, 365].map(|days| {
+            let issued = ca.issue_application("cad", Validity::starting(now, days * DAY)).unwrap();
+            Summary::read(Pem::new("", issued.certificate_pem.as_bytes())).unwrap()
+        });
+        let callers = Callers::new(&mut Registry::default());
+        let connect = |with| callers.saw(Subject::parse("app:cad").unwrap(), with, [0; 4].into());
+        let is_reported = || !callers.expiring(Vec::new(), &Trust::nobody(), wall(now)).is_empty();
+
+        let open = connect(&old);
+        tokio::time::advance(2 * UNUSED_MAX).await;
+        assert!(is_reported(), "its connection is open");
+        connect(&new);
+        assert!(!is_reported(), "it was replaced");
+        connect(&old);
+        connect(&new);
+        assert!(is_reported(), "another machine still has it");
+        tokio::time::advance(2 * DAY).await;
+        connect(&new);
+        assert!(!is_reported());
+        drop(open);
+    }
+}
