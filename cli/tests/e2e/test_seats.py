@@ -34,7 +34,8 @@ def call(cluster, method, body):
                 )
             except requests.ConnectionError:
                 continue
-            if reply.status_code < 502:
+            if reply.status_code < 502 and reply.json().get("reason") != "OVERLOADED":
+                print(method, reply.json())  # Shown if the test fails.
                 return reply.json()
         return None
 
