@@ -37,7 +37,8 @@ class Deployment:
             self.start_keepalived(name)
         site.run("trine", "cluster", "form")
         site.run("trine", "cluster", "credentials", "bob", "--role=viewer")
-        site.license(self.trine)
+        self.await_findings()
+        site.license(self.patiently)
 
     def start(self, name):
         role = name.split("-")[0]
@@ -64,6 +65,10 @@ class Deployment:
     def trine(self, *args, context="cluster/context.toml", code=0):
         done = self.site.run("trine", "--json", "--context", context, *args, code=code)
         return json.loads(done.stdout or "{}")
+
+    def patiently(self, *args):
+        """Repeats a command during the elections and failovers of a busy machine."""
+        return eventually(lambda: self.trine(*args, code=None))
 
     def await_findings(self, *expected, **options):
         def matches():
@@ -96,15 +101,14 @@ def test_keepalived_is_not_started_before_the_host_has_its_address(deployment):
     root = deployment.home / "balancer-1"
     unit = (root / "etc/systemd/system/keepalived.service.d/trine.conf").read_text()
     command = re.search("^ExecStartPre=(.*)", unit, re.M)[1].replace(" /etc", f" {root}/etc")
+    assert {"balancer", "check", "--address"} < set(command.split())
     deployment.hosts["balancer-1"].run(*command.split())
     elsewhere = deployment.site.attach()
     elsewhere.run("sysctl", "net.ipv4.ip_nonlocal_bind=1")
     assert BALANCERS["balancer-1"] in elsewhere.run(*command.split(), code=4).stderr
-    assert "--address" in command
 
 
 def test_the_doctor_finds_faults_of_the_pair_with_only_credentials(deployment):
-    deployment.await_findings()
     bob = {"context": "cluster/viewer-bob.credentials"}
     first, second = BALANCERS.values()
     # Their VRRP messages go to a hardware address that nobody has.
@@ -132,27 +136,33 @@ def test_a_missing_virtual_ip_is_not_a_lost_quorum(deployment):
 
 
 def test_a_stopped_follower_is_logged_once(deployment):
-    number = deployment.trine("cluster", "status")["cluster"]["leader"]
-    leader, follower = f"node-{number}", f"node-{number % 3 + 1}"
-    start = len(deployment.log(leader))
+    number = eventually(lambda: deployment.patiently("cluster", "status")["cluster"])["leader"]
+    follower = f"node-{number % 3 + 1}"
+    starts = {name: len(deployment.log(name)) for name in NODES}
+
+    def since_stop():
+        return "".join(deployment.log(name)[start:] for name, start in starts.items())
+
     deployment.processes[follower].send_signal(signal.SIGKILL)
 
     def unheard():
-        nodes = deployment.trine("cluster", "status")["nodes"]
+        nodes = deployment.patiently("cluster", "status")["nodes"]
         return any(node["alive"] is False for node in nodes)
 
     # About thirty heartbeats have failed by then.
     eventually(unheard)
     deployment.start(follower)
-    eventually(lambda: f'recovered peer="{follower}' in deployment.log(leader)[start:])
-    lines = deployment.log(leader)[start:].splitlines()
-    assert 1 <= sum(f'failing peer="{follower}' in line for line in lines) <= 4
+    # The leader may have changed meanwhile.
+    eventually(lambda: f'recovered peer="{follower}' in since_stop())
+    lines = since_stop().splitlines()
+    assert 1 <= sum(f'failing peer="{follower}' in line for line in lines) <= 12
+    assert "Connection refused" in since_stop()
     assert not [line for line in lines if "WARN openraft" in line]
 
 
 def test_a_support_bundle_has_no_secret_whether_the_cluster_is_up_or_down(deployment):
     home, site = deployment.home, deployment.site
-    token = re.search(r"trine_\w+", json.dumps(deployment.trine("token", "issue", "ci")))[0]
+    token = re.search(r"trine_\w+", json.dumps(deployment.patiently("token", "issue", "ci")))[0]
     etc, key = home / "node-1/etc/trine", (home / "cluster/pki/node-1.key").read_text()
     (etc / "ci.token").write_text(token)
     (etc / "sync.env").write_text("TRINE_HOST=kept\nSMTP_URL=smtp://me:hunter2@mail\nA_B=hunter2\n")
@@ -180,6 +190,7 @@ def test_a_support_bundle_has_no_secret_whether_the_cluster_is_up_or_down(deploy
         assert files[f"host{etc}/trine.log"].endswith("end\n")
         return json.loads(files["manifest.json"])["missing"]
 
+    deployment.await_findings()
     files = deployment.bundle("--dir", home)
     assert not [name for name in check(files) if name.startswith("cluster")]
     assert json.loads(files["cluster/cluster-status.json"])["quorum"]
