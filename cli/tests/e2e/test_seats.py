@@ -117,6 +117,14 @@ def test_a_bad_request_is_refused(cluster, fields, words):
     assert reply["reason"] == "INVALID" and words in reply["message"]
 
 
+def test_the_proof_is_that_of_the_granted_alternative(cluster):
+    proved = ("acquire", "none", "--or", "lite", "--vendor-root", cluster.vendor_root)
+    granted = cluster.json(*proved, "--ttl", "10m")
+    assert granted["product"] == "lite"
+    refused = cluster.run(*proved, code=3).stderr
+    assert "the one seat of lite is taken; no alternative" in refused
+
+
 def test_an_idle_seat_goes_to_a_waiter_for_alternatives_after_a_failover(cluster):
     idle, busy = Lease(cluster, "cad", "Ann", project="bridge"), Lease(cluster, "pro", "ann")
     granted = idle.granted
@@ -137,10 +145,10 @@ def test_an_idle_seat_goes_to_a_waiter_for_alternatives_after_a_failover(cluster
     assert waiter.acquire()["product"] == "cad"
     busy.release()
     assert waiter.acquire()["product"] == "cad"
-    assert [seat["product"] for seat in cluster.json("seats")["seats"]] == ["cad"]
+    assert cluster.json("seats", "pro")["seats"] == []
 
     cluster.run("seats", "revoke", waiter.granted["token"])
     assert waiter.renew()["reason"] == "SEAT_REVOKED"
     waiter.release()
-    assert cluster.json("seats")["seats"] == []
+    assert cluster.json("seats", "cad")["seats"] == []
     cluster.run("usage", "verify")

@@ -144,6 +144,13 @@ def test_an_end_that_passed_between_syncs_takes_effect(site):
     assert site.sync(ticket)["status"] == "updated"
 
 
+def test_a_ticket_sets_the_minimum_idle_timeout(site):
+    ticket = site.sell()
+    site.change(ticket, min_idle_timeout="30m")
+    assert [site.sync(ticket)["serial"] for _ in "ab"] == [2, 2]
+    assert site.shown(ticket)["terms"]["idle_timeout_min_ms"] == 1_800_000
+
+
 def test_a_restored_portal_signs_above_the_installed_serial(site):
     ticket = site.sell()
     site.change(ticket, seats=6)
