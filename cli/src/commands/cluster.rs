@@ -12,7 +12,9 @@ mod install;
 mod plan;
 mod replace;
 pub(super) mod restore;
+mod rotate_ca;
 mod status;
+mod support_bundle;
 mod transfer_leader;
 mod upgrade;
 
@@ -37,7 +39,7 @@ Examples:
   trine cluster status
   trine cluster upgrade --check
   trine cluster doctor
-  trine cluster replace 3 4 --at node4.acme.example:22451
+  trine cluster replace 3 --with node4.acme.example
   trine cluster backup today.backup --recipient ops.pub")]
 pub struct Cluster {
     #[command(subcommand)]
@@ -56,12 +58,14 @@ enum Action {
     ClockReset(clock_reset::ClockReset),
     Enroll(enroll::Enroll),
     Doctor(doctor::Doctor),
+    SupportBundle(support_bundle::SupportBundle),
     TransferLeader(transfer_leader::TransferLeader),
     Upgrade(upgrade::Upgrade),
     Replace(replace::Replace),
+    RotateCa(rotate_ca::RotateCa),
     Backup(backup::Backup),
     BackupKey(backup_key::BackupKey),
-    Restore(restore::Restore),
+    Restore(restore::RestoreCluster),
 }
 
 /// Form a new cluster from the configured members
@@ -99,18 +103,18 @@ impl Cluster {
                 Action::Credentials(credentials) => credentials.run(call),
                 Action::Init(Init {}) => init(call, target()?).await,
                 Action::Status(status) => status.run(call, target()?).await,
-                Action::Backup(backup) if backup.is_offline() => backup.check(call),
+                Action::Backup(backup) if backup.is_offline() => backup.run_offline(call).await,
                 Action::Backup(backup) => backup.run(call, target()?, &[]).await,
                 Action::BackupKey(key) => key.run(call),
-                Action::Restore(restore) => restore.run(call, target()?).await,
+                Action::Restore(restore) => restore.run(call).await,
                 Action::ClockReset(reset) => reset.run(call, target()?).await,
                 Action::Enroll(enroll) => enroll.run(call, target()?).await,
                 Action::Doctor(doctor) => doctor.run(call, target()?).await,
+                Action::SupportBundle(bundle) => bundle.run(call).await,
                 Action::TransferLeader(transfer) => transfer.run(call).await,
                 Action::Upgrade(upgrade) => upgrade.run(call, target()?).await,
-                Action::Replace(replace) => {
-                    replace.run(call, &Connection::to(target()?).await?).await
-                }
+                Action::Replace(replace) => replace.run(call).await,
+                Action::RotateCa(rotate) => rotate.run(call).await,
             }
         })
     }

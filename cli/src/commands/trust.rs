@@ -81,7 +81,8 @@ struct Add {
 ///
 /// Before using certificates from a new CA, give every client both CA certificates in
 /// one file (TRINE_CA). Before --finish, give every client a certificate from the new
-/// CA; the old certificates are rejected afterwards.
+/// CA; the old certificates are rejected afterwards. For a planned cluster, `trine cluster
+/// rotate-ca` does all of this.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -349,6 +350,9 @@ impl Rotated {
                 "Ready: no node needs the old CA. The cluster cannot tell whether a client does.\nNext: give operators and applications certificates of the new CA, then run this again with --finish",
             ),
             "ready" => page.line("Ready: no license needs the old root.\nNext: run this again with --finish"),
+            "done" if self.new.kind == "ca" && !self.is_alone => page.line(
+                "If the cluster has a plan, update it: `trine cluster rotate-ca --from DIR`, with the new CA's directory",
+            ),
             _ if self.is_alone && self.new.kind == "ca" => page.line(
                 "Unless a rotation has already finished, this is the cluster's current CA; pass the new one",
             ),

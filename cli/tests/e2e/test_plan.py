@@ -84,6 +84,28 @@ def test_a_bundle_holds_only_the_key_of_its_host(site):
         assert name in names
 
 
+def test_credentials_name_the_virtual_ip(site):
+    site.plan({"--virtual-ip": "licenses.example=127.0.0.100/24"})
+    site.run("cluster", "credentials", "app", "--role", "viewer")
+    for name in ("app", "viewer-app"):
+        text = (site.dir / f"{name}.credentials").read_text()
+        assert f"Trine-Hosts: licenses.example:{site.port}\n" in text
+
+
+def test_balancers_can_be_added_to_three_machines(site):
+    nodes = "--nodes=127.0.0.11,127.0.0.12,127.0.0.13"
+    site.run("cluster", "plan", nodes, "--vendor-root", site.vendor_root, "--port", site.port)
+    site.install("node-1")
+    shared = ("cluster", "plan", "--balancers=127.0.0.11,127.0.0.12")
+    assert "go together" in site.error(*shared)["message"]
+    for node in NODES:
+        (site.dir / f"pki/{node}.pem").unlink()
+    site.run(*shared, "--virtual-ip=127.0.0.100")
+    site.install("node-1")
+    site.run("cluster", "install", "cluster/balancer-1.bundle", "--root", "node-1")
+    assert "router = 100" in (site.home / "node-1/etc/trine/balancer.toml").read_text()
+
+
 def test_planning_again_keeps_every_key(site):
     site.plan({"--operator": "alice", "--application": "cad", "--router-id": 7})
     before, keys = contents(site.dir), contents(site.dir, "*.key")
@@ -102,7 +124,8 @@ def test_planning_again_keeps_every_key(site):
     ("flag", "value", "message"),
     [
         ("--nodes", "127.0.0.11,127.0.0.12", "3 hosts"),
-        ("--balancers", "127.0.0.11,127.0.0.22", "used twice"),
+        ("--balancers", "127.0.0.22,127.0.0.22", "used twice"),
+        ("--virtual-ip", "127.0.0.11", "used twice"),
         ("--balancers", "127.0.0.21:80,127.0.0.22", "without a port"),
         ("--balancers", "a;b=127.0.0.21,127.0.0.22", "DNS name"),
         ("--virtual-ip", "127.0.0.100/33", "prefix"),
@@ -167,12 +190,13 @@ def test_installing_again_keeps_the_container_and_local_edits(site):
     site.run("pki", "renew", "node-1", "--dir", "cluster/pki")
     site.plan()
     renewed = site.install("node-1")
-    assert [Path(path).name for path in renewed["written"]] == ["node.key", "node.pem"]
+    written = [Path(path).name for path in renewed["written"]]
+    assert written == ["plan.encrypted", "node.key", "node.pem"]
     assert (renewed["fingerprint"], config.read_text()) == (first["fingerprint"], edited)
     site.plan({"--port": site.port + 4})
     conflict = site.error("cluster", "install", "cluster/node-1.bundle", "--root", "node-1")
     assert conflict["reason"] == "LOCAL_CHANGES"
-    assert site.install("node-1", "--force")["written"] == [str(config)]
+    assert site.install("node-1", "--force")["written"][0] == str(config)
     assert config.with_name("node.toml.old-1").read_text() == edited
 
 
@@ -251,14 +275,19 @@ def test_a_company_ca_signs_the_requests_of_a_plan(site):
     assert "private key" in site.plan({"--ca": chain}, code=2).stderr
     chain.write_text((site.home / "root.pem").read_text() + (site.home / "ca.pem").read_text())
     site.plan({"--ca": chain})
-    keys = contents(site.dir, "*.key")
+    keys = contents(site.dir / "pki", "*.key")
     assert not contents(site.dir, "*.bundle")
-    for one in site.json("cluster", "plan")["requests"]:
-        request = Path(one["request"])
-        files = f"-in {request} -extfile {request.with_suffix('.ext')} -out {one['certificate']}"
-        openssl(site.home, f"x509 -req -CA ca.pem -CAkey ca.key {files}")
+
+    def sign(requests, ca):
+        for one in requests:
+            request = Path(one["request"])
+            files = f"-in {request} -extfile {request.with_suffix('.ext')}"
+            signer = f"-CA {ca}.pem -CAkey {ca}.key"
+            openssl(site.home, f"x509 -req {signer} {files} -out {one['certificate']}")
+
+    sign(site.json("cluster", "plan")["requests"], "ca")
     site.plan({"--ca": chain})
-    assert contents(site.dir, "*.key") == keys
+    assert contents(site.dir / "pki", "*.key") == keys
     assert len(site.json("cluster", "credentials", "farm")["requests"]) == 1
     for node in NODES:
         site.install(node)
@@ -266,6 +295,21 @@ def test_a_company_ca_signs_the_requests_of_a_plan(site):
     site.env |= {"TRINE_CONTEXT": "cluster/context.toml", "TRINE_HOST": site.hosts}
     assert site.json("cluster", "form", "--dir", "cluster/pki")["changed"]
     site.run("license", "request")
+    site.run("--context", "cluster/app.credentials", "products")
+
+    assert "--ca" in site.error("cluster", "rotate-ca", "--again")["next"]
+    openssl(site.home, f"{new_ca} -subj /CN=Issuing2 -keyout ca2.key -out ca2.pem {by_root}")
+    text = (site.home / "root.pem").read_text() + (site.home / "ca2.pem").read_text()
+    chain.write_text(text, encoding="utf-8-sig", newline="\r\n")
+    rotate = ("cluster", "rotate-ca", "--ca", chain)
+    sign(site.json(*rotate)["requests"], "ca2")
+    eventually(lambda: site.error(*rotate, "--wait", "0s")["reason"] == "NOT_READY")
+    for node in NODES:
+        site.install(node)
+    assert site.json(*rotate)["changed"]
+    anchors = site.json("trust", "list")["anchors"]
+    assert [anchor["name"] for anchor in anchors if anchor["kind"] == "ca"] == ["Issuing2"]
+    site.run("license", "request", "--force")
     site.run("--context", "cluster/app.credentials", "products")
 
 

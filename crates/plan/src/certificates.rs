@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use admin::certificates::{self, PemFile};
+use admin::certificates::{self, Filed, PemFile};
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::WallTime;
@@ -11,6 +11,9 @@ use pki::{Authority, Ca, Identity, Pem, Profile, Role, UnixTime, Validity};
 use serde::Serialize;
 
 const YEAR: Duration = Duration::from_hours(365 * 24);
+
+/// Exists during a CA rotation. `trine pki` takes every `.pem` file for one certificate.
+pub(crate) const BOTH_CAS: &str = "both-cas.crt";
 
 /// A certificate that an external CA has yet to sign.
 #[derive(Debug, Serialize)]
@@ -27,18 +30,23 @@ pub(crate) struct Subject {
     /// The name of its files, as `trine pki` has it.
     pub(crate) stem: String,
     profile: Profile,
+    /// How long a new certificate lasts.
+    period: Duration,
 }
 
 impl Subject {
     pub(crate) fn new(role: Role, name: &str, hosts: &[String]) -> Result<Self, Failure> {
-        let identity = Identity::new(role, name).map_err(Failure::usage)?;
+        Self::of(&Identity::new(role, name).map_err(Failure::usage)?, hosts)
+    }
+
+    pub(crate) fn of(identity: &Identity, hosts: &[String]) -> Result<Self, Failure> {
         let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
-        let stem = if role == Role::Peer { name.to_owned() } else { format!("{role}-{name}") };
-        Ok(Self { stem, profile: Profile::new(&identity, &hosts).map_err(Failure::usage)? })
+        let profile = Profile::new(identity, &hosts).map_err(Failure::usage)?;
+        Ok(Self { stem: identity.file_stem(), profile, period: YEAR })
     }
 
     pub(crate) fn enroller() -> Self {
-        Self { stem: "enroller".to_owned(), profile: Profile::enroller() }
+        Self { stem: "enroller".to_owned(), profile: Profile::enroller(), period: YEAR }
     }
 }
 
@@ -69,6 +77,25 @@ fn text(file: &PemFile) -> String {
     input::to_pem(file.pem().bytes)
 }
 
+/// The CAs by which clients verify the nodes.
+pub(crate) fn trusted_file(pki: &Path) -> PathBuf {
+    Some(pki.join(BOTH_CAS)).filter(|both| both.exists()).unwrap_or_else(|| pki.join("ca.pem"))
+}
+
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
+    std::fs::rename(from, to).map_err(|error| Failure::writing("directory", to, &error))
+}
+
+/// Deletes a file if it exists.
+pub(crate) fn remove(path: &Path) -> Result<(), Failure> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(Failure::writing("file", path, &error))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The plan's `pki` directory.
 pub(crate) struct Certificates {
     dir: PathBuf,
@@ -92,11 +119,116 @@ impl Certificates {
         }
         let validity = Validity::starting(self.now, 10 * YEAR);
         let authority = Authority::create("Trine cluster CA", validity).map_err(Failure::failed)?;
-        let draft = Self { dir: self.dir.with_extension("new"), now: self.now };
+        let draft = self.draft();
         draft.write("ca", "key", &authority.pem().key_pem)?;
         draft.write("ca", "pem", &authority.pem().certificate_pem)?;
-        std::fs::rename(&draft.dir, &self.dir)
-            .map_err(|error| Failure::writing("directory", &self.dir, &error))
+        rename(&draft.dir, &self.dir)
+    }
+
+    /// Creates the directory with the certificates and keys of another, whole or not at all.
+    pub(crate) fn copy(&self, pki: &Path) -> Result<(), Failure> {
+        let draft = self.draft();
+        for filed in certificates::all(pki)? {
+            if filed.superseded || filed.revoked {
+                certificates::keep(&draft.dir, &filed)?;
+            } else {
+                let key = Some(filed.path.with_extension("key")).filter(|key| key.exists());
+                for (extension, path) in
+                    key.iter().map(|key| ("key", key)).chain([("pem", &filed.path)])
+                {
+                    draft.write(&filed.name, extension, &text(&PemFile::read("file", path)?))?;
+                }
+            }
+            if filed.revoked {
+                certificates::note_revoked(&draft.dir, &filed)?;
+            }
+        }
+        rename(&draft.dir, &self.dir)
+    }
+
+    /// An empty directory beside this one.
+    fn draft(&self) -> Self {
+        let dir = self.dir.with_extension("new");
+        drop(std::fs::remove_dir_all(&dir));
+        Self { dir, now: self.now }
+    }
+
+    pub(crate) fn has_ca(&self, ca: &PemFile) -> Result<bool, Failure> {
+        Ok(text(&read_ca(&self.path("ca", "pem"))?) == text(ca))
+    }
+
+    /// The CA nearest above a certificate, alone, as PEM.
+    pub(crate) fn issuer(&self, subject: &Subject) -> Result<String, Failure> {
+        const END: &str = "-----END CERTIFICATE-----";
+        let cas = read_ca(&self.path("ca", "pem"))?;
+        let certificate = read_certificates(&self.path(&subject.stem, "pem"))?;
+        let nearest = Ca::nearest(cas.pem(), certificate.pem()).map_err(Failure::usage)?;
+        let is_nearest =
+            |block: &&str| Ca::parse(Pem::new("", block.as_bytes())).is_ok_and(|ca| ca == nearest);
+        let block =
+            text(&cas).split_inclusive(END).find(is_nearest).map(|it| format!("{}\n", it.trim()));
+        block.ok_or_else(|| Failure::usage(format!("{} is not plain PEM", cas.pem().name)))
+    }
+
+    /// That CA's name in `trine trust list`.
+    pub(crate) fn ca_digest(&self, subject: &Subject) -> Result<String, Failure> {
+        let ca = Ca::parse(Pem::new("ca.pem", self.issuer(subject)?.as_bytes()));
+        Ok(hex::encode(ca.map_err(Failure::usage)?.digest()))
+    }
+
+    pub(crate) fn trusted_file(&self) -> PathBuf {
+        trusted_file(&self.dir)
+    }
+
+    /// The contents of that file.
+    pub(crate) fn trusted(&self) -> Result<String, Failure> {
+        read_ca(&self.trusted_file()).map(|file| text(&file))
+    }
+
+    pub(crate) fn trust_also(&self, other: &Self) -> Result<(), Failure> {
+        let own = text(&read_ca(&self.path("ca", "pem"))?);
+        let both = format!("{}\n{}", own.trim(), other.trusted()?);
+        let path = self.dir.join(BOTH_CAS);
+        files::write("file", &path, both.as_bytes(), Access::Shared, Existing::Replace)
+    }
+
+    pub(crate) fn trust_only_own(&self) -> Result<(), Failure> {
+        remove(&self.dir.join(BOTH_CAS))
+    }
+
+    /// The operators and applications whose certificates are in use. One that was issued for
+    /// less than a year keeps its end.
+    pub(crate) fn clients(&self) -> Result<Vec<Subject>, Failure> {
+        let mut clients = Vec::new();
+        for Filed { certificate, superseded, revoked, .. } in certificates::all(&self.dir)? {
+            let Ok(identity) = &certificate.identity else { continue };
+            let left = certificate.expires.as_secs().saturating_sub(self.now.as_secs());
+            if left > 0 && !superseded && !revoked && identity.role() != Role::Peer {
+                let period =
+                    if certificate.lifetime() < YEAR { Duration::from_secs(left) } else { YEAR };
+                clients.push(Subject { period, ..Subject::of(identity, &[])? });
+            }
+        }
+        Ok(clients)
+    }
+
+    /// Makes room for a new certificate if this one has expired or lacks a name.
+    pub(crate) fn set_aside_if_unfit(&self, subject: &Subject) -> Result<(), Failure> {
+        if self.load(subject).is_ok() { Ok(()) } else { self.set_aside(&subject.stem) }
+    }
+
+    /// Ends the renewal of a departed node's certificate. It can still be revoked by name.
+    pub(crate) fn retire(&self, stem: &str) -> Result<(), Failure> {
+        self.set_aside(stem)?;
+        ["key", "csr", "ext"].into_iter().try_for_each(|ending| remove(&self.path(stem, ending)))
+    }
+
+    fn set_aside(&self, stem: &str) -> Result<(), Failure> {
+        let path = self.path(stem, "pem");
+        if path.exists() {
+            certificates::keep(&self.dir, &certificates::read(&path, stem.to_owned(), false)?)?;
+        }
+        remove(&path)
     }
 
     /// Takes over a single server's CA and its applications' files. Its other client
@@ -132,19 +264,16 @@ impl Certificates {
 
     pub(crate) fn use_ca(&self, ca: &PemFile) -> Result<(), Failure> {
         let path = self.path("ca", "pem");
-        if path.exists() && text(&read_ca(&path)?) != text(ca) {
+        if path.exists() && !self.has_ca(ca)? {
             return Err(Failure::usage(format!("{} is not the CA of this plan", ca.pem().name))
-                .next(format!(
-                    "use another --dir; to change this plan's CA, replace {}",
-                    path.display()
-                )));
+                .next("use another --dir, or change the CA with `trine cluster rotate-ca`"));
         }
         self.write("ca", "pem", &text(ca))
     }
 
     /// Issues a missing certificate or, without the CA's key, writes a request for it.
     pub(crate) fn ensure(&self, subject: &Subject) -> Result<Option<Request>, Failure> {
-        let Subject { stem, profile } = subject;
+        let Subject { stem, profile, period } = subject;
         let (certificate, key) = (self.path(stem, "pem"), self.path(stem, "key"));
         if certificate.exists() {
             return self.load(subject).map(|_| None);
@@ -159,7 +288,9 @@ impl Certificates {
             let ca_key = PemFile::read("key", &self.path("ca", "key"))?;
             let key = Pem::new(stem, request.key_pem.as_bytes());
             let issued = Authority::from_pem(ca.pem(), ca_key.pem())
-                .and_then(|ca| ca.issue_for_key(profile, key, Validity::starting(self.now, YEAR)))
+                .and_then(|ca| {
+                    ca.issue_for_key(profile, key, Validity::starting(self.now, *period))
+                })
                 .map_err(Failure::usage)?;
             return self.write(stem, "pem", &issued.certificate_pem).map(|()| None);
         }
@@ -168,7 +299,7 @@ impl Certificates {
         Ok(Some(Request { request: self.path(stem, "csr"), certificate }))
     }
 
-    pub(crate) fn load(&self, Subject { stem, profile }: &Subject) -> Result<Signed, Failure> {
+    pub(crate) fn load(&self, Subject { stem, profile, .. }: &Subject) -> Result<Signed, Failure> {
         let ca = read_ca(&self.path("ca", "pem"))?;
         let certificate = read_certificates(&self.path(stem, "pem"))?;
         let key = PemFile::read("key", &self.path(stem, "key"))?;

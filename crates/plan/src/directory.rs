@@ -3,18 +3,19 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
-use admin::context::{ContextFile, Pair};
+use admin::context::{ContextFile, Pair, Target};
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::WallTime;
-use pki::Role;
+use pki::{Identity, Pem, Role, Summary};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use trine_client::Endpoint;
 use trine_client::credentials::CredentialsFile;
 
 use crate::bundle::{Bundle, checksum};
-use crate::certificates::{Certificates, Request, Signed, Subject, read_ca};
-use crate::growth::ServerChange;
+use crate::certificates::{Certificates, Request, Signed, Subject, read_ca, remove, rename};
+use crate::growth::{PlannedNode, ServerChange};
 use crate::render;
 use crate::spec::{Host, Inputs, Port, Spec};
 
@@ -34,6 +35,12 @@ pub struct Planned {
     pub context: Option<PathBuf>,
     /// The application's credentials file.
     pub credentials: Option<PathBuf>,
+    /// All credentials files that were rewritten.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub all_credentials: Vec<PathBuf>,
+    /// Why the plan may be behind the cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A bundle and its destination.
@@ -71,67 +78,173 @@ impl PlanDir<'_> {
             ServerChange::From(origin) => Some(origin.dir.join("pki")),
             _ => None,
         };
+        let lock = self.exists().then(|| self.lock()).transpose()?;
         let old = self.spec()?;
         let new_id = checksum(format!("{} {} {:?}", now.0, std::process::id(), self.0));
         let spec = Spec::new(inputs, server, old.as_ref(), new_id)?;
-        let node =
-            |(id, host)| Subject::new(Role::Peer, &format!("node-{id}"), &spec.names_of(host));
-        let nodes = spec.numbered_nodes().map(node).collect::<Result<Vec<_>, _>>()?;
-        let operator = Subject::new(Role::Operator, &spec.operator, &[])?;
-        let application = Subject::new(Role::Application, &spec.application, &[])?;
+        // Refuses invalid names before anything is written.
+        spec.subjects(&self.certificates(now))?;
         if old.is_none() && self.context().exists() {
             let message = format!("{} exists and belongs to no plan", self.context().display());
             return Err(Failure::usage(message).next("use another --dir"));
         }
 
         files::private_dir("plan directory", self.0)?;
-        let _lock = lock(self.0)?;
-        if !self.0.join(".gitignore").exists() {
-            self.write(".gitignore", "*.key\n*.bundle\n*.credentials\n")?;
-        }
-        let certificates = Certificates::new(self.pki(), now);
+        let _lock = lock.map_or_else(|| self.lock(), Ok)?;
+        let certificates = self.certificates(now);
         match (external, server_pki) {
             (_, Some(pki)) => certificates.adopt(&pki)?,
             (Some(ca), _) => certificates.use_ca(&ca)?,
             _ if old.is_none() => certificates.create_ca()?,
             _ => {}
         }
-        let enroller = (!certificates.has_ca_key()).then(Subject::enroller);
-        let mut planned = Planned::default();
-        for subject in nodes.iter().chain([&operator, &application]).chain(&enroller) {
-            planned.requests.extend(certificates.ensure(subject)?);
+        self.write_all(&spec, now)
+    }
+
+    /// Saves `spec`, issues what it lacks and writes every derived file. Needs the lock.
+    pub(crate) fn write_all(self, spec: &Spec, now: WallTime) -> Result<Planned, Failure> {
+        let certificates = self.certificates(now);
+        if !self.0.join(".gitignore").exists() {
+            self.write(".gitignore", "*.key\n*.bundle\n*.credentials\n")?;
         }
-        self.write(SPEC, to_json(&spec)?)?;
+        let mut planned = Planned::default();
+        for subject in spec.subjects(&certificates)? {
+            planned.requests.extend(certificates.ensure(&subject)?);
+        }
+        self.save(spec)?;
         if !planned.requests.is_empty() {
             return Ok(planned);
         }
 
-        for ((id, host), subject) in spec.numbered_nodes().zip(&nodes) {
-            let bundle = render::node(&spec, id, host, &certificates.load(subject)?);
-            planned.bundles.push(self.write_bundle(host, &bundle)?);
+        planned.bundles = self.write_node_bundles(spec, &certificates)?;
+        if let [first, second] = &spec.balancers[..] {
+            for (number, host, peer) in [(1, first, second), (2, second, first)] {
+                let bundle = render::balancer(spec, number, host, peer)?;
+                planned.bundles.push(self.write_bundle(host, &bundle)?);
+            }
         }
-        let [first, second] = &spec.balancers;
-        for (number, host, peer) in [(1, first, second), (2, second, first)] {
-            let bundle = render::balancer(&spec, number, host, peer)?;
-            planned.bundles.push(self.write_bundle(host, &bundle)?);
+        planned.context = Some(self.write_context(spec)?);
+        let first = self.0.join(format!("{}.credentials", spec.application));
+        write_credentials(&first, spec, &certificates, &spec.application()?)?;
+        planned.credentials = Some(first);
+        for (file, subject) in self.credentials_files()? {
+            // One that has expired must not keep the others from being written.
+            if certificates.load(&subject).is_ok() {
+                write_credentials(&file, spec, &certificates, &subject)?;
+                planned.all_credentials.push(file);
+            }
         }
-        planned.context = Some(self.write_context(&spec, &operator, &application)?);
-        let signed = certificates.load(&application)?;
-        planned.credentials = Some(self.write_credentials(&spec, &spec.application, signed)?);
         Ok(planned)
+    }
+
+    /// The bundles of the members, then that of a joining node.
+    fn write_node_bundles(
+        self,
+        spec: &Spec,
+        certificates: &Certificates,
+    ) -> Result<Vec<PlannedHost>, Failure> {
+        let recovery = self.recovery(spec)?;
+        let write = |spec: &Spec, id, host: &Host, is_joining: bool| {
+            let mut signed = certificates.load(&spec.node(id, host)?)?;
+            if is_joining {
+                // Until it has the ledger, it must know the CA of every member.
+                signed.ca = certificates.trusted()?;
+            }
+            self.write_bundle(host, &render::node(spec, id, host, &signed, &recovery))
+        };
+        let members = spec.numbered_nodes().map(|(id, host)| write(spec, id, host, false));
+        let joining = spec.history.joining.iter();
+        members
+            .chain(joining.map(|it| write(&spec.joined_by(it)?, it.id, &it.host, true)))
+            .collect()
     }
 
     /// Writes the credentials file of an application, with its existing certificate if any.
     pub fn credentials(self, name: &str, now: WallTime) -> Result<Planned, Failure> {
-        let spec = self.spec()?.ok_or_else(|| self.missing())?;
-        let subject = Subject::new(Role::Application, name, &[])?;
-        let _lock = lock(self.0)?;
-        let certificates = Certificates::new(self.pki(), now);
+        self.credentials_of(&Identity::new(Role::Application, name).map_err(Failure::usage)?, now)
+    }
+
+    /// Like [`PlanDir::credentials`], for any client.
+    #[doc(hidden)]
+    pub fn credentials_of(self, identity: &Identity, now: WallTime) -> Result<Planned, Failure> {
+        let _lock = self.lock()?;
+        let (spec, certificates) = (self.load()?, self.certificates(now));
+        let subject = Subject::of(identity, &[])?;
+        let name = subject.stem.strip_prefix("application-").unwrap_or(&subject.stem);
+        let file = self.0.join(format!("{name}.credentials"));
+        let is_taken =
+            |(path, other): &(PathBuf, Subject)| *path == file && other.stem != subject.stem;
+        if self.credentials_files()?.iter().any(is_taken) {
+            return Err(Failure::usage(format!("{} has another role", file.display()))
+                .next("choose another name"));
+        }
         if let Some(request) = certificates.ensure(&subject)? {
             return Ok(Planned { requests: vec![request], ..Planned::default() });
         }
-        let file = self.write_credentials(&spec, name, certificates.load(&subject)?)?;
+        write_credentials(&file, &spec, &certificates, &subject)?;
         Ok(Planned { credentials: Some(file), ..Planned::default() })
+    }
+
+    /// The credentials files in the directory, and whose each is.
+    fn credentials_files(self) -> Result<Vec<(PathBuf, Subject)>, Failure> {
+        let entries =
+            self.0.read_dir().map_err(|error| Failure::reading("directory", self.0, &error))?;
+        let mut paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
+        paths.retain(|path| path.extension().is_some_and(|ending| ending == "credentials"));
+        paths.sort();
+        let owner = |path: &Path| {
+            let file = CredentialsFile::parse(&input::read(path, 1 << 20).ok()?)?;
+            let certificate = Summary::read(Pem::new("", file.certificate.as_bytes())).ok()?;
+            Subject::of(&certificate.identity.ok()?, &[]).ok()
+        };
+        Ok(paths.into_iter().filter_map(|path| owner(&path).map(|it| (path, it))).collect())
+    }
+
+    /// The plan's operator, at the three nodes.
+    #[doc(hidden)]
+    pub fn target(self) -> Result<Target, Failure> {
+        self.load()?.target(&self.pki())
+    }
+
+    /// The three nodes.
+    #[doc(hidden)]
+    pub fn nodes(self) -> Result<Vec<PlannedNode>, Failure> {
+        let spec = self.load()?;
+        Ok(spec.numbered_nodes().map(|(id, host)| spec.planned_node(id, host)).collect())
+    }
+
+    /// Waits for other runs in this directory, and excludes them until the result is dropped.
+    pub(crate) fn lock(self) -> Result<File, Failure> {
+        if !self.0.is_dir() {
+            return Err(self.missing());
+        }
+        let path = self.0.join(".lock");
+        let lock = File::create(&path)
+            .and_then(|file| file.lock().map(|()| file))
+            .map_err(|error| Failure::writing("lock file", &path, &error))?;
+        // A CA rotation was interrupted between its two renames.
+        if !self.pki().exists() && self.next_pki().exists() {
+            rename(&self.next_pki(), &self.pki())?;
+        }
+        Ok(lock)
+    }
+
+    pub(crate) fn certificates(self, now: WallTime) -> Certificates {
+        Certificates::new(self.pki(), now)
+    }
+
+    /// Deletes the bundle and the key of a node that is not coming back.
+    pub(crate) fn retire(self, node: u64, now: WallTime) -> Result<(), Failure> {
+        remove(&self.0.join(format!("node-{node}.bundle")))?;
+        self.certificates(now).retire(&format!("node-{node}"))
+    }
+
+    pub(crate) fn load(self) -> Result<Spec, Failure> {
+        self.spec()?.ok_or_else(|| self.missing())
+    }
+
+    pub(crate) fn save(self, spec: &Spec) -> Result<(), Failure> {
+        self.write(SPEC, to_json(spec)?).map(drop)
     }
 
     pub(crate) fn spec(self) -> Result<Option<Spec>, Failure> {
@@ -159,7 +272,8 @@ impl PlanDir<'_> {
         self.0.join("pki")
     }
 
-    /// The fingerprints of the containers enrolled so far, in the order of the nodes.
+    /// The fingerprints of the containers enrolled so far, in the order of the nodes. An
+    /// unknown one is empty.
     pub(crate) fn containers(self) -> Result<Vec<String>, Failure> {
         Ok(read_json(&self.0.join(CONTAINERS))?.unwrap_or_default())
     }
@@ -176,53 +290,50 @@ impl PlanDir<'_> {
         let bytes = bundle.encode().map_err(Failure::failed)?;
         Ok(PlannedHost {
             bundle: self.write(&format!("{server}.bundle"), bytes)?,
-            host: host.name.clone().unwrap_or_else(|| host.address.to_string()),
+            host: host.label(),
             server,
         })
     }
 
-    fn write_context(
-        self,
-        spec: &Spec,
-        operator: &Subject,
-        application: &Subject,
-    ) -> Result<PathBuf, Failure> {
+    fn write_context(self, spec: &Spec) -> Result<PathBuf, Failure> {
         let pair = |Subject { stem, .. }: &Subject| Pair {
             cert: format!("pki/{stem}.pem").into(),
             key: format!("pki/{stem}.key").into(),
         };
         let nodes = spec.nodes.iter().map(|node| spec.socket(node, Port::Client).to_string());
+        let address = |host| spec.socket(host, Port::Balancer).to_string();
+        let ca = crate::certificates::trusted_file(&self.pki());
         let context = ContextFile {
-            hosts: vec![spec.endpoint()],
+            hosts: spec.entrances().iter().map(address).collect(),
             nodes: nodes.collect(),
-            ca: Some("pki/ca.pem".into()),
-            operator: Some(pair(operator)),
-            application: Some(pair(application)),
+            ca: ca.strip_prefix(self.0).ok().map(Path::to_owned),
+            operator: Some(pair(&spec.operator()?)),
+            application: Some(pair(&spec.application()?)),
             ..ContextFile::default()
         };
         let text = toml::to_string(&context).map_err(Failure::failed)?;
         self.write(CONTEXT, format!("# Rewritten by each `trine cluster plan`.\n{text}"))
     }
 
-    fn write_credentials(self, spec: &Spec, name: &str, own: Signed) -> Result<PathBuf, Failure> {
-        let Signed { ca, certificate, key } = own;
-        let file = CredentialsFile { hosts: spec.endpoint(), certificate, key, ca };
-        self.write(&format!("{name}.credentials"), file.encode())
-    }
-
-    fn write(self, name: &str, bytes: impl AsRef<[u8]>) -> Result<PathBuf, Failure> {
+    pub(crate) fn write(self, name: &str, bytes: impl AsRef<[u8]>) -> Result<PathBuf, Failure> {
         let path = self.0.join(name);
         files::write("file", &path, bytes.as_ref(), Access::Secret, Existing::Replace)?;
         Ok(path)
     }
 }
 
-/// Waits for other runs in this directory, and excludes them until the result is dropped.
-fn lock(dir: &Path) -> Result<File, Failure> {
-    let path = dir.join(".lock");
-    File::create(&path)
-        .and_then(|file| file.lock().map(|()| file))
-        .map_err(|error| Failure::writing("lock file", &path, &error))
+fn write_credentials(
+    path: &Path,
+    spec: &Spec,
+    certificates: &Certificates,
+    subject: &Subject,
+) -> Result<(), Failure> {
+    let Signed { certificate, key, .. } = certificates.load(subject)?;
+    let hosts =
+        spec.entrances().iter().map(|host| Endpoint::new(host.label(), spec.port).to_string());
+    let hosts = hosts.collect::<Vec<_>>().join(",");
+    let file = CredentialsFile { hosts, certificate, key, ca: certificates.trusted()? };
+    files::write("file", path, file.encode().as_bytes(), Access::Secret, Existing::Replace)
 }
 
 /// `None` if the file does not exist.

@@ -6,18 +6,16 @@ use std::time::Duration;
 use admin::connection::Connection;
 use admin::context::Target;
 use admin::enroll::{self, Enrolled};
-use common::exit::Exit;
 use common::failure::Failure;
 use license::product::WallTime;
 use serde::Serialize;
-use tokio::time::Instant;
 use trine_client::Reason;
 
 use crate::directory::PlanDir;
+use crate::retry::{if_unreachable, retry};
 
 /// Covers the first election.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(500);
 
 /// A cluster to form.
 #[derive(Debug)]
@@ -64,24 +62,9 @@ impl Forming<'_> {
         }
         // A balancer has no leader to route to yet.
         self.target.hosts = self.target.nodes.clone();
-        let started = Instant::now();
-        let mut reason = String::new();
-        loop {
-            let failure = match self.attempt().await {
-                Err(failure) if failure.exit() == Exit::Unreachable => failure,
-                result => return result,
-            };
-            if started.elapsed() >= self.wait {
-                return Err(failure.next(
-                    "check that all three nodes run and that their client and peer ports are open, then run this again",
-                ));
-            }
-            if reason != failure.message() {
-                reason = failure.message().to_owned();
-                waiting(&reason);
-            }
-            tokio::time::sleep(PAUSE).await;
-        }
+        retry(self.wait, async || self.attempt().await, waiting).await.map_err(if_unreachable(
+            "check that all three nodes run and that their client and peer ports are open, then run this again",
+        ))
     }
 
     async fn attempt(&self) -> Result<Formed, Failure> {
@@ -130,7 +113,7 @@ impl Forming<'_> {
             let expected = if confirmed {
                 self.expected
             } else {
-                known.get(index..=index).unwrap_or_default()
+                known.get(index..=index).filter(|it| !it[0].is_empty()).unwrap_or_default()
             };
             let node = enroll::enroll_node(&self.target, host, &enroller, expected, confirmed, self.now)
                 .await

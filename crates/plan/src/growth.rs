@@ -7,9 +7,7 @@ use common::failure::Failure;
 use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 
-use crate::certificates::Certificates;
 use crate::directory::PlanDir;
-use crate::spec::{Port, Spec};
 
 /// What a run changes about the plan's single server.
 #[derive(Debug)]
@@ -94,21 +92,16 @@ pub struct PlannedNode {
 impl PlanDir<'_> {
     /// Copies the certificates that the server has issued since the plan was made.
     pub fn adopt(self, origin: &Origin, now: WallTime) -> Result<(), Failure> {
-        Certificates::new(self.pki(), now).adopt(&origin.dir.join("pki"))
+        self.certificates(now).adopt(&origin.dir.join("pki"))
     }
 
     /// Reads a plan that was made from a single server.
     pub fn growth(self) -> Result<PlannedGrowth, Failure> {
-        let spec: Spec = self.spec()?.ok_or_else(|| self.missing())?;
+        let spec = self.load()?;
         let (origin, source) = spec.origin.clone().zip(spec.source).ok_or_else(|| {
             Failure::usage(format!("the plan in {} has no single server", self.0.display()))
                 .next("create one with `trine cluster plan --from-server` and another --dir")
         })?;
-        let nodes = spec.numbered_nodes().map(|(id, host)| {
-            let [client, peer, health] =
-                [Port::Client, Port::Peer, Port::NodeHealth].map(|port| spec.socket(host, port));
-            PlannedNode { id, client, peer, health }
-        });
-        Ok(PlannedGrowth { origin, source, nodes: nodes.collect() })
+        Ok(PlannedGrowth { origin, source, nodes: self.nodes()? })
     }
 }

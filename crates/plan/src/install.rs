@@ -1,6 +1,7 @@
 //! Installing a bundle on its host.
 
 mod record;
+mod stale;
 mod system;
 
 use std::path::{Path, PathBuf};
@@ -49,6 +50,12 @@ pub struct Installed {
 impl Installer {
     /// Installs the bundle. One that is refused changes nothing.
     pub fn install(&self, bundle: &Bundle) -> Result<Installed, Failure> {
+        self.install_with(bundle, false)
+    }
+
+    /// With `replace_data`, a bundle from a restore moves the node's data aside.
+    #[doc(hidden)]
+    pub fn install_with(&self, bundle: &Bundle, replace_data: bool) -> Result<Installed, Failure> {
         let (manifest, role) = (&bundle.manifest, bundle.manifest.role);
         let root = self.root.as_deref().unwrap_or(Path::new("/"));
         let root = std::path::absolute(root).map_err(Failure::usage)?;
@@ -57,14 +64,21 @@ impl Installer {
         if on_system {
             system::check_prerequisites(role, &self.program, self.start)?;
         }
-        let files = self.adapt(bundle, &root, &interface)?;
+        let mut files = self.adapt(bundle, &root, &interface)?;
+        let restore = files.remove(bundle::RESTORE).map(|file| Restore { file, replace_data });
+        if replace_data && restore.is_none() {
+            return Err(Failure::usage("--replace-data is for a node's bundle from a restore")
+                .next("leave it out"));
+        }
         let mut record = Record::open(&root, manifest, self.force)?;
+        stale::check(bundle, &record, &root)?;
+        record.revision = manifest.revision;
         let changes = record.compare(&root, &files, self.force)?;
-        self.check_draft(role, &files)?;
+        self.check_draft(role, &files, restore.as_ref())?;
 
         let account = if on_system { Account::create()? } else { Account::CURRENT };
         // Saved first, so that the restart is not lost if this run is interrupted.
-        record.restart_due |= changes.write.iter().any(|path| !path.starts_with("etc/trine/tls/"));
+        record.restart_due |= changes.write.iter().any(|it| !it.starts_with("etc/trine/tls/") && *it != bundle::PLAN);
         record.save(&root)?;
         for path in &changes.back_up {
             system::back_up(&root.join(path))?;
@@ -80,6 +94,9 @@ impl Installer {
             Role::Balancer => account.create_dir(&root.join("run/trine"), 0o755)?,
         }
         system::run(self.server(account, role, &[], &root).arg("--check"))?;
+        if let Some(restore) = &restore {
+            restore.run(&mut self.server(account, role, &Restore::ARGUMENTS, &root))?;
+        }
 
         let fingerprint = (self.start && role == Role::Node)
             .then(|| self.fingerprint(account, manifest, &root))
@@ -118,14 +135,16 @@ impl Installer {
     }
 
     /// Checks the files in a private directory, before they replace any that work.
-    fn check_draft(&self, role: Role, files: &Files) -> Result<(), Failure> {
+    fn check_draft(&self, role: Role, files: &Files, restore: Option<&Restore>) -> Result<(), Failure> {
         let draft = tempfile::tempdir().map_err(Failure::failed)?;
         for (path, text) in files {
             Account::CURRENT.write(&draft.path().join(path), text, 0o600)?;
         }
-        let checked =
-            system::run(self.server(Account::CURRENT, role, &[], draft.path()).arg("--check"));
-        checked.map(drop).map_err(|failure| failure.during("nothing was installed"))
+        let command = |arguments| self.server(Account::CURRENT, role, arguments, draft.path());
+        let checked = system::run(command(&[]).arg("--check")).and_then(|_| {
+            restore.map_or(Ok(()), |it| it.run(command(&Restore::ARGUMENTS).arg("--check")))
+        });
+        checked.map_err(|failure| failure.during("nothing was installed"))
     }
 
     /// Creates the node's container if it has none.
@@ -148,6 +167,27 @@ impl Installer {
         let mut command = account.command(&self.program);
         command.arg(role.name()).args(arguments).arg("--config").arg(config);
         command
+    }
+}
+
+/// The part of a bundle that prepares its node for a restore.
+struct Restore {
+    file: String,
+    replace_data: bool,
+}
+
+impl Restore {
+    const ARGUMENTS: [&str; 2] = ["prepare-restore", "-"];
+
+    /// Passes the file through a pipe, because it holds the container unencrypted.
+    fn run(&self, command: &mut Command) -> Result<(), Failure> {
+        let (reader, mut writer) = std::io::pipe().map_err(Failure::failed)?;
+        // A pipe holds at least so much, and a real file is far shorter.
+        let bytes = &self.file.as_bytes()[..self.file.len().min(4_096)];
+        std::io::Write::write_all(&mut writer, bytes).map_err(Failure::failed)?;
+        drop(writer);
+        let flag = self.replace_data.then_some("--replace-data");
+        system::run(command.args(flag).stdin(reader)).map(drop)
     }
 }
 

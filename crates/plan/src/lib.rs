@@ -1,4 +1,4 @@
-//! Plans a cluster, installs the bundle of each host and forms the cluster.
+//! Plans a cluster, installs the bundle of each host, forms the cluster and follows its changes.
 //!
 //! Every step can be repeated, also after an interruption.
 
@@ -7,10 +7,17 @@
 mod bundle;
 mod certificates;
 mod directory;
+mod follow;
 mod form;
 mod growth;
+mod history;
 mod install;
+mod recovery;
 mod render;
+mod replacement;
+mod restore;
+mod retry;
+mod rotation;
 mod spec;
 
 pub use bundle::Bundle;
@@ -21,3 +28,10 @@ pub use form::{Formed, Forming};
 pub use growth::{Origin, PlannedGrowth, PlannedNode, ServerChange};
 pub use install::{Installed, Installer};
 pub use spec::Inputs;
+#[doc(hidden)]
+pub use {
+    follow::{Followed, Live},
+    replacement::Replacement,
+    retry::{if_unreachable, not_ready, retry},
+    rotation::NewCa,
+};

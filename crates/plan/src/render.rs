@@ -7,17 +7,18 @@ use common::failure::Failure;
 
 use crate::bundle::{self, Bundle, Manifest, Role};
 use crate::certificates::Signed;
+use crate::recovery::Recovery;
 use crate::spec::{Host, Port, Spec};
 
 const HEADER: &str =
     "# Written by `trine cluster plan`. `trine cluster install` preserves local edits.";
 
-pub(crate) fn node(spec: &Spec, id: u64, host: &Host, own: &Signed) -> Bundle {
+pub(crate) fn node(spec: &Spec, id: u64, host: &Host, own: &Signed, recovery: &Recovery) -> Bundle {
     let [client, peer, health] =
         [Port::Client, Port::Peer, Port::NodeHealth].map(|port| spec.socket(host, port));
     let mut members = node_tables(spec, "members", "peer", Port::Peer);
-    let act = spec.origin.as_ref().map(|origin| format!("act = {}\n", origin.act));
-    let act = act.unwrap_or_default();
+    let act = spec.history.act.or(spec.origin.as_ref().map(|origin| origin.act));
+    let act = act.map(|act| format!("act = {act}\n")).unwrap_or_default();
     if let Some((origin, source)) = spec.origin.as_ref().zip(spec.source) {
         for (id, port) in origin.nodes.into_iter().zip(origin.peer_ports) {
             let (client, peer) = (&origin.address, SocketAddr::new(source, port));
@@ -29,6 +30,7 @@ pub(crate) fn node(spec: &Spec, id: u64, host: &Host, own: &Signed) -> Bundle {
     let trusted = spec.balancers.iter().map(|host| host.address).chain(spec.source);
     let trusted = trusted.map(|address| format!("\"{address}\"")).collect::<Vec<_>>().join(", ");
     let roots = if spec.vendor_root.is_empty() { "" } else { "\"trust/vendor.root\"" };
+    let recipients = &recovery.recipients;
     let config = format!(
         r#"{HEADER}
 id = {id}
@@ -49,6 +51,10 @@ trusted = [{trusted}]
 
 [trust]
 vendor_roots = [{roots}]
+
+[backup]
+recipients = {recipients:?}
+plan = "plan.encrypted"
 "#
     );
     let files = [
@@ -59,7 +65,9 @@ vendor_roots = [{roots}]
         (bundle::KEY, &own.key),
         (bundle::VENDOR_ROOT, &spec.vendor_root),
     ];
-    pack(Manifest::new(&spec.id, Role::Node, id, host.address), &files)
+    let mut packed = pack(Manifest::new(spec, Role::Node, id, host), &files);
+    packed.files.extend(recovery.plan.clone().map(|text| (bundle::PLAN.to_owned(), text)));
+    packed
 }
 
 pub(crate) fn balancer(
@@ -69,7 +77,9 @@ pub(crate) fn balancer(
     peer: &Host,
 ) -> Result<Bundle, Failure> {
     let Spec { port, prefix, router_id, .. } = spec;
-    let (address, peer, virtual_ip) = (host.address, peer.address, spec.virtual_ip.address);
+    let virtual_ip =
+        spec.virtual_ip.as_ref().ok_or_else(|| Failure::usage("--virtual-ip is missing"))?;
+    let (address, peer, virtual_ip) = (host.address, peer.address, virtual_ip.address);
     let any = if address.is_ipv4() { "0.0.0.0" } else { "[::]" };
     let health = spec.socket(host, Port::BalancerHealth);
     let nodes = node_tables(spec, "nodes", "health", Port::NodeHealth);
@@ -104,7 +114,7 @@ notify_fifo = "/run/trine/keepalived.fifo"
         (bundle::KEEPALIVED_UNIT, include_str!("../files/keepalived.conf")),
         (bundle::SYSCTL, include_str!("../files/sysctl.conf")),
     ];
-    Ok(pack(Manifest::new(&spec.id, Role::Balancer, number, address), &files))
+    Ok(pack(Manifest::new(spec, Role::Balancer, number, host), &files))
 }
 
 /// A table for each node, with its id, its client listener and one more.

@@ -2,15 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use admin::context::{Credential, Pair, Target};
 use balancer::keepalived::Cidr;
 use common::failure::Failure;
 use common::files;
 use license::trust::VendorRoot;
+use pki::Role;
 use serde::{Deserialize, Serialize};
+use trine_client::Endpoint;
 
-use crate::growth::{Origin, ServerChange};
+use crate::certificates::{Certificates, Subject};
+use crate::growth::{Origin, PlannedNode, ServerChange};
+use crate::history::History;
 
 const NAMES_MAX: usize = 32;
 
@@ -19,7 +24,7 @@ const NAMES_MAX: usize = 32;
 pub struct Inputs {
     /// Three hosts: `ADDRESS`, `NAME` or `NAME=ADDRESS`.
     pub nodes: Option<Vec<String>>,
-    /// Two hosts.
+    /// Two hosts, which may be nodes too. A plan without them has no virtual IP.
     pub balancers: Option<Vec<String>>,
     /// A host, with an optional `/PREFIX`.
     pub virtual_ip: Option<String>,
@@ -39,7 +44,7 @@ pub struct Inputs {
     pub ca: Option<PathBuf>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Host {
     pub(crate) name: Option<String>,
@@ -47,7 +52,12 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    fn resolve(text: &str, usable: impl Fn(&IpAddr) -> bool) -> Result<Self, Failure> {
+    /// Its name, else its address.
+    pub(crate) fn label(&self) -> String {
+        self.name.clone().unwrap_or_else(|| self.address.to_string())
+    }
+
+    pub(crate) fn resolve(text: &str, usable: impl Fn(&IpAddr) -> bool) -> Result<Self, Failure> {
         let text = text.trim();
         let invalid = |why: &str| {
             Failure::usage(format!("the host {text:?} {why}"))
@@ -73,9 +83,12 @@ impl Host {
     }
 }
 
-/// A listener, as its offset from the plan's first port.
+/// A listener.
 #[derive(Clone, Copy)]
 pub(crate) enum Port {
+    /// A balancer's, for clients.
+    Balancer,
+    /// A node's, for clients.
     Client,
     Peer,
     NodeHealth,
@@ -83,14 +96,15 @@ pub(crate) enum Port {
 }
 
 /// The contents of `plan.json`.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Spec {
     /// Tells this plan's bundles from those of another with the same hosts and CA.
     pub(crate) id: String,
     pub(crate) nodes: [Host; 3],
-    pub(crate) balancers: [Host; 2],
-    pub(crate) virtual_ip: Host,
+    /// Two with a virtual IP, else none.
+    pub(crate) balancers: Vec<Host>,
+    pub(crate) virtual_ip: Option<Host>,
     pub(crate) prefix: u8,
     pub(crate) names: Vec<String>,
     pub(crate) port: u16,
@@ -104,6 +118,8 @@ pub(crate) struct Spec {
     /// The origin's address as the nodes see it, until it is retired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<IpAddr>,
+    #[serde(default, skip_serializing_if = "History::is_empty")]
+    pub(crate) history: History,
 }
 
 impl Spec {
@@ -116,7 +132,7 @@ impl Spec {
         let old_or = |flag: &str| {
             old.ok_or_else(|| {
                 Failure::usage(format!("{flag} is missing"))
-                    .next("a new plan needs --nodes, --balancers, --virtual-ip and --vendor-root")
+                    .next("a new plan needs --nodes and --vendor-root")
             })
         };
         let known = old.and_then(|old| old.origin.as_ref());
@@ -133,23 +149,27 @@ impl Spec {
             _ => known.cloned(),
         };
         let (virtual_ip, prefix) = match &inputs.virtual_ip {
-            Some(text) => virtual_ip(text)?,
-            None => old_or("--virtual-ip").map(|old| (old.virtual_ip.clone(), old.prefix))?,
+            Some(text) => virtual_ip(text).map(|(host, prefix)| (Some(host), prefix))?,
+            None => old.map_or((None, 0), |old| (old.virtual_ip.clone(), old.prefix)),
         };
-        let last_byte = match virtual_ip.address {
+        let last_byte = virtual_ip.as_ref().map_or(0, |host| match host.address {
             IpAddr::V4(address) => address.octets()[3],
             IpAddr::V6(address) => address.octets()[15],
-        };
+        });
         let mut spec = Self {
             id: old.map_or(new_id, |old| old.id.clone()),
             nodes: match &inputs.nodes {
-                Some(list) => hosts("--nodes", list, &virtual_ip)?,
+                Some(list) => {
+                    let given = hosts("--nodes", list, virtual_ip.as_ref())?;
+                    old.map_or(Ok(given.clone()), |old| old.in_order(given))?
+                }
                 None => old_or("--nodes")?.nodes.clone(),
             },
             balancers: match &inputs.balancers {
-                Some(list) => hosts("--balancers", list, &virtual_ip)?,
-                None => old_or("--balancers")?.balancers.clone(),
+                Some(list) => hosts::<2>("--balancers", list, virtual_ip.as_ref())?.into(),
+                None => old.map(|old| old.balancers.clone()).unwrap_or_default(),
             },
+            history: old.map(|old| old.history.clone()).unwrap_or_default(),
             vendor_root: match &inputs.vendor_root {
                 Some(path) => {
                     let root = files::read("vendor root", path, 1 << 16)?;
@@ -167,8 +187,8 @@ impl Spec {
             port: inputs.port.or(old.map(|old| old.port)).unwrap_or(wire::CLIENT_PORT),
             router_id: inputs
                 .router_id
-                .or(old.map(|old| old.router_id))
-                .unwrap_or(last_byte.max(1)),
+                .or(old.map(|old| old.router_id).filter(|id| *id > 0))
+                .unwrap_or(last_byte.max(inputs.virtual_ip.is_some().into())),
             operator: inputs
                 .operator
                 .or(old.map(|old| old.operator.clone()))
@@ -194,23 +214,32 @@ impl Spec {
         Ok(spec)
     }
 
-    fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
         if self.names.len() > NAMES_MAX {
             return Err(Failure::usage(format!("--san takes at most {NAMES_MAX} names")));
         }
-        if !(1024..=65_532).contains(&self.port) {
-            return Err(Failure::usage("--port must be from 1024 to 65532"));
+        let port_max = 65_532 - u16::from(self.shares_hosts());
+        if !(1024..=port_max).contains(&self.port) {
+            return Err(Failure::usage(format!("--port must be from 1024 to {port_max}")));
         }
-        let shared = self.virtual_ip.address;
+        if self.balancers.len() != if self.virtual_ip.is_some() { 2 } else { 0 } {
+            return Err(Failure::usage("--balancers and --virtual-ip go together")
+                .next("give both, or neither for three nodes that clients list"));
+        }
+        let first = self.virtual_ip.as_ref().unwrap_or(&self.nodes[0]).address;
+        let servers = [("node", &self.nodes[..]), ("balancer", &self.balancers)];
+        let servers = servers.into_iter().flat_map(|(role, hosts)| {
+            hosts.iter().chain(&self.virtual_ip).map(move |host| (role, host.address))
+        });
         let mut seen = BTreeSet::new();
-        for Host { address, .. } in self.nodes.iter().chain(self.front()) {
-            let problem = if !seen.insert(address) {
-                "is used twice; the five hosts and the virtual IP need an address each"
+        for (role, address) in servers {
+            let problem = if !seen.insert((role, address)) {
+                "is used twice; only a node and a balancer can share an address"
             } else if address.is_unspecified() || address.is_multicast() {
                 "is not the address of a host"
-            } else if address.is_ipv4() != shared.is_ipv4() {
-                "and the virtual IP must both be IPv4 or both IPv6"
-            } else if address.is_loopback() != shared.is_loopback() {
+            } else if address.is_ipv4() != first.is_ipv4() {
+                "mixes IPv4 and IPv6; all addresses must be of one kind"
+            } else if address.is_loopback() != first.is_loopback() {
                 "mixes loopback with other addresses; write the host as NAME=ADDRESS"
             } else {
                 continue;
@@ -222,12 +251,21 @@ impl Spec {
 
     /// The nodes with their ids.
     pub(crate) fn numbered_nodes(&self) -> impl Iterator<Item = (u64, &Host)> {
-        (self.origin.as_ref().map_or(1, |origin| origin.first_node)..).zip(&self.nodes)
+        self.ids().into_iter().zip(&self.nodes)
     }
 
-    /// The hosts through which clients reach any node.
+    pub(crate) fn has_node_at(&self, host: &Host) -> bool {
+        self.nodes.iter().any(|node| node.address == host.address)
+    }
+
+    fn shares_hosts(&self) -> bool {
+        self.balancers.iter().any(|host| self.has_node_at(host))
+    }
+
+    /// The hosts through which clients reach any node. A shared host is left out, so that
+    /// replacing it leaves the other nodes' certificates alone.
     fn front(&self) -> impl Iterator<Item = &Host> {
-        self.balancers.iter().chain([&self.virtual_ip])
+        self.balancers.iter().filter(|host| !self.has_node_at(host)).chain(&self.virtual_ip)
     }
 
     /// The names in a node's certificate. Balancers pass TLS through, so it needs theirs.
@@ -238,22 +276,85 @@ impl Spec {
         names.flatten().chain(self.names.clone()).chain(earlier).collect()
     }
 
-    pub(crate) fn socket(&self, host: &Host, port: Port) -> SocketAddr {
-        SocketAddr::new(host.address, self.port + port as u16)
+    pub(crate) fn node(&self, id: u64, host: &Host) -> Result<Subject, Failure> {
+        Subject::new(Role::Peer, &format!("node-{id}"), &self.names_of(host))
     }
 
-    /// Where clients connect.
-    pub(crate) fn endpoint(&self) -> String {
-        self.socket(&self.virtual_ip, Port::Client).to_string()
+    pub(crate) fn node_subjects(&self) -> Result<Vec<Subject>, Failure> {
+        self.numbered_nodes().map(|(id, host)| self.node(id, host)).collect()
+    }
+
+    pub(crate) fn operator(&self) -> Result<Subject, Failure> {
+        Subject::new(Role::Operator, &self.operator, &[])
+    }
+
+    pub(crate) fn application(&self) -> Result<Subject, Failure> {
+        Subject::new(Role::Application, &self.application, &[])
+    }
+
+    /// Every certificate that the plan needs.
+    pub(crate) fn subjects(&self, certificates: &Certificates) -> Result<Vec<Subject>, Failure> {
+        let mut subjects = self.node_subjects()?;
+        if let Some(joining) = &self.history.joining {
+            subjects.push(self.joined_by(joining)?.node(joining.id, &joining.host)?);
+        }
+        subjects.extend([self.operator()?, self.application()?]);
+        subjects.extend((!certificates.has_ca_key()).then(Subject::enroller));
+        Ok(subjects)
+    }
+
+    pub(crate) fn socket(&self, host: &Host, port: Port) -> SocketAddr {
+        let offset = match port {
+            // A balancer listens on all addresses of its host.
+            Port::Client if self.shares_hosts() => 4,
+            Port::Balancer | Port::Client => 0,
+            Port::Peer => 1,
+            Port::NodeHealth => 2,
+            Port::BalancerHealth => 3,
+        };
+        SocketAddr::new(host.address, self.port + offset)
+    }
+
+    pub(crate) fn planned_node(&self, id: u64, host: &Host) -> PlannedNode {
+        let [client, peer, health] =
+            [Port::Client, Port::Peer, Port::NodeHealth].map(|port| self.socket(host, port));
+        PlannedNode { id, client, peer, health }
+    }
+
+    /// Where clients connect: the virtual IP, else the nodes.
+    pub(crate) fn entrances(&self) -> &[Host] {
+        if self.virtual_ip.is_some() { self.virtual_ip.as_slice() } else { &self.nodes }
+    }
+
+    /// The operator whose files are in `pki`, at the three nodes.
+    pub(crate) fn target(&self, pki: &Path) -> Result<Target, Failure> {
+        let stem = self.operator()?.stem;
+        let [cert, key] = ["pem", "key"].map(|ending| pki.join(format!("{stem}.{ending}")));
+        let nodes = self.nodes.iter().map(|node| endpoint(self.socket(node, Port::Client)));
+        Ok(Target {
+            hosts: nodes.clone().collect(),
+            nodes: nodes.collect(),
+            ca: crate::certificates::trusted_file(pki),
+            credential: Credential::Certificate(Pair { cert, key }),
+            development: None,
+        })
     }
 }
 
-fn hosts<const N: usize>(flag: &str, list: &[String], like: &Host) -> Result<[Host; N], Failure> {
+pub(crate) fn endpoint(socket: SocketAddr) -> Endpoint {
+    Endpoint::new(socket.ip().to_string(), socket.port())
+}
+
+pub(crate) fn hosts<const N: usize>(
+    flag: &str,
+    list: &[String],
+    like: Option<&Host>,
+) -> Result<[Host; N], Failure> {
     let count = || Failure::usage(format!("{flag} takes {N} hosts, not {}", list.len()));
     if list.len() != N {
         return Err(count());
     }
-    let usable = |address: &IpAddr| address.is_ipv4() == like.address.is_ipv4();
+    let usable = |address: &IpAddr| like.is_none_or(|it| address.is_ipv4() == it.address.is_ipv4());
     let hosts: Result<Vec<_>, _> = list.iter().map(|text| Host::resolve(text, usable)).collect();
     hosts?.try_into().map_err(|_| count())
 }

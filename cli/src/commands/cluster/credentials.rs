@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use admin::authority::ClientRole;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
@@ -12,8 +13,8 @@ use super::plan::{quoted, show_requests};
 
 /// Write an application's credentials file: servers, CA, certificate and key
 ///
-/// Writes NAME.credentials in the plan's directory. An existing certificate is reused.
-/// With your own CA, the first run writes a signing request.
+/// Writes NAME.credentials in the plan's directory, or ROLE-NAME.credentials for another
+/// role. An existing certificate is reused. With your own CA, the first run writes a signing request.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -21,6 +22,9 @@ Examples:
 pub(super) struct Credentials {
     /// The application's name: 1 to 120 letters, digits and -._~!$&'()*+,;=:@
     name: String,
+    /// What the holder may do
+    #[arg(long, value_enum, default_value = "application")]
+    role: ClientRole,
     /// The directory from `trine cluster plan`
     #[arg(long, default_value = "cluster", value_name = "DIR")]
     dir: PathBuf,
@@ -28,7 +32,8 @@ pub(super) struct Credentials {
 
 impl Credentials {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        let planned = PlanDir(&self.dir).credentials(&self.name, call.world.wall_time())?;
+        let identity = self.role.identity(&self.name)?;
+        let planned = PlanDir(&self.dir).credentials_of(&identity, call.world.wall_time())?;
         call.console.result(&planned, |page| match &planned.credentials {
             Some(file) => page.line(format_args!(
                 "Wrote {}. Keep it secret; the application sets TRINE_CREDENTIALS to it.",

@@ -76,6 +76,7 @@ impl Form {
                     page.line("Compare the fingerprints with those printed on the nodes.");
                 }
                 page.line(format_args!("Next: {next}"));
+                page.line("To keep certificates from expiring, schedule `trine pki autorenew`.");
             }
         })?;
         Ok(Exit::Done)

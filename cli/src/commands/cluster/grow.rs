@@ -10,19 +10,16 @@ use admin::summary::some_of;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use plan::{Forming, Origin, PlanDir, PlannedGrowth};
+use plan::{Forming, Origin, PlanDir, PlannedGrowth, if_unreachable, not_ready};
 use serde_json::json;
 use server::serve::{Growth, NewNode, ServerDir};
-use tokio::time::{Instant, sleep};
 use trine_client::Endpoint;
 use wire::v1;
 
 use super::Call;
 use super::plan::quoted;
-use super::replace::Replace;
+use super::replace::Replacing;
 use crate::commands::license::repair::repair;
-
-const PAUSE: Duration = Duration::from_millis(300);
 
 /// Grow a single server into the three nodes of a plan
 ///
@@ -131,7 +128,7 @@ impl Grow {
             page.line("Next:");
             page.line(format_args!("- operate it with --context {}", quoted(&context)));
             page.line(format_args!("- delete {}/node-* and its pki: they hold all three shares and the CA", origin.dir.display()));
-            page.line(format_args!("- point {} at the virtual IP, or hand out files from `trine cluster credentials`; then stop the server", origin.address));
+            page.line(format_args!("- point {} at the virtual IP or the nodes, or hand out files from `trine cluster credentials`; then stop the server", origin.address));
             page.line("- send the vendor a new `trine license request`: it must record the server's containers as gone before the next renewal");
         })?;
         Ok(Exit::Done)
@@ -141,24 +138,10 @@ impl Grow {
 impl Growing<'_> {
     /// Repeats a step while something is unreachable or not ready, for `--wait` at most.
     async fn retry(&self, step: impl AsyncFn() -> Result<(), Failure>) -> Result<(), Failure> {
-        let (mut since, mut reason) = (Instant::now(), String::new());
-        loop {
-            let failure = match step().await {
-                Err(failure) if failure.exit() == Exit::Unreachable => failure,
-                result => return result,
-            };
-            if reason.is_empty() {
-                since = Instant::now();
-            }
-            if since.elapsed() >= self.args.wait {
-                return Err(failure.next("see that the server and the three nodes run and reach each other, then run this again"));
-            }
-            if reason != failure.message() {
-                failure.message().clone_into(&mut reason);
-                self.call.console.progress(format_args!("waiting: {reason}"));
-            }
-            sleep(PAUSE).await;
-        }
+        let waiting = |why: &str| self.call.console.progress(format_args!("waiting: {why}"));
+        plan::retry(self.args.wait, step, waiting).await.map_err(if_unreachable(
+            "see that the server and the three nodes run and reach each other, then run this again",
+        ))
     }
 
     fn endpoints(&self) -> Vec<Endpoint> {
@@ -238,7 +221,7 @@ impl Growing<'_> {
         if let Some(node) = members.iter().find(|node| node.id != old && !node.alive) {
             return Err(not_ready(format!("node-{} has sent no heartbeat", node.id)));
         }
-        Replace::of(old, new.id, new.peer.to_string()).drive(self.call, &connection).await?;
+        Replacing::of(old, new.id, new.peer.to_string()).drive(self.call, &connection).await?;
 
         let lacks = |license: &&v1::License| {
             let mut shares = license.shares.iter();
@@ -283,8 +266,4 @@ async fn status(connection: &Connection) -> Result<v1::StatusReply, Failure> {
 
 fn live_shares(license: &v1::License) -> usize {
     license.shares.iter().filter(|share| share.state == "live").count()
-}
-
-fn not_ready(message: impl std::fmt::Display) -> Failure {
-    Failure::unreachable("NOT_READY", message)
 }

@@ -33,6 +33,9 @@ pub(super) struct Install {
     /// Replace edited or foreign files, and keep copies as FILE.old-N
     #[arg(long)]
     force: bool,
+    /// With a bundle from a restore: move the stopped node's old data aside
+    #[arg(long)]
+    replace_data: bool,
 }
 
 impl Install {
@@ -49,7 +52,7 @@ impl Install {
         let program = std::env::current_exe().map_err(Failure::failed)?;
         let installer =
             Installer { program, root: self.root, force: self.force, start: !self.no_start };
-        let done = installer.install(&bundle)?;
+        let done = installer.install_with(&bundle, self.replace_data)?;
         call.console.result(&done, |page| {
             let state = if done.written.is_empty() { "up to date" } else { "installed" };
             page.line(format_args!("{} is {state}", done.server));

@@ -6,25 +6,27 @@ use admin::terminal::Page;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use plan::{Inputs, PlanDir, Request, ServerChange};
+use plan::{Followed, Inputs, PlanDir, PlannedHost, Request, ServerChange};
 
 use super::Call;
 
-/// Plan a cluster and write one bundle for each of its five hosts
+/// Plan a cluster and write one bundle for each of its servers
 ///
 /// Also writes a CA, an operator's context and an application's credentials file. A host
-/// is ADDRESS, NAME or NAME=ADDRESS. A new plan needs --nodes, --balancers, --virtual-ip
-/// and --vendor-root. Running it again keeps all keys and the values of omitted flags.
+/// is ADDRESS, NAME or NAME=ADDRESS. A new plan needs --nodes and --vendor-root. Without
+/// --balancers and --virtual-ip, clients list the three nodes. Running it again keeps all keys
+/// and the values of omitted flags, and takes the current nodes from the running cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  trine cluster plan --nodes n1,n2,n3 --vendor-root vendor.root
   trine cluster plan --nodes n1,n2,n3 --balancers b1,b2 --virtual-ip 10.0.0.100 --vendor-root vendor.root
   trine cluster plan --dir /secure/cluster")]
 pub(super) struct Plan {
     /// The three nodes, comma-separated
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     nodes: Option<Vec<String>>,
-    /// The two balancers, comma-separated
+    /// The two balancers, comma-separated; they may be on two of the nodes
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     balancers: Option<Vec<String>>,
     /// An unused address in the balancers' subnet, to which clients connect
@@ -48,7 +50,7 @@ pub(super) struct Plan {
     /// The first application's name [default: app]
     #[arg(long, value_name = "NAME")]
     application: Option<String>,
-    /// The client port; the next three are used too [default: 22450]
+    /// The client port; the next three are used too, or four with shared hosts [default: 22450]
     #[arg(long)]
     port: Option<u16>,
     /// VRRP router id, unique in the subnet [default: the virtual IP's last byte]
@@ -60,6 +62,9 @@ pub(super) struct Plan {
     /// Stop trusting that server's address, once it has grown and is retired
     #[arg(long, conflicts_with = "from_server")]
     without_server: bool,
+    /// Do not ask the cluster for its nodes and its CA
+    #[arg(long)]
+    offline: bool,
 }
 
 impl Plan {
@@ -81,23 +86,46 @@ impl Plan {
             application: self.application,
             ca: self.ca,
         };
-        let planned = PlanDir(&self.dir).plan_with(inputs, server, call.world.wall_time())?;
+        let (plan, now) = (PlanDir(&self.dir), call.world.wall_time());
+        let followed =
+            if self.offline { Followed::default() } else { plan.follow_if_up(now).await? };
+        let mut planned = plan.plan_with(inputs, server, now)?;
+        if let Some(warning) = &followed.warning {
+            call.console.progress(format_args!("warning: {warning}"));
+        }
+        planned.warning = followed.warning;
         call.console.result(&planned, |page| {
             let (Some(context), Some(credentials)) = (&planned.context, &planned.credentials)
             else {
                 return show_requests(page, &planned.requests);
             };
             let dir = quoted(&self.dir);
+            let key = self.dir.join("backup.key");
+            if key.exists() {
+                page.line(format_args!(
+                    "{} and any backup restore the cluster on any hosts. Move the key to a safe \
+                     place, and set up backups (docs/operate/backup.md).",
+                    quoted(&key)
+                ));
+            }
             page.line(format_args!("The plan is in {dir}. Keep it secret and back it up. Next:"));
             for one in &planned.bundles {
-                let (host, bundle) = (&one.host, quoted(&one.bundle));
-                page.line(format_args!("  ssh {host} sudo trine cluster install - < {bundle}"));
+                page.line(format_args!("  {}", install_line(one)));
+            }
+            if let Some((old, new)) = plan.replacing() {
+                return page.line(format_args!("  trine cluster replace {old} {new} --dir {dir}"));
+            }
+            if plan.is_rotating() {
+                return page.line(format_args!("  trine cluster rotate-ca --dir {dir}"));
             }
             if self.without_server {
                 return;
             }
-            if PlanDir(&self.dir).growth().is_ok() {
+            if plan.growth().is_ok() {
                 return page.line(format_args!("  trine cluster grow --dir {dir}"));
+            }
+            if followed.is_up {
+                return page.line("The cluster is running, so install them one at a time.");
             }
             page.line(format_args!("  trine cluster form --dir {dir}"));
             page.line(format_args!("  trine --context {} license request", quoted(context)));
@@ -105,6 +133,11 @@ impl Plan {
         })?;
         Ok(Exit::Done)
     }
+}
+
+/// The command that installs a bundle.
+pub(super) fn install_line(one: &PlannedHost) -> String {
+    format!("ssh {} sudo trine cluster install - < {}", one.host, quoted(&one.bundle))
 }
 
 pub(super) fn show_requests(page: &mut Page, requests: &[Request]) {

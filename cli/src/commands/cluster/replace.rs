@@ -1,14 +1,19 @@
 //! `trine cluster replace`: a new node in the place of a member.
 
+mod planned;
+
+use std::path::PathBuf;
 use std::time::Duration;
 
 use admin::connection::Connection;
+use admin::context::Purpose;
 use admin::doctor::lost_share;
 use admin::summary;
 use admin::terminal::{Page, Tone};
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
+use plan::{PlanDir, Planned};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use trine_client::{CallError, Reason};
@@ -25,14 +30,15 @@ const LEADERLESS_MAX: Duration = Duration::from_secs(15);
 
 /// Replace a running or failed member with a new node
 ///
-/// The new node needs an id that the cluster has never used, its own certificate, and a
-/// configuration that lists itself and the two remaining nodes. Start it, then run this
-/// command. The cluster keeps serving throughout. If interrupted, run the command again
-/// to resume. The old node can never rejoin.
+/// For a planned cluster, name the new host with --with. The command writes that host's
+/// bundle and waits until you have installed it. It then enrolls the new node, replaces and
+/// revokes the old one, and rewrites the other bundles. Without a plan, configure, start and
+/// enroll the new node yourself, and pass --at. The cluster keeps serving throughout. If
+/// interrupted, run the command again to resume. The old node can never rejoin.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine cluster replace 3 4 --at node4.acme.example:22451
+  trine cluster replace 3 --with node4.acme.example --repair-shares
   trine cluster replace 3 4 --at node4.acme.example:22451 --repair-shares
   trine cluster replace 3 4              # resume after an interruption
   trine cluster replace 3 4 --status     # show progress
@@ -46,9 +52,21 @@ pub(super) struct Replace {
     /// The node to remove
     #[arg(value_name = "OLD", value_parser = node)]
     old: u64,
-    /// The node to add
-    #[arg(value_name = "NEW", value_parser = node)]
-    new: u64,
+    /// The node to add [default with --with: the next unused id]
+    #[arg(value_name = "NEW", value_parser = node, required_unless_present = "with")]
+    new: Option<u64>,
+    /// The new node's host in a planned cluster: ADDRESS, NAME or NAME=ADDRESS
+    #[arg(long, value_name = "HOST", conflicts_with_all = ["at", "undo", "status"])]
+    with: Option<String>,
+    /// The directory from `trine cluster plan`
+    #[arg(long, default_value = "cluster", value_name = "DIR")]
+    dir: PathBuf,
+    /// Accept only this container, as `trine cluster install` printed it
+    #[arg(long, value_name = "FINGERPRINT", conflicts_with_all = ["at", "undo", "status"])]
+    expect: Option<String>,
+    /// How long to wait for the new node's bundle to be installed
+    #[arg(long, default_value = "10m", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    wait: Duration,
     /// The new node's peer address, as in its configuration
     #[arg(long, value_name = "HOST:PORT")]
     at: Option<String>,
@@ -61,6 +79,15 @@ pub(super) struct Replace {
     /// Show progress without changing anything
     #[arg(long, conflicts_with = "at")]
     status: bool,
+}
+
+/// A replacement in the cluster, whether or not a plan knows of it.
+pub(super) struct Replacing {
+    old: u64,
+    new: u64,
+    at: Option<String>,
+    repair_shares: bool,
+    undo: bool,
 }
 
 /// `3` or `node-3`.
@@ -85,18 +112,50 @@ struct Replaced {
     detail: String,
     /// Licenses of which the new node has no share.
     without_share: Vec<String>,
+    /// What was written for a planned cluster.
+    #[serde(flatten)]
+    planned: Option<Planned>,
 }
 
 impl Replace {
-    pub(super) fn of(old: u64, new: u64, at: String) -> Self {
-        Self { old, new, at: Some(at), repair_shares: false, undo: false, status: false }
+    pub(super) async fn run(self, call: &Call) -> Result<Exit, Failure> {
+        let is_planned = self.new.map(|new| (self.old, new)) == PlanDir(&self.dir).replacing();
+        let Some(new) = self.new.filter(|_| self.with.is_none()) else {
+            return planned::run(&self, call).await;
+        };
+        let replacing = self.replacing(new, self.at.clone());
+        if is_planned && !self.status && self.at.is_none() {
+            return planned::run(&self, call).await;
+        }
+        let connection = match is_planned {
+            true => Connection::to(PlanDir(&self.dir).target()?).await?,
+            false => Connection::find(&call.global, Purpose::Operator).await?,
+        };
+        if self.status {
+            return replacing.show(call, &connection).await;
+        }
+        let stage = replacing.drive(call, &connection).await?;
+        replacing.report(call, &connection, stage, None).await
     }
 
-    pub(super) async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
-        if self.status {
-            return self.show(call, connection).await;
-        }
-        let stage = self.drive(call, connection).await?;
+    fn replacing(&self, new: u64, at: Option<String>) -> Replacing {
+        Replacing { old: self.old, new, at, repair_shares: self.repair_shares, undo: self.undo }
+    }
+}
+
+impl Replacing {
+    pub(super) fn of(old: u64, new: u64, at: String) -> Self {
+        Self { old, new, at: Some(at), repair_shares: false, undo: false }
+    }
+
+    /// Repairs shares if that was asked for, and says what is left to do.
+    async fn report(
+        &self,
+        call: &Call,
+        connection: &Connection,
+        stage: String,
+        planned: Option<Planned>,
+    ) -> Result<Exit, Failure> {
         let (old, new) = (self.old, self.new);
         let unread = |failure: Failure| match self.undo {
             true => failure.after(&format!("node-{old} stays, and node-{new} was removed")),
@@ -112,7 +171,7 @@ impl Replace {
             lost = self.lost_shares(connection).await.map_err(unread)?;
         }
         let without_share = lost.iter().map(|share| share.license.clone()).collect();
-        let replaced = Replaced { old, new, stage, detail: String::new(), without_share };
+        let replaced = Replaced { old, new, stage, detail: String::new(), without_share, planned };
         call.console.result(&replaced, |page| {
             let title = if self.undo {
                 format!("node-{old} stays; node-{new} was removed, and its id cannot be reused")
@@ -202,7 +261,8 @@ impl Replace {
         };
         let without_share = lost_shares(&status, new);
         let without_share = without_share.into_iter().map(|share| share.license).collect();
-        let shown = Replaced { old, new, stage: stage.to_owned(), detail, without_share };
+        let shown =
+            Replaced { old, new, stage: stage.to_owned(), detail, without_share, planned: None };
         call.console.result(&shown, |page| {
             page.line(match stage {
                 "done" => format!("node-{new} has replaced node-{old}"),
@@ -298,8 +358,12 @@ fn next_steps(page: &mut Page, replaced: &Replaced, lost: &[LostShare]) {
             });
         }
     }
+    if let Some(planned) = &replaced.planned {
+        return planned::next_steps(page, planned, *old);
+    }
+    page.line("- if the cluster has a plan, run `trine cluster plan` and install the bundles");
     page.line(format_args!(
-        "- replace node-{old} with node-{new} in the configurations of the balancers and of the \
+        "- otherwise replace node-{old} with node-{new} in the configurations of the balancers and of the \
          other nodes, and restart the balancers one after the other"
     ));
     page.line(format_args!(
@@ -336,13 +400,12 @@ mod tests {
     /// Without a quorum nothing was begun, and the way on would need `--at` again.
     #[test]
     fn nobody_is_told_to_go_on_with_what_did_not_begin() {
-        let (at, repair_shares, undo, status) = (None, false, false, false);
-        let replace = Replace { old: 3, new: 4, at, repair_shares, undo, status };
+        let replace = Replacing::of(3, 4, String::new());
         assert_eq!(replace.way_on(true, false), None);
         assert_eq!(replace.way_on(false, true), None, "a refusal says itself what to do");
         let words = replace.way_on(true, true).expect("a way on");
         assert!(words.contains("`trine cluster replace 3 4`"), "{words}");
-        let undoing = Replace { undo: true, ..replace };
+        let undoing = Replacing { undo: true, ..replace };
         let words = undoing.way_on(true, true).expect("a way back");
         assert!(words.contains("`trine cluster replace 3 4 --undo`"), "{words}");
     }

@@ -8,10 +8,11 @@ use common::failure::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::system::Account;
-use crate::bundle::{Files, Manifest, checksum};
+use crate::bundle::{Files, Manifest, Role, checksum};
 use crate::directory::{read_json, to_json};
 
-const PATH: &str = "etc/trine/installed.json";
+/// The second is for a host that has a node and a balancer.
+const PATHS: [&str; 2] = ["etc/trine/installed.json", "etc/trine/installed-2.json"];
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {
@@ -20,6 +21,11 @@ pub(super) struct Record {
     /// Whether the services may still run with older files.
     pub(super) restart_due: bool,
     checksums: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) revision: i64,
+    /// Which of the two files this is.
+    #[serde(skip)]
+    slot: usize,
 }
 
 /// What to do with the files that differ from the bundle's.
@@ -41,21 +47,50 @@ impl Record {
             state.display()
         );
         let refuse = |reason, message: String| Failure::refused(reason, message).next(&remedy);
-        match read_json::<Self>(&root.join(PATH))? {
-            Some(old) if old.plan != plan => Err(refuse(
-                "OTHER_CLUSTER",
-                format!("this host is {} of another cluster", old.server),
-            )),
-            Some(old) if old.server != server => {
-                Err(refuse("WRONG_HOST", format!("this host is {}, not {server}", old.server)))
+        let has_data = !force && state.join("node/container").exists();
+        let (mut other, mut free) = (None, None);
+        for (slot, path) in PATHS.iter().enumerate() {
+            match read_json::<Self>(&root.join(path))? {
+                None => free = free.or(Some(slot)),
+                Some(old) if old.plan != plan => {
+                    let message = format!("this host is {} of another cluster", old.server);
+                    return Err(refuse("OTHER_CLUSTER", message));
+                }
+                Some(old) if old.server == server => return Ok(Self { slot, ..old }),
+                Some(old)
+                    if manifest.role == Role::Node && manifest.retired.contains(&old.server) =>
+                {
+                    if has_data {
+                        let message = format!("this host still has the data of {}", old.server);
+                        return Err(Failure::refused("WRONG_HOST", message).next(format!(
+                            "stop trine-node and move {} away",
+                            state.join("node").display()
+                        )));
+                    }
+                    return Ok(Self { slot, server, ..old });
+                }
+                Some(old) if manifest.shared && !old.server.starts_with(manifest.role.name()) => {}
+                Some(old) => other = Some(old.server),
             }
-            Some(old) => Ok(old),
-            None if !force && state.join("node/container").exists() => Err(refuse(
+        }
+        match (other, free) {
+            (None, Some(slot)) if !has_data || (slot > 0 && manifest.role == Role::Balancer) => {
+                let checksums = BTreeMap::new();
+                Ok(Self { plan, server, restart_due: false, checksums, revision: 0, slot })
+            }
+            (None, _) => Err(refuse(
                 "OTHER_CLUSTER",
                 "this host has the data of a node that this plan did not install".into(),
             )),
-            None => Ok(Self { plan, server, restart_due: false, checksums: BTreeMap::new() }),
+            (Some(other), _) => {
+                Err(refuse("WRONG_HOST", format!("this host is {other}, not {server}")))
+            }
         }
+    }
+
+    /// Whether a bundle installed this file with other contents.
+    pub(super) fn is_edited(&self, path: &str, text: &str) -> bool {
+        self.checksums.get(path).is_some_and(|installed| *installed != checksum(text))
     }
 
     pub(super) fn compare<'a>(
@@ -98,6 +133,6 @@ impl Record {
     }
 
     pub(super) fn save(&self, root: &Path) -> Result<(), Failure> {
-        Account::CURRENT.write(&root.join(PATH), &to_json(self)?, 0o600)
+        Account::CURRENT.write(&root.join(PATHS[self.slot]), &to_json(self)?, 0o600)
     }
 }
