@@ -78,7 +78,8 @@ impl Installer {
 
         let account = if on_system { Account::create()? } else { Account::CURRENT };
         // Saved first, so that the restart is not lost if this run is interrupted.
-        record.restart_due |= changes.write.iter().any(|it| !it.starts_with("etc/trine/tls/") && *it != bundle::PLAN);
+        record.restart_due |=
+            changes.write.iter().any(|it| !it.starts_with("etc/trine/tls/") && *it != bundle::PLAN);
         record.save(&root)?;
         for path in &changes.back_up {
             system::back_up(&root.join(path))?;
@@ -135,7 +136,12 @@ impl Installer {
     }
 
     /// Checks the files in a private directory, before they replace any that work.
-    fn check_draft(&self, role: Role, files: &Files, restore: Option<&Restore>) -> Result<(), Failure> {
+    fn check_draft(
+        &self,
+        role: Role,
+        files: &Files,
+        restore: Option<&Restore>,
+    ) -> Result<(), Failure> {
         let draft = tempfile::tempdir().map_err(Failure::failed)?;
         for (path, text) in files {
             Account::CURRENT.write(&draft.path().join(path), text, 0o600)?;
