@@ -60,6 +60,12 @@ pub fn warnings(policy: &Policy, current: &Policy, capacities: &Capacities) -> V
         };
         found.push(Problem { line, message });
     }
+    for rule in policy.rules.iter().filter(|it| matches!(it.effect, Effect::Allow | Effect::Deny)) {
+        if rule.conditions.as_ref().is_some_and(|conditions| !conditions.versions.is_empty()) {
+            let message = "this rule also restricts requests that state no version".to_owned();
+            found.push(Problem { line: rule.line, message });
+        }
+    }
     found.extend(overridden_timeouts(policy));
     found.sort_by_key(|problem| problem.line);
     found

@@ -321,7 +321,7 @@ impl Importer {
             Some(version) => {
                 head += &format!("\nversions = [\"{version}\"]");
                 let why =
-                    format!("applies to requests for version {version}, not to licenses of it");
+                    format!("applies to requests for version {version} or none, not to licenses");
                 match table {
                     "idle" => {
                         self.note(Impact::Changed, why + "; a shorter TIMEOUTALL also applies")

@@ -66,13 +66,14 @@ fn an_exception_to_an_allow_rule_leaves_the_product_closed() {
 }
 
 #[test]
-fn a_timeout_that_cannot_take_effect_is_reported() {
+fn overridden_timeouts_and_restricted_versions_are_reported() {
     let text = "[[idle]]\ntimeout = '1h'\n[[idle]]\nusers = 'sam'\ntimeout = '8h'";
     let lines = |text: &str| {
         let found = policy::warnings(&policy::parse(text).unwrap(), &Policy::default(), &[].into());
         Vec::from_iter(found.iter().map(|warning| warning.line))
     };
     assert_eq!(lines(text), [3]);
+    assert_eq!(lines("[[deny]]\nversions = '..2'"), [1]);
     assert!(lines(&text.replace("'1h'", "'1h'\nexcept.users = 'sam'")).is_empty());
 }
 
