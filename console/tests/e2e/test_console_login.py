@@ -17,7 +17,7 @@ pytest_plugins = ["console_browser"]
 HERE = Path(__file__).parent
 # Read from the source, so that a new route is checked too.
 ROUTES = [
-    (method.upper(), path.format(product="demo", seat=1, view="user"))
+    (method.upper(), path.format(product="demo", seat=1, view="user", license="LICENSE"))
     for path, handlers in re.findall(
         r'\.route\(\s*"(.*?)",\s*(.*)', (HERE / "../../src/pages.rs").read_text()
     )
@@ -133,14 +133,19 @@ def test_single_sign_on_records_changes_under_the_persons_name(signed_out, team)
 
 def test_a_viewer_reads_everything_and_changes_nothing(cluster, team):
     cluster.run("acquire", "demo")
+    named = cluster.license("named", "--seats", 1, "--named-users", 1)["license"]
     session = http(cluster.ca)
     session.headers["Connection"] = "close"
     form = {"csrf": csrf(session.get(callback(session, team, "victor")))}
     for method, path in ROUTES:
-        response = session.request(method, team + path, data=form if method == "POST" else None)
-        changes = method == "POST" or re.search("revoke|edit|request", path)
+        url = team + path.replace("LICENSE", named).replace("users/remove", "users/remove?user=ana")
+        response = session.request(method, url, data=form if method == "POST" else None)
+        leads_to_change = re.search("revoke|edit|request|activate|remove|emergency", path)
+        changes = method == "POST" or leads_to_change
         assert response.status_code == (403 if changes else 200), (method, path)
-        assert not re.search(r'/revoke|/edit|method="post" action="/(?!logout)', response.text)
+        assert not re.search(
+            r'/revoke|/edit|/remove|method="post" action="/(?!logout)', response.text
+        )
     assert session.post(f"{team}/logout", form).url == f"{team}/login"
 
 

@@ -229,7 +229,7 @@ def test_all_pages_and_commands_agree_on_an_end_and_a_revocation(chromium, clust
         assert [it["code"] for it in findings if name in it["about"]] == ["LICENSE_REVOKED"]
         expect(console.locator(f"#product-{name}")).to_contain_text("Revoked by the vendor")
         expect(console.locator("#notices")).to_contain_text(name)
-        expect(console.locator("#findings")).not_to_contain_text(name)
+        expect(console.locator("#faults")).not_to_contain_text(name)
         expect(console.locator("#verdict")).not_to_contain_text("Degraded")
         console.goto("/licenses")
         card = console.locator("article", has_text=activated["license"])
