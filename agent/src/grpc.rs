@@ -167,4 +167,9 @@ impl v2::catalog_server::Catalog for Grpc {
         };
         reply.map(Response::new).map_err(upstream).map_err(status)
     }
+
+    async fn holders(&self, request: Request<v2::HoldersRequest>) -> Reply<v2::HoldersReply> {
+        let (_, extensions, message) = request.into_parts();
+        self.0.holders(Caller::of(&extensions), message).await.map(Response::new).map_err(status)
+    }
 }

@@ -120,14 +120,16 @@ impl Leases {
         owner: &Owner,
         request: rest::Renew,
         format: u32,
+        idle_ms: u64,
     ) -> Result<Held, Failure> {
         let rest::Renew { id, nonce, hold_ended } = request;
         let nonce = nonce.map(|nonce| (nonce, format));
         if self.find(owner, id)?.is_some() {
+            self.table().lease(id.lease)?.idle_ms = idle_ms;
             return self.renew_or_tolerate(id.lease, nonce, hold_ended).await;
         }
         let grant = Grant { id: id.lease, token: id.token, ..Grant::default() };
-        self.send_renew(grant, nonce, hold_ended).await
+        self.send_renew(grant, nonce, hold_ended, idle_ms).await
     }
 
     /// A holder's REST release.
@@ -225,9 +227,9 @@ impl Leases {
         // The answer must arrive before the holder's time runs out.
         let renewed = match lease.tolerated_ms(began) {
             0 => Some(renewal.await),
-            _ => tokio::time::timeout(Duration::from_millis(lease.request.ttl_ms / 4), renewal)
-                .await
-                .ok(),
+            _ => {
+                tokio::time::timeout(Duration::from_millis(lease.ttl_ms() / 4), renewal).await.ok()
+            }
         };
         let failure = match renewed {
             Some(Err(failure)) if failure.reason.is_outage() || has_expired(&failure) => failure,
@@ -240,7 +242,7 @@ impl Leases {
         };
         let lease = self.lease(id)?;
         let grant = lease.live()?.clone();
-        match lease.tolerated_ms(began).min(lease.request.ttl_ms) {
+        match lease.tolerated_ms(began).min(lease.ttl_ms()) {
             0 => Err(failure),
             expires_in_ms => {
                 Ok(Held { id, token: lease.token, grant, expires_in_ms, proof: Vec::new() })
@@ -255,9 +257,10 @@ impl Leases {
         nonce: Option<Challenge>,
         hold_ended: bool,
     ) -> Result<Held, Failure> {
-        let grant = self.table().lease(id)?.live()?.clone();
+        let (grant, idle_ms) =
+            self.table().lease(id).and_then(|lease| Ok((lease.live()?.clone(), lease.idle_ms)))?;
         let (renewed_id, hold_ended) = (grant.id, hold_ended || uptime_ms() >= grant.deadline);
-        let answer = self.send_renew(grant, nonce, hold_ended).await;
+        let answer = self.send_renew(grant, nonce, hold_ended, idle_ms).await;
 
         let mut table = self.table();
         let lease = table.lease(id)?;

@@ -50,7 +50,8 @@ impl Backend for RestApi {
 
     async fn renew(&self, context: &Extensions, request: Renew) -> Result<Renewal, Problem> {
         let (owner, format) = (&Caller::of(context).owner, rest::ProofFormat::of(context));
-        let held = self.0.renew(owner, request, format).await.map_err(problem)?;
+        let renewal = self.0.renew(owner, request, format, rest::Idle::millis(context));
+        let held = renewal.await.map_err(problem)?;
         Ok(Renewal {
             expires_in: Duration::from_millis(held.expires_in_ms),
             trial: Some(held.grant.trial),
@@ -91,6 +92,14 @@ impl Backend for RestApi {
     async fn products(&self, _: &Extensions) -> Result<Vec<v2::Product>, Problem> {
         self.0.client.products().await.map_err(upstream).map_err(problem)
     }
+
+    async fn holders(
+        &self,
+        context: &Extensions,
+        request: v2::HoldersRequest,
+    ) -> Result<v2::HoldersReply, Problem> {
+        self.0.holders(Caller::of(context), request).await.map_err(problem)
+    }
 }
 
 impl RestApi {
@@ -109,6 +118,7 @@ impl RestApi {
 }
 
 fn lease((held, request): (Held, Request)) -> Lease {
+    let request = request.settled_on(&held.grant);
     Lease {
         id: LeaseRef { lease: held.id, token: held.token },
         product: request.product,

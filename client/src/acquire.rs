@@ -16,6 +16,7 @@ use crate::retry;
 use crate::seat::{Seat, Source};
 use crate::time::millis;
 
+mod alternatives;
 pub mod attempt;
 mod borrowed;
 mod local;
@@ -67,7 +68,7 @@ impl Acquire {
     }
 
     /// How long the seat stays taken after its holder died: 1 s to 24 h, 30 s
-    /// unless set. A living seat renews itself three times in that time.
+    /// unless set. The site may cap it. A living seat renews itself three times in that time.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.edit().ttl_ms = millis(ttl);
         self
@@ -165,6 +166,9 @@ impl Acquire {
         // A chosen id names a lease in the cluster.
         if self.lease.is_some() {
             return self.ask_cluster().await;
+        }
+        if !self.request.alternatives.is_empty() {
+            return Box::pin(self.send_alternatives()).await;
         }
         match self.core.local.as_ref().filter(|store| !store.is_empty()).cloned() {
             Some(store) => Box::pin(self.send_with_local(&store)).await,
@@ -309,9 +313,12 @@ impl Acquire {
         if grants.len() != self.request.items.len() {
             return Err(self.unknown(first, Failure::bad_answer("an incomplete grant")));
         }
+        // A seat keeps the product that it got: its renewals and later leases name no other.
+        let chosen = request::chosen(&self.request, &grants[0].0.product).map(Arc::new);
         let mut proofs = proofs.into_iter();
         let seats = grants.into_iter().enumerate().map(|(position, (grant, hold, details))| {
-            let source = self.source(position);
+            let mut source = self.source(position);
+            source.request = chosen.clone().unwrap_or(source.request);
             Seat::take(Arc::clone(&self.core), source, grant, hold, details, proofs.next())
         });
         Ok(seats.collect())

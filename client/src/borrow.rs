@@ -33,6 +33,7 @@ pub struct Borrow {
     period: Duration,
     count: u32,
     user: Option<String>,
+    project: Option<String>,
     version: String,
 }
 
@@ -40,7 +41,7 @@ impl Borrow {
     /// One seat of `product` for `period`, or until the license ends if that is sooner.
     pub fn new(product: &str, period: Duration) -> Self {
         let product = product.to_ascii_lowercase();
-        Self { product, period, count: 1, user: None, version: String::new() }
+        Self { product, period, count: 1, user: None, project: None, version: String::new() }
     }
 
     /// This many seats.
@@ -51,6 +52,11 @@ impl Borrow {
     /// For this user instead of the [client's](crate::Options::user).
     pub fn user(self, user: &str) -> Self {
         Self { user: Some(user.to_owned()), ..self }
+    }
+
+    /// Charged to this project instead of the [client's](crate::Options::project).
+    pub fn project(self, project: &str) -> Self {
+        Self { project: Some(project.to_owned()), ..self }
     }
 
     /// From a license that covers this version: `MAJOR` or `MAJOR.MINOR`.
@@ -153,6 +159,7 @@ impl Client {
         let start_ms = crate::offline::now_ms();
         let call = Call::Renew(v2::RenewRequest {
             request: Some(renewal(&claim)),
+            idle_ms: 0,
             nonce: record.nonce(start_ms).to_vec(),
             // The record is shared with programs that may know only the first format.
             proof_format: 1,
@@ -228,6 +235,9 @@ impl Client {
             .not_after_ms(now_ms.saturating_add(NOT_AFTER_AHEAD_MS));
         if let Some(user) = &borrow.user {
             request = request.user(user);
+        }
+        if let Some(project) = &borrow.project {
+            request = request.project(project);
         }
         request.borrow(borrow.period, record.lock()).await
     }

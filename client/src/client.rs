@@ -117,7 +117,8 @@ impl Client {
     /// # Errors
     /// Not renewed, or not known to be.
     pub async fn renew(&self, ticket: Ticket) -> Result<Renewal, CallError> {
-        let answered = self.core.ask(&ticket.to_renewal(false), self.core.patiently()).await?;
+        let answered =
+            self.core.ask(&ticket.to_renewal(false, Duration::ZERO), self.core.patiently()).await?;
         let Answer::Renew(v2::RenewReply {
             reply: Some(v1::RenewReply { envelope: Some(envelope), deadline_ms }),
             ..
@@ -178,6 +179,25 @@ impl Client {
     #[doc(hidden)]
     pub async fn product_page(&self, page: v2::Page) -> Result<v2::ProductsReply, CallError> {
         crate::products::page(&self.core, page).await
+    }
+
+    /// Who holds seats of `product` in the cluster: the oldest 1,000 leases, oldest first.
+    ///
+    /// # Errors
+    /// [`Reason::PolicyDenied`] unless the site policy lets this caller see them. Release 0.1.1
+    /// answers `UNKNOWN_CALL`.
+    pub async fn holders(&self, product: &str) -> Result<Vec<crate::Holder>, CallError> {
+        Ok(self.holders_for(product, None).await?.holders)
+    }
+
+    /// Like [`Client::holders`], with the total. `None` is the client's own user and machine.
+    #[doc(hidden)]
+    pub async fn holders_for(
+        &self,
+        product: &str,
+        requester: Option<v2::Requester>,
+    ) -> Result<v2::HoldersReply, CallError> {
+        crate::products::holders(&self.core, product, requester).await
     }
 
     /// What operators may do.

@@ -105,9 +105,9 @@ impl Tls {
     }
 
     /// Dials with what these files hold at that moment.
-    pub(crate) fn from_files(files: Files) -> Result<Self, pki::CredentialError> {
+    pub(crate) fn from_files(files: Arc<Files>) -> Result<Self, pki::CredentialError> {
         let config = pki::client_config(&files.trust, files.shown.as_ref())?;
-        Ok(Self { files: Some(Arc::new(files)), ..Self::new(config) })
+        Ok(Self { files: Some(files), ..Self::new(config) })
     }
 
     async fn dial(&self, endpoint: &Endpoint) -> io::Result<tokio::net::TcpStream> {

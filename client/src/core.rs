@@ -27,6 +27,7 @@ use crate::protocol::{self, Answer, Call};
 use crate::random::Random;
 use crate::requester;
 use crate::retry::{self, Next};
+use crate::self_renewal::Renewer;
 use crate::time::ClusterTime;
 
 /// Acquires held open at a time; further ones ask at intervals instead.
@@ -44,6 +45,7 @@ pub(crate) struct Core {
     pub(crate) extension: Duration,
     pub(crate) answer_within: Duration,
     pub(crate) holder: String,
+    pub(crate) project: String,
     pub(crate) requester: wire::v2::Requester,
     pub(crate) waits: Semaphore,
     pub(crate) proofs: Option<Proofs>,
@@ -53,6 +55,7 @@ pub(crate) struct Core {
     /// How long a seat call waits for the reply to a liveness probe.
     probe_limit: Option<Duration>,
     sessions: bool,
+    renewer: Option<Arc<Renewer>>,
     random: Arc<dyn Random>,
     observer: Option<Arc<dyn Observer>>,
     connections: Connections,
@@ -96,9 +99,11 @@ impl Core {
             extension: options.extension,
             answer_within: options.answer_within,
             holder: options.holder,
+            project: options.project,
             requester: requester::or_local(options.user, options.machine),
             waits: Semaphore::new(WAITS_MAX),
             sessions: options.sessions,
+            renewer: options.renewer,
             random,
             observer: options.observer,
             connections: Connections::new(
@@ -197,6 +202,11 @@ impl Core {
             let failure = match once(endpoint.clone(), within).await {
                 Ok(answer) => {
                     self.endpoints().answered(&endpoint);
+                    if let Some(renewer) =
+                        self.renewer.as_ref().filter(|it| it.take_turn(self.now()))
+                    {
+                        Box::pin(renewer.check(self, &endpoint)).await;
+                    }
                     return Ok(answer);
                 }
                 Err(failure) => failure,
@@ -303,7 +313,10 @@ impl Core {
         {
             observer.answered(attempt, answer.as_ref().map_err(|failure| *failure), now);
         }
-        let reply = answer?;
+        let reply = answer.map_err(|failure| {
+            let older = wire::seats::older_server(call, &failure.message);
+            older.map_or(failure, |why| Failure::new(Outcome::NotDone, Reason::LevelTooLow, why))
+        })?;
         let stamp_ms =
             protocol::stamp_ms(&reply).ok_or_else(|| Failure::bad_answer("it has no envelope"))?;
         // Who was held open in vain is answered with the stamp of when it was queued.

@@ -267,6 +267,8 @@ reasons! {
     PortalRefused "PORTAL_REFUSED",
     /// The vendor's portal cannot be reached.
     PortalUnavailable "PORTAL_UNAVAILABLE",
+    /// The site reclaims the seat, because its holder reported no activity.
+    SeatIdle "SEAT_IDLE",
 }
 
 impl Reason {

@@ -98,6 +98,7 @@ pub mod random;
 mod requester;
 pub mod retry;
 mod seat;
+mod self_renewal;
 mod session;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -115,4 +116,4 @@ pub use lease::{Grant, InvalidRequest, LeaseId, LogPlace, Place, Renewal};
 pub use operator::{AtNode, Operator};
 pub use options::{Options, OptionsError};
 pub use seat::{Details, Loss, Seat, Standing, Ticket};
-pub use wire::v2::Product;
+pub use wire::v2::{Product, ProductHolder as Holder};

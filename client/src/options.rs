@@ -9,6 +9,7 @@
 //! | `TRINE_CERT`, `TRINE_KEY` | PEM files of our certificate and its key |
 //! | `TRINE_TOKEN_FILE` | or a file with our bearer token |
 //! | `TRINE_USER`, `TRINE_MACHINE` | instead of the login name and the host name |
+//! | `TRINE_PROJECT` | the [project](Options::project) that use is charged to |
 //! | `TRINE_PROXY` | an [HTTP proxy](Options::proxy) to connect through |
 //! | `TRINE_LOCAL_DIR` | another directory of [node-locked licenses](crate::local) |
 //!
@@ -32,6 +33,7 @@ use crate::observe::Observer;
 use crate::offline::data_dir;
 use crate::proof::{ReleaseSecret, VendorRoot};
 use crate::random::{Random, Seeded};
+use crate::self_renewal::Renewer;
 
 /// How long one try may go unanswered, unless set. A node answers within 1.9 s
 /// whatever happens (L4), be it to say "unknown"; the rest is for the way there
@@ -55,6 +57,7 @@ pub struct Options {
     pub(crate) endpoints: Vec<Endpoint>,
     pub(crate) connector: Arc<dyn Connector>,
     pub(crate) bearer: Arc<Bearer>,
+    pub(crate) renewer: Option<Arc<Renewer>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) random: Option<Arc<dyn Random>>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
@@ -64,6 +67,7 @@ pub struct Options {
     pub(crate) answer_within: Duration,
     pub(crate) connect_within: Duration,
     pub(crate) holder: String,
+    pub(crate) project: String,
     pub(crate) user: Option<String>,
     pub(crate) machine: Option<String>,
     pub(crate) borrowed: Option<Store>,
@@ -141,6 +145,7 @@ impl Options {
             endpoints,
             connector,
             bearer: Arc::new(Bearer::none()),
+            renewer: None,
             clock: Arc::new(BootClock),
             random: None,
             observer: None,
@@ -149,6 +154,7 @@ impl Options {
             answer_within: ANSWER_WITHIN,
             connect_within: ANSWER_WITHIN / 2,
             holder: String::new(),
+            project: String::new(),
             user: None,
             machine: None,
             borrowed: None,
@@ -227,8 +233,10 @@ impl Options {
         var: impl Fn(&str) -> Option<String>,
         local: Option<crate::local::Store>,
     ) -> Result<Self, OptionsError> {
-        let [user, machine, proxy] = ["TRINE_USER", "TRINE_MACHINE", "TRINE_PROXY"]
-            .map(|name| var(name).filter(|value| !value.trim().is_empty()));
+        let [user, machine, project, proxy] =
+            ["TRINE_USER", "TRINE_MACHINE", "TRINE_PROJECT", "TRINE_PROXY"]
+                .map(|name| var(name).filter(|value| !value.trim().is_empty()));
+        let project = project.unwrap_or_default();
         let (borrowed, values) =
             (Store::from_vars(&var), CONNECTION_VARS.map(|name| (name, var(name))));
         let load = move || {
@@ -251,7 +259,7 @@ impl Options {
         proxy
             .as_deref()
             .into_iter()
-            .try_fold(Self { user, machine, borrowed, local, ..options }, Self::proxy)
+            .try_fold(Self { user, machine, project, borrowed, local, ..options }, Self::proxy)
     }
 
     /// Connects through an HTTP proxy with `CONNECT`: `http://HOST:PORT`, or
@@ -300,8 +308,9 @@ impl Options {
                 return Err(OptionsError::HalfPair { present, absent: "TRINE_CERT" });
             }
         };
-        let tls = Tls::from_files(Files::read(ca, pair)?)?;
-        let mut options = Self::new(endpoints, Arc::new(tls));
+        let files = Arc::new(Files::read(ca, pair)?);
+        let mut options = Self::new(endpoints, Arc::new(Tls::from_files(Arc::clone(&files))?));
+        options.renewer = Some(Arc::new(Renewer::new(files)));
         if let Some(token) = token {
             options.bearer = Arc::new(Bearer::in_file(&token)?);
         }
@@ -351,6 +360,13 @@ impl Options {
     /// The machine that requests name: at most 128 bytes. The host name unless set.
     pub fn machine(mut self, machine: impl Into<String>) -> Self {
         self.machine = Some(machine.into());
+        self
+    }
+
+    /// The project that requests are charged to in usage reports: at most 128 bytes. None unless
+    /// set. The cluster must be at feature level 3.
+    pub fn project(mut self, project: impl Into<String>) -> Self {
+        self.project = project.into();
         self
     }
 

@@ -1,11 +1,14 @@
-//! The list of licensed products.
+//! The lists of licensed products and of their holders.
 
 use tonic::Response;
 use wire::v2::catalog_client::CatalogClient;
-use wire::v2::{Page, Product, ProductsReply, ProductsRequest};
+use wire::v2::{
+    HoldersReply, HoldersRequest, Page, Product, ProductsReply, ProductsRequest, Requester,
+};
 
+use crate::acquire::request::validate_product;
 use crate::core::{Core, origin};
-use crate::error::CallError;
+use crate::error::{CallError, Failure};
 use crate::local::Store;
 use crate::paging::{self, REPLY_BYTES_MAX};
 
@@ -37,6 +40,28 @@ async fn of_server(core: &Core, name: &str) -> Result<Vec<Product>, CallError> {
     // Release 0.1.1 sends all.
     products.retain(|product| name.is_empty() || product.name.eq_ignore_ascii_case(name));
     Ok(products)
+}
+
+pub(crate) async fn holders(
+    core: &Core,
+    product: &str,
+    requester: Option<Requester>,
+) -> Result<HoldersReply, CallError> {
+    let product = product.to_ascii_lowercase();
+    validate_product(&product).map_err(Failure::invalid)?;
+    if !core.has_server {
+        return Err(crate::local::no_server(&product).into());
+    }
+    let requester = requester.or_else(|| Some(core.requester.clone()));
+    let request = &HoldersRequest { product, requester };
+    core.persist(core.patiently(), |endpoint, within| async move {
+        core.exchange(&endpoint, within, |connection| async move {
+            let mut catalog = CatalogClient::with_origin(connection, origin());
+            catalog.holders(request.clone()).await.map(Response::into_inner)
+        })
+        .await
+    })
+    .await
 }
 
 pub(crate) async fn page(core: &Core, page: Page) -> Result<ProductsReply, CallError> {

@@ -2,6 +2,7 @@
 
 mod borrowed;
 mod combined;
+mod idle;
 mod keeper;
 mod local;
 mod state;
@@ -17,6 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 use wire::v2::licensing_client::LicensingClient;
 use wire::{v1, v2};
 
+use self::idle::Activity;
 use self::keeper::Keeper;
 pub(crate) use self::keeper::Source;
 pub use self::state::Details;
@@ -29,6 +31,7 @@ use crate::lease::{Grant, LeaseId};
 use crate::patience::Patience;
 use crate::proof::Verified;
 use crate::protocol::Call;
+use crate::time::millis;
 
 /// The longest sleep of a keeper, and of who waits for news of a seat. A sleep stands still
 /// while the machine does; the clock does not, and has to be looked at soon after waking.
@@ -43,9 +46,11 @@ pub enum Standing {
         until: Moment,
     },
     /// Use it until then at most: its renewal does not get through, or was
-    /// refused. Renewals are still tried unless the seat was revoked.
+    /// refused. Renewals are still tried unless the seat was revoked or is
+    /// [idle](Seat::report_activity).
     AtRisk {
         /// 90 % of the counted hold, plus the [outage tolerance](Seat::outage_tolerance).
+        /// At most a minute after the seat was found revoked or idle.
         until: Moment,
         /// What the last renewal met.
         why: Failure,
@@ -53,7 +58,8 @@ pub enum Standing {
     /// Stop using it now: the counted hold ran out. The cluster may still keep
     /// the seat (its clock stands still in an outage), so renewals go on; after
     /// one succeeds it is [`Held`](Self::Held) again. A seat that is
-    /// [waiting for a new lease](crate::Acquire::reacquire) is overdue too.
+    /// [waiting for a new lease](crate::Acquire::reacquire) or
+    /// [for its user](Seat::report_activity) is overdue too.
     Overdue {
         /// What the last renewal met, if any was answered.
         why: Option<Failure>,
@@ -74,8 +80,8 @@ impl Standing {
 pub enum Loss {
     /// The ledger says that the lease is over.
     Ended(Failure),
-    /// An operator revoked it, and its time is up. It is free when it is dropped or
-    /// given back, or a tenth of the hold later.
+    /// An operator revoked it, and the notice is over. Stop, then release or drop the seat,
+    /// which frees it at once. Otherwise it stays taken until its lease expires.
     Revoked(Failure),
     /// It was given back.
     Released,
@@ -100,10 +106,10 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    pub(crate) fn to_renewal(self, hold_ended: bool) -> Call {
+    pub(crate) fn to_renewal(self, hold_ended: bool, idle: Duration) -> Call {
         let request =
             v1::RenewRequest { lease: self.lease.to_wire(), token: self.token, hold_ended };
-        Call::Renew(request.into())
+        Call::Renew(v2::RenewRequest { idle_ms: millis(idle), ..request.into() })
     }
 
     fn to_release(self) -> v1::ReleaseRequest {
@@ -119,6 +125,7 @@ pub struct Seat {
     grant: Arc<Grant>,
     standing: watch::Receiver<Standing>,
     state: watch::Sender<State>,
+    activity: Arc<Activity>,
     keeper: Option<AbortOnDropHandle<()>>,
     /// Whether dropping it gives it back.
     owed: bool,
@@ -142,13 +149,20 @@ impl Seat {
         let (tell, standing) = watch::channel(Standing::Held { until: state.hold.until() });
         let is_local = state.local.is_some();
         let (grant, state) = (Arc::clone(&state.grant), watch::Sender::new(state));
-        let keeper = Keeper { core: Arc::clone(&core), source, state: state.clone(), tell };
+        let activity = Arc::<Activity>::default();
+        let keeper = Keeper {
+            core: Arc::clone(&core),
+            source,
+            state: state.clone(),
+            tell,
+            activity: Arc::clone(&activity),
+        };
         let keeper = Some(if is_local {
             core.spawn(keeper.keep_local())
         } else {
             core.spawn(keeper.keep())
         });
-        Self { core, grant, standing, state, keeper, owed: true, part: None }
+        Self { core, grant, standing, state, activity, keeper, owed: true, part: None }
     }
 
     /// Returns at once if the hold is good. An answer that took longer than the

@@ -45,7 +45,7 @@ impl Leases {
                 () = released.cancelled() => End::Released,
                 () = request.lifetime.process_exited() => End::ProcessExited,
                 () = self.idle(id, request.ttl_ms), if request.lifetime == Lifetime::IdleTimeout => End::Idle,
-                () = self.renew_until_lost(id, request.ttl_ms, request.lifetime) => End::Expired,
+                () = self.renew_until_lost(id, request.lifetime) => End::Expired,
             };
             self.end(id, end);
         }
@@ -62,13 +62,17 @@ impl Leases {
         sleep_until(due).await;
     }
 
-    async fn renew_until_lost(&self, id: u128, ttl_ms: u64, lifetime: Lifetime) {
+    async fn renew_until_lost(&self, id: u128, lifetime: Lifetime) {
+        let ttl_ms = || self.table().lease(id).map_or(0, |lease| lease.ttl_ms());
         // The id spreads the renewals of leases that were taken together.
-        let margin = ttl_ms * 2 / 3 + id as u64 % (ttl_ms / 30 + 1);
+        let margin = |ttl_ms: u64| ttl_ms * 2 / 3 + id as u64 % (ttl_ms / 30 + 1);
         let deadline = || self.table().lease(id).and_then(|lease| Ok(lease.live()?.deadline));
         while deadline().is_ok() {
-            sleep_until(|| deadline().unwrap_or(0).saturating_sub(margin)).await;
+            sleep_until(|| deadline().unwrap_or(0).saturating_sub(margin(ttl_ms()))).await;
             let renewed = Box::pin(self.renew_grant(id, None, false)).await;
+            // Only its holder can save an idle lease, with a renewal of its own.
+            let is_idle = renewed.as_ref().is_err_and(|failure| failure.reason == Reason::SeatIdle);
+            let pause = if is_idle { REFUSED_RETRY_INTERVAL } else { RETRY_INTERVAL };
             if renewed.is_err_and(|failure| has_expired(&failure))
                 && let Err(failure) = Box::pin(self.replace(id)).await
                 && took_nothing(&failure)
@@ -82,25 +86,25 @@ impl Leases {
                 }
             }
             // Also after a success: near the license's end, renewals no longer move the deadline.
-            sleep(RETRY_INTERVAL.min(Duration::from_millis(ttl_ms / 4))).await;
+            sleep(pause.min(Duration::from_millis(ttl_ms() / 4))).await;
         }
         if deadline().is_err_and(|failure| failure.reason == Reason::SeatRevoked) {
             // The holder may use the seat until the deadline that it was last given.
-            sleep(Duration::from_millis(ttl_ms)).await;
+            sleep(Duration::from_millis(ttl_ms())).await;
         }
     }
 
     /// Takes a new lease for a holder that ran on while its lease expired.
     async fn replace(&self, id: u128) -> Result<(), Failure> {
         let lease = self.lease(id)?;
-        lease.live()?;
+        let request = lease.request.clone().settled_on(lease.live()?);
         if let Some(earlier) = lease.unconfirmed {
             self.send_release(earlier, None, None).await?;
         }
         let attempt = self.new_attempt(1, 0).await?;
         self.table().update(id, |lease| lease.unconfirmed = Some(attempt.ids[0]));
-        let attempts = &mut lease.request.attempts(Duration::ZERO, 0);
-        let order = Order { requests: vec![lease.request], ..Order::default() };
+        let attempts = &mut request.attempts(Duration::ZERO, 0);
+        let order = Order { requests: vec![request], ..Order::default() };
         let held = self.send_acquire(&order, &attempt, attempts).await?.remove(0);
         tracing::info!(
             product = held.grant.display_name,

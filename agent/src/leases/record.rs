@@ -46,6 +46,10 @@ pub(crate) struct Lease {
     pub(super) ended: Option<End>,
     /// Its release failed because the cluster is unavailable.
     pub(super) release_delayed: bool,
+    /// What its holder last reported. The agent's own renewals repeat it, or they would count as
+    /// activity.
+    #[serde(skip)]
+    pub(super) idle_ms: u64,
     /// Tells the keeper that the holder has released it.
     #[serde(skip)]
     pub(super) released: CancellationToken,
@@ -64,6 +68,11 @@ pub(crate) struct Request {
     pub(crate) release_date_ms: Option<i64>,
     pub(crate) release_lock: Option<[u8; 32]>,
     pub(crate) lifetime: Lifetime,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) project: String,
+    /// The product, count and version of each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) alternatives: Vec<(String, u32, String)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -110,6 +119,12 @@ pub(crate) struct Grant {
     pub(super) token: u64,
     /// Counted from before the request was sent, so never later than the cluster's.
     pub(super) deadline: u64,
+    /// How long the latest grant or renewal was for. The site may cap the TTL.
+    #[serde(default)]
+    pub(super) length_ms: Option<u64>,
+    /// Tells which alternative was granted.
+    #[serde(default)]
+    pub(super) product: String,
     pub(crate) feature_map: u32,
     pub(crate) feature_text: String,
     pub(crate) display_name: String,
@@ -138,6 +153,7 @@ pub(super) enum End {
 impl Request {
     /// One for each item, because each lease is stored and replaced on its own.
     pub(crate) fn split(request: SeatRequest, lifetime: Lifetime) -> Vec<Self> {
+        let alternative = |item: &Item| (item.product.clone(), item.count, item.version.clone());
         let split = |item: Item| Self {
             product: item.product,
             count: item.count,
@@ -148,8 +164,19 @@ impl Request {
             release_date_ms: request.release_date_ms,
             release_lock: item.release_lock.try_into().ok(),
             lifetime,
+            project: request.project.clone(),
+            alternatives: request.alternatives.iter().map(alternative).collect(),
         };
         request.items.into_iter().map(split).collect()
+    }
+
+    /// The same for only the product that was granted.
+    pub(crate) fn settled_on(mut self, grant: &Grant) -> Self {
+        let mut alternatives = std::mem::take(&mut self.alternatives).into_iter();
+        if let Some(granted) = alternatives.find(|it| it.0.eq_ignore_ascii_case(&grant.product)) {
+            (self.product, self.count, self.version) = granted;
+        }
+        self
     }
 
     /// The reverse of [`split`](Self::split), with an attempt's ids and times.
@@ -165,6 +192,10 @@ impl Request {
         request.set_leases(attempt.ids.iter().copied());
         request.holder.clone_from(&first.holder);
         request.requester.clone_from(&first.requester);
+        request.project.clone_from(&first.project);
+        let alternative =
+            |(product, count, version)| Item { product, count, version, ..Item::default() };
+        request.alternatives = first.alternatives.iter().cloned().map(alternative).collect();
         request.ttl_ms = first.ttl_ms;
         request.release_date_ms = first.release_date_ms;
         request.borrow_ms = if let Lifetime::Borrow(ms) = first.lifetime { ms } else { 0 };
@@ -191,6 +222,7 @@ impl Lease {
             refusal: None,
             ended: None,
             release_delayed: false,
+            idle_ms: 0,
             released: CancellationToken::new(),
         }
     }
@@ -201,6 +233,12 @@ impl Lease {
             (None, Some(grant)) => Ok(grant),
             (ended, _) => Err(ended.unwrap_or(End::Abandoned).failure()),
         }
+    }
+
+    /// The TTL that is in force.
+    pub(super) fn ttl_ms(&self) -> u64 {
+        let granted = self.grant.as_ref().and_then(|grant| grant.length_ms);
+        granted.map_or(self.request.ttl_ms, |ms| ms.max(1_000).min(self.request.ttl_ms))
     }
 
     /// How much longer the vendor lets the holder go on without the cluster. Zero for a
@@ -221,8 +259,8 @@ impl Lease {
 }
 
 impl Grant {
-    pub(super) fn update(&mut self, deadline: u64, details: Option<v2::Details>) {
-        self.deadline = self.deadline.max(deadline);
+    pub(super) fn update(&mut self, sent: u64, length_ms: u64, details: Option<v2::Details>) {
+        (self.deadline, self.length_ms) = (self.deadline.max(sent + length_ms), Some(length_ms));
         if let Some(details) = details {
             self.display_name = details.display_name;
             self.end_ms = details.end_ms;
@@ -266,6 +304,8 @@ mod tests {
         };
         let mut request = SeatRequest::new(vec![item("cad", 1), item("solver", 2)]);
         (request.holder, request.requester.user) = ("job".into(), "ann".into());
+        request.project = "bridge".into();
+        request.alternatives = vec![Item { release_lock: Vec::new(), ..item("lite", 3) }];
         (request.ttl_ms, request.borrow_ms, request.release_date_ms) = (3, 4, Some(5));
         let stored = serde_json::to_string(&Request::split(request.clone(), Lifetime::Borrow(4)));
         let parts: Vec<Request> = serde_json::from_str(&stored.unwrap()).unwrap();

@@ -12,6 +12,7 @@ use wire::{v1, v2};
 
 use super::record::{Attempt, End, Grant, Request};
 use super::{Held, Leases, Order};
+use crate::caller::Caller;
 use crate::error::{bad_answer, overall, upstream};
 use crate::{millis, now, uptime_ms};
 
@@ -21,6 +22,16 @@ impl Leases {
         let answer = Box::pin(self.client.relay(call)).await.map_err(upstream);
         self.log_availability(answer.as_ref().err());
         answer
+    }
+
+    pub(crate) async fn holders(
+        &self,
+        caller: &Caller,
+        request: v2::HoldersRequest,
+    ) -> Result<v2::HoldersReply, Failure> {
+        let claimed = request.requester.unwrap_or_default();
+        let requester = caller.requester(claimed, &self.current_machine());
+        self.client.holders_for(&request.product, Some(requester)).await.map_err(upstream)
     }
 
     pub(super) async fn new_attempt(
@@ -85,11 +96,12 @@ impl Leases {
         mut grant: Grant,
         nonce: Option<super::Challenge>,
         hold_ended: bool,
+        idle_ms: u64,
     ) -> Result<Held, Failure> {
         let request =
             v1::RenewRequest { lease: id_bytes(grant.id), token: grant.token, hold_ended };
         let (nonce, proof_format) = or_empty(nonce);
-        let call = Call::Renew(v2::RenewRequest { nonce, proof_format, ..request.into() });
+        let call = Call::Renew(v2::RenewRequest { nonce, proof_format, idle_ms, ..request.into() });
         let sent = uptime_ms();
         let Answer::Renew(v2::RenewReply { reply: Some(reply), proof, details }) =
             self.relay(call).await?
@@ -97,7 +109,7 @@ impl Leases {
             return Err(bad_answer());
         };
         let expires_in_ms = time_left(reply.envelope, reply.deadline_ms);
-        grant.update(sent + expires_in_ms, details);
+        grant.update(sent, expires_in_ms, details);
         Ok(Held { id: grant.id, token: grant.token, grant, expires_in_ms, proof })
     }
 
@@ -136,10 +148,11 @@ fn granted(reply: SeatReply, attempt: &Attempt, sent: u64) -> Result<Vec<Held>, 
             token,
             feature_map,
             feature_text,
-            display_name: product,
+            display_name: product.clone(),
+            product,
             ..Grant::default()
         };
-        grant.update(sent + expires_in_ms, item.details);
+        grant.update(sent, expires_in_ms, item.details);
         Ok(Held { id, token, grant, expires_in_ms, proof: item.proof })
     });
     held.collect()

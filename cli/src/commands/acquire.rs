@@ -28,7 +28,8 @@ use super::proof::{Pinned, Proved};
 /// the request joins a fair queue when all seats are taken. Its position is shown on
 /// stderr and survives a failover. Ctrl-C cancels the request.
 ///
-/// Several products are granted all or none, each with its own lease.
+/// Several products are granted all or none, each with its own lease. With --or, the
+/// first product that is free is granted.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -37,6 +38,7 @@ Examples:
   trine acquire cad-pro --wait 30s
   trine acquire solver --count 8 --user alice
   trine acquire cad-pro@3.1 solver:8
+  trine acquire cad-pro --or cad-basic --project bridge
   trine acquire cad-pro --vendor-root vendor.root --save-proof seat.proof
   trine --json acquire cad-pro | jq -r '.lease, .token'
 
@@ -74,6 +76,12 @@ pub(super) struct Wish {
     /// Up to 64 products, each as NAME[@VERSION][:COUNT]
     #[arg(required = true, value_name = "PRODUCT")]
     pub(super) products: Vec<Product>,
+    /// Take this product if none before it is free; up to 7 times
+    #[arg(long = "or", value_name = "PRODUCT")]
+    pub(super) alternatives: Vec<Product>,
+    /// What the use is charged to in reports [default: TRINE_PROJECT]
+    #[arg(long, value_name = "NAME")]
+    project: Option<String>,
     /// Seats of each product that has no :COUNT
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = parse_count)]
     count: u32,
@@ -82,7 +90,7 @@ pub(super) struct Wish {
     /// When the program was released, for licenses with a maintenance period
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     release_date: Option<WallTime>,
-    /// How long the lease lasts without renewal: 1s to 24h
+    /// How long the lease lasts without renewal: 1s to 24h, unless the site caps it
     #[arg(long, default_value = "60s", value_parser = parse_short_duration)]
     pub(super) ttl: Duration,
     /// Wait this long for a free seat or for the cluster to come back: up to a day
@@ -96,6 +104,15 @@ pub(super) struct Wish {
     version: Option<String>,
     #[command(flatten)]
     pub(super) pinned: Pinned,
+}
+
+impl Wish {
+    /// The same without alternatives, once `product` was granted.
+    pub(super) fn settled_on(&self, product: &str) -> Self {
+        let granted = self.alternatives.iter().find(|it| it.name.eq_ignore_ascii_case(product));
+        let products = granted.map_or_else(|| self.products.clone(), |it| vec![it.clone()]);
+        Self { products, alternatives: Vec::new(), ..self.clone() }
+    }
 }
 
 /// `trine acquire --json`
@@ -312,6 +329,10 @@ async fn request(
         let mut request = connection.client.acquire(&first.name).ttl(wish.ttl).holder(holder);
         request = request.wait(wait).on_place(move |place| show_place(console, place));
         request = request.count(count(first)).version(version(first));
+        request = wish.alternatives.iter().map(item).fold(request, trine_client::Acquire::or);
+        if let Some(project) = &wish.project {
+            request = request.project(project);
+        }
         if let Some(user) = &wish.requester.user {
             request = request.user(user);
         }

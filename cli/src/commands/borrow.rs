@@ -38,7 +38,7 @@ pub struct Borrow {
     #[arg(long = "for", value_name = "PERIOD", requires = "product", value_parser = parse_duration)]
     period: Option<Duration>,
     /// Make what is already borrowed last this long from now; needs no free seat
-    #[arg(long, requires = "product", conflicts_with_all = ["count", "version"])]
+    #[arg(long, requires = "product", conflicts_with_all = ["count", "version", "project"])]
     extend: bool,
     /// How many seats
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -46,6 +46,9 @@ pub struct Borrow {
     /// The user [default: the login name]
     #[arg(long, env = "TRINE_USER", value_name = "NAME")]
     user: Option<String>,
+    /// What the use is charged to in reports [default: TRINE_PROJECT]
+    #[arg(long, value_name = "NAME")]
+    project: Option<String>,
     /// The version that will run: MAJOR or MAJOR.MINOR
     #[arg(long)]
     version: Option<String>,
@@ -108,6 +111,7 @@ impl Borrow {
         };
         let request = borrow::Borrow::new(&product, period).count(self.count);
         let request = self.user.iter().fold(request, |request, user| request.user(user));
+        let request = self.project.iter().fold(request, |request, name| request.project(name));
         let request = request.version(&self.version.unwrap_or_default());
         let shown = Shown::from(connection::runtime()?.block_on(async {
             let connection = self.pinned.connect(call, None).await?;

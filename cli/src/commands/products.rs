@@ -17,22 +17,29 @@ use super::run::connect::connect;
 /// List the licensed products and their free seats
 ///
 /// Works with an application's credentials. With --json, the result is the same as that
-/// of GET /v1/products.
+/// of GET /v1/products, or of GET /v1/products/PRODUCT/holders.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trine products
+  trine products cad-pro --holders
   trine --json products cad-pro | jq '.products[0].free'")]
 pub struct Products {
     /// Show only this product
     #[arg(value_parser = super::product_name)]
     product: Option<String>,
+    /// List who holds its seats, if the site policy allows that
+    #[arg(long, requires = "product")]
+    holders: bool,
 }
 
 impl Products {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        if let Some(product) = self.product.as_ref().filter(|_| self.holders) {
+            return holders(call, product);
+        }
         let products = connection::runtime()?.block_on(async {
-            let connection = connect(call, &Pinned::default(), &[]).await?;
+            let connection = connect(call, &Pinned::default(), &[], &[]).await?;
             let listed =
                 connection.client.products_named(self.product.as_deref().unwrap_or("")).await;
             listed.map_err(|error| connection.unread(&error))
@@ -48,6 +55,36 @@ impl Products {
         call.console.result(&listed, |page| show(&listed.products, &ends, page))?;
         Ok(Exit::Done)
     }
+}
+
+fn holders(call: &Call, product: &str) -> Result<Exit, Failure> {
+    let listed = rest::Holders::from(connection::runtime()?.block_on(async {
+        let connection = connect(call, &Pinned::default(), &[], &[]).await?;
+        let listed = connection.client.holders_for(product, None).await;
+        listed.map_err(|error| connection.unread(&error))
+    })?);
+    let row = |it: &rest::Holder| {
+        let notes = [
+            (!it.idle.0.is_zero()).then(|| format!("idle for {}", duration(it.idle))),
+            it.borrowed.then(|| "borrowed".to_owned()),
+            it.lingering.then(|| "lingering".to_owned()),
+        ];
+        let notes = notes.into_iter().flatten().collect::<Vec<_>>().join(", ");
+        let [user, machine, holder] = [&it.user, &it.machine, &it.holder].map(String::clone);
+        vec![user, machine, holder, it.count.to_string(), duration(it.held), notes]
+    };
+    call.console.result(&listed, |page| {
+        let (shown, total) = (listed.holders.len() as u64, listed.total);
+        if total == 0 {
+            return page.line(format_args!("Nobody holds a seat of {product}."));
+        }
+        let columns = ["user", "machine", "holder", "seats", "held for", "notes"];
+        page.table(&columns, listed.holders.iter().map(row));
+        if shown < total {
+            page.line(format_args!("These are the oldest {shown} of {total} leases."));
+        }
+    })?;
+    Ok(Exit::Done)
 }
 
 fn show(products: &[Product], ends: &[Option<WallTime>], page: &mut Page) {

@@ -7,7 +7,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
 use trine_client::proof::ReleaseSecret;
-use trine_client::{LeaseId, Ticket};
+use trine_client::{LeaseId, Reason, Ticket};
 
 use super::Call;
 use super::proof::Pinned;
@@ -53,7 +53,13 @@ impl Renew {
             let connection = self.pinned.connect(call, self.release_secret).await?;
             let ticket = Ticket { lease: self.lease, token: self.token };
             let renewal = connection.client.renew(ticket).await;
-            let renewal = renewal.map_err(|error| connection.failed(&error))?;
+            let renewal = renewal.map_err(|error| match error.reason() {
+                Reason::SeatRevoked => connection.failed(&error).next(format!(
+                    "stop using the seat, then free it with `trine release {} --token {}`",
+                    self.lease, self.token
+                )),
+                _ => connection.failed(&error),
+            })?;
             let renewed = Renewed {
                 token: self.token,
                 deadline_ms: renewal.deadline_ms,

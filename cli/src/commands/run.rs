@@ -5,6 +5,7 @@
 //! job: the program and all its descendants. Each kills the job if the other dies.
 
 pub(super) mod connect;
+mod idle;
 mod lease;
 mod protected;
 
@@ -27,6 +28,7 @@ use supervisor::signals::{self, Signals};
 use trine_client::clock::{BootClock, Clock};
 use trine_client::{Reason, Seat};
 
+use self::idle::Pause;
 use self::lease::Lease;
 use self::protected::{Decrypted, Encrypted};
 use super::Call;
@@ -52,6 +54,9 @@ const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 /// A job that was stopped for longer than the TTL continues once it has a seat
 /// again. Node-locked licenses and borrowed seats are used first, and the job moves
 /// to an ordinary lease when they end.
+///
+/// With --idle-cpu, the site's idle timeout applies. An idle job is stopped, not
+/// ended. It continues with a new seat when input or a signal arrives for it.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -60,6 +65,8 @@ Examples:
   trine run cad-pro --wait 10m --no-seat-exit-code 75 -- ./nightly-build.sh
   trine run cad-pro --ttl 5m --grace 30s -- ./solver --save-on-term
   trine run cad-pro --on-loss suspend -- ./solver
+  trine run cad-pro --idle-cpu 2 -- ./editor
+  trine run cad-pro --or cad-basic --project bridge -- ./editor
   trine run cad-pro --wait-descendants -- ./launcher
   trine run cad-pro --vendor-root vendor.root --protected -- ./solver.protected
   trine run cad-pro -- sh -c 'echo seat $TRINE_TOKEN'
@@ -79,6 +86,12 @@ pub struct Run {
     /// Pause the job while it has no seat, and take a new one: short for --on-loss suspend
     #[arg(long, conflicts_with = "on_loss")]
     reacquire: bool,
+    /// Count the job as idle while it uses less than this percentage of one core
+    #[arg(long, value_name = "PERCENT", value_parser = idle::parse_percent)]
+    idle_cpu: Option<f64>,
+    /// Continue a job that was stopped as idle after this long, to see whether it has work
+    #[arg(long, value_name = "TIME", default_value = "30m", requires = "idle_cpu", value_parser = parse_short_duration)]
+    idle_retry: Duration,
     /// Hold the seat until all descendants of the program have ended
     #[arg(long)]
     wait_descendants: bool,
@@ -87,7 +100,7 @@ pub struct Run {
     #[arg(long, value_name = "CODE")]
     no_seat_exit_code: Option<u8>,
     /// The program is a file from `trine vendor protect`: decrypt it in memory and run it
-    #[arg(long)]
+    #[arg(long, conflicts_with = "alternatives")]
     protected: bool,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
@@ -108,7 +121,8 @@ impl Run {
             self.on_loss = OnLoss::Suspend;
         }
         connection::runtime()?.block_on(async {
-            let connection = connect::connect(call, &self.wish.pinned, &self.wish.products).await?;
+            let Wish { pinned, products, alternatives, .. } = &self.wish;
+            let connection = connect::connect(call, pinned, products, alternatives).await?;
             let signals = Signals::block()?;
             let result = self.with_seat(&connection, &signals, call.console).await;
             // A shell leaves a loop or script only if its child died by SIGINT.
@@ -139,7 +153,6 @@ impl Run {
         signals: &Signals,
         console: Console,
     ) -> Result<ExitStatus, Failure> {
-        lease::warn_of_short_ttl(self, console);
         let program = self.command[0].as_ref();
         let encrypted = if self.protected {
             Some(Encrypted::open(program, &self.wish.products[0].name)?)
@@ -152,6 +165,7 @@ impl Run {
         let seats = acquire::take(connection, console, &self.wish, &holder, &name, cancel)
             .await
             .map_err(|failure| self.no_seat(failure))?;
+        lease::warn_of_short_ttl(self, &seats, console);
         for seat in &seats {
             acquire::notices(&seat.details()).for_each(|notice| console.progress(notice));
         }
@@ -198,7 +212,8 @@ impl Run {
         signals: &Signals,
         console: Console,
     ) -> Result<ExitStatus, Failure> {
-        let mut enforcing = pin!(lease.enforce(control));
+        let pause = Pause::default();
+        let mut enforcing = pin!(lease.enforce(control, &pause));
         let (mut status, mut loss, mut cancelled_by) = (None, None, None);
         let (mut started, mut shutting_down, mut only_descendants) = (false, false, false);
         loop {
@@ -211,6 +226,10 @@ impl Run {
                     let terminates = signals.terminates(signal);
                     if signal == Signal::SIGCHLD {
                         supervisor::reap();
+                    } else if terminates && pause.defer_termination() {
+                        shutting_down = true;
+                        control.forward(signal, received.from_terminal);
+                        console.note("trine: the job gets the signal once it has a seat; repeat the signal to kill it now");
                     } else if terminates && control.is_suspended() {
                         // Without a seat the job may not run its signal handlers.
                         cancelled_by = Some(signal);
@@ -222,6 +241,7 @@ impl Run {
                         // A program may survive the others; its descendants then keep the seat if asked.
                         shutting_down |= terminates && (signal == Signal::SIGTERM || !self.wait_descendants);
                         control.forward(signal, started && received.from_terminal);
+                        pause.signal();
                     }
                 }
                 report = job.report() => match report? {

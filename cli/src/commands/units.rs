@@ -111,7 +111,7 @@ async fn list(call: &Call) -> Result<(), Failure> {
 impl Consume {
     async fn run(self, call: &Call) -> Result<(), Failure> {
         let Self { product, units, id, requester } = self;
-        let connection = connect(call, &Pinned::default(), &[]).await?;
+        let connection = connect(call, &Pinned::default(), &[], &[]).await?;
         let id = id.unwrap_or_else(|| connection.client.mint());
         let mut request = connection.client.consume(&product, units).id(id);
         if let Some(user) = requester.user {

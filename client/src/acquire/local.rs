@@ -9,7 +9,7 @@ use crate::local::{self, Granted, Store};
 use crate::seat::Seat;
 
 /// How often a request that waits looks for a free instance.
-const POLL_EVERY: Duration = Duration::from_millis(250);
+pub(super) const POLL_EVERY: Duration = Duration::from_millis(250);
 
 impl Acquire {
     pub(super) async fn send_with_local(
@@ -53,7 +53,7 @@ impl Acquire {
     }
 
     /// A seat for each item that a license serves, and why the first of the others did not.
-    async fn take_local(&self, store: &Store) -> (Vec<Option<Seat>>, Option<Failure>) {
+    pub(super) async fn take_local(&self, store: &Store) -> (Vec<Option<Seat>>, Option<Failure>) {
         let (core, request) = (Arc::clone(&self.core), Arc::clone(&self.request));
         let grants = store.run(move |store| {
             let positions = 0..request.items.len();
@@ -69,7 +69,7 @@ impl Acquire {
     }
 }
 
-fn explained(mut error: AcquireError, cause: Option<Failure>) -> AcquireError {
+pub(super) fn explained(mut error: AcquireError, cause: Option<Failure>) -> AcquireError {
     use AcquireError::{NotDone, Refused, Unknown};
     if let (Some(cause), Refused(failure) | NotDone(failure) | Unknown { failure, .. }) =
         (cause, &mut error)

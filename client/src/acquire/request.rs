@@ -19,6 +19,7 @@ const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
 /// Longer than any version: a request that is too long would end the session of others.
 const VERSION_BYTES_MAX: usize = 32;
 const PRODUCTS_MAX: usize = 64;
+const ALTERNATIVES_MAX: usize = 7;
 
 impl Acquire {
     /// Takes this many seats under one lease, all or none. One unless set.
@@ -53,6 +54,23 @@ impl Acquire {
     pub fn release_date(mut self, date: SystemTime) -> Self {
         let since_epoch = millis(date.duration_since(UNIX_EPOCH).unwrap_or_default());
         self.edit().release_date_ms = Some(i64::try_from(since_epoch).unwrap_or(i64::MAX));
+        self
+    }
+
+    /// Charges the use to this project instead of the [client's](crate::Options::project).
+    pub fn project(mut self, project: impl Into<String>) -> Self {
+        self.edit().project = project.into();
+        self
+    }
+
+    /// Takes `item` if none of the products before it is free. [`Seat::grant`] names the one that
+    /// was granted, and the seat keeps that product for life. A request that waits gets whichever
+    /// comes free first.
+    ///
+    /// A request has up to 7 alternatives, and then no [further products](Self::and). The cluster
+    /// must be at feature level 3.
+    pub fn or(mut self, item: Item) -> Self {
+        self.edit().alternatives.push(item.into());
         self
     }
 
@@ -129,17 +147,42 @@ pub(crate) fn one_seat(core: &Core, product: &str) -> SeatRequest {
     let mut request = SeatRequest::new(vec![Item::new(product).into()]);
     request.holder.clone_from(&core.holder);
     request.requester.clone_from(&core.requester);
+    request.project.clone_from(&core.project);
     request.ttl_ms = 30_000;
     request
 }
 
+/// A request for each product that would do, in order of preference.
+pub(super) fn choices(request: &SeatRequest) -> Vec<SeatRequest> {
+    let choice = |item: &seats::Item| {
+        let mut choice = request.clone();
+        (choice.items, choice.alternatives) = (vec![item.clone()], Vec::new());
+        choice
+    };
+    request.items[..1].iter().chain(&request.alternatives).map(choice).collect()
+}
+
+/// What a request with alternatives comes to once `product` is granted. If it never named that
+/// product, this is its first choice, which no proof of the grant covers.
+pub(crate) fn chosen(request: &SeatRequest, product: &str) -> Option<SeatRequest> {
+    request.alternatives.first()?;
+    let is_granted = |choice: &SeatRequest| choice.items[0].product.eq_ignore_ascii_case(product);
+    let mut choices = choices(request);
+    let rank = choices.iter().position(is_granted).unwrap_or(0);
+    Some(choices.swap_remove(rank))
+}
+
 pub(super) fn validate(request: &SeatRequest, with_proofs: bool) -> Result<(), InvalidRequest> {
-    for (position, seats::Item { product, count, version, .. }) in request.items.iter().enumerate()
+    if let Some(last) = request.alternatives.last()
+        && (request.items.len() > 1 || request.alternatives.len() > ALTERNATIVES_MAX)
     {
+        let rule = "name at most 7 alternatives, in a request for one product";
+        return Err(InvalidRequest::new("alternative", &last.product, rule));
+    }
+    let items = || request.items.iter().chain(&request.alternatives);
+    for (position, seats::Item { product, count, version, .. }) in items().enumerate() {
         validate_product(product)?;
-        if position == PRODUCTS_MAX
-            || request.items[..position].iter().any(|it| it.product == *product)
-        {
+        if position == PRODUCTS_MAX || items().take(position).any(|it| it.product == *product) {
             let rule = "name at most 64 products, each once; use a count for more seats";
             return Err(InvalidRequest::new("product", product, rule));
         }
@@ -158,6 +201,7 @@ pub(super) fn validate(request: &SeatRequest, with_proofs: bool) -> Result<(), I
         return Err(InvalidRequest::new("TTL", &ttl, "from 1 s to 24 h"));
     }
     requester::validate_name("holder name", &request.holder)?;
+    requester::validate_name("project", &request.project)?;
     requester::validate(&request.requester)
 }
 

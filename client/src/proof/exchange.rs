@@ -8,6 +8,7 @@ use wire::{v1, v2};
 
 use super::covers::{self, require};
 use super::{ProofError, ReleaseSecret, VendorRoot, Verified, Verifier};
+use crate::acquire::request::chosen;
 use crate::error::{Failure, Outcome, Reason};
 use crate::protocol::{Answer, Call};
 
@@ -113,8 +114,9 @@ impl Exchange<'_> {
         let mut proofs: Vec<Arc<Verified>> = Vec::new();
         for (position, SeatGrant { granted, proof, .. }) in reply.grants.iter_mut().enumerate() {
             let proof = self.verify(proof, &request.items[position].lease, granted.token)?;
-            covers::grant(request, position, &proof)?;
             let (terms, claim) = (proof.terms(), proof.claim());
+            let chosen = chosen(request, &terms.name.to_string());
+            covers::grant(chosen.as_ref().unwrap_or(request), position, &proof)?;
             // One stamp starts the holds of all of them.
             require(proofs.iter().all(|other| other.claim().stamp_ms == claim.stamp_ms), "time")?;
             reply.envelope.stamp_ms = claim.stamp_ms;

@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use wire::seats::SeatRequest;
 use wire::v2;
 
+use super::idle::Activity;
 use super::state::State;
 use super::{Loss, NAP_MAX, Seat, Standing};
 use crate::acquire::Acquire;
@@ -24,6 +25,8 @@ use crate::retry;
 pub(super) const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// How long one request for a new lease stays queued. The protocol allows under a day.
 pub(super) const QUEUE_MAX: Duration = Duration::from_hours(23);
+/// The longest that a revoked or idle seat stays usable after the client learns of it.
+pub(super) const NOTICE_MAX: Duration = Duration::from_secs(60);
 /// The longest pause between requests for a new lease that were not queued.
 const REACQUIRE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -42,6 +45,7 @@ pub(super) struct Keeper {
     pub(super) source: Source,
     pub(super) state: watch::Sender<State>,
     pub(super) tell: watch::Sender<Standing>,
+    pub(super) activity: Arc<Activity>,
 }
 
 impl Keeper {
@@ -58,7 +62,8 @@ impl Keeper {
                 due = self.hold().renew_at(self.core.bits());
                 continue;
             }
-            self.sleep_until(due).await;
+            self.sleep_until_renewal(due).await;
+            let seen = self.activity.last();
             let renewed = tokio::select! {
                 biased;
                 // Boxed, so that a seat is small between renewals.
@@ -68,6 +73,13 @@ impl Keeper {
             match renewed {
                 Ok(state) => {
                     self.publish(state);
+                    failures = 0;
+                    due = self.hold().renew_at(self.core.bits());
+                }
+                Err(failure) if failure.reason == Reason::SeatIdle => {
+                    if Box::pin(self.is_lost_to_idleness(failure, seen)).await {
+                        return;
+                    }
                     failures = 0;
                     due = self.hold().renew_at(self.core.bits());
                 }
@@ -130,7 +142,8 @@ impl Keeper {
     /// Sleeps so long at most, and not past the end of the hold or of the outage tolerance.
     pub(super) async fn nap(&self, most: Duration) {
         let now = self.core.now();
-        let next = [self.hold().until(), self.usable_until()].into_iter().find(|end| now < *end);
+        let ends = [self.hold().until(), self.usable_until()];
+        let next = ends.into_iter().filter(|end| now < *end).min();
         let nap = next.map_or(most, |end| most.min(end.since(now)));
         tokio::time::sleep(nap.max(Duration::from_millis(1))).await;
     }
@@ -181,13 +194,14 @@ impl Keeper {
             return Err(AcquireError::Refused(failure));
         }
         if self.publish(state) {
+            self.activity.restart(self.core.now());
             seat.detach();
         }
         Ok(())
     }
 
     /// Asks for a new lease until one is granted, or is refused for a reason that lasts.
-    async fn reacquire(&self, mut why: Failure) -> Result<(), Failure> {
+    pub(super) async fn reacquire(&self, mut why: Failure) -> Result<(), Failure> {
         let mut pause = RETRY_EVERY;
         loop {
             self.state.send_modify(|state| {
@@ -218,7 +232,7 @@ impl Keeper {
 
     /// One renewal: two tries, but never past the moment when the application
     /// has to be told.
-    async fn renew(&self) -> Result<State, Failure> {
+    pub(super) async fn renew(&self) -> Result<State, Failure> {
         let mut state = self.state.borrow().clone();
         let now = self.core.now();
         let tries = now + self.core.answer_limit().saturating_mul(2);
@@ -226,7 +240,8 @@ impl Keeper {
         let hold_ended = !state.hold.is_safe(now);
         let until = if hold_ended { tries } else { tries.min(state.hold.until()) };
         let patience = Patience::until(until).fail_fast(true);
-        let answered = self.core.ask(&state.ticket().to_renewal(hold_ended), patience).await;
+        let renewal = state.ticket().to_renewal(hold_ended, self.activity.idle(now));
+        let answered = self.core.ask(&renewal, patience).await;
         let mut answered = answered.map_err(|error| error.failure().clone())?;
         let Answer::Renew(v2::RenewReply { reply: Some(reply), details, .. }) = answered.reply
         else {
@@ -243,22 +258,32 @@ impl Keeper {
     }
 
     /// Notes a failed renewal. True when there is nothing left to keep.
-    async fn is_final(&self, failure: Failure) -> bool {
+    pub(super) async fn is_final(&self, failure: Failure) -> bool {
         if (has_ended(&failure) || failure.reason.is_outage()) && self.use_borrowed() {
             return false;
         }
         if has_ended(&failure) {
             return self.is_lost(failure).await;
         }
-        self.state.send_modify(|state| state.failed(failure.clone()));
         if failure.reason == Reason::SeatRevoked {
-            self.sleep_until(self.hold().until()).await;
-            // Whoever uses it has the last tenth to stop; then it is given back.
+            self.sleep_until(self.give_notice(failure.clone(), NOTICE_MAX)).await;
+            // Only the application knows when it has stopped, so only it releases the seat.
             self.lose(Loss::Revoked(failure));
             return true;
         }
+        self.state.send_modify(|state| state.failed(failure.clone()));
         tracing::debug!(seat = self.state.borrow().grant.token, %failure, "renewal failed");
         false
+    }
+
+    /// Leaves the seat usable for at most `notice`, and returns when that ends.
+    pub(super) fn give_notice(&self, why: Failure, notice: Duration) -> Moment {
+        let stop_at = self.core.now() + notice;
+        self.state.send_modify(|state| {
+            state.failed(why);
+            state.stop_at = state.stop_at.min(stop_at);
+        });
+        self.usable_until()
     }
 
     /// The lease has ended. True unless a new one takes its place.
@@ -288,7 +313,7 @@ impl Keeper {
     }
 }
 
-fn has_ended(failure: &Failure) -> bool {
+pub(super) fn has_ended(failure: &Failure) -> bool {
     matches!(failure.reason, Reason::LeaseEnded | Reason::NoSuchLease)
 }
 

@@ -14,7 +14,8 @@ use crate::lease::{Grant, Place};
 use crate::local::Lease;
 use crate::proof::{Claim, Terms, Verified};
 
-/// A lease and its license. With a pinned vendor root, all of it comes from the proof.
+/// A lease and its license. With a pinned vendor root, all but the site's idle timeout comes
+/// from the proof.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Details {
@@ -34,6 +35,9 @@ pub struct Details {
     pub borrowed: bool,
     /// How long the vendor lets a holder go on while the cluster is unreachable.
     pub outage_tolerance: Duration,
+    /// How long after the last [activity](super::Seat::report_activity) the site may reclaim
+    /// the seat. It may be unknown until the first renewal.
+    pub idle_timeout: Option<Duration>,
 }
 
 #[derive(Clone)]
@@ -46,6 +50,8 @@ pub(super) struct State {
     why: Option<Failure>,
     /// Set until a renewal succeeds, so that going offline does not undo a refusal.
     refused: bool,
+    /// The end of the notice that a revoked or idle seat got.
+    pub(super) stop_at: Moment,
     /// Set if the lease comes from this machine's borrowed seats.
     pub(super) offline: Option<Arc<Offline>>,
     /// Set if the lease comes from a node-locked license.
@@ -77,6 +83,7 @@ impl State {
             proof,
             why: None,
             refused: false,
+            stop_at: Moment::NEVER,
             offline: None,
             local: None,
             is_vacant: false,
@@ -99,6 +106,12 @@ impl State {
     /// Call it after accepting the renewal's proof.
     pub(super) fn renewed(&mut self, hold: Hold, told: Option<v2::Details>) {
         (self.hold, self.why, self.refused) = (self.hold.or_later(hold), None, false);
+        self.stop_at = Moment::NEVER;
+        let idle_timeout = told.as_ref().map_or(self.details.idle_timeout, |told| {
+            // The floor keeps a reply from turning renewals into a busy loop.
+            let timeout = Duration::from_millis(told.idle_timeout_ms.max(1_000));
+            (told.idle_timeout_ms > 0).then_some(timeout)
+        });
         let signed = self.proof.as_ref().map(|proof| signed_details(proof.terms(), proof.claim()));
         let Some(told) = signed.or(told) else { return };
         let date = |ms: i64| UNIX_EPOCH.checked_add(Duration::from_millis(ms.try_into().ok()?));
@@ -111,6 +124,7 @@ impl State {
             emergency: told.emergency,
             borrowed: told.borrowed,
             outage_tolerance: Duration::from_millis(told.outage_tolerance_ms),
+            idle_timeout,
         };
     }
 
@@ -146,7 +160,7 @@ impl State {
     }
 
     pub(super) fn usable_until(&self) -> Moment {
-        self.hold.until() + self.tolerance()
+        (self.hold.until() + self.tolerance()).min(self.stop_at)
     }
 
     pub(super) fn standing(&self, now: Moment) -> Standing {
@@ -180,6 +194,7 @@ pub(super) fn signed_details(terms: &Terms, claim: &Claim) -> v2::Details {
         emergency: checkout.emergency,
         outage_tolerance_ms: model.outage_tolerance_ms,
         borrowed: checkout.borrowed,
+        idle_timeout_ms: 0,
     }
 }
 
@@ -208,6 +223,7 @@ mod tests {
             proof: None,
             why: None,
             refused: false,
+            stop_at: Moment::NEVER,
             offline: None,
             local: None,
             is_vacant: false,

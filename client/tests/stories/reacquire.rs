@@ -70,6 +70,31 @@ async fn releasing_a_waiting_seat_leaves_the_queue() {
 }
 
 #[tokio::test]
+async fn activity_during_the_notice_keeps_an_idle_seat_and_later_brings_a_new_one() {
+    let cluster = cluster(1, 1).await;
+    let client = client(&cluster).await;
+    let seat = client.acquire(PRODUCT).ttl(Duration::from_secs(6)).send().await.unwrap();
+    let (token, mut watch) = (seat.token(), seat.watch());
+    let idle = || Fault::Fail(Code::FailedPrecondition, "SEAT_IDLE", Outcome::Refused);
+    seat.report_activity();
+    cluster.once(0, idle());
+    watch.wait_for(|standing| matches!(standing, Standing::AtRisk { .. })).await.unwrap();
+    seat.report_activity();
+    watch.wait_for(|standing| matches!(standing, Standing::Held { .. })).await.unwrap();
+    assert_eq!(seat.token(), token);
+
+    cluster.once(0, idle());
+    let stopped = seat.must_stop().await;
+    assert!(
+        matches!(stopped, Standing::Overdue { why: Some(why) } if why.reason == Reason::SeatIdle)
+    );
+    comes_true(|| cluster.seats_held(PRODUCT) == 0).await;
+    seat.report_activity();
+    seat.until_usable().await.unwrap();
+    assert!(seat.token() > token);
+}
+
+#[tokio::test]
 async fn a_revocation_and_an_expired_license_are_final() {
     let cluster = cluster(1, 1).await;
     let client = client(&cluster).await;
@@ -83,5 +108,8 @@ async fn a_revocation_and_an_expired_license_are_final() {
     let expired = Fault::Fail(Code::FailedPrecondition, "LICENSE_EXPIRED", Outcome::Refused);
     cluster.everywhere(Some(expired));
     let loss = seat.until_usable().await;
-    assert!(matches!(&loss, Err(Loss::Ended(why)) if why.reason == Reason::LicenseExpired), "{loss:?}");
+    assert!(
+        matches!(&loss, Err(Loss::Ended(why)) if why.reason == Reason::LicenseExpired),
+        "{loss:?}"
+    );
 }

@@ -66,6 +66,17 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         context: &Extensions,
     ) -> impl Future<Output = Result<Vec<wire::v2::Product>, Problem>> + Send;
+
+    /// Lists who holds a product's seats.
+    #[doc(hidden)]
+    fn holders(
+        &self,
+        _context: &Extensions,
+        _request: wire::v2::HoldersRequest,
+    ) -> impl Future<Output = Result<wire::v2::HoldersReply, Problem>> + Send {
+        let problem = Problem::new("UNKNOWN_CALL", "not-done", "this server lists no holders");
+        std::future::ready(Err(problem))
+    }
 }
 
 /// A request for seats.
@@ -103,6 +114,18 @@ impl ProofFormat {
     /// 0 if the caller named none.
     pub fn of(context: &Extensions) -> u32 {
         context.get::<Self>().map_or(0, |format| format.0)
+    }
+}
+
+/// The idle time that the caller of a [`Renew`] reports, in that call's context.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+pub struct Idle(pub(crate) u64);
+
+impl Idle {
+    /// 0 if the caller is active or reports nothing.
+    pub fn millis(context: &Extensions) -> u64 {
+        context.get::<Self>().map_or(0, |idle| idle.0)
     }
 }
 

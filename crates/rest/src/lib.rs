@@ -17,7 +17,8 @@ mod request;
 mod routes;
 
 pub use backend::{
-    Backend, Consume, DEFAULT_RELEASE_KEY, Lease, ProofFormat, Release, Renew, Renewal, SeatOrder,
+    Backend, Consume, DEFAULT_RELEASE_KEY, Idle, Lease, ProofFormat, Release, Renew, Renewal,
+    SeatOrder,
 };
 #[doc(hidden)]
 pub use body::SharedBody;
@@ -25,5 +26,5 @@ pub use extract::{check_same_site, read_json};
 pub use id::{IdempotencyKey, LeaseRef};
 pub use legacy::{Acquire, Item};
 pub use problem::Problem;
-pub use reply::{Features, Product, Products, Seconds};
+pub use reply::{Features, Holder, Holders, Product, Products, Seconds};
 pub use routes::{OPENAPI_PATH, router};

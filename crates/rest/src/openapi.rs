@@ -8,7 +8,14 @@ use crate::{Problem, problem, routes};
 #[derive(OpenApi)]
 #[openapi(
     info(title = "Trine", description = "Floating-license seats. Durations are in seconds."),
-    paths(routes::acquire, routes::renew, routes::release, routes::products, routes::consume),
+    paths(
+        routes::acquire,
+        routes::renew,
+        routes::release,
+        routes::products,
+        routes::holders,
+        routes::consume
+    ),
     components(schemas(Problem))
 )]
 struct Api;

@@ -103,12 +103,13 @@ impl Problem {
 fn status_of(reason: &str, outcome: &str) -> StatusCode {
     match reason {
         "NO_IDENTITY" | "CERTIFICATE_REVOKED" => StatusCode::UNAUTHORIZED,
-        "WRONG_ROLE" | "CROSS_SITE" | "PROOF_REFUSED" | "LEVEL_TOO_LOW" => StatusCode::FORBIDDEN,
+        "WRONG_ROLE" | "CROSS_SITE" | "PROOF_REFUSED" | "LEVEL_TOO_LOW" | "POLICY_DENIED" => {
+            StatusCode::FORBIDDEN
+        }
         "UNKNOWN_PRODUCT" | "NO_SUCH_LEASE" | "UNKNOWN_CALL" => StatusCode::NOT_FOUND,
         "NO_SEAT_FREE" | "WAITED_IN_VAIN" | "WITHDRAWN" | "QUEUE_FULL" | "TOO_MANY_SEATS"
-        | "STATION_HOLDS" | "SEATS_RESERVED" | "POLICY_MAXIMUM" | "UNITS_EXHAUSTED" => {
-            StatusCode::CONFLICT
-        }
+        | "STATION_HOLDS" | "SEATS_RESERVED" | "POLICY_MAXIMUM" | "UNITS_EXHAUSTED"
+        | "SEAT_IDLE" => StatusCode::CONFLICT,
         "LEASE_ENDED" | "SEAT_REVOKED" | "LICENSE_GONE" => StatusCode::GONE,
         "INVALID" | "ID_REUSED" => StatusCode::UNPROCESSABLE_ENTITY,
         "OVERLOADED" | "LEDGER_FULL" => StatusCode::TOO_MANY_REQUESTS,

@@ -226,6 +226,56 @@ impl From<Vec<v2::Product>> for Products {
     }
 }
 
+/// Who holds a product's seats.
+#[doc(hidden)]
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct Holders {
+    /// The oldest 1,000 leases, oldest first.
+    pub holders: Vec<Holder>,
+    /// The number of all leases.
+    pub total: u64,
+}
+
+/// One lease. Names that are unknown are empty.
+#[doc(hidden)]
+#[derive(Debug, Serialize, ToSchema)]
+#[non_exhaustive]
+pub struct Holder {
+    /// Its user.
+    pub user: String,
+    /// Its machine.
+    pub machine: String,
+    /// The holder's own label.
+    pub holder: String,
+    /// Seats held.
+    pub count: u32,
+    /// The time since its grant.
+    pub held: Seconds,
+    /// The time since its last activity; 0 unless it is idle.
+    pub idle: Seconds,
+    /// It is borrowed.
+    pub borrowed: bool,
+    /// It is released, but its seats are still kept for its user and machine.
+    pub lingering: bool,
+}
+
+impl From<v2::HoldersReply> for Holders {
+    fn from(reply: v2::HoldersReply) -> Self {
+        let convert = |holder: v2::ProductHolder| Holder {
+            user: holder.user,
+            machine: holder.machine,
+            holder: holder.holder,
+            count: holder.count,
+            held: Seconds(Duration::from_millis(holder.held_ms)),
+            idle: Seconds(Duration::from_millis(holder.idle_ms)),
+            borrowed: holder.borrowed,
+            lingering: holder.lingering,
+        };
+        Self { holders: reply.holders.into_iter().map(convert).collect(), total: reply.total }
+    }
+}
+
 fn date(millis: i64) -> String {
     common::dates::show_date(WallTime(millis))
 }

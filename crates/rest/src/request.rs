@@ -13,13 +13,16 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 use wire::seats::{Item, SeatRequest};
+use wire::v2;
 
 use crate::{
-    Consume, DEFAULT_RELEASE_KEY, IdempotencyKey, LeaseRef, Problem, ProofFormat, Renew, SeatOrder,
+    Consume, DEFAULT_RELEASE_KEY, IdempotencyKey, Idle, LeaseRef, Problem, ProofFormat, Renew,
+    SeatOrder,
 };
 
 const DAY: u64 = 86_400;
 const ALSO_MAX: usize = 63;
+const ALTERNATIVES_MAX: usize = 7;
 const COUNT_MAX: u32 = 1_000_000;
 /// The largest integer that every JSON library reads exactly.
 const UNITS_MAX: u64 = (1 << 53) - 1;
@@ -42,7 +45,14 @@ pub(crate) struct LeaseRequest {
     /// Other products, granted with the first or not at all. Each gets its own lease.
     #[schema(max_items = 63)]
     also: Option<Vec<ItemRequest>>,
-    /// Seconds that the lease lasts without renewal.
+    /// Products to take if the first is not free, in order of preference. The response names the
+    /// one granted. Cannot be combined with `also`, and all use the first product's lock.
+    #[schema(max_items = 7)]
+    alternatives: Option<Vec<ItemRequest>>,
+    /// What the use is charged to in reports, in up to 128 bytes.
+    #[schema(max_length = 128, pattern = r"^[^\x00-\x1f\x7f-\x9f]*$")]
+    project: Option<String>,
+    /// Seconds that the lease lasts without renewal. The site policy may cap it.
     #[schema(minimum = 1, maximum = 86400, default = 60)]
     #[serde(default, deserialize_with = "integer")]
     ttl: Option<u64>,
@@ -117,6 +127,19 @@ pub(crate) struct RenewRequest {
     proof_format: Option<u32>,
     /// Set this if the program stopped using the seat because it could not renew in time.
     hold_ended: Option<bool>,
+    /// Seconds since the user's last activity. Past the site's idle timeout, the renewal is refused
+    /// with `SEAT_IDLE`.
+    #[schema(maximum = 4294967295usize, default = 0)]
+    #[serde(default, deserialize_with = "integer")]
+    idle: Option<u32>,
+}
+
+/// Who asks for a product's holders.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct HoldersQuery {
+    user: Option<String>,
+    machine: Option<String>,
 }
 
 /// A request to consume units.
@@ -139,7 +162,9 @@ impl LeaseRequest {
     pub(crate) fn validate(self, key: Option<IdempotencyKey>) -> Result<SeatOrder, Problem> {
         let Self { product, count, version, release_lock, .. } = self;
         let first = ItemRequest { product, count, version, release_lock };
-        let mut items = items(first, self.also.unwrap_or_default())?;
+        let (also, alternatives) = (self.also.unwrap_or_default(), self.alternatives);
+        let mut items = items(first.validate("")?, "also", also, ALSO_MAX)?;
+        let alternatives = self::alternatives(&items, alternatives.unwrap_or_default())?;
         let nonce = bytes("nonce", self.nonce.as_deref())?;
         let borrow = within("borrow", self.borrow, 1..=366 * DAY)?;
         if borrow.is_some() && key.is_none() {
@@ -161,6 +186,8 @@ impl LeaseRequest {
         let release_date = self.release_date.as_deref().map(common::dates::parse_date).transpose();
         let release_date = release_date.map_err(|rule| Problem::invalid("release_date", rule))?;
         let mut request = SeatRequest::new(items);
+        request.alternatives = alternatives;
+        request.project = label("project", self.project)?.unwrap_or_default();
         request.ttl_ms = within("ttl", self.ttl, 1..=DAY)?.unwrap_or(60) * 1_000;
         let wait = Duration::from_secs(within("wait", self.wait, 0..=DAY)?.unwrap_or(0));
         request.holder = label("holder", self.holder)?.unwrap_or_default();
@@ -175,16 +202,32 @@ impl LeaseRequest {
     }
 }
 
-fn items(first: ItemRequest, also: Vec<ItemRequest>) -> Result<Vec<Item>, Problem> {
-    if also.len() > ALSO_MAX {
-        return Err(Problem::invalid("also", format!("name at most {ALSO_MAX} other products")));
+fn alternatives(wanted: &[Item], others: Vec<ItemRequest>) -> Result<Vec<Item>, Problem> {
+    let others = items(wanted[0].clone(), "alternatives", others, ALTERNATIVES_MAX)?.split_off(1);
+    if others.iter().any(|other| wanted.len() > 1 || !other.release_lock.is_empty()) {
+        let rule = "use them without `also`, and without a `release_lock` of their own";
+        let problem = Problem::invalid("alternatives", rule);
+        return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
     }
-    let mut items = vec![first.validate("")?];
-    for (at, item) in also.into_iter().enumerate() {
-        let item = item.validate(&format!("also[{at}]."))?;
+    Ok(others)
+}
+
+/// `first`, and then the `others` of the list `field`.
+fn items(
+    first: Item,
+    field: &str,
+    others: Vec<ItemRequest>,
+    most: usize,
+) -> Result<Vec<Item>, Problem> {
+    if others.len() > most {
+        return Err(Problem::invalid(field, format!("name at most {most} other products")));
+    }
+    let mut items = vec![first];
+    for (at, item) in others.into_iter().enumerate() {
+        let item = item.validate(&format!("{field}[{at}]."))?;
         if items.iter().any(|earlier| earlier.product == item.product) {
             let rule = "name each product once, and use `count` for several seats";
-            let problem = Problem::invalid(&format!("also[{at}].product"), rule);
+            let problem = Problem::invalid(&format!("{field}[{at}].product"), rule);
             return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
         }
         items.push(item);
@@ -211,10 +254,22 @@ impl ItemRequest {
 }
 
 impl RenewRequest {
-    pub(crate) fn validate(self, id: LeaseRef) -> Result<(Renew, ProofFormat), Problem> {
+    pub(crate) fn validate(self, id: LeaseRef) -> Result<(Renew, ProofFormat, Idle), Problem> {
         let nonce = bytes("nonce", self.nonce.as_deref())?;
         let format = within("proof_format", self.proof_format, 1..=255)?.unwrap_or(0);
-        Ok((Renew { id, nonce, hold_ended: self.hold_ended.unwrap_or(false) }, ProofFormat(format)))
+        let renew = Renew { id, nonce, hold_ended: self.hold_ended.unwrap_or(false) };
+        Ok((renew, ProofFormat(format), Idle(u64::from(self.idle.unwrap_or(0)) * 1_000)))
+    }
+}
+
+impl HoldersQuery {
+    pub(crate) fn validate(self, name: &str) -> Result<v2::HoldersRequest, Problem> {
+        let requester = v2::Requester {
+            user: label("user", self.user)?.unwrap_or_default(),
+            machine: label("machine", self.machine)?.unwrap_or_default(),
+            user_verified: false,
+        };
+        Ok(v2::HoldersRequest { product: product("product", name)?, requester: Some(requester) })
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use axum::extract::{FromRequestParts as _, Path, Request, State};
+use axum::extract::{FromRequestParts as _, Path, Query, Request, State};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, LOCATION};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
@@ -12,8 +12,8 @@ use axum::routing::{delete, get, post};
 use axum::{Json, Router, middleware};
 
 use crate::extract::{check_same_site, header, read_json};
-use crate::reply::{Consumed, Grant, Lease, Products, Renewal};
-use crate::request::{self, ConsumeRequest, LeaseRequest, RenewRequest};
+use crate::reply::{Consumed, Grant, Holders, Lease, Products, Renewal};
+use crate::request::{self, ConsumeRequest, HoldersQuery, LeaseRequest, RenewRequest};
 use crate::{Backend, DEFAULT_RELEASE_KEY, IdempotencyKey, Problem, Release, openapi};
 
 /// Where the OpenAPI document is served.
@@ -27,6 +27,7 @@ pub fn router<B: Backend>(backend: B) -> Router {
         .route("/v1/leases/{id}", delete(release::<B>))
         .route("/v1/leases/{id}/renew", post(renew::<B>))
         .route("/v1/products", get(products::<B>))
+        .route("/v1/products/{product}/holders", get(holders::<B>))
         .route("/v1/products/{product}/consume", post(consume::<B>))
         .route(OPENAPI_PATH, get(([(CONTENT_TYPE, "application/json")], document)))
         .method_not_allowed_fallback(wrong_method)
@@ -79,7 +80,8 @@ async fn acquire<B: Backend>(
     responses(
         (status = 200, description = "The lease is renewed.", body = Renewal),
         (status = 404, description = "The caller has no such lease."),
-        (status = 410, description = "The lease has ended or can no longer be renewed."),
+        (status = 409, description = "The lease is idle. Stop and release it, or renew it again once the user is active."),
+        (status = 410, description = "The lease has ended or can no longer be renewed. Stop, then release it to free its seats at once."),
     ),
 )]
 async fn renew<B: Backend>(
@@ -89,8 +91,9 @@ async fn renew<B: Backend>(
     let (mut head, body) = request.into_parts();
     let body: RenewRequest = read_json(&head.headers, body).await?;
     let id = path_parameter(&mut head).await.parse()?;
-    let (renew, format) = body.validate(id)?;
+    let (renew, format, idle) = body.validate(id)?;
     head.extensions.insert(format);
+    head.extensions.insert(idle);
     let renewal = backend.renew(&head.extensions, renew).await?;
     Ok(Json(Renewal::new(id, &renewal)))
 }
@@ -132,6 +135,33 @@ async fn products<B: Backend>(
     let (head, _) = request.into_parts();
     let products = Products::from(backend.products(&head.extensions).await?);
     Ok(([(CACHE_CONTROL, "no-store")], Json(products)).into_response())
+}
+
+/// List who holds a product's seats, if the site policy allows it
+#[utoipa::path(
+    get, path = "/v1/products/{product}/holders", tag = "products",
+    params(
+        ("product" = String, Path, pattern = "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$", example = "demo", description = "The product's name."),
+        ("user" = Option<String>, Query, nullable = false, max_length = 128, pattern = r"^[^\x00-\x1f\x7f-\x9f]*$",
+            description = "Who asks, in up to 128 bytes. A user in the credential overrides it."),
+        ("machine" = Option<String>, Query, nullable = false, max_length = 128, pattern = r"^[^\x00-\x1f\x7f-\x9f]*$",
+            description = "From where, in up to 128 bytes. A machine in the credential overrides it."),
+    ),
+    responses(
+        (status = 200, description = "The product's leases.", body = Holders),
+        (status = 404, description = "The product has no license."),
+    ),
+)]
+async fn holders<B: Backend>(
+    State(backend): State<Arc<B>>,
+    request: Request,
+) -> Result<Response, Problem> {
+    let (mut head, _) = request.into_parts();
+    let Query(query) = Query::<HoldersQuery>::try_from_uri(&head.uri)
+        .map_err(|_| Problem::invalid("query", "give only `user` and `machine`, each once"))?;
+    let request = query.validate(&path_parameter(&mut head).await)?;
+    let holders = Holders::from(backend.holders(&head.extensions, request).await?);
+    Ok(([(CACHE_CONTROL, "no-store")], Json(holders)).into_response())
 }
 
 /// Consume units of a pay-per-use product

@@ -16,6 +16,7 @@ use nix::unistd::Pid;
 use trine_client::Seat;
 use trine_client::clock::{BootClock, Clock, Moment};
 
+use super::observer::Observer;
 use super::protocol::{self, Order, Receiver, Report, SUPERVISE, Setup};
 use super::signals::Signals;
 use super::tree;
@@ -31,8 +32,6 @@ pub struct Program<'a> {
 pub struct Job {
     supervisor: Child,
     reports: Receiver,
-    /// Processes inherited from a shell that executed the wrapper. They are not part of the job.
-    unrelated: Vec<Pid>,
     done: bool,
 }
 
@@ -40,6 +39,7 @@ pub struct Job {
 pub struct Control {
     orders: PipeWriter,
     run_until: Cell<Moment>,
+    pub observer: Observer,
 }
 
 impl Job {
@@ -74,8 +74,10 @@ impl Job {
             .args(program.argv)
             .envs((1..).zip(seats).flat_map(|(number, seat)| variables(number, seat)))
             .spawn()?;
-        let control = Control { orders, run_until: Cell::new(run_until) };
-        Ok((Self { supervisor, reports, unrelated, done: false }, control))
+        let observer =
+            Observer { supervisor: Pid::from_raw(supervisor.id().cast_signed()), unrelated };
+        let control = Control { orders, run_until: Cell::new(run_until), observer };
+        Ok((Self { supervisor, reports, done: false }, control))
     }
 
     /// The supervisor's next report. Cancel safe.
@@ -87,13 +89,13 @@ impl Job {
 
     /// Kills what is left of the job, unless it was detached, and waits until it is gone.
     pub async fn finish(mut self, control: Control) {
-        drop(control);
+        let Control { orders, observer: Observer { unrelated, .. }, .. } = control;
+        drop(orders);
         while !self.done && self.report().await.is_ok() {}
         // It may have been reaped already.
         let _ = self.supervisor.wait();
         // The processes of a supervisor that died are our children now.
-        while !self.done
-            && tree::signal(tree::descendants_except(&self.unrelated), Signal::SIGKILL) > 0
+        while !self.done && tree::signal(tree::descendants_except(&unrelated), Signal::SIGKILL) > 0
         {
             tokio::time::sleep(Duration::from_millis(20)).await;
             tree::reap();

@@ -5,7 +5,9 @@
 #![forbid(unsafe_code)]
 #![expect(missing_docs, reason = "an internal crate")]
 
+pub mod input;
 pub mod job;
+pub mod observer;
 mod protocol;
 pub mod signals;
 mod supervisor;

@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use procfs::ProcResult;
-use procfs::process::{Process, all_processes};
+use procfs::process::{Process, Stat, all_processes};
 
 /// Limits the scans of one [`stop_all`]: a process that we may not signal can fork for ever.
 const SCANS_MAX: usize = 16;
@@ -21,11 +21,16 @@ pub(super) fn descendants() -> Vec<Pid> {
 
 /// The same without the subtrees of `excluded`.
 pub(super) fn descendants_except(excluded: &[Pid]) -> Vec<Pid> {
+    stats(excluded).into_iter().map(|(pid, _)| pid).collect()
+}
+
+/// The same with each one's status, whose ids are those of /proc.
+pub(super) fn stats(excluded: &[Pid]) -> Vec<(Pid, Stat)> {
     // /proc was readable at start, and the callers that stop or kill scan repeatedly.
     scan(excluded).unwrap_or_default()
 }
 
-fn scan(excluded: &[Pid]) -> ProcResult<Vec<Pid>> {
+fn scan(excluded: &[Pid]) -> ProcResult<Vec<(Pid, Stat)>> {
     let myself = Process::myself()?;
     // /proc may belong to an outer PID namespace, which numbers processes differently.
     let depth = myself.status()?.nspid.map_or(0, |ids| ids.len().saturating_sub(1));
@@ -33,17 +38,17 @@ fn scan(excluded: &[Pid]) -> ProcResult<Vec<Pid>> {
         0 => Some(id),
         _ => Process::new(id).ok()?.status().ok()?.nspid?.get(depth).copied(),
     };
-    let mut children = BTreeMap::<i32, Vec<i32>>::new();
+    let mut children = BTreeMap::<i32, Vec<Stat>>::new();
     for stat in all_processes()?.flatten().filter_map(|process| process.stat().ok()) {
-        children.entry(stat.ppid).or_default().push(stat.pid);
+        children.entry(stat.ppid).or_default().push(stat);
     }
     let (mut found, mut parents) = (Vec::new(), vec![myself.pid]);
     while let Some(parent) = parents.pop() {
         for child in children.remove(&parent).unwrap_or_default() {
-            let pid = local_id(child).filter(|id| *id > 0).map(Pid::from_raw);
+            let pid = local_id(child.pid).filter(|id| *id > 0).map(Pid::from_raw);
             if let Some(pid) = pid.filter(|pid| !excluded.contains(pid)) {
-                found.push(pid);
-                parents.push(child);
+                parents.push(child.pid);
+                found.push((pid, child));
             }
         }
     }

@@ -48,6 +48,7 @@ impl Backend for Rest {
             request: Some(request),
             nonce: nonce.map(Vec::from).unwrap_or_default(),
             proof_format: rest::ProofFormat::of(context),
+            idle_ms: rest::Idle::millis(context),
             ..Default::default()
         };
         let reply = self.seats.renew(self.origin(context)?.caller, request).await;
@@ -84,6 +85,14 @@ impl Backend for Rest {
 
     async fn products(&self, _: &Extensions) -> Result<Vec<v2::Product>, Problem> {
         Ok(self.catalog.list(None).await.map_err(problem)?.products)
+    }
+
+    async fn holders(
+        &self,
+        context: &Extensions,
+        request: v2::HoldersRequest,
+    ) -> Result<v2::HoldersReply, Problem> {
+        self.catalog.holders(self.origin(context)?, request).await.map_err(problem)
     }
 }
 

@@ -68,7 +68,7 @@ enum trine_state
   TRINE_STATE_LOST = 0,
   // Continue.
   TRINE_STATE_HELD = 1,
-  // Renewal is failing. Save your work.
+  // Renewal is failing, or the seat is revoked or idle. Save your work.
   TRINE_STATE_AT_RISK = 2,
   // Stop. The seat is held again if it is renewed or acquired again.
   TRINE_STATE_OVERDUE = 3,
@@ -83,6 +83,9 @@ typedef int32_t trine_state;
 
 // Connections to one cluster, and the thread that renews its seats.
 typedef struct trine_client trine_client;
+
+// Up to 1,000 leases of a product, oldest first.
+typedef struct trine_holders trine_holders;
 
 // Manages node-locked licenses, for an activation dialog. Seats come from trine_acquire() and
 // clients, as always. If a setter fails, later calls fail with the same error.
@@ -120,6 +123,26 @@ typedef struct {
   // The vendor's feature text.
   const char *feature_text;
 } trine_borrowed;
+
+// One lease. Names that are unknown are empty.
+typedef struct {
+  // The user.
+  const char *user;
+  // The machine.
+  const char *machine;
+  // The holder's own label.
+  const char *holder;
+  // The time since the grant.
+  uint64_t held_ms;
+  // 0 unless it is idle.
+  uint64_t idle_ms;
+  // The number of seats.
+  uint32_t count;
+  // The seats are borrowed.
+  bool borrowed;
+  // The seats are released, but still kept for their user and machine.
+  bool lingering;
+} trine_holder;
 
 // The contents of a file for the vendor.
 typedef struct {
@@ -242,6 +265,8 @@ typedef struct {
   bool borrowed;
   // The cluster is unreachable, and the seat is running on the vendor's outage tolerance.
   bool in_outage;
+  // Why the seat is at risk, such as "SEAT_IDLE" or "SEAT_REVOKED"; empty in other states.
+  const char *risk;
 } trine_seat_info;
 
 // Learns that a seat is overdue or lost. The strings are valid during the call.
@@ -283,8 +308,8 @@ trine_status trine_acquire(const char *product, trine_seat **seat);
 // Creates options that take everything from the environment. Never returns NULL.
 trine_options *trine_options_new(void);
 
-// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user", "machine" or "proxy",
-// in place of the variable TRINE_HOST, TRINE_CA and so on.
+// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user", "machine", "project" or
+// "proxy", in place of the variable TRINE_HOST, TRINE_CA and so on.
 trine_status trine_options_set(trine_options *options, const char *name, const char *value);
 
 // Sets how long calls retry without a definite answer: up to 24 h. The default is 10 s,
@@ -349,6 +374,18 @@ const char *trine_error_reason(void);
 
 // Whether that failed request may have taken effect.
 bool trine_error_outcome_unknown(void);
+
+// Lists who holds seats of `product`. Returns TRINE_REFUSED unless the site policy allows it.
+// Free the list with trine_holders_free().
+trine_status trine_client_holders(const trine_client *client,
+                                  const char *product,
+                                  trine_holders **holders);
+
+// The lease at `index`, valid as long as the list. NULL past the end, or for a NULL list.
+const trine_holder *trine_holders_get(const trine_holders *holders, size_t index);
+
+// Frees a list and its leases.
+void trine_holders_free(trine_holders *holders);
 
 // Creates a handle for this machine's licenses. Never returns NULL.
 trine_local *trine_local_new(void);
@@ -429,6 +466,13 @@ trine_status trine_request_add_product(trine_request *request,
                                        uint32_t count,
                                        const char *version);
 
+// Adds a product to take if none before it is free, up to 7. `version` may be NULL. The request
+// then has no further products, and trine_seat_get_info() names the one that was granted.
+trine_status trine_request_add_alternative(trine_request *request,
+                                           const char *product,
+                                           uint32_t count,
+                                           const char *version);
+
 // Sets the number of seats of the first product.
 trine_status trine_request_set_count(trine_request *request, uint32_t count);
 
@@ -454,6 +498,9 @@ trine_status trine_request_set_user(trine_request *request, const char *user);
 // Sets the claimed machine, in place of the client's.
 trine_status trine_request_set_machine(trine_request *request, const char *machine);
 
+// Sets the project that the use is charged to, in place of the client's: up to 128 bytes.
+trine_status trine_request_set_project(trine_request *request, const char *project);
+
 // Sets this build's release date, which the license's maintenance period must cover.
 trine_status trine_request_set_release_date(trine_request *request, int64_t unix_seconds);
 
@@ -475,6 +522,11 @@ trine_status trine_seat_check(const trine_seat *seat);
 // Like trine_seat_check(), but waits up to `timeout_ms` while the seat is overdue. UINT64_MAX
 // means no limit.
 trine_status trine_seat_wait_usable(const trine_seat *seat, uint64_t timeout_ms);
+
+// Says that the user is working. Call it after acquiring and for every input event; it does not
+// block. From the first call on, the site's idle timeout applies: the seat becomes at risk and
+// then overdue, and the next call acquires it again. Ignores NULL.
+void trine_seat_report_activity(const trine_seat *seat);
 
 // The current state; TRINE_STATE_LOST for NULL and in a forked child.
 trine_state trine_seat_state(const trine_seat *seat);

@@ -36,6 +36,7 @@ struct Deleter {
   void operator()(trine_borrowed *p) const { trine_borrowed_free(p); }
   void operator()(trine_bytes *p) const { trine_bytes_free(p); }
   void operator()(trine_client *p) const { trine_client_free(p); }
+  void operator()(trine_holders *p) const { trine_holders_free(p); }
   void operator()(trine_local *p) const { trine_local_free(p); }
   void operator()(trine_local_licenses *p) const { trine_local_licenses_free(p); }
   void operator()(trine_options *p) const { trine_options_free(p); }
@@ -101,11 +102,16 @@ class Request {
     ++products_;
     return set(trine_request_add_product, detail::text(product), seats, detail::text(ver));
   }
+  Request &alternative(const std::string &product, uint32_t seats = 1,
+                       const std::string &ver = "") {
+    return set(trine_request_add_alternative, detail::text(product), seats, detail::text(ver));
+  }
   Request &count(uint32_t seats) { return set(trine_request_set_count, seats); }
   Request &version(const std::string &v) { return set(trine_request_set_version, detail::text(v)); }
   Request &holder(const std::string &v) { return set(trine_request_set_holder, detail::text(v)); }
   Request &user(const std::string &v) { return set(trine_request_set_user, detail::text(v)); }
   Request &machine(const std::string &v) { return set(trine_request_set_machine, detail::text(v)); }
+  Request &project(const std::string &v) { return set(trine_request_set_project, detail::text(v)); }
   Request &ttl(std::chrono::milliseconds v) { return set(trine_request_set_ttl_ms, detail::ms(v)); }
   Request &wait(std::chrono::milliseconds v) {
     return set(trine_request_set_wait_ms, detail::ms(v));
@@ -156,6 +162,7 @@ class [[nodiscard]] Seat {
   void wait_usable(std::chrono::milliseconds timeout = (std::chrono::milliseconds::max)()) const {
     trine::check(trine_seat_wait_usable(get(), timeout.count() < 0 ? 0 : detail::ms(timeout)));
   }
+  void report_activity() const noexcept { trine_seat_report_activity(get()); }
   trine_state state() const { return trine_seat_state(get()); }
   Owned<trine_seat_info> info() const { return make<trine_seat_info>(trine_seat_get_info, get()); }
 
@@ -201,6 +208,10 @@ class Client {
     check(trine_client_acquire_all(get(), request.get(), handles.data(), handles.size()));
     for (trine_seat *handle : handles) seats.emplace_back(Owned<trine_seat>(handle));
     return seats;
+  }
+  // Read it with trine_holders_get().
+  Owned<trine_holders> holders(const std::string &product) const {
+    return make<trine_holders>(trine_client_holders, get(), detail::text(product));
   }
   // Returns the units left.
   uint64_t consume(const std::string &product, uint64_t units) const {

@@ -37,8 +37,8 @@ pub extern "C" fn trine_options_new() -> Box<trine_options> {
     Box::new(trine_options(Ok(Settings::default())))
 }
 
-/// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user", "machine" or "proxy",
-/// in place of the variable TRINE_HOST, TRINE_CA and so on.
+/// Sets "credentials", "host", "ca", "cert", "key", "token_file", "user", "machine", "project" or
+/// "proxy", in place of the variable TRINE_HOST, TRINE_CA and so on.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_options_set(
     options: Option<&mut trine_options>,

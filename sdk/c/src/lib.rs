@@ -14,6 +14,7 @@ pub mod client;
 pub mod content;
 pub mod error;
 mod ffi;
+pub mod holders;
 pub mod local;
 pub mod products;
 pub mod proof;

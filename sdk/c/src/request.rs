@@ -45,9 +45,22 @@ pub unsafe extern "C" fn trine_request_add_product(
     version: *const c_char,
 ) -> trine_status {
     set(request, |request| {
-        let product = unsafe { text("product", product) }?.to_owned();
-        let version = unsafe { text_or_empty("version", version) }?.to_owned();
-        request.items.push(Item { product, count, version });
+        request.items.push(unsafe { item(product, count, version) }?);
+        Ok(())
+    })
+}
+
+/// Adds a product to take if none before it is free, up to 7. `version` may be NULL. The request
+/// then has no further products, and trine_seat_get_info() names the one that was granted.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn trine_request_add_alternative(
+    request: Option<&mut trine_request>,
+    product: *const c_char,
+    count: u32,
+    version: *const c_char,
+) -> trine_status {
+    set(request, |request| {
+        request.alternatives.push(unsafe { item(product, count, version) }?);
         Ok(())
     })
 }
@@ -149,6 +162,18 @@ pub unsafe extern "C" fn trine_request_set_machine(
     })
 }
 
+/// Sets the project that the use is charged to, in place of the client's: up to 128 bytes.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn trine_request_set_project(
+    request: Option<&mut trine_request>,
+    project: *const c_char,
+) -> trine_status {
+    set(request, |request| {
+        request.project = Some(unsafe { text("project", project) }?.to_owned());
+        Ok(())
+    })
+}
+
 /// Sets this build's release date, which the license's maintenance period must cover.
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_request_set_release_date(
@@ -214,6 +239,12 @@ impl trine_request {
             }
         }
     }
+}
+
+unsafe fn item(product: *const c_char, count: u32, version: *const c_char) -> Result<Item> {
+    let product = unsafe { text("product", product) }?.to_owned();
+    let version = unsafe { text_or_empty("version", version) }?.to_owned();
+    Ok(Item { product, count, version })
 }
 
 fn set(

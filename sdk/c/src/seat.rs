@@ -25,7 +25,7 @@ pub enum trine_state {
     TRINE_STATE_LOST = 0,
     /// Continue.
     TRINE_STATE_HELD = 1,
-    /// Renewal is failing. Save your work.
+    /// Renewal is failing, or the seat is revoked or idle. Save your work.
     TRINE_STATE_AT_RISK = 2,
     /// Stop. The seat is held again if it is renewed or acquired again.
     TRINE_STATE_OVERDUE = 3,
@@ -66,6 +66,8 @@ pub struct trine_seat_info {
     pub borrowed: bool,
     /// The cluster is unreachable, and the seat is running on the vendor's outage tolerance.
     pub in_outage: bool,
+    /// Why the seat is at risk, such as "SEAT_IDLE" or "SEAT_REVOKED"; empty in other states.
+    pub risk: *const c_char,
 }
 
 /// Learns that a seat is overdue or lost. The strings are valid during the call.
@@ -89,6 +91,17 @@ pub extern "C" fn trine_seat_wait_usable(
     status(|| required("seat", seat)?.seat.until_usable(Duration::from_millis(timeout_ms))?.wait())
 }
 
+/// Says that the user is working. Call it after acquiring and for every input event; it does not
+/// block. From the first call on, the site's idle timeout applies: the seat becomes at risk and
+/// then overdue, and the next call acquires it again. Ignores NULL.
+#[unsafe(no_mangle)]
+pub extern "C" fn trine_seat_report_activity(seat: Option<&trine_seat>) {
+    let _ = guard(|| {
+        required("seat", seat)?.seat.report_activity();
+        Ok(())
+    });
+}
+
 /// The current state; TRINE_STATE_LOST for NULL and in a forked child.
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_seat_state(seat: Option<&trine_seat>) -> trine_state {
@@ -109,7 +122,7 @@ pub extern "C" fn trine_seat_get_info(
     output(info, || {
         let seat = &required("seat", seat)?.seat;
         let Info { grant, details, in_outage, proof } = seat.info();
-        let proof = proof.map(|proof| proof.as_bytes().to_vec());
+        let (proof, status) = (proof.map(|proof| proof.as_bytes().to_vec()), seat.status());
         Ok(allocate(|buffers| trine_seat_info {
             product: buffers.text(&grant.product),
             display_name: buffers.text(&details.display_name),
@@ -118,7 +131,7 @@ pub extern "C" fn trine_seat_get_info(
             feature_map: grant.feature_map,
             count: details.count,
             token: grant.token,
-            remaining_ms: seat.status().remaining.unwrap_or_default().as_millis() as u64,
+            remaining_ms: status.remaining.unwrap_or_default().as_millis() as u64,
             ends: details.end.map_or(0, unix_seconds),
             proof_size: proof.as_ref().map_or(0, Vec::len),
             proof: proof.map(|proof| buffers.bytes(proof)).unwrap_or_default(),
@@ -127,6 +140,7 @@ pub extern "C" fn trine_seat_get_info(
             emergency: details.emergency,
             borrowed: details.borrowed,
             in_outage,
+            risk: buffers.text(status.risk.unwrap_or_default()),
         }))
     })
 }

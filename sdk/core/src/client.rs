@@ -12,11 +12,21 @@ use trine_client::proof::VendorRoot;
 use trine_client::{LeaseId, Options, local};
 
 use crate::executor::Executor;
-use crate::{Borrowed, Error, ProcessLocal, Product, Request, Result, Seat, Task};
+use crate::{Borrowed, Error, Holder, ProcessLocal, Product, Request, Result, Seat, Task};
 
 /// Each setting replaces the variable with its name in upper case after `TRINE_`.
-const SETTINGS: [&str; 9] =
-    ["credentials", "host", "ca", "cert", "key", "token_file", "user", "machine", "proxy"];
+const SETTINGS: [&str; 10] = [
+    "credentials",
+    "host",
+    "ca",
+    "cert",
+    "key",
+    "token_file",
+    "user",
+    "machine",
+    "project",
+    "proxy",
+];
 const CLUSTER: [&str; 3] = ["TRINE_HOST", "CODEMETER_HOST", "TRINE_CA"];
 const IDENTITY: [&str; 3] = ["TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"];
 
@@ -116,16 +126,25 @@ impl Client {
         Ok(executor.call(async move { Ok(client.products().await?) }))
     }
 
+    /// Lists who holds seats of a product, if the site policy allows that.
+    pub fn holders(&self, product: &str) -> Result<Task<Vec<Holder>>> {
+        let ((client, executor), product) = (self.open()?, product.to_owned());
+        Ok(executor.call(async move { Ok(client.holders(&product).await?) }))
+    }
+
     /// Borrows the request's one product and stores the proof on this machine.
     pub fn borrow(&self, request: &Request, period: Duration) -> Result<Task<Borrowed>> {
         let (client, executor) = self.open()?;
-        let [item] = &request.items[..] else {
-            return Err(Error::invalid("borrow one product at a time"));
+        let ([item], []) = (&request.items[..], &request.alternatives[..]) else {
+            return Err(Error::invalid("borrow one product at a time, without alternatives"));
         };
         let mut borrow =
             Borrow::new(&item.product, period).count(item.count).version(&item.version);
         if let Some(user) = &request.user {
             borrow = borrow.user(user);
+        }
+        if let Some(project) = &request.project {
+            borrow = borrow.project(project);
         }
         let store = Store::from_env()?;
         Ok(executor.call(async move { Ok(client.borrow(&borrow, &store).await?) }))

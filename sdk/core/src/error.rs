@@ -83,7 +83,10 @@ impl Error {
             Reason::ProofRefused => Kind::Proof,
             Reason::LocalStore => Kind::Config,
             Reason::LeaseEnded | Reason::NoSuchLease | Reason::SeatRevoked => Kind::SeatLost,
-            Reason::LevelTooLow | Reason::UnknownCall | Reason::UnknownProduct => Kind::Refused,
+            Reason::LevelTooLow
+            | Reason::UnknownCall
+            | Reason::UnknownProduct
+            | Reason::PolicyDenied => Kind::Refused,
             Reason::SharesMissing | Reason::NotFormed | Reason::Restoring | Reason::Restored => {
                 Kind::Unavailable
             }

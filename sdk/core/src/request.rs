@@ -25,6 +25,10 @@ pub struct Item {
 pub struct Request {
     /// At least one product.
     pub items: Vec<Item>,
+    /// Products to take instead of the only item, in order of preference.
+    pub alternatives: Vec<Item>,
+    /// What the use is charged to.
+    pub project: Option<String>,
     /// How long a seat stays taken after its holder dies.
     pub ttl: Option<Duration>,
     /// How long to queue.
@@ -71,10 +75,13 @@ impl Request {
         if let Some(seconds) = self.release_date {
             acquire = acquire.release_date(release_date(seconds)?);
         }
-        let others = others.iter().map(|Item { product, count, version }| {
-            trine_client::Item::new(product).count(*count).version(version)
-        });
-        Ok((acquire, others.collect()))
+        if let Some(project) = &self.project {
+            acquire = acquire.project(project);
+        }
+        let item =
+            |it: &Item| trine_client::Item::new(&it.product).count(it.count).version(&it.version);
+        acquire = self.alternatives.iter().map(item).fold(acquire, Acquire::or);
+        Ok((acquire, others.iter().map(item).collect()))
     }
 }
 

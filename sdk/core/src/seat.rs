@@ -34,6 +34,8 @@ pub struct Status {
     pub state: State,
     /// How long the seat stays usable without another renewal, or why it is not usable.
     pub remaining: Result<Duration>,
+    /// Why it is at risk, such as `SEAT_IDLE`.
+    pub risk: Option<&'static str>,
 }
 
 /// What was granted.
@@ -107,7 +109,14 @@ impl Seat {
     pub fn status(&self) -> Status {
         match self.shared.get() {
             Ok(shared) => shared.status(),
-            Err(forked) => Status { state: State::Released, remaining: Err(forked) },
+            Err(forked) => Status { state: State::Released, remaining: Err(forked), risk: None },
+        }
+    }
+
+    /// Says that the user is working. Does not block, and does nothing after a release or fork.
+    pub fn report_activity(&self) {
+        if let Ok(shared) = self.shared.get() {
+            shared.read(trine_client::Seat::report_activity);
         }
     }
 
@@ -142,7 +151,7 @@ impl Seat {
         let releasing = shared.releasing.clone();
         // On the background thread, because a busy application would miss a short loss.
         let observer = shared.executor.clone().spawn(async move {
-            while let Status { state: State::Overdue | State::Lost, remaining: Err(why) } =
+            while let Status { state: State::Overdue | State::Lost, remaining: Err(why), .. } =
                 shared.until_usable_is(false).await
             {
                 let _ = report.send(why);
@@ -213,7 +222,7 @@ impl Shared {
             if matches!(changed, Some(Err(_))) && !self.releasing.is_cancelled() {
                 let stopped = Error::internal("renewal has stopped");
                 let remaining = self.status().remaining.and(Err(stopped));
-                return Status { state: State::Lost, remaining };
+                return Status { state: State::Lost, remaining, risk: None };
             }
         }
     }
@@ -224,16 +233,20 @@ impl Shared {
     }
 
     fn status(&self) -> Status {
+        let mut risk = None;
         let (state, remaining) = match self.read(trine_client::Seat::standing) {
             Some(Standing::Held { until }) => (State::Held, Ok(until)),
-            Some(Standing::AtRisk { until, .. }) => (State::AtRisk, Ok(until)),
+            Some(Standing::AtRisk { until, why }) => {
+                risk = Some(why.reason.as_str());
+                (State::AtRisk, Ok(until))
+            }
             Some(Standing::Overdue { why }) => (State::Overdue, Err(overdue(why))),
             Some(Standing::Lost(Loss::Ended(why) | Loss::Revoked(why))) => {
                 (State::Lost, Err(Error::new(Kind::SeatLost, why.reason.as_str(), why)))
             }
             Some(Standing::Lost(Loss::Released)) | None => (State::Released, Err(released())),
         };
-        Status { state, remaining: remaining.map(|until| until.since(BootClock.now())) }
+        Status { state, remaining: remaining.map(|until| until.since(BootClock.now())), risk }
     }
 }
 
@@ -250,6 +263,10 @@ impl Info {
 
 fn overdue(why: Option<Failure>) -> Error {
     let (reason, cause) = match why {
+        Some(why) if why.reason == Reason::SeatIdle => {
+            let message = "the seat was reclaimed while idle; new activity acquires it again";
+            return Error::new(Kind::SeatLost, why.reason.as_str(), message);
+        }
         Some(why) => (why.reason, why.to_string()),
         None => (Reason::NoAnswer, "the cluster has not answered".into()),
     };

@@ -47,6 +47,11 @@ impl Client {
                 "holder" => request.holder = value.extract()?,
                 "user" => request.user = value.extract()?,
                 "machine" => request.machine = value.extract()?,
+                "project" => request.project = value.extract()?,
+                "alternatives" => {
+                    let items: Vec<Bound<'_, PyAny>> = value.extract()?;
+                    request.alternatives = items.iter().map(item).collect::<PyResult<_>>()?;
+                }
                 "release_date" => request.release_date = value.extract()?,
                 "on_queue" | "on_lost" if !value.is_none() && !value.is_callable() => {
                     return Err(PyTypeError::new_err(format!("{name} must be callable")));
@@ -70,6 +75,13 @@ impl Client {
         Task::new(self.0.products(), |py, products| {
             let products = products.into_iter().map(|product| convert::product(py, product));
             products.collect::<PyResult<Vec<_>>>()?.into_py_any(py)
+        })
+    }
+
+    fn holders(&self, product: &str) -> PyResult<Task> {
+        Task::new(self.0.holders(product), |py, holders| {
+            let holders = holders.into_iter().map(|holder| convert::holder(py, holder));
+            holders.collect::<PyResult<Vec<_>>>()?.into_py_any(py)
         })
     }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 use trine_sdk::local::License;
-use trine_sdk::{Borrowed, Error, Info, Kind, Product, Verified, unix_seconds};
+use trine_sdk::{Borrowed, Error, Holder, Info, Kind, Product, Verified, unix_seconds};
 
 pub(crate) type Object = PyResult<Py<PyAny>>;
 
@@ -112,6 +112,19 @@ pub(crate) fn product(py: Python<'_>, product: Product) -> Object {
         ends: ends.and_then(|ends| UNIX_EPOCH.checked_add(ends)).map(datetime),
         trial: product.trial,
         emergency: product.emergency,
+    }}
+}
+
+pub(crate) fn holder(py: Python<'_>, holder: Holder) -> Object {
+    dataclass! { py, Holder {
+        user: holder.user,
+        machine: holder.machine,
+        holder: holder.holder,
+        count: holder.count,
+        held: Duration::from_millis(holder.held_ms),
+        idle: Duration::from_millis(holder.idle_ms),
+        borrowed: holder.borrowed,
+        lingering: holder.lingering,
     }}
 }
 

@@ -25,6 +25,14 @@ impl Seat {
         }
     }
 
+    fn risk(&self) -> Option<&'static str> {
+        self.0.status().risk
+    }
+
+    fn report_activity(&self) {
+        self.0.report_activity();
+    }
+
     fn check(&self) -> PyResult<Duration> {
         self.0.status().remaining.map_err(exception)
     }

@@ -83,6 +83,16 @@ def license_suite(cluster):
     )
 
 
+def license_shared(cluster):
+    """One seat of `shared`, whose holders are public and which is reclaimed when idle."""
+    cluster.license("shared", "--seats", 1)
+    rules = (
+        '[[idle]]\nproducts = ["shared"]\ntimeout = "2s"\n[[show_holders]]\nproducts = ["shared"]\n'
+    )
+    (cluster.home / "policy.toml").write_text(rules)
+    cluster.run("policy", "apply", "policy.toml")
+
+
 def answer_single(cluster, request):
     """Issues a node-locked license of `single`, with 10 units."""
     answer = request.with_name("answer")

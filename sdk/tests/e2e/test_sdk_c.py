@@ -58,6 +58,11 @@ def test_license_models(cluster, scenario):
     scenario("models")
 
 
+def test_idle_seats_holders_and_alternatives(cluster, scenario):
+    sdk.license_shared(cluster)
+    scenario("sharing")
+
+
 def test_borrow_check_and_return(cluster, scenario):
     cluster.license("field", "--seats", 2, "--borrow", "1d")
     scenario("borrow", cluster.vendor_root)

@@ -54,6 +54,29 @@ def test_a_with_block_holds_the_seat_and_releases_it_on_an_exception():
         pytest.fail("the block ran without a seat")
 
 
+def test_an_idle_seat_gets_notice_and_comes_back_with_its_user(cluster, client):
+    sdk.license_shared(cluster)
+    losses = queue.Queue()
+    wish = {"ttl": 3600, "alternatives": ["demo"], "project": "bridge", "user": "ann"}
+    with client.seat("shared", on_lost=losses.put, **wish) as seat:
+        seat.report_activity()
+        eventually(lambda: seat.risk == "SEAT_IDLE" or not seat.usable)
+        eventually(lambda: seat.report_activity() or seat.state is trine.State.HELD)
+        token = seat.info.token
+
+        with client.seat("shared", wait=60, user="bob"):
+            assert losses.get(timeout=60).reason == "SEAT_IDLE"
+            assert [holder.user for holder in client.holders("shared")] == ["bob"]
+            with client.seat("shared", **wish) as other:
+                assert other.info.product == "demo"
+            seat.report_activity()
+            sdk.expect_usage(cluster, seats=1, waiting=1)
+        seat.wait_usable(60)
+        assert seat.info.token > token and seat.info.product == "shared"
+    with pytest.raises(TypeError):
+        client.seat("shared", alternatives="demo")
+
+
 def test_a_block_that_cannot_start_releases_its_other_seats(client):
     seats = client.seats("demo", "single")
     seats[0].release()

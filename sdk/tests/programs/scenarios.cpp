@@ -41,6 +41,28 @@ static std::string contents(const char *path) {
   return {std::istreambuf_iterator<char>(file), {}};
 }
 
+static void sharing() {
+  Client client;
+  Request request("shared");
+  request.alternative("demo", 2).project("bridge").user("ann").ttl(1h);
+  Seat seat = client.acquire(request);
+  EXPECT(seat.info()->product == "shared"s && seat.info()->risk == ""s);
+  EXPECT(client.acquire(request).info()->product == "demo"s);
+  auto holders = client.holders("shared");
+  EXPECT(trine_holders_get(holders.get(), 0)->user == "ann"s);
+  EXPECT(!trine_holders_get(holders.get(), 1));
+  THROWS(TRINE_REFUSED, client.holders("demo"));
+
+  uint64_t token = seat.info()->token;
+  trine_seat_report_activity(nullptr);
+  seat.report_activity();
+  client.acquire(Request("shared").wait(1min)).release();
+  EXPECT(!seat.usable() && trine_error_reason() == "SEAT_IDLE"s);
+  seat.report_activity();
+  seat.wait_usable(1min);
+  EXPECT(seat.info()->token > token && seat.info()->product == "shared"s);
+}
+
 static void arguments() {
   Client client;
   auto *seat = reinterpret_cast<trine_seat *>(&client);
@@ -331,7 +353,7 @@ int main(int, char **argv) {
       SCENARIO(arguments), SCENARIO(ownership),    SCENARIO(threads),
       SCENARIO(cancel),    SCENARIO(proofs),       SCENARIO(content),
       SCENARIO(models),    SCENARIO(borrow),       SCENARIO(release_in_callback),
-      SCENARIO(local_request), SCENARIO(local_install), SCENARIO(local_portal),
+      SCENARIO(local_request), SCENARIO(local_install), SCENARIO(local_portal), SCENARIO(sharing),
 #ifndef _WIN32
       SCENARIO(unix_fork), SCENARIO(unix_daemon), SCENARIO(unix_signals), SCENARIO(unix_reacquire),
 #endif

@@ -13,11 +13,12 @@ use crate::commands::proof::Pinned;
 const SERVER_VARS: [&str; 4] =
     ["TRINE_HOST", "CODEMETER_HOST", "TRINE_CREDENTIALS", "TRINE_CONTEXT"];
 
-/// `products` are those that the command takes seats of.
+/// The command takes seats of all `products`, or of one of the `alternatives`.
 pub(in crate::commands) async fn connect(
     call: &Call,
     pinned: &Pinned,
     products: &[Product],
+    alternatives: &[Product],
 ) -> Result<Connection, Failure> {
     let (borrowed, local) = (borrow::Store::from_env().ok(), local::Store::from_env().ok());
     let with_stores =
@@ -28,7 +29,8 @@ pub(in crate::commands) async fn connect(
     };
     let is_borrowed =
         |it: &Product| borrowed.as_ref().is_some_and(|store| store.status(&it.name).is_ok());
-    let all_borrowed = !products.is_empty() && products.iter().all(is_borrowed);
+    let all_borrowed = (!products.is_empty() && products.iter().all(is_borrowed))
+        || alternatives.iter().any(is_borrowed);
     if !all_borrowed && !local.as_ref().is_some_and(local::Store::has_licenses) {
         return Err(failure);
     }
@@ -49,6 +51,7 @@ pub(in crate::commands) async fn connect(
     let named = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
     options = named("TRINE_USER").into_iter().fold(options, Options::user);
     options = named("TRINE_MACHINE").into_iter().fold(options, Options::machine);
+    options = named("TRINE_PROJECT").into_iter().fold(options, Options::project);
     let client = Client::connect(options).await.map_err(Failure::usage)?;
     let target = target.unwrap_or_else(|_| {
         let (hosts, nodes, ca, token, development) = Default::default();

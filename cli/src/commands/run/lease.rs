@@ -9,13 +9,15 @@ use common::exit::Exit;
 use common::failure::Failure;
 use futures_util::future::{join_all, select_all};
 use humantime::format_duration;
+use supervisor::input::Input;
 use supervisor::job::Control;
 use tokio::time::{sleep, timeout};
 use trine_client::clock::{BootClock, Clock, Moment};
 use trine_client::hold::Hold;
 use trine_client::{Loss, Reason, Seat, Standing};
 
-use super::acquire::{self, Name, SETTLE_MAX};
+use super::acquire::{self, Name, SETTLE_MAX, Wish};
+use super::idle::{Meter, Pause};
 use super::{OnLoss, Run};
 
 /// The grace period is at most this fraction of a lease. Renewal starts at a third, and
@@ -27,6 +29,8 @@ const SLEEP_MAX: Duration = Duration::from_secs(1);
 const QUEUE_MAX: Duration = Duration::from_hours(23);
 /// The pause after a suspended job was refused a seat.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a suspended job may take to stop. After that, its lost seats are left to expire.
+const STOP_MAX: Duration = Duration::from_secs(5);
 /// Within this time of its end, a borrowed seat may be asking for an ordinary lease.
 const BORROW_ENDING: Duration = Duration::from_secs(15);
 
@@ -36,6 +40,11 @@ pub(super) struct Lease<'a> {
     connection: &'a Connection,
     console: Console,
     seats: Vec<Seat>,
+    /// What a new request asks for: of any alternatives, only the one that the job started with.
+    wish: Wish,
+    meter: Option<Meter>,
+    /// Watched from the idle notice on, so that input just after the stop is not missed.
+    input: Option<Input>,
 }
 
 /// When a job whose lease is not renewed gets SIGTERM and SIGKILL.
@@ -64,16 +73,30 @@ impl<'a> Lease<'a> {
         console: Console,
         seats: Vec<Seat>,
     ) -> Self {
-        Self { run, connection, console, seats }
+        let wish = run.wish.settled_on(&seats[0].grant().product);
+        Self {
+            run,
+            connection,
+            console,
+            seats,
+            wish,
+            meter: run.idle_cpu.map(Meter::new),
+            input: None,
+        }
     }
 
     /// Lets the job run only while it has a seat. Returns after ordering its termination.
-    pub(super) async fn enforce(&mut self, job: &Control) -> Failure {
+    pub(super) async fn enforce(&mut self, job: &Control, pause: &Pause) -> Failure {
         loop {
             if let Err(failure) = self.until_suspended(job).await {
                 return failure;
             }
-            if let Err(failure) = self.regain().await {
+            let regained = if self.seats.iter().any(is_idle) || self.is_still_idle() {
+                self.sit_out(job, pause).await
+            } else {
+                self.regain(job).await
+            };
+            if let Err(failure) = regained {
                 job.terminate(BootClock.now());
                 return failure.during("the suspended job was killed");
             }
@@ -82,12 +105,19 @@ impl<'a> Lease<'a> {
     }
 
     /// Extends the job's time with each renewal. Then suspends it, or terminates it and fails.
-    async fn until_suspended(&self, job: &Control) -> Result<(), Failure> {
+    async fn until_suspended(&mut self, job: &Control) -> Result<(), Failure> {
         let mut changes: Vec<_> = self.seats.iter().map(Seat::watch).collect();
         let (mut checked, mut resumed) = (self.first_to_end().hold().start(), None);
         let mut warned = vec![false; self.seats.len()];
         let mut kill_in_outage = None;
         loop {
+            let next_sample = self.meter.as_mut().map(|it| it.report(&job.observer, &self.seats));
+            if self.is_still_idle() {
+                self.input = Some(job.observer.input());
+                job.suspend();
+                self.console.note("trine: the job is still idle; stopping it again");
+                return Ok(());
+            }
             let seat = self.first_to_end();
             let (now, hold, standing) = (BootClock.now(), seat.hold(), seat.standing());
             let tolerance = seat.outage_tolerance();
@@ -105,18 +135,23 @@ impl<'a> Lease<'a> {
                     hold.start() + hold.length() / 3 < resumed
                 }
             });
-            let suspends = self.run.on_loss == OnLoss::Suspend || was_paused;
+            let suspends = self.run.on_loss == OnLoss::Suspend
+                || was_paused
+                || reason(&standing) == Some(Reason::SeatIdle);
             let deadlines = Deadlines::of(hold, tolerance, self.run.grace());
             // No renewal extends a borrowed seat, so its grace period follows its end.
             let stop_at =
                 if suspends || is_borrowed { usable_until(seat) } else { deadlines.terminate };
-            if now >= stop_at || !standing.is_usable() {
+            // A revoked job ends at once, because that frees its seat.
+            let is_revoked = reason(&standing) == Some(Reason::SeatRevoked);
+            if now >= stop_at || !standing.is_usable() || is_revoked {
                 let failure = lost(&seat.grant().product, &standing);
                 if suspends {
                     job.suspend();
-                    self.console.note(format_args!(
-                        "trine: {failure}; the job is suspended until it has a seat"
-                    ));
+                    self.console.note(match reason(&standing) {
+                        Some(Reason::SeatIdle) => "trine: the idle job is stopped and its seat is freed; use it to continue".into(),
+                        _ => format!("trine: {failure}; the job is suspended until it has a seat"),
+                    });
                     return Ok(());
                 }
                 // A refusal after an outage comes without notice; the job still gets its grace.
@@ -136,10 +171,18 @@ impl<'a> Lease<'a> {
                 .any(is_late)
                 .then(|| deadlines.kill.min(now + hold.length() / GRACE_DIVISOR));
             self.seats.iter().zip(&mut warned).for_each(|(seat, warned)| self.warn(seat, warned));
+            // After the warning, because the scan of /proc can be slow.
+            let (input, has_notice) = (self.input.take(), self.seats.iter().any(is_idle));
+            self.input = has_notice.then(|| input.unwrap_or_else(|| job.observer.input()));
             let pause = stop_at.since(now).min(hold.length() / 10).min(SLEEP_MAX);
+            let pause = next_sample.map_or(pause, |next| next.min(pause));
             let changed = changes.iter_mut().map(|changes| Box::pin(changes.changed()));
             let _ = timeout(pause, select_all(changed)).await;
         }
+    }
+
+    fn is_still_idle(&self) -> bool {
+        self.meter.as_ref().is_some_and(Meter::is_still_idle)
     }
 
     fn first_to_end(&self) -> &Seat {
@@ -150,7 +193,13 @@ impl<'a> Lease<'a> {
     /// Reports the first of a series of failed renewals.
     fn warn(&self, seat: &Seat, warned: &mut bool) {
         let standing = seat.standing();
-        if let (Standing::AtRisk { why, .. }, false) = (&standing, *warned) {
+        if !*warned && is_idle(seat) {
+            let left = usable_until(seat).since(BootClock.now()).as_secs_f64().ceil();
+            self.console.note(format_args!(
+                "trine: the job is idle; unless it is used, it is stopped in {left}s to free its seat of {}",
+                seat.grant().product
+            ));
+        } else if let (Standing::AtRisk { why, .. }, false) = (&standing, *warned) {
             self.console.note(format_args!("trine: the seat was not renewed: {}", why.message));
             if !seat.outage_tolerance().is_zero() {
                 self.console.note(format_args!(
@@ -163,8 +212,22 @@ impl<'a> Lease<'a> {
         *warned = matches!(standing, Standing::AtRisk { .. });
     }
 
+    /// Frees the seats of an idle job, and takes new ones when it is needed. The job may hold
+    /// unsaved work, so no limit applies.
+    async fn sit_out(&mut self, job: &Control, pause: &Pause) -> Result<(), Failure> {
+        pause.set(true);
+        let input = self.input.take().unwrap_or_else(|| job.observer.input());
+        self.give_up(until_stopped(job).await).await;
+        let is_needed = pause.until_needed(|| input.has_arrived(), self.run.idle_retry).await;
+        let taken = self.take(Moment::NEVER, OnLoss::Suspend).await;
+        pause.set(false);
+        let retry = (!is_needed).then_some(self.run.idle_retry);
+        self.meter.iter_mut().for_each(|meter| meter.resume(retry));
+        taken
+    }
+
     /// Waits for a usable seat, for at most `--wait` if that is given.
-    async fn regain(&mut self) -> Result<(), Failure> {
+    async fn regain(&mut self, job: &Control) -> Result<(), Failure> {
         let limit = self.run.wish.wait.map_or(Moment::NEVER, |wait| BootClock.now() + wait);
         // Even without time to wait, one renewal must tell whether the lease has ended.
         let renewal_limit = limit.max(BootClock.now() + RETRY_INTERVAL);
@@ -172,24 +235,36 @@ impl<'a> Lease<'a> {
         loop {
             let seat = self.first_to_end();
             match seat.standing() {
+                _ if is_lost(seat) => break,
                 standing if standing.is_usable() => return Ok(()),
-                Standing::Lost(_) => break,
                 standing if BootClock.now() >= renewal_limit => {
                     return Err(lost(&seat.grant().product, &standing));
                 }
                 _ => sleep(Duration::from_millis(50)).await,
             }
         }
-        // Left to expire: a release could overtake the order to stop the job.
-        let (gone, kept): (Vec<_>, Vec<_>) = self.seats.drain(..).partition(is_lost);
-        gone.into_iter().for_each(|seat| _ = seat.detach());
-        if !kept.is_empty() {
-            // The job has stopped by then. Holding seats while waiting could deadlock two jobs.
-            sleep(SLEEP_MAX).await;
-            self.release_all(kept).await;
+        let was_revoked = self.seats.iter().any(is_revoked);
+        self.give_up(until_stopped(job).await).await;
+        if was_revoked {
+            // The operator meant the seat for somebody else.
+            sleep(RETRY_INTERVAL).await;
         }
+        self.take(limit, self.run.on_loss).await
+    }
+
+    /// Releases the seats of a suspended job: holding some while waiting could deadlock two jobs.
+    async fn give_up(&mut self, is_stopped: bool) {
+        let has_ended = |seat: &Seat| matches!(seat.standing(), Standing::Lost(Loss::Ended(_)));
+        let (gone, kept): (Vec<_>, Vec<_>) =
+            self.seats.drain(..).partition(|it| has_ended(it) || (!is_stopped && is_lost(it)));
+        gone.into_iter().for_each(|seat| _ = seat.detach());
+        self.release_all(kept).await;
+    }
+
+    /// Queues for new seats until `limit`.
+    async fn take(&mut self, limit: Moment, on_loss: OnLoss) -> Result<(), Failure> {
         let Self { run, connection, console, .. } = *self;
-        let (mut wish, holder, name) = (run.wish.clone(), run.holder(), Name::default());
+        let (mut wish, holder, name) = (self.wish.clone(), run.holder(), Name::default());
         let mut last_reason = String::new();
         loop {
             wish.wait = Some(limit.since(BootClock.now()).min(QUEUE_MAX));
@@ -201,7 +276,7 @@ impl<'a> Lease<'a> {
                 }
                 Err(failure) => failure,
             };
-            let may_pass = match run.on_loss {
+            let may_pass = match on_loss {
                 OnLoss::Suspend => matches!(failure.exit(), Exit::Refused | Exit::Unreachable),
                 OnLoss::Terminate => super::is_temporary(&failure),
             };
@@ -245,20 +320,59 @@ impl<'a> Lease<'a> {
     }
 }
 
+/// Whether the job has obeyed the order to stop. A release must not overtake that.
+async fn until_stopped(job: &Control) -> bool {
+    let stopped = async {
+        while !job.observer.is_stopped() {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(STOP_MAX, stopped).await.is_ok()
+}
+
 fn is_lost(seat: &Seat) -> bool {
-    matches!(seat.standing(), Standing::Lost(_))
+    matches!(seat.standing(), Standing::Lost(_)) || is_revoked(seat)
+}
+
+fn is_revoked(seat: &Seat) -> bool {
+    reason(&seat.standing()) == Some(Reason::SeatRevoked)
+}
+
+fn is_idle(seat: &Seat) -> bool {
+    reason(&seat.standing()) == Some(Reason::SeatIdle)
+}
+
+fn reason(standing: &Standing) -> Option<Reason> {
+    match standing {
+        Standing::AtRisk { why, .. }
+        | Standing::Overdue { why: Some(why) }
+        | Standing::Lost(Loss::Revoked(why) | Loss::Ended(why)) => Some(why.reason),
+        _ => None,
+    }
 }
 
 fn usable_until(seat: &Seat) -> Moment {
-    seat.hold().until() + seat.outage_tolerance()
+    match seat.standing() {
+        Standing::AtRisk { until, why } if why.reason == Reason::SeatIdle => until,
+        Standing::Overdue { why: Some(why) } if why.reason == Reason::SeatIdle => {
+            Moment(Duration::ZERO)
+        }
+        _ => seat.hold().until() + seat.outage_tolerance(),
+    }
 }
 
 /// Warns if the requested grace period does not fit into a lease.
-pub(super) fn warn_of_short_ttl(run: &Run, console: Console) {
-    let grace_max = run.wish.ttl / GRACE_DIVISOR;
+pub(super) fn warn_of_short_ttl(run: &Run, seats: &[Seat], console: Console) {
+    let granted = |seat: &Seat| {
+        Duration::from_millis(seat.grant().deadline_ms.saturating_sub(seat.grant().at.stamp_ms))
+    };
+    let floating = seats.iter().filter(|seat| seat.grant().at.index > 0);
+    let ttl = floating.map(granted).fold(run.wish.ttl, Duration::min);
+    let grace_max = ttl / GRACE_DIVISOR;
+    let remedy = if ttl < run.wish.ttl { "the site caps the TTL" } else { "raise --ttl for more" };
     if run.on_loss == OnLoss::Terminate && run.grace.is_some_and(|grace| grace > grace_max) {
         console.note(format_args!(
-            "trine: --grace is limited to {}, a quarter of the TTL; raise --ttl for more",
+            "trine: --grace is limited to {}, a quarter of the TTL; {remedy}",
             format_duration(grace_max)
         ));
     }

@@ -23,7 +23,17 @@ from ._errors import (
 )
 from ._native import check_borrowed, verify_proof
 from ._sync import Client, Local, Seat, Seats, held, seat, seats
-from ._types import Borrowed, Item, LocalLicense, Product, Proof, SeatInfo, SeatOptions, State
+from ._types import (
+    Borrowed,
+    Holder,
+    Item,
+    LocalLicense,
+    Product,
+    Proof,
+    SeatInfo,
+    SeatOptions,
+    State,
+)
 
 __version__ = _native.VERSION
 __all__ = [
@@ -34,6 +44,7 @@ __all__ = [
     "ConfigError",
     "ContentError",
     "Error",
+    "Holder",
     "InvalidError",
     "Item",
     "Local",

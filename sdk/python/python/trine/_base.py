@@ -32,6 +32,7 @@ class BaseClient:
         token_file: FilePath | None = None,
         user: str | None = None,
         machine: str | None = None,
+        project: str | None = None,
         proxy: str | None = None,
         vendor_root: bytes | Sequence[bytes] | None = None,
         timeout: Duration | None = None,
@@ -49,7 +50,8 @@ class BaseClient:
             "key": key,
             "token_file": token_file,
         }
-        given = {"host": host, "user": user, "machine": machine, "proxy": proxy} | files
+        names = {"host": host, "user": user, "machine": machine, "project": project, "proxy": proxy}
+        given = names | files
         options = [(name, os.fspath(value)) for name, value in given.items() if value is not None]
         self._settings = (options, _roots(vendor_root), timeout)
         self._by_pid: dict[int, _native.Client] = {}
@@ -73,10 +75,11 @@ class BaseClient:
     ) -> _native.Task[list[_native.Seat]]:
         if any(inspect.iscoroutinefunction(value) for value in options.values()):
             raise TypeError("a callback must be a plain function, not a coroutine function")
-        items = [item if isinstance(item, Item) else Item(item) for item in products]
-        for item in items:
+        items, alternatives = _items(products), _items(options.get("alternatives", ()))
+        for item in items + alternatives:
             _held.warn_if_unreferenced(item.product)
-        arguments = {**options, "release_date": _unix_seconds(options.get("release_date"))}
+        release_date = _unix_seconds(options.get("release_date"))
+        arguments = {**options, "alternatives": alternatives, "release_date": release_date}
         return self._client().acquire(items, list(arguments.items()))
 
     def _granted(
@@ -139,6 +142,19 @@ class BaseSeat:
         """Whether the seat may be used now."""
         return self.state in (State.HELD, State.AT_RISK)
 
+    @property
+    def risk(self) -> str | None:
+        """Why the seat is at risk, such as "SEAT_IDLE" or "SEAT_REVOKED"; None in other states."""
+        return self._seat.risk()
+
+    def report_activity(self) -> None:
+        """Says that the user is working. Call it after acquiring and for every input event.
+
+        From the first call on, the site's idle timeout applies: the seat becomes at risk and then
+        overdue, and the next call acquires it again.
+        """
+        self._seat.report_activity()
+
     def check(self) -> timedelta:
         """Raises SeatLostError unless the seat is usable. Does not use the network.
 
@@ -187,6 +203,12 @@ def logging_failed_release() -> Iterator[None]:
         yield
     except Error as error:
         logging.getLogger("trine").warning("release failed; the seat ends with its TTL: %s", error)
+
+
+def _items(products: Sequence[str | Item]) -> list[Item]:
+    if isinstance(products, str):
+        raise TypeError(f"give a list of products, such as [{products!r}]")
+    return [item if isinstance(item, Item) else Item(item) for item in products]
 
 
 def _roots(given: bytes | Sequence[bytes] | None) -> list[bytes]:

@@ -10,7 +10,7 @@ from . import _held
 from ._base import BaseClient, BaseLocal, BaseSeat, ProtectedFile, logging_failed_release
 from ._blocking import wait, watch
 from ._errors import SeatLostError
-from ._types import Borrowed, Duration, FilePath, Item, LocalLicense, Product, SeatOptions
+from ._types import Borrowed, Duration, FilePath, Holder, Item, LocalLicense, Product, SeatOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -55,6 +55,10 @@ class Client(BaseClient):
     def products(self) -> list[Product]:
         """Lists the licensed products by name."""
         return wait(self._client().products())
+
+    def holders(self, product: str) -> list[Holder]:
+        """Lists up to 1,000 leases of a product, oldest first, if the site policy allows it."""
+        return wait(self._client().holders(product))
 
     def consume(self, product: str, units: int, *, id: str | None = None) -> int:
         """Consumes pay-per-use units exactly once, and returns the number left.

@@ -1,6 +1,6 @@
 """Arguments and results. Returned times are in UTC."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta
 from enum import Enum
@@ -28,6 +28,10 @@ class SeatOptions(TypedDict, total=False):
     """The label that operators see."""
     user: str | None
     machine: str | None
+    project: str | None
+    """What the use is charged to."""
+    alternatives: Sequence["str | Item"]
+    """Up to 7 products to take instead, in order. `seat.info.product` names the one granted."""
     release_date: date | None
     """This build's release date, which the license's maintenance period must cover."""
     on_queue: OnQueue | None
@@ -38,7 +42,7 @@ class SeatOptions(TypedDict, total=False):
 
 @dataclass(frozen=True)
 class Item:
-    """One product in a request for several."""
+    """One product in a request for several, or an alternative."""
 
     product: str
     count: int = 1
@@ -50,7 +54,7 @@ class State(Enum):
 
     HELD = "held"
     AT_RISK = "at-risk"
-    """Usable, but renewal is failing."""
+    """Usable, but renewal is failing, or the seat is revoked or idle."""
     OVERDUE = "overdue"
     """Not usable until it is renewed or acquired again."""
     LOST = "lost"
@@ -113,6 +117,23 @@ class Product:
     ends: datetime | None
     trial: bool
     emergency: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class Holder:
+    """A lease of a product. Names that are unknown are empty."""
+
+    user: str
+    machine: str
+    holder: str
+    """The holder's own label."""
+    count: int
+    held: timedelta
+    idle: timedelta
+    """Zero unless it is idle."""
+    borrowed: bool
+    lingering: bool
+    """Released, but still kept for its user and machine."""
 
 
 @dataclass(frozen=True, kw_only=True)

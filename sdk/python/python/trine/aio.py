@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from ._asyncio import wait, watch
 from ._base import BaseClient, BaseLocal, BaseSeat, ProtectedFile, logging_failed_release
 from ._errors import SeatLostError
-from ._types import Borrowed, Duration, FilePath, Item, LocalLicense, Product, SeatOptions
+from ._types import Borrowed, Duration, FilePath, Holder, Item, LocalLicense, Product, SeatOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -63,6 +63,10 @@ class Client(BaseClient):
     async def products(self) -> list[Product]:
         """Lists the licensed products by name."""
         return await wait(self._client().products())
+
+    async def holders(self, product: str) -> list[Holder]:
+        """Lists up to 1,000 leases of a product, oldest first, if the site policy allows it."""
+        return await wait(self._client().holders(product))
 
     async def consume(self, product: str, units: int, *, id: str | None = None) -> int:
         """Consumes pay-per-use units exactly once, and returns the number left.
