@@ -128,15 +128,22 @@ fn declared() -> BTreeSet<(String, String)> {
 
 /// What one call with an empty message is told at the door.
 async fn ask(channel: &mut Channel, token: Option<&str>, service: &str, name: &str) -> Heard {
-    let mut request = Request::post(format!("http://trine/{service}/{name}"))
-        .header("content-type", "application/grpc")
-        .header("te", "trailers");
-    if let Some(token) = token {
-        request = request.header("authorization", format!("Bearer {token}"));
-    }
-    let request = request.body(tonic::body::Body::new(Body::from(vec![0; 5]))).expect("a request");
-    let answer = channel.ready().await.expect("a connection").call(request).await;
-    let answer = answer.expect("an answer");
+    let mut send = async || {
+        let mut request = Request::post(format!("http://trine/{service}/{name}"))
+            .header("content-type", "application/grpc")
+            .header("te", "trailers");
+        if let Some(token) = token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
+        let request =
+            request.body(tonic::body::Body::new(Body::from(vec![0; 5]))).expect("a request");
+        channel.ready().await.expect("a connection").call(request).await
+    };
+    // A node that is not ready sends a GOAWAY every few seconds, which may cross the call.
+    let answer = match send().await {
+        Ok(answer) => answer,
+        Err(_) => send().await.expect("an answer"),
+    };
     let Some(status) = Status::from_header_map(answer.headers()) else { return Heard::LetIn };
     match (status.code(), status.message()) {
         // A member that has not said hello is turned away by another rule (S21).
