@@ -12,7 +12,7 @@ from hosts import Machine
 from test_plan import NODES, contents
 from test_plan_changes import Running
 
-from conftest import TRINE, eventually
+from conftest import TRINE, eventually, read_json
 
 site, vendor = test_plan.site, test_plan.vendor
 
@@ -207,6 +207,7 @@ def test_one_old_container_is_kept_under_a_new_ca(site):
 
     cluster.install("node-1", None, "--no-start")
     assert site.error(*prepare("node-1", "node-2"))["reason"] == "WRONG_HOST"
+    assert not site.json(*prepare("node-1", "node-1"), "--check")["changed"]
     site.run(*prepare("node-1", "node-1"))
     for node in NODES:
         cluster.start(node)
@@ -225,3 +226,37 @@ def test_one_old_container_is_kept_under_a_new_ca(site):
     assert site.json("--host", f"127.0.0.12:{site.port}", *RESTORE, "nightly")["history"]
     eventually(lambda: not site.run("usage", "verify", "--every-node", code=None).returncode)
     assert ",granted," in site.run("usage", "--csv").stdout
+
+
+def test_hosts_keep_their_containers_if_the_backup_has_none(site):
+    cluster = form(site)
+    back_up(site, "plain", "--ledger-only")
+    for node in NODES:
+        cluster.kill(node)
+    restore = (*RESTORE, "plain", "--dir=cluster", "--without-containers")
+    site.run(*restore, "--wait=0s", code=4)
+    for node in NODES:
+        bundle = f"cluster/restore/{node}.bundle"
+        site.run("cluster", "install", bundle, "--root", node, "--replace-data")
+        cluster.serve(node)
+    restored = site.json(*restore)
+    assert (len(restored["licenses"]), restored["history"]) == (1, False)
+    take_a_seat(site)
+
+
+def test_a_single_server_keeps_its_latest_backups_and_can_be_saved_from_its_disk(site):
+    folder = site.home / "server"
+    server = site.start("--json", "serve", "--dir", folder, "--listen", f"127.0.0.1:{site.port}")
+    read_json(server.stdout)
+    recipient = site.run("cluster", "backup-key", "-o", "key").stdout.strip()
+    command = ("serve", "backup", "--dir", folder, "--recipient", recipient)
+    first = site.json(*command, "backups", "--keep=1", "--ledger-only")
+    latest = site.json(*command, "backups", "--keep=1")
+    assert (first["included"]["history"], latest["removed"]) == (False, [first["file"]])
+    server.terminate()
+    server.wait()
+    site.run(*command, "saved", "--from-data", folder / "node-1")
+    keys = ("--identity=key", "--recovery-key=key")
+    site.run("serve", "backup", "saved", "--verify", *keys, "--unpack=parts")
+    site.run("usage", "verify", "--file", "parts/history.trine")
+    assert site.json("serve", "restore", latest["file"], "--dir=new", *keys, "--yes")["history"]
