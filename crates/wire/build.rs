@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "trine/v2/licensing.proto",
         "trine/v2/entitlements.proto",
         "trine/v2/enrollment.proto",
+        "trine/v2/credentials.proto",
         "trine/v2/cluster.proto",
         "trine/v2/policy.proto",
         "trine/peer/v1/peer.proto",
@@ -18,6 +19,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "trine/peer/v2/reporter.proto",
         "trine/v2/reports.proto",
         "trine/v2/devices.proto",
+        "trine/v2/backup.proto",
+        "trine/v2/diagnostics.proto",
     ];
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(files, ["proto"])?;
