@@ -69,7 +69,7 @@ impl Ledger {
         self.mark_freed(license, entry);
         self.state.licenses.remove(&license);
         self.index.standing.remove(&license);
-        self.index.arrange_license(&self.state, license);
+        self.arrange_license(license, entry);
         self.index.watch.update(&self.state, license);
         self.index.watch.schedule(&self.state);
         // The history's nearest status, which readers of level 1 understand too.

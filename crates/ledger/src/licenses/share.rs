@@ -157,7 +157,7 @@ impl Ledger {
 
     /// `again` says that the history has recorded this serial before.
     pub(super) fn come_into_force(&mut self, id: LicenseId, again: bool, entry: &mut Entry) {
-        self.index.arrange_license(&self.state, id);
+        self.arrange_license(id, entry);
         self.mark_freed(id, entry);
         if let Some(terms) = self.terms(id) {
             let (serial, product) = (terms.serial, terms.name.clone());

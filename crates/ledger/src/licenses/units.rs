@@ -105,8 +105,8 @@ impl Ledger {
         let Some(pool) = self.index.pools.get(&product) else {
             return Err(Refusal::UnknownProduct { product });
         };
-        if let Some(denial) = self.ruling_for(&body.subject, &body.requester, &product, None).denial
-        {
+        let ruling = self.ruling_for(&body.subject, &body.requester, &product, (None, None));
+        if let Some(denial) = ruling.denial {
             return Err(*denial);
         }
         let (mut balances, mut refusal) = (Vec::new(), None);
