@@ -6,6 +6,8 @@
 
 pub mod auth;
 pub mod concurrency;
+#[doc(hidden)]
+pub mod diagnostics;
 pub mod health;
 pub(crate) mod peer;
 pub mod roles;
@@ -83,6 +85,7 @@ pub(crate) struct Sources {
     pub(crate) data: Option<PathBuf>,
     /// The networks whose addresses may speak for clients.
     pub(crate) proxies: Vec<String>,
+    pub(crate) balancers: diagnostics::Balancers,
     /// What the other nodes told.
     pub(crate) acquaintances: Acquaintances,
 }
@@ -105,6 +108,7 @@ pub(crate) fn routes(
         certificates,
         data,
         proxies,
+        balancers,
         acquaintances,
     } = sources;
     let bytes_max = usize::try_from(limits.request_bytes).unwrap_or(usize::MAX);
@@ -139,7 +143,9 @@ pub(crate) fn routes(
             LicensingServer::new(grpc::v1::Licensing::new(seats.clone()))
                 .max_decoding_message_size(seat_bytes_max),
         )
+        .add_service(diagnostics::service(balancers))
         .add_service(cluster::enroll::service(cluster.clone()))
+        .add_service(cluster::credentials::service(cluster.clone()))
         .add_service(licensing_v2.max_decoding_message_size(seat_bytes_max))
         .add_service(
             EntitlementsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max),
@@ -153,6 +159,7 @@ pub(crate) fn routes(
         )
         .add_service(DeviceAdminServer::new(devices).max_decoding_message_size(bytes_max))
         .add_service(cluster::policy::service(cluster.clone()))
+        .add_service(cluster::recovery::service(cluster.clone()))
         .add_service(ReportsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(ClusterServer::from_arc(cluster).max_decoding_message_size(bytes_max))
         .into_axum_router()

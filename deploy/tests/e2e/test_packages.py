@@ -1,4 +1,4 @@
-"""The .deb, the .rpm and the tarball, installed into an overlay of this machine's root file system."""
+"""The .deb, the .rpm and the tarball, installed into an overlay of the root file system."""
 
 import subprocess
 from pathlib import Path

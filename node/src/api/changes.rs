@@ -162,7 +162,7 @@ mod tests {
 
     /// Reads, early steps of a restore, a node's own files, and `SignReport`, which records itself.
     const NOT_RECORDED: &str = "List Get Status NodeStatus Seats RequestLicense UsagePages Backup BeginRestore \
-         RestorePart InstallEnrollment SignReport";
+         RestorePart RestoreHistory RecordBackup InstallEnrollment PublishRenewal SignReport";
 
     #[test]
     fn every_operator_call_is_classified_and_its_fields_exist() {

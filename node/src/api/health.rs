@@ -200,6 +200,8 @@ fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
             refused: refused.collect(),
         },
         ldap_groups_stale: policy::stale::groups(ledger.policy().policy()).len() as u64,
+        last_backup: (ledger.charter().is_some() && ledger.level() >= ledger::level::Level::TWO)
+            .then(|| ledger.last_backup().map_or(0, |at| at.0 / 1_000)),
         cluster_time: Duration::from_millis(ledger.clock().0),
         is_leader: status.role == RaftRole::Leader,
         has_quorum: status.has_quorum,

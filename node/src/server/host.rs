@@ -6,6 +6,8 @@
 mod container;
 mod dial;
 mod reload;
+#[doc(hidden)]
+pub mod restore;
 mod seal;
 #[doc(hidden)]
 pub mod single;
@@ -200,7 +202,7 @@ impl Prepared {
             &config.data,
             act,
             &*disk,
-            &Host::of(config, extras.tpm)?,
+            &Host::of(config, extras)?,
             &machine.entropy,
         )
         .await?;
@@ -341,7 +343,7 @@ pub async fn enroll_with_extras(
     extras: &Extras,
     entropy: &Arc<dyn Entropy>,
 ) -> Result<EnrollmentRequest, HostError> {
-    let host = Host::of(config, extras.tpm)?;
+    let host = Host::of(config, extras)?;
     let give_up = Instant::now() + FIRST_START_MAX;
     let container = loop {
         if let Some(opened) = container::read(&config.data, &host)? {

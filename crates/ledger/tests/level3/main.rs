@@ -17,8 +17,8 @@ mod models;
 mod quotas;
 #[path = "../level2/requests.rs"]
 mod requests;
-mod site;
 mod sharing;
+mod site;
 mod spellings;
 #[path = "../support/mod.rs"]
 mod support;

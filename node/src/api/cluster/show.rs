@@ -13,7 +13,7 @@ use wire::v1;
 
 use crate::api::convert::hex;
 use crate::base::certificates::InUse;
-use crate::net::identity::application_name;
+use crate::net::identity::token_name;
 use crate::peer::handshake::origin::Origin;
 use crate::raft::Endpoints;
 use crate::raft::membership::Roster;
@@ -273,7 +273,7 @@ pub(super) fn waiter(waiter: WaiterView) -> v1::Waiter {
 /// One bearer token.
 pub(super) fn token(token: BearerView) -> v1::list_tokens_reply::Token {
     v1::list_tokens_reply::Token {
-        subject: application_name(&token.subject).to_owned(),
+        subject: token_name(&token.subject),
         expires_ms: token.expires.0,
     }
 }
