@@ -138,7 +138,11 @@ fn typed_in_tests() -> Vec<String> {
 fn every_verb_and_flag_is_used_by_some_test() {
     const BY_HAND: &str = "by hand: it leaves something running or a file to look at";
     const SHARED: &str = "the same flag of `trine cluster`";
-    const ELSEWHERE: [(&str, &str); 15] = [
+    const NOTIFY: &str = "the same flag of `trine notify run`";
+    const ELSEWHERE: [(&str, &str); 18] = [
+        ("trine console --denials", NOTIFY),
+        ("trine console --denials-within", NOTIFY),
+        ("trine console --low-units", NOTIFY),
         ("trine serve backup --passphrase", SHARED),
         ("trine serve backup --passphrase-file", SHARED),
         ("trine serve restore --passphrase", SHARED),

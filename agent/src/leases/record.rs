@@ -120,10 +120,10 @@ pub(crate) struct Grant {
     /// Counted from before the request was sent, so never later than the cluster's.
     pub(super) deadline: u64,
     /// How long the latest grant or renewal was for. The site may cap the TTL.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) length_ms: Option<u64>,
     /// Tells which alternative was granted.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) product: String,
     pub(crate) feature_map: u32,
     pub(crate) feature_text: String,

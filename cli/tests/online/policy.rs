@@ -143,6 +143,15 @@ fn an_import_needs_no_cluster_and_overwrites_nothing_unasked() {
     let import = ["policy", "import", "a.opt", "-o", "p.toml"];
     assert_eq!(user.json(&import)["notes"][0]["impact"], "wider");
     user.refused(2, &import).says(&["--force"]);
+    fs::write(
+        dir.path().join("rlm.opt"),
+        "TIMEOUT 3600 cad
+",
+    )
+    .expect("a file");
+    let notes =
+        |format| user.json(&["policy", "import", "rlm.opt", "--format", format])["notes"].take();
+    assert_eq!((notes("rlm").get(0), &notes("flexnet")[0]["line"]), (None, &1.into()));
     user.refused(2, &["policy", "import", "a.opt", "-o", "a.opt", "--force"]);
     assert_eq!(user.json(&["policy", "check", "p.toml", "--offline"])["rules"], 1);
     let bob = user.page(&["policy", "explain", "cad", "--user", "bob", "--file", "p.toml"]);

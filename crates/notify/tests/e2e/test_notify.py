@@ -36,9 +36,6 @@ class Notifier:
             "STATE_DIR": str(state),
             "EVERY": "200ms",
             "START_AFTER": "200ms",
-            "END_AFTER": "600ms",
-            "DENIALS": "3",
-            "IGNORE": IGNORED,
         }
         self.env = env | {f"TRINE_NOTIFY_{it}": settings[it] for it in settings}
 
@@ -54,6 +51,7 @@ class Notifier:
 
     @contextmanager
     def running(self, *flags):
+        flags += ("--end-after", "600ms", "--denials", 3, "--ignore", IGNORED)
         process = self.cluster.start("notify", "run", *flags, env=self.env)
         try:
             yield process
@@ -65,7 +63,7 @@ class Notifier:
         return self.cluster.run("notify", *args, env=self.env, **options)
 
     def status(self):
-        return self.cluster.json("notify", "status", env=self.env, code=None)
+        return self.cluster.json("notify", "status", "--state-dir", self.state, code=None)
 
     def events(self, code):
         events = [Webhook(SECRET).verify(*request) for request in self.hook.requests]
@@ -96,7 +94,11 @@ def test_a_test_message_reaches_each_destination_or_says_why_not(notifier):
     failed = notifier.run("test", code=1).stderr
     assert "1 of 3 messages were sent" in failed and f"cannot send to {ANA}" in failed
     with notifier.mail_server():
-        notifier.run("test", "--site", "Zürich\r\nBcc: eve@acme.example")
+        notifier.cluster.run(
+            *("notify", "test", "--site", "Zürich\r\nBcc: eve@acme.example"),
+            *("--smtp", notifier.env["TRINE_NOTIFY_SMTP"], "--mail-from", FROM, "--mail-to", BO),
+            *("--webhook", notifier.hook.url, "--webhook-secret", SECRET),
+        )
     mail = notifier.inbox.take(BO)
     assert mail["Subject"].startswith("[Zürich") and "Bcc" not in mail
     assert notifier.events("TEST") == [("test", "notifier")] * 2
@@ -111,6 +113,7 @@ def test_a_test_message_reaches_each_destination_or_says_why_not(notifier):
         ("--webhook-secret", "hunter2!"),
         ("--low-units", "100%"),
         ("--every", "2d"),
+        ("--balancer", "a b"),
     ],
 )
 def test_a_bad_setting_is_named_and_a_secret_is_not(notifier, flags):
