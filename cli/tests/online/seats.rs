@@ -99,7 +99,7 @@ fn a_full_pool_refuses_and_names_the_way_out() {
     let seat = caller.json(&["acquire", "full"]);
     let refusal = caller.refused(3, &["acquire", "full"]);
     assert_eq!(refusal.reason, "NO_SEAT_FREE");
-    refusal.says(&["the one seat of full is taken", "--wait", "trine seats"]);
+    refusal.says(&["the one seat of full is taken", "--wait"]);
     caller.give_back(&seat);
     caller.give_back(&caller.json(&["acquire", "full"]));
 }
@@ -108,7 +108,7 @@ fn a_full_pool_refuses_and_names_the_way_out() {
 fn an_unknown_product_is_refused_by_name() {
     let refusal = shared().caller().refused(3, &["acquire", "no-such-product"]);
     assert_eq!(refusal.reason, "UNKNOWN_PRODUCT");
-    refusal.says(&["no-such-product", "trine license list"]);
+    refusal.says(&["no-such-product", "trine products"]);
 }
 
 #[test]

@@ -129,7 +129,7 @@ pub(crate) struct RenewRequest {
     hold_ended: Option<bool>,
     /// Seconds since the user's last activity. Past the site's idle timeout, the renewal is refused
     /// with `SEAT_IDLE`.
-    #[schema(maximum = 4294967295usize, default = 0)]
+    #[schema(maximum = 2147483647, default = 0)]
     #[serde(default, deserialize_with = "integer")]
     idle: Option<u32>,
 }
@@ -258,7 +258,8 @@ impl RenewRequest {
         let nonce = bytes("nonce", self.nonce.as_deref())?;
         let format = within("proof_format", self.proof_format, 1..=255)?.unwrap_or(0);
         let renew = Renew { id, nonce, hold_ended: self.hold_ended.unwrap_or(false) };
-        Ok((renew, ProofFormat(format), Idle(u64::from(self.idle.unwrap_or(0)) * 1_000)))
+        let idle = within("idle", self.idle, 0..=2_147_483_647)?.unwrap_or(0);
+        Ok((renew, ProofFormat(format), Idle(u64::from(idle) * 1_000)))
     }
 }
 

@@ -25,6 +25,8 @@ pub async fn findings(connection: &Connection, seen: &Observations, now: WallTim
     // A node of an older release does not know the call.
     let replies = join_all(nodes.map(ask)).await.into_iter().flatten();
     let mut expiring: Vec<_> = replies.flat_map(|reply| reply.credentials).collect();
+    // A node whose clock is ahead reports credentials that have time left.
+    expiring.retain(|one| one.expires_ms <= now.plus_millis(NOTICE_MILLIS).0);
     let ca = &connection.target.ca;
     if let Some(dir) = ca.parent().filter(|_| ca.ends_with("ca.pem")) {
         let all = certificates::all(dir).unwrap_or_default();
