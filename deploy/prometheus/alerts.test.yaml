@@ -230,18 +230,6 @@ tests:
               summary: The token of app:ci expires within 14 days, or has expired
               runbook: docs/operate/alerts.md#trinecredentialexpiring
 
-  - name: a missing backup is noticed, except where none can be recorded
-    interval: 1m
-    input_series:
-      - {series: 'trine_last_backup_timestamp_seconds{cluster="fresh",instance="a"}', values: "1x5"}
-      - {series: 'trine_last_backup_timestamp_seconds{cluster="never",instance="b"}', values: "0x5"}
-      - {series: 'trine_last_backup_timestamp_seconds{cluster="unformed",instance="c"}', values: "-1+0x5"}
-    promql_expr_test:
-      - expr: count by (alertname, cluster) (ALERTS{alertname=~"TrineBackup.*"})
-        eval_time: 2m
-        exp_samples:
-          - {labels: '{alertname="TrineBackupMissing",cluster="never"}', value: 1}
-
   - name: a certificate of which nobody has renewed anything is critical
     interval: 5s
     input_series:

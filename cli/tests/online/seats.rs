@@ -108,7 +108,7 @@ fn a_full_pool_refuses_and_names_the_way_out() {
 fn an_unknown_product_is_refused_by_name() {
     let refusal = shared().caller().refused(3, &["acquire", "no-such-product"]);
     assert_eq!(refusal.reason, "UNKNOWN_PRODUCT");
-    refusal.says(&["no-such-product", "trine products"]);
+    refusal.says(&["no-such-product", "trine license list"]);
 }
 
 #[test]

@@ -22,12 +22,12 @@ VALUES = (
 
 
 class Installed(Release):
-    def __init__(self, kubernetes, namespace, chart=CHART):
+    def __init__(self, kubernetes, namespace, *values, chart=CHART):
         super().__init__(kubernetes, namespace)
         self.pki = f"{namespace}-pki"
         secrets = ("-n", namespace, "--dir", self.pki, "--vendor-root=vendor/vendor.root")
         self.site.run(chart.parent / "create-secrets", *secrets)
-        self.helm("install", *VALUES, chart=chart, timeout=660)
+        self.helm("install", *VALUES, *values, chart=chart, timeout=660)
         forward = ("kubectl", "-n", namespace, "port-forward", "service/trine", 22450)
         forwarder = self.site.network.start("forward", *forward)
         eventually(lambda: self.forwarded("cluster", "status", code=None))
@@ -99,7 +99,9 @@ def test_the_seat_survives_a_rolling_upgrade_from_0_1_1(kubernetes):
         "git", "-C", DEPLOY.parent, "archive", "-o", site.home / "old.tar", "4a0b0b6", "deploy"
     )
     site.run("tar", "-xf", "old.tar")
-    release = Installed(kubernetes, "upgraded", site.home / "deploy/helm/trine")
+    # This build of the release has no RocksDB, and a volume cannot change its engine.
+    engine = "--set=node.storage.engine=embedded"
+    release = Installed(kubernetes, "upgraded", engine, chart=site.home / "deploy/helm/trine")
     # Otherwise the application is replaced too, for its new sidecar.
     release.kubectl("rollout", "pause", "deploy/cad")
     release.helm("upgrade", "--reset-then-reuse-values")
