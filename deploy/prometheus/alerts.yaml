@@ -1,5 +1,5 @@
 # Prometheus alerts. Each links to its section of docs/operate/alerts.md.
-# Tested by alerts.test.yaml (`promtool test rules`).
+# Tested by *.test.yaml (`promtool test rules`).
 groups:
   - name: trine
     rules:
