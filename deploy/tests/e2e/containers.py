@@ -3,9 +3,10 @@
 import itertools
 import json
 import os
+import select
 import subprocess
 import tempfile
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from conftest import TRINE
@@ -130,8 +131,20 @@ class Container:
         return self
 
     def stop(self):
-        self.process.kill()
-        self.process.wait()
+        """Kills the container, and waits until its files and ports are free."""
+        # bwrap's child is the first process of the namespace, which ends after all the others.
+        children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children")
+        with ExitStack() as stack:
+            with suppress(FileNotFoundError, ProcessLookupError):
+                for pid in children.read_text().split() if self.process.poll() is None else ():
+                    first = os.pidfd_open(int(pid))
+                    stack.callback(os.close, first)
+                    stack.callback(select.select, [first], [], [], 60)
+            self.process.kill()
+            self.process.wait()
+
+    def log(self):
+        return (self.network.site.home / f"{self.name}.log").read_text()
 
     def complete(self):
         return self.exec(*self.command)

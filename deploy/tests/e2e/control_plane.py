@@ -192,4 +192,8 @@ class Pod:
             run, command = self.site.run, ["curl", "-kfsm5", url]
         else:
             run, command = self.container(spec).exec, spec[probe]["exec"]["command"]
-        eventually(lambda: run(*command, code=None).returncode == 0)
+        try:
+            eventually(lambda: run(*command, code=None).returncode == 0)
+        except AssertionError as error:
+            log = self.container(spec).log()[-3000:]
+            raise AssertionError(f"{probe} of {self.name} fails:\n{log}") from error

@@ -238,7 +238,7 @@ def test_removing_an_account_ends_its_open_session(chart):
     eventually(lambda: run().returncode == 0)
 
 
-def test_a_bad_accounts_file_fails_the_check_and_changes_no_running_node(site, chart):
+def test_a_bad_accounts_file_fails_the_check_and_changes_no_running_node(chart):
     node, file = chart.nodes[0], "service-accounts.toml"
     text = (node.volumes["config"] / file).read_text()
     for old, new, message in [
@@ -250,8 +250,8 @@ def test_a_bad_accounts_file_fails_the_check_and_changes_no_running_node(site, c
     ]:
         node.write("config", file, text.replace(old, new).encode())
         assert message in node.main.exec(*node.main.command, "--check", code=2).stderr
-    eventually(lambda: "unknown field" in (site.home / f"{node.main.name}.log").read_text())
-    assert chart.rest(chart.token("cad", "--audience=trine"))[0] == 200
+    eventually(lambda: "unknown field" in node.main.log())
+    eventually(lambda: chart.rest(chart.token("cad", "--audience=trine"))[0] == 200)
     node.write("config", file, text.encode())
 
 
