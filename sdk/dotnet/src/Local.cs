@@ -36,6 +36,14 @@ public sealed record Local(string? Portal = null)
             return Check(Lib.trine_local_sign_in(local, null, &Call.OnApproval, 0));
         }, cancellationToken);
 
+    /// <inheritdoc cref="SignInAsync(Action{Approval}, CancellationToken)"/>
+    public Task SignInAsync(Func<Approval, Task> show, CancellationToken cancellationToken = default)
+    {
+        // Without this overload, an async lambda would be async void, whose exception ends the process.
+        ArgumentNullException.ThrowIfNull(show);
+        return SignInAsync(approval => show(approval).GetAwaiter().GetResult(), cancellationToken);
+    }
+
     /// <summary>Ends the stored sign-in at the portal.</summary>
     public Task SignOutAsync(CancellationToken cancellationToken = default) =>
         RunAsync(Lib.trine_local_sign_out, cancellationToken);

@@ -102,6 +102,14 @@ public sealed class Seat : IDisposable, IAsyncDisposable
         });
     }
 
+    /// <inheritdoc cref="OnLost(Action{TrineException})"/>
+    public void OnLost(Func<TrineException, Task> callback)
+    {
+        // Without this overload, an async lambda would be async void, whose exception ends the process.
+        ArgumentNullException.ThrowIfNull(callback);
+        OnLost(loss => callback(loss).GetAwaiter().GetResult());
+    }
+
     /// <summary>Opens a file made by <c>trine vendor protect</c>. The stream cannot seek.</summary>
     public Task<Stream> OpenAsync(string path, CancellationToken cancellationToken = default) =>
         Call.GetAsync<Stream>(_ =>

@@ -45,7 +45,21 @@ public final class HostChecks {
       expect(seat.state(), Seat.State.LOST);
       closesLateSeats(client);
     }
-    System.out.println("passed");
+    leavesClientToApplicationHook();
+  }
+
+  /** The library's hook releases the first seat, and the second client then still works. */
+  private static void leavesClientToApplicationHook() {
+    TrineClient.builder().build().acquire("single");
+    var kept = TrineClient.builder().closeAtExit(false).build();
+    Runnable hook =
+        () -> {
+          try (kept) {
+            kept.acquire(WAITING).check();
+            System.out.println("passed");
+          }
+        };
+    Runtime.getRuntime().addShutdownHook(new Thread(hook));
   }
 
   private static void rejectsWhatTheLibraryWouldMisread(TrineClient client) {

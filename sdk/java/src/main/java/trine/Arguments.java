@@ -7,6 +7,9 @@ import java.time.Duration;
 
 /** Converts arguments for C, and rejects what C cannot represent. The library checks the rest. */
 final class Arguments {
+  /** UINT64_MAX. */
+  static final long UNLIMITED = -1;
+
   private static final Duration LONGEST = Duration.ofMillis(Long.MAX_VALUE);
 
   private Arguments() {}
@@ -31,6 +34,6 @@ final class Arguments {
 
   static long millis(String name, Duration value) {
     unsigned(name, requireNonNull(value, name).getSeconds());
-    return value.compareTo(LONGEST) < 0 ? value.toMillis() : Long.MAX_VALUE;
+    return value.compareTo(LONGEST) < 0 ? value.toMillis() : UNLIMITED;
   }
 }

@@ -48,6 +48,7 @@ final class Registry {
       clients = List.copyOf(OPEN);
     }
     clients.stream()
+        .filter(client -> client.closeAtExit)
         .map(client -> CompletableFuture.runAsync(client::close, Trine.THREADS))
         .toList()
         .forEach(CompletableFuture::join);

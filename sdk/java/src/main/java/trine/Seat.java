@@ -9,6 +9,7 @@ import java.io.InputStream;
 import java.lang.System.Logger.Level;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.time.temporal.ChronoUnit;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 
@@ -70,12 +71,15 @@ public final class Seat implements AutoCloseable {
 
   /** Like {@link #check}, but waits while the seat is overdue. */
   public void waitUsable() {
-    Call.run(() -> Lib.trine_seat_wait_usable(handle, -1));
+    waitUsable(ChronoUnit.FOREVER.getDuration());
   }
 
   /** Like {@link #check}, but waits up to {@code timeout} while the seat is overdue. */
   public void waitUsable(Duration timeout) {
-    Call.run(() -> Lib.trine_seat_wait_usable(handle, millis("timeout", timeout)));
+    long millis = millis("timeout", timeout);
+    if (!isUsable()) {
+      Call.run(() -> Lib.trine_seat_wait_usable(handle, millis));
+    }
   }
 
   /** Completes with the cause when the seat is overdue, lost or released. */
@@ -94,12 +98,12 @@ public final class Seat implements AutoCloseable {
           for (var loss = waitLost(); !loss.reason().equals("RELEASED"); loss = waitLost()) {
             try {
               listener.accept(loss);
-            } catch (RuntimeException failure) {
+            } catch (Throwable failure) {
               warn("a loss listener failed", failure);
             }
             // An interrupt status that the listener left would end the next wait.
             Thread.interrupted();
-            if (Lib.trine_seat_wait_usable(handle, -1) != 0) {
+            if (Lib.trine_seat_wait_usable(handle, Arguments.UNLIMITED) != 0) {
               return;
             }
           }

@@ -16,9 +16,11 @@ import java.util.function.ToIntFunction;
 
 /** A client of one cluster. It connects on first use, and a native thread renews its seats. */
 public final class TrineClient implements AutoCloseable {
+  final boolean closeAtExit;
   private final Handle handle;
 
-  private TrineClient(long address) {
+  private TrineClient(long address, boolean closeAtExit) {
+    this.closeAtExit = closeAtExit;
     handle = new Handle(address, Lib::trine_client_free);
     Registry.add(this);
   }
@@ -149,6 +151,7 @@ public final class TrineClient implements AutoCloseable {
   /** Client settings, each in place of its variable. A builder is not thread-safe. */
   public static final class Builder {
     private final List<ToIntFunction<Pointer>> setters = new ArrayList<>();
+    private boolean closeAtExit = true;
 
     private Builder() {}
 
@@ -163,6 +166,12 @@ public final class TrineClient implements AutoCloseable {
     public Builder timeout(Duration timeout) {
       long millis = millis("timeout", timeout);
       setters.add(options -> Lib.trine_options_set_timeout_ms(options, millis));
+      return this;
+    }
+
+    /** Sets whether a shutdown hook closes the client. Pass false if your own hook uses it. */
+    public Builder closeAtExit(boolean closeAtExit) {
+      this.closeAtExit = closeAtExit;
       return this;
     }
 
@@ -221,7 +230,8 @@ public final class TrineClient implements AutoCloseable {
       Pointer options = Lib.trine_options_new();
       try {
         setters.forEach(setter -> check(setter.applyAsInt(options)));
-        return new TrineClient(Fields.output(out -> Lib.trine_client_new(options, out)));
+        return new TrineClient(
+            Fields.output(out -> Lib.trine_client_new(options, out)), closeAtExit);
       } finally {
         Lib.trine_options_free(options);
       }
