@@ -28,7 +28,6 @@ use crate::random::Random;
 use crate::requester;
 use crate::retry::{self, Next};
 use crate::self_renewal::Renewer;
-use crate::sign_in::Home;
 use crate::time::ClusterTime;
 
 /// Acquires held open at a time; further ones ask at intervals instead.
@@ -52,10 +51,7 @@ pub(crate) struct Core {
     pub(crate) proofs: Option<Proofs>,
     pub(crate) borrowed: Option<crate::borrow::Store>,
     pub(crate) local: Option<crate::local::Store>,
-    /// Present if the client is signed in.
-    pub(crate) home: Option<Arc<Home>>,
     pub(crate) has_server: bool,
-    pub(crate) last_portal: crate::seat::remote::LastPortal,
     /// How long a seat call waits for the reply to a liveness probe.
     probe_limit: Option<Duration>,
     sessions: bool,
@@ -63,7 +59,7 @@ pub(crate) struct Core {
     random: Arc<dyn Random>,
     observer: Option<Arc<dyn Observer>>,
     connections: Connections,
-    endpoints: Arc<Mutex<Endpoints>>,
+    endpoints: Mutex<Endpoints>,
     time: Mutex<ClusterTime>,
     attempts: AtomicU64,
     pace: Pace,
@@ -98,7 +94,6 @@ impl Core {
             borrowed: options.borrowed,
             local: options.local,
             has_server: options.has_server,
-            last_portal: Default::default(),
             clock: options.clock,
             patience: options.patience,
             extension: options.extension,
@@ -116,11 +111,7 @@ impl Core {
                 options.bearer,
                 options.connect_within,
             ),
-            endpoints: match &options.home {
-                Some(home) => Arc::clone(&home.endpoints),
-                None => Arc::new(Mutex::new(Endpoints::new(options.endpoints))),
-            },
-            home: options.home,
+            endpoints: Mutex::new(Endpoints::new(options.endpoints)),
             time: Mutex::default(),
             attempts: AtomicU64::new(0),
             pace: Pace::default(),
@@ -211,7 +202,6 @@ impl Core {
             let failure = match once(endpoint.clone(), within).await {
                 Ok(answer) => {
                     self.endpoints().answered(&endpoint);
-                    self.home.as_deref().into_iter().for_each(Home::answered);
                     if let Some(renewer) =
                         self.renewer.as_ref().filter(|it| it.take_turn(self.now()))
                     {
@@ -219,10 +209,7 @@ impl Core {
                     }
                     return Ok(answer);
                 }
-                Err(failure) => match &self.home {
-                    Some(home) => Box::pin(home.failed(failure, within)).await,
-                    None => failure,
-                },
+                Err(failure) => failure,
             };
             doubt |= failure.outcome == Outcome::Unknown;
             let next = retry::after(&failure, failures, mistrusts, self.bits());
@@ -443,8 +430,7 @@ impl Core {
         let mut endpoints = self.endpoints();
         endpoints.failed(endpoint, self.clock.now());
         let hint = failure.leader.as_deref().map(Endpoint::parse);
-        // A hosted node's own address is private, and has no public certificate.
-        if let Some(Ok(leader)) = hint.filter(|_| self.home.is_none())
+        if let Some(Ok(leader)) = hint
             && leader != *endpoint
         {
             endpoints.hint(leader);

@@ -5,7 +5,6 @@ mod combined;
 mod idle;
 mod keeper;
 mod local;
-pub(crate) mod remote;
 mod state;
 
 use std::fmt;

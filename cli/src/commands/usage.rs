@@ -21,7 +21,6 @@ use common::dates::{parse_date, parse_duration};
 use common::exit::Exit;
 use common::failure::Failure;
 use ledger::name::{HolderName, Subject};
-use license::account::AccountName;
 use license::product::{ProductName, WallTime};
 
 use super::Call;
@@ -87,11 +86,8 @@ struct List {
     /// Filter by project
     #[arg(long)]
     project: Option<String>,
-    /// Filter by account
-    #[arg(long)]
-    account: Option<AccountName>,
     /// Filter by product
-    #[arg(long, value_parser = admin::accounts::parse_pool)]
+    #[arg(long, value_parser = common::text::parse_product)]
     product: Option<ProductName>,
     /// Filter by user
     #[arg(long)]

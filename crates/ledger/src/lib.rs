@@ -6,7 +6,6 @@
 
 #![forbid(unsafe_code)]
 
-mod accounts;
 mod auth;
 mod bound;
 pub mod cluster;

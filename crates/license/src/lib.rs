@@ -6,8 +6,6 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod account;
 pub mod build;
 pub mod bundle;
 pub mod codec;

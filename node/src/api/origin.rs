@@ -2,8 +2,7 @@
 //!
 //! A credential's name may contain the comma-separated attributes `user=NAME`,
 //! `machine=NAME` and `agent=MACHINE`. Only operators issue credentials, so these
-//! override what a request claims. An account's credential has no attributes; it may name
-//! its user.
+//! override what a request claims.
 
 use std::net::IpAddr;
 
@@ -41,8 +40,7 @@ impl Origin {
     /// Combines the credential with what the request claims.
     pub(super) fn requester(&self, claimed: Option<v2::Requester>) -> Result<Requester, No> {
         let claimed = claimed.unwrap_or_default();
-        let user = self.caller.subject.user().or(self.attribute("user="));
-        let agent = self.attribute("agent=");
+        let (user, agent) = (self.attribute("user="), self.attribute("agent="));
         let machine = self.attribute("machine=").or(agent);
         let is_vouched = agent.is_some() && claimed.user_verified && !claimed.user.is_empty();
         Ok(Requester {
@@ -55,8 +53,7 @@ impl Origin {
     }
 
     fn attribute(&self, prefix: &str) -> Option<&str> {
-        let subject = Some(&self.caller.subject).filter(|it| it.account().is_none())?;
-        let (_role, name) = subject.as_str().split_once(':')?;
+        let (_role, name) = self.caller.subject.as_str().split_once(':')?;
         name.split(',').find_map(|part| part.strip_prefix(prefix)).filter(|value| !value.is_empty())
     }
 }

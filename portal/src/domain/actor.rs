@@ -161,6 +161,6 @@ impl Actor {
     }
 }
 
-pub(crate) fn permit(allowed: bool, needed: &str) -> Result<()> {
+pub(super) fn permit(allowed: bool, needed: &str) -> Result<()> {
     if allowed { Ok(()) } else { Err(Error::Forbidden(format!("This needs {needed}."))) }
 }

@@ -104,8 +104,7 @@ impl Tx {
         user: i64,
         input: MemberInput,
     ) -> Result<()> {
-        let customer = self.check_membership(group, user).await?;
-        self.request_sync(customer).await?;
+        self.check_membership(group, user).await?;
         let sql = "INSERT INTO members (group_id, user_id, admin_flag) VALUES ($1, $2, $3) \
                    ON CONFLICT (user_id, group_id) DO UPDATE SET admin_flag = $3";
         self.execute(sql, json!([group, user, input.admin])).await?;
@@ -114,19 +113,16 @@ impl Tx {
     }
 
     pub(crate) async fn remove_member(&mut self, group: i64, user: i64) -> Result<()> {
-        let customer = self.check_membership(group, user).await?;
-        self.request_sync(customer).await?;
+        self.check_membership(group, user).await?;
         let sql = "DELETE FROM members WHERE group_id = $1 AND user_id = $2";
         self.execute(sql, json!([group, user])).await?;
         self.audit("customer_group.remove_member", group, json!({"user_id": user})).await
     }
 
-    /// Returns their customer.
-    async fn check_membership(&mut self, group: i64, user: i64) -> Result<i64> {
+    async fn check_membership(&mut self, group: i64, user: i64) -> Result<()> {
         self.actor.require_manager()?;
         let customer = self.group(group).await?.customer_id;
-        self.require_of_customer("users", "user_id", Some(user), customer).await?;
-        Ok(customer)
+        self.require_of_customer("users", "user_id", Some(user), customer).await
     }
 
     /// Refuses the id in `field` unless that row of `table` belongs to `customer`.

@@ -56,8 +56,7 @@ impl Ticket {
             due.model.units = None;
             all.push(due);
         }
-        // A hosted cluster is told the use after the installation.
-        for due in all.iter_mut().filter(|_| site.account.is_none()) {
+        for due in &mut all {
             due.placement.used = site.used.get(&due.product()).copied().unwrap_or_default();
         }
         Ok(all)
@@ -71,7 +70,7 @@ impl Tx {
             self.check_receipts(ticket, site).await?;
         }
         ticket.delivery = self.summarize_delivery(ticket.id).await?;
-        self.host_ticket(ticket).await
+        Ok(())
     }
 
     /// Updates one site's delivery. The receipts of a leaving cluster complete its move.

@@ -11,7 +11,6 @@ use crate::error::Error;
 pub(super) fn settings_tabs(visit: &Visit) -> Vec<(String, String, bool)> {
     let tabs = [
         ("API keys", "/keys"),
-        ("Clusters", "/clusters"),
         ("Webhooks", "/webhooks"),
         ("Outbox", "/messages"),
         ("Name and logo", "/branding"),

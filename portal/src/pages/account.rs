@@ -27,8 +27,6 @@ const SECTIONS: web::Sections = &[
     ("Settings", "/keys"),
     ("Audit log", "/audit"),
 ];
-const CUSTOMER_SECTIONS: web::Sections =
-    &[SECTIONS[1], SECTIONS[2], ("Devices", "/devices"), SECTIONS[3]];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -54,8 +52,8 @@ pub(super) fn stamp(actor: &Actor) -> String {
 
 fn account(actor: &Actor) -> Account {
     let sections = match actor.user.role {
-        Role::CustomerUser => &CUSTOMER_SECTIONS[..3],
-        Role::CustomerAdmin => CUSTOMER_SECTIONS,
+        Role::CustomerUser => &SECTIONS[1..3],
+        Role::CustomerAdmin => &SECTIONS[1..4],
         Role::Reseller | Role::Staff => &SECTIONS[..6],
         Role::Admin => SECTIONS,
     };

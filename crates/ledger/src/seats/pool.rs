@@ -71,8 +71,6 @@ pub(crate) struct Queued {
     pub(crate) version: Option<Version>,
     pub(crate) count: u32,
     pub(crate) ruling: Option<Arc<Ruling>>,
-    /// The subject, if it is in an account and so may not have every license.
-    pub(crate) restricted: Option<Subject>,
 }
 
 /// The rules of every license, installed or removed.
@@ -158,8 +156,7 @@ impl Pool {
             self.capped.insert(turn, lease);
         }
         let (version, ruling) = (waiting.wanted.version, waiting.wanted.ruling.clone());
-        let restricted = subject.account().map(|_| subject.clone());
-        let queued = Queued { turn, lease, version, count: demand.count(), ruling, restricted };
+        let queued = Queued { turn, lease, version, count: demand.count(), ruling };
         self.queue.insert(self.ahead_of(turn), queued);
     }
 

@@ -9,7 +9,7 @@ use license::terms::Feature;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Ending, Grant, LeaseId, LogId, Refusal, Token};
-use crate::limits::{ACCOUNT_TTL_MILLIS, MEMORY_MILLIS};
+use crate::limits::MEMORY_MILLIS;
 use crate::name::{HolderName, Subject};
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
@@ -103,11 +103,10 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
-    /// The requested TTL, within the limits of the site policy and of accounts.
+    /// The requested TTL, within the site policy's limit.
     pub(crate) fn ttl(&self) -> Ttl {
-        let limits = [self.ruling().ttl_max_ms, self.product.account().map(|_| ACCOUNT_TTL_MILLIS)];
-        let limits = limits.into_iter().filter_map(|millis| Ttl::from_millis(millis?).ok());
-        limits.fold(self.ttl, Ttl::min)
+        let limit = self.ruling().ttl_max_ms.and_then(|millis| Ttl::from_millis(millis).ok());
+        limit.map_or(self.ttl, |limit| limit.min(self.ttl))
     }
 }
 
@@ -143,7 +142,7 @@ impl GrantRecord {
         Box::new(Grant {
             lease,
             token: self.token,
-            product: self.product.bare(),
+            product: self.product.clone(),
             license: self.license,
             log_id: self.log_id,
             granted: self.granted,

@@ -120,8 +120,6 @@ pub enum Detail {
     Active { seat: Held, at: ClusterTime },
     /// The lease is given up because it was idle. Precedes its `Ended` or `Lingering` (level 3).
     Reclaimed { seat: Held, idle_ms: u64 },
-    /// The license's account came from a cluster where it had `used` so many units (level 3).
-    UnitsCarriedOver { license: LicenseId, used: u64 },
 }
 
 impl Detail {
@@ -132,7 +130,6 @@ impl Detail {
             | Self::Project { .. }
             | Self::Idle { .. }
             | Self::Active { .. }
-            | Self::UnitsCarriedOver { .. }
             | Self::Reclaimed { .. } => Level::THREE,
             _ => Level::TWO,
         }

@@ -161,7 +161,7 @@ impl Ledger {
         let fact = Fact::Licensed(Licensed {
             license,
             serial: terms.serial,
-            product: terms.pool(),
+            product: terms.name.clone(),
             counting: terms.counting,
             seats: terms.seats,
             again,

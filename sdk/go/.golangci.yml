@@ -1,5 +1,0 @@
-version: "2"
-linters:
-  default: standard
-formatters:
-  enable: [gofmt]

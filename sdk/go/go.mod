@@ -1,3 +1,0 @@
-module trine.example/trine
-
-go 1.24
