@@ -51,7 +51,7 @@ def port_block():
 class Cluster:
     """A `trine up` cluster with 50 seats of `demo`. A killed server restarts after 5 s."""
 
-    def __init__(self, home, stack):
+    def __init__(self, home, stack, *up_flags):
         self.home, self.dir, self.stack = home, home / "cluster", stack
         pki = self.dir / "pki"
         self.ca, self.vendor_root = str(pki / "ca.pem"), str(self.dir / "vendor/vendor.root")
@@ -67,7 +67,7 @@ class Cluster:
             "TRINE_VENDOR_PASSPHRASE": "development",
         }
         port = stack.enter_context(port_block())
-        self.process = self.start("--json", "up", "--dir", self.dir, "--port", port)
+        self.process = self.start("--json", "up", "--dir", self.dir, "--port", port, *up_flags)
         self.ready = read_json(self.process.stdout)
         self.hosts = self.ready["hosts"]
         # Pairs of certificate and key.

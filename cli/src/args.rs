@@ -28,7 +28,7 @@ Identity: TRINE_CA with TRINE_CERT and TRINE_KEY, or with TRINE_TOKEN_FILE; else
 the context. The context is the file named by --context, TRINE_CREDENTIALS or
 TRINE_CONTEXT, else trine/context.toml in the user's configuration directory;
 `trine up` writes one. Without that, the context of a `trine serve`
-in its default directory.";
+in its default directory. Without any, seat commands use the sign-in of `trine login`.";
 
 /// A high-availability floating-license server
 #[derive(Debug, Parser)]
@@ -70,6 +70,7 @@ pub enum Verb {
     Cluster(commands::cluster::Cluster),
     License(commands::license::License),
     Vendor(commands::vendor::Vendor),
+    Account(commands::account::Account),
     Token(commands::token::Token),
     Trust(commands::trust::Trust),
     Acquire(commands::acquire::Acquire),
@@ -93,4 +94,7 @@ pub enum Verb {
     Local(commands::local::Local),
     Serve(Box<commands::serve::Serve>),
     Notify(notify::Notify),
+    Login(commands::login::Login),
+    Logout(commands::login::Logout),
+    Call(commands::call::CallFunction),
 }

@@ -1,8 +1,10 @@
 //! One file per verb. Each holds its flags, its help, what it does and what it prints.
 
+pub(crate) mod account;
 pub mod acquire;
 pub(crate) mod agent;
 pub mod borrow;
+pub(crate) mod call;
 mod checkout;
 pub mod cluster;
 pub mod completions;
@@ -11,6 +13,7 @@ pub(crate) mod device;
 pub mod license;
 pub mod lmstat;
 pub(crate) mod local;
+pub(crate) mod login;
 pub(crate) mod man;
 pub mod pki;
 pub mod policy;
@@ -57,6 +60,8 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Serve(serve) => serve.run(&call),
         Verb::Notify(notify) => notify.run(&call),
         Verb::Local(local) => local.run(&call),
+        Verb::Login(login) => login.run(&call),
+        Verb::Logout(logout) => logout.run(&call),
         Verb::Node(node) => node.run(&call),
         Verb::Balancer(balancer) => balancer.run(&call),
         Verb::Agent(agent) => agent.run(&call),
@@ -65,9 +70,11 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Cluster(cluster) => cluster.run(&call),
         Verb::License(license) => license.run(&call),
         Verb::Vendor(vendor) => vendor.run(&call),
+        Verb::Account(account) => account.run(&call),
         Verb::Token(token) => token.run(&call),
         Verb::Trust(trust) => trust.run(&call),
         Verb::Acquire(acquire) => acquire.run(&call),
+        Verb::Call(function) => function.run(&call),
         Verb::Renew(renew) => renew.run(&call),
         Verb::Release(release) => release.run(&call),
         Verb::Borrow(borrow) => borrow.run(&call),

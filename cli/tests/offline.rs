@@ -233,6 +233,28 @@ fn certificates_are_listed_and_renewed() {
 }
 
 #[test]
+fn each_account_gets_a_license_of_its_own() {
+    let dir = dir();
+    json(dir.path(), &["vendor", "init", "--name", "ACME", "--firm", "6000010"]);
+    let (request, ca) = request();
+    fs::write(dir.path().join("cluster.request"), request).expect("the request");
+    let issue = |more: &[&'static str]| {
+        let request = ["vendor", "issue", "--request", "cluster.request", "--ca-fingerprint", &ca];
+        [&request[..], &["--product", "cad", "--seats", "5", "-o", "a.license", "--force"], more]
+            .concat()
+    };
+    let remedy = |more| refused(dir.path(), 2, &issue(more))["next"].to_string();
+
+    assert_eq!(json(dir.path(), &issue(&["--account", "north"]))["account"], "north");
+    assert_eq!(json(dir.path(), &["vendor", "inspect", "a.license"])["account"], "north");
+    assert!(remedy(&["--account", "south"]).contains("--tmr-id 2"));
+    assert!(remedy(&[]).contains("--account north"));
+    assert!(remedy(&["--account", "north", "--devices", "9"]).contains("omit --account"));
+    refused(dir.path(), 2, &issue(&["--account", "North/1"]));
+    assert_eq!(json(dir.path(), &issue(&["--account", "north"]))["serial"], 2);
+}
+
+#[test]
 fn a_vendor_issues_what_inspect_explains() {
     let dir = dir();
     let vendor = json(dir.path(), &["vendor", "init", "--name", "ACME", "--firm", "6000010"]);

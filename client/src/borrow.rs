@@ -94,7 +94,7 @@ impl Client {
             let why = "borrow at least one seat, for at least one second".to_owned();
             return Err(BorrowError::Request { why });
         }
-        let slot = store.exclusive(&request.product)?;
+        let (client, slot) = (self.serving(&request.product), store.exclusive(&request.product)?);
         match slot.check(None) {
             Ok(_) => return Err(BorrowError::AlreadyBorrowed { product: request.product.clone() }),
             Err(error @ (BorrowError::ClockSetBack { .. } | BorrowError::Store { .. })) => {
@@ -113,17 +113,17 @@ impl Client {
             }
             Err(_) => {}
         }
-        let clock = self.whoami().await?;
+        let clock = client.whoami().await?;
         if let Ok(old) = slot.read() {
-            self.give_back(&slot, old).await?;
+            client.give_back(&slot, old).await?;
         }
         // Saved first, so that a crash cannot lose the only key that frees the seats.
-        let mut record = Record::new(self.mint(), self.core.nonce(), clock.subject);
+        let mut record = Record::new(client.mint(), client.core.nonce(), clock.subject);
         slot.write(&record)?;
         let taken = async {
-            record.proof = self.take(request, &record, clock.cluster_time_ms).await?;
-            let checked = record.check(&request.product, None, self.core.verifier())?;
-            let key_parts = self.key_parts(&record, &checked.terms, &checked.claim).await?;
+            record.proof = client.take(request, &record, clock.cluster_time_ms).await?;
+            let checked = record.check(&request.product, None, client.core.verifier())?;
+            let key_parts = client.key_parts(&record, &checked.terms, &checked.claim).await?;
             if !key_parts.is_empty() {
                 slot.write(&Supplement { extension: None, key_parts })?;
             }
@@ -131,7 +131,7 @@ impl Client {
             Ok(checked.borrowed)
         };
         let taken = taken.await;
-        if taken.is_err() && self.give_back(&slot, record).await.is_err() {
+        if taken.is_err() && client.give_back(&slot, record).await.is_err() {
             tracing::warn!("a failed borrow may hold seats; return the product to free them");
         }
         taken
@@ -153,9 +153,10 @@ impl Client {
         if period < Duration::from_secs(1) {
             return Err(BorrowError::Request { why: "extend by at least one second".to_owned() });
         }
-        let (slot, verifier) = (store.shared(product)?, self.core.verifier());
+        let client = self.serving(product);
+        let (slot, verifier) = (store.shared(product)?, client.core.verifier());
         let (claim, record) = (slot.check(verifier)?.claim, slot.read()?);
-        self.require_borrower(product, &record).await?;
+        client.require_borrower(product, &record).await?;
         let start_ms = crate::offline::now_ms();
         let call = Call::Renew(v2::RenewRequest {
             request: Some(renewal(&claim)),
@@ -165,7 +166,7 @@ impl Client {
             proof_format: 1,
             borrow_ms: millis(period),
         });
-        let Answer::Renew(v2::RenewReply { proof, .. }) = self.relay(call).await? else {
+        let Answer::Renew(v2::RenewReply { proof, .. }) = client.relay(call).await? else {
             return Err(
                 CallError::from(Failure::bad_answer("the reply belongs to another call")).into()
             );
@@ -177,7 +178,7 @@ impl Client {
                 why: format!("it was not extended, because {why}"),
             })?;
         require_extended(&extended.claim, period)?;
-        let key_parts = self.key_parts(&record, &extended.terms, &extended.claim).await?;
+        let key_parts = client.key_parts(&record, &extended.terms, &extended.claim).await?;
         slot.write(&Supplement { extension: Some(extension), key_parts })?;
         Ok(slot.check(verifier)?.borrowed)
     }
@@ -188,14 +189,14 @@ impl Client {
     /// Nothing is borrowed, a program is using the seats, or the cluster cannot be reached.
     /// The call can be repeated.
     pub async fn return_borrowed(&self, product: &str, store: &Store) -> Result<(), BorrowError> {
-        let slot = store.exclusive(product)?;
+        let (client, slot) = (self.serving(product), store.exclusive(product)?);
         let mut record = slot.read()?;
         // Offline, this fails while the seats are still usable.
-        self.require_borrower(product, &record).await?;
+        client.require_borrower(product, &record).await?;
         if let Err(error @ BorrowError::Invalid { .. }) = record.check(product, None, None) {
             return Err(error);
         }
-        self.give_back(&slot, record).await
+        client.give_back(&slot, record).await
     }
 
     async fn require_borrower(&self, product: &str, record: &Record) -> Result<(), BorrowError> {

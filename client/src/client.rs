@@ -24,6 +24,8 @@ const CALL_BYTES_MAX: usize = 32_768;
 #[derive(Clone)]
 pub struct Client {
     pub(crate) core: Arc<Core>,
+    /// The clusters of further sign-ins.
+    others: Arc<[Arc<Core>]>,
 }
 
 impl Client {
@@ -34,19 +36,57 @@ impl Client {
     /// # Errors
     /// The options cannot be used, or there is no Tokio runtime.
     pub async fn connect(options: Options) -> Result<Self, OptionsError> {
-        Ok(Self { core: Arc::new(Core::new(options)?) })
+        let (mut cores, mut secret) = (Vec::new(), options.release_secret);
+        for options in options.for_each_cluster()? {
+            let core = Core::new(Options { release_secret: secret, ..options })?;
+            secret = core.proofs.as_ref().map(|proofs| proofs.secret);
+            cores.push(Arc::new(core));
+        }
+        Ok(Self { core: cores.remove(0), others: cores.into() })
+    }
+
+    fn cores(&self) -> impl Iterator<Item = &Arc<Core>> {
+        std::iter::once(&self.core).chain(self.others.iter())
+    }
+
+    /// The cluster of the newest sign-in that lists `product`, or else the first.
+    fn core_of(&self, product: &str) -> &Arc<Core> {
+        let lists = |core: &&Arc<Core>| core.home.as_ref().is_some_and(|it| it.lists(product));
+        self.cores().find(lists).unwrap_or(&self.core)
+    }
+
+    /// A client of only the cluster that serves `product`.
+    pub(crate) fn serving(&self, product: &str) -> Self {
+        Self { core: Arc::clone(self.core_of(product)), others: Arc::default() }
+    }
+
+    /// Finds the cluster that knows a lease, since a ticket does not name its product.
+    async fn at_any<T, F>(&self, call: impl Fn(Arc<Core>) -> F) -> Result<T, CallError>
+    where
+        F: Future<Output = Result<T, CallError>>,
+    {
+        let mut result = call(Arc::clone(&self.core)).await;
+        for core in self.others.iter() {
+            let Err(error) = &result else { break };
+            let is_elsewhere = error.reason() == Reason::NoSuchLease;
+            match call(Arc::clone(core)).await {
+                Err(_) if !is_elsewhere => {}
+                next => result = next,
+            }
+        }
+        result
     }
 
     /// A request for a seat of `product`; nothing is sent before
     /// [`send`](Acquire::send).
     pub fn acquire(&self, product: &str) -> Acquire {
-        Acquire::new(Arc::clone(&self.core), request::one_seat(&self.core, product))
+        Acquire::new(Arc::clone(self.core_of(product)), request::one_seat(&self.core, product))
     }
 
     /// A request to use up `units` of a pay-per-use product; nothing is sent before
     /// [`send`](Consume::send).
     pub fn consume(&self, product: &str, units: u64) -> Consume {
-        Consume::new(Arc::clone(&self.core), product, units)
+        Consume::new(Arc::clone(self.core_of(product)), product, units)
     }
 
     /// Sends a `trine.v2` call unchanged, with failover and retries, and verifies nothing.
@@ -117,8 +157,9 @@ impl Client {
     /// # Errors
     /// Not renewed, or not known to be.
     pub async fn renew(&self, ticket: Ticket) -> Result<Renewal, CallError> {
-        let answered =
-            self.core.ask(&ticket.to_renewal(false, Duration::ZERO), self.core.patiently()).await?;
+        let call = &ticket.to_renewal(false, Duration::ZERO);
+        let answered = self.at_any(|core| async move { core.ask(call, core.patiently()).await });
+        let answered = answered.await?;
         let Answer::Renew(v2::RenewReply {
             reply: Some(v1::RenewReply { envelope: Some(envelope), deadline_ms }),
             ..
@@ -135,7 +176,8 @@ impl Client {
     /// # Errors
     /// Not released, or not known to be.
     pub async fn release(&self, ticket: Ticket) -> Result<(), CallError> {
-        seat::release(&self.core, ticket, self.core.patiently()).await
+        self.at_any(|core| async move { seat::release(&core, ticket, core.patiently()).await })
+            .await
     }
 
     /// Withdraws a request whatever became of it: it leaves the queue, gives
@@ -144,8 +186,13 @@ impl Client {
     /// # Errors
     /// Not withdrawn, or not known to be.
     pub async fn cancel(&self, lease: LeaseId) -> Result<(), CallError> {
-        let request = v1::CancelRequest { lease: lease.to_wire() };
-        self.core.ask(&Call::Cancel(request), self.core.patiently()).await.map(drop)
+        let call = Call::Cancel(v1::CancelRequest { lease: lease.to_wire() });
+        // A cluster also cancels a request that it has not seen, so each is told.
+        let mut result = self.core.ask(&call, self.core.patiently()).await.map(drop);
+        for core in self.others.iter() {
+            result = result.and(core.ask(&call, core.patiently()).await.map(drop));
+        }
+        result
     }
 
     /// Cluster time in milliseconds and whom the cluster takes us for.
@@ -172,7 +219,18 @@ impl Client {
     /// Like [`Client::products`], but only the product `name` unless that is empty.
     #[doc(hidden)]
     pub async fn products_named(&self, name: &str) -> Result<Vec<crate::Product>, CallError> {
-        crate::products::list(&self.core, name).await
+        let mut listed = crate::products::list(self.core_of(name), name).await;
+        // One vendor's failure does not hide another's products.
+        let others: &[_] = if name.is_empty() { &self.others } else { &[] };
+        for core in others {
+            if let Ok(more) = crate::products::list(core, name).await {
+                let mut all = [listed.unwrap_or_default(), more].concat();
+                all.sort_by(|one, other| one.name.cmp(&other.name));
+                all.dedup_by(|one, other| one.name == other.name);
+                listed = Ok(all);
+            }
+        }
+        listed
     }
 
     /// One page of the products, for the agent to pass on.
@@ -197,7 +255,7 @@ impl Client {
         product: &str,
         requester: Option<v2::Requester>,
     ) -> Result<v2::HoldersReply, CallError> {
-        crate::products::holders(&self.core, product, requester).await
+        crate::products::holders(self.core_of(product), product, requester).await
     }
 
     /// What operators may do.
@@ -208,7 +266,13 @@ impl Client {
     /// Waits until seats that were dropped and requests that were given up are
     /// given back, at most so long. True if all are. Call it before exiting.
     pub async fn settle(&self, limit: Duration) -> bool {
-        self.core.settle(limit).await
+        let deadline = tokio::time::Instant::now().checked_add(limit);
+        let mut is_settled = self.core.settle(limit).await;
+        for core in self.others.iter() {
+            let left = deadline.map_or(limit, |end| end - tokio::time::Instant::now());
+            is_settled &= core.settle(left).await;
+        }
+        is_settled
     }
 }
 

@@ -15,6 +15,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::endpoints::Endpoint;
 use crate::identity::Files;
+use crate::sign_in::Home;
 
 mod deferred;
 pub(crate) mod local;
@@ -29,7 +30,7 @@ pub use proxy::Proxy;
 /// A setting that the user must correct before any server can be reached.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Misconfigured(String);
+pub(crate) struct Misconfigured(pub(crate) String);
 
 /// A byte stream to a node.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -78,6 +79,8 @@ pub struct Tls {
     name: ServerName<'static>,
     /// What the configuration shows and believes, where that is in files.
     files: Option<Arc<Files>>,
+    /// Replaces the configuration, the name and the proxy of a signed-in client.
+    home: Option<Arc<Home>>,
     proxy: Option<Proxy>,
     resolver: dial::Resolver,
     source: Option<IpAddr>,
@@ -87,11 +90,12 @@ pub struct Tls {
 impl Tls {
     /// Dials with this configuration, which says whom to trust and who we are.
     pub fn new(config: Arc<rustls::ClientConfig>) -> Self {
-        let (files, proxy, resolver, source, is_in_handshake) = Default::default();
+        let (files, home, proxy, resolver, source, is_in_handshake) = Default::default();
         Self {
             config: config.into(),
             name: pki::server_name(),
             files,
+            home,
             proxy,
             resolver,
             source,
@@ -110,6 +114,10 @@ impl Tls {
         Ok(Self { files: Some(files), ..Self::new(config) })
     }
 
+    pub(crate) fn to_home(home: Arc<Home>) -> Result<Self, pki::CredentialError> {
+        Ok(Self { home: Some(home), ..Self::new(pki::client_config(&pki::Trust::nobody(), None)?) })
+    }
+
     async fn dial(&self, endpoint: &Endpoint) -> io::Result<tokio::net::TcpStream> {
         let addresses = self.resolver.addresses(endpoint.host(), endpoint.port()).await?;
         dial::first(addresses, |to| dial::connect_from(self.source, to)).await
@@ -123,16 +131,20 @@ impl Tls {
     ) -> io::Result<Box<dyn Stream>> {
         self.is_in_handshake.store(false, Ordering::Relaxed);
         self.files.as_deref().into_iter().for_each(Files::refresh);
-        let mut tcp = match &self.proxy {
+        let (config, name, proxy) = match &self.home {
+            Some(home) => home.route(endpoint)?,
+            None => (self.config.clone(), self.name.clone(), self.proxy.clone()),
+        };
+        let mut tcp = match &proxy {
             Some(proxy) => self.dial(&proxy.address).await.map_err(|error| proxy.failed(&error))?,
             None => self.dial(endpoint).await?,
         };
         self.is_in_handshake.store(true, Ordering::Relaxed);
         progress.inspect(|progress| progress.accepted());
-        if let Some(proxy) = &self.proxy {
+        if let Some(proxy) = &proxy {
             proxy.tunnel(&mut tcp, endpoint).await?;
         }
-        let mut handshake = self.config.connect(self.name.clone(), tcp);
+        let mut handshake = config.connect(name, tcp);
         let handshake = poll_fn(|cx| {
             // A node with a queue sends the first three bytes of its reply ahead, one at a time.
             if let (Some(progress), Some(tcp)) = (progress, handshake.get_ref())

@@ -28,6 +28,7 @@ use crate::random::Random;
 use crate::requester;
 use crate::retry::{self, Next};
 use crate::self_renewal::Renewer;
+use crate::sign_in::Home;
 use crate::time::ClusterTime;
 
 /// Acquires held open at a time; further ones ask at intervals instead.
@@ -51,7 +52,10 @@ pub(crate) struct Core {
     pub(crate) proofs: Option<Proofs>,
     pub(crate) borrowed: Option<crate::borrow::Store>,
     pub(crate) local: Option<crate::local::Store>,
+    /// Present if the client is signed in.
+    pub(crate) home: Option<Arc<Home>>,
     pub(crate) has_server: bool,
+    pub(crate) last_portal: crate::seat::remote::LastPortal,
     /// How long a seat call waits for the reply to a liveness probe.
     probe_limit: Option<Duration>,
     sessions: bool,
@@ -59,7 +63,7 @@ pub(crate) struct Core {
     random: Arc<dyn Random>,
     observer: Option<Arc<dyn Observer>>,
     connections: Connections,
-    endpoints: Mutex<Endpoints>,
+    endpoints: Arc<Mutex<Endpoints>>,
     time: Mutex<ClusterTime>,
     attempts: AtomicU64,
     pace: Pace,
@@ -94,6 +98,7 @@ impl Core {
             borrowed: options.borrowed,
             local: options.local,
             has_server: options.has_server,
+            last_portal: Default::default(),
             clock: options.clock,
             patience: options.patience,
             extension: options.extension,
@@ -111,7 +116,11 @@ impl Core {
                 options.bearer,
                 options.connect_within,
             ),
-            endpoints: Mutex::new(Endpoints::new(options.endpoints)),
+            endpoints: match &options.home {
+                Some(home) => Arc::clone(&home.endpoints),
+                None => Arc::new(Mutex::new(Endpoints::new(options.endpoints))),
+            },
+            home: options.home,
             time: Mutex::default(),
             attempts: AtomicU64::new(0),
             pace: Pace::default(),
@@ -202,6 +211,7 @@ impl Core {
             let failure = match once(endpoint.clone(), within).await {
                 Ok(answer) => {
                     self.endpoints().answered(&endpoint);
+                    self.home.as_deref().into_iter().for_each(Home::answered);
                     if let Some(renewer) =
                         self.renewer.as_ref().filter(|it| it.take_turn(self.now()))
                     {
@@ -209,7 +219,10 @@ impl Core {
                     }
                     return Ok(answer);
                 }
-                Err(failure) => failure,
+                Err(failure) => match &self.home {
+                    Some(home) => Box::pin(home.failed(failure, within)).await,
+                    None => failure,
+                },
             };
             doubt |= failure.outcome == Outcome::Unknown;
             let next = retry::after(&failure, failures, mistrusts, self.bits());
@@ -430,7 +443,8 @@ impl Core {
         let mut endpoints = self.endpoints();
         endpoints.failed(endpoint, self.clock.now());
         let hint = failure.leader.as_deref().map(Endpoint::parse);
-        if let Some(Ok(leader)) = hint
+        // A hosted node's own address is private, and has no public certificate.
+        if let Some(Ok(leader)) = hint.filter(|_| self.home.is_none())
             && leader != *endpoint
         {
             endpoints.hint(leader);

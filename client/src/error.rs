@@ -269,6 +269,8 @@ reasons! {
     PortalUnavailable "PORTAL_UNAVAILABLE",
     /// The site reclaims the seat, because its holder reported no activity.
     SeatIdle "SEAT_IDLE",
+    /// A remote function trapped or exceeded a limit; the message says which.
+    FunctionFailed "FUNCTION_FAILED",
 }
 
 impl Reason {

@@ -156,6 +156,13 @@ impl Bearer {
         }
     }
 
+    /// Shows this token from now on, if it is valid.
+    pub(crate) fn replace(&self, token: &str) {
+        if let Ok(token) = header(token) {
+            *self.value.lock().unwrap_or_else(PoisonError::into_inner) = Some(token);
+        }
+    }
+
     /// Whether the file held another token than `token` when it was last read.
     pub(crate) fn has_replaced(&self, token: Option<&HeaderValue>) -> bool {
         token.is_some()

@@ -100,6 +100,7 @@ pub mod retry;
 mod seat;
 mod self_renewal;
 mod session;
+pub mod sign_in;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod time;

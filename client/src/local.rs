@@ -29,6 +29,7 @@ mod units;
 
 pub(crate) use self::lease::{Granted, Lease};
 pub use self::portal::Portal;
+pub(crate) use self::portal::{failed, ticket_code};
 pub use self::status::License;
 pub use self::store::Store;
 use crate::error::{Failure, Outcome, Reason};
@@ -61,10 +62,10 @@ pub(crate) fn explain(server: &mut Failure, local: Failure) {
     }
 }
 
-fn refused(reason: Reason, message: impl Into<String>) -> Failure {
+pub(crate) fn refused(reason: Reason, message: impl Into<String>) -> Failure {
     Failure::new(Outcome::Refused, reason, message)
 }
 
-fn invalid(message: impl Into<String>) -> Failure {
+pub(crate) fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(Outcome::NotDone, Reason::Invalid, message)
 }

@@ -3,6 +3,7 @@
 //! Answered by the leader; others name it and are followed there. What a
 //! single node says of itself is asked [`at`](Operator::at) that node.
 
+mod accounts;
 mod backup;
 mod credentials;
 mod devices;
@@ -19,12 +20,13 @@ use std::time::Duration;
 
 use tonic::{Response, Status, Streaming};
 use wire::v1::{self, cluster_client::ClusterClient};
+use wire::v2::Page;
 
 use crate::connection::Connection;
 use crate::core::{Core, origin};
 use crate::endpoints::Endpoint;
 use crate::error::CallError;
-use crate::paging::REPLY_BYTES_MAX;
+use crate::paging::{self, Paged, REPLY_BYTES_MAX};
 use crate::patience::Patience;
 
 /// A client in the operator's role.
@@ -34,6 +36,8 @@ pub struct Operator {
     person: Option<http::HeaderValue>,
     /// The license or product that listings are limited to; empty for all.
     only: String,
+    /// The account that listings are limited to; empty for all.
+    account: String,
 }
 
 /// An operator's calls to one node, whoever leads.
@@ -47,7 +51,7 @@ type Cluster = ClusterClient<Connection>;
 
 impl Operator {
     pub(crate) fn new(core: Arc<Core>) -> Self {
-        Self { core, person: None, only: String::new() }
+        Self { core, person: None, only: String::new(), account: String::new() }
     }
 
     /// An operator whose status and lists of terms, validity and roots cover only this license
@@ -382,6 +386,14 @@ impl Operator {
             async move { cluster.remove_trust(request).await }
         })
         .await
+    }
+
+    /// All pages of a listing, for the selected account and name.
+    async fn pages<R: Paged, F>(&self, ask: impl Fn(Page) -> F) -> Result<R, CallError>
+    where
+        F: Future<Output = Result<R, CallError>>,
+    {
+        paging::all(&self.only, |page| ask(Page { account: self.account.clone(), ..page })).await
     }
 
     async fn ask<T, F>(&self, call: impl Fn(Cluster) -> F) -> Result<T, CallError>

@@ -12,6 +12,8 @@
 //! | `TRINE_PROJECT` | the [project](Options::project) that use is charged to |
 //! | `TRINE_PROXY` | an [HTTP proxy](Options::proxy) to connect through |
 //! | `TRINE_LOCAL_DIR` | another directory of [node-locked licenses](crate::local) |
+//! | `TRINE_SIGN_IN_DIR` | another directory of [sign-ins](crate::sign_in), which apply if no server is named |
+//! | `TRINE_PORTAL` | selects one sign-in |
 //!
 //! The files are read again whenever a connection is made anew. While this machine has a valid
 //! [borrowed seat](crate::borrow) or a node-locked license, no server needs to be named, and the
@@ -34,6 +36,7 @@ use crate::offline::data_dir;
 use crate::proof::{ReleaseSecret, VendorRoot};
 use crate::random::{Random, Seeded};
 use crate::self_renewal::Renewer;
+use crate::sign_in;
 
 /// How long one try may go unanswered, unless set. A node answers within 1.9 s
 /// whatever happens (L4), be it to say "unknown"; the rest is for the way there
@@ -72,6 +75,9 @@ pub struct Options {
     pub(crate) machine: Option<String>,
     pub(crate) borrowed: Option<Store>,
     pub(crate) local: Option<crate::local::Store>,
+    /// Until the client connects, and makes a `home` of each.
+    pub(crate) sign_ins: Option<(sign_in::Store, Vec<sign_in::Record>)>,
+    pub(crate) home: Option<Arc<sign_in::Home>>,
     pub(crate) has_server: bool,
     pub(crate) sessions: bool,
     pub(crate) vendor_roots: Vec<VendorRoot>,
@@ -83,7 +89,7 @@ pub struct Options {
 pub enum OptionsError {
     /// Nobody says where the servers are.
     #[error(
-        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450, or TRINE_CREDENTIALS to a credentials file; or activate a node-locked license"
+        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450, or TRINE_CREDENTIALS to a credentials file; or activate a node-locked license, or sign in with `trine login`"
     )]
     NoHost,
     /// The list of servers cannot be read.
@@ -159,6 +165,8 @@ impl Options {
             machine: None,
             borrowed: None,
             local: None,
+            sign_ins: None,
+            home: None,
             has_server: true,
             sessions: true,
             vendor_roots: Vec::new(),
@@ -244,6 +252,11 @@ impl Options {
         };
         let has_local = || local.as_ref().is_some_and(crate::local::Store::has_licenses);
         let options = match load() {
+            Err(OptionsError::NoHost)
+                if let Some((store, records)) = sign_in::Store::find(&var) =>
+            {
+                Self::signed_in(store, records)
+            }
             Err(OptionsError::NoHost) if has_local() => Self::without_server(),
             Err(
                 OptionsError::NoHost
@@ -272,7 +285,10 @@ impl Options {
         self.through(Proxy::parse(url).map_err(unusable_proxy)?)
     }
 
-    pub(crate) fn through(self, proxy: Proxy) -> Result<Self, OptionsError> {
+    pub(crate) fn through(mut self, proxy: Proxy) -> Result<Self, OptionsError> {
+        if let Some((store, _)) = &mut self.sign_ins {
+            store.proxy = Some(proxy.clone());
+        }
         let connector = self.connector.through(proxy);
         let connector =
             connector.ok_or_else(|| unusable_proxy("a custom connector cannot use one"))?;

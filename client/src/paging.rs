@@ -33,6 +33,8 @@ macro_rules! paged {
 
 paged!(
     ProductsReply.products,
+    ListAccountsReply.accounts,
+    ListAccountTokensReply.tokens,
     ListTermsReply.licenses,
     ListValidityReply.licenses,
     ListLicenseRootsReply.roots
@@ -55,7 +57,8 @@ pub(crate) async fn all<R: Paged, F>(name: &str, ask: impl Fn(Page) -> F) -> Res
 where
     F: Future<Output = Result<R, CallError>>,
 {
-    let page = |cursor: &str| Page { name: name.to_owned(), cursor: cursor.to_owned() };
+    let page =
+        |cursor: &str| Page { name: name.to_owned(), cursor: cursor.to_owned(), ..Page::default() };
     let mut whole = ask(page("")).await?;
     for _ in 0..PAGES_MAX {
         if whole.next().is_empty() {

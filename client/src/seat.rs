@@ -5,6 +5,7 @@ mod combined;
 mod idle;
 mod keeper;
 mod local;
+pub(crate) mod remote;
 mod state;
 
 use std::fmt;

@@ -111,7 +111,7 @@ impl Selection {
         let mut query = Query::default();
         query.zone = zone;
         if !self.product.is_empty() {
-            let product = common::text::parse_product(&self.product);
+            let product = admin::accounts::parse_pool(&self.product);
             query.product = Some(product.map_err(|error| error.to_string())?);
         }
         query.user = Some(self.user.trim().to_owned()).filter(|user| !user.is_empty());

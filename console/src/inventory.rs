@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use admin::validity;
+use admin::{accounts, validity};
 use common::failure::Failure;
 use wire::{v1, v2};
 
@@ -59,7 +59,8 @@ impl Inventory {
         let mut validity: BTreeMap<_, _> =
             validity.licenses.into_iter().map(|it| (it.license.clone(), it)).collect();
         let join = |status: v1::License| {
-            let (terms, validity) = (terms.remove(&status.id)?, validity.remove(&status.id)?);
+            let (mut terms, validity) = (terms.remove(&status.id)?, validity.remove(&status.id)?);
+            terms.display_name = accounts::display_name(&terms.product, &terms.display_name);
             Some(License { status, terms, validity })
         };
         let mut licenses: Vec<_> = status.licenses.drain(..).filter_map(join).collect();
@@ -67,6 +68,7 @@ impl Inventory {
         let now_ms = status.wall_floor_ms.unwrap_or_else(|| app.now_ms());
         let mut inventory = Self { status, products: Vec::new(), licenses, now_ms };
         for mut product in products {
+            product.display_name = accounts::display_name(&product.name, &product.display_name);
             // A renewal that starts without a gap postpones the product's end.
             for license in inventory.licenses_of(&product.name) {
                 if license.validity.pending.is_some() && license.end_ms() == product.ends_ms {

@@ -115,6 +115,8 @@ pub(crate) trait Text {
     fn words(&self) -> String;
     /// A date in RFC 3339, as [`Date::moment`] shows it.
     fn as_moment(&self) -> String;
+    /// The path of a product's page. `acme/cad` is written `acme:cad` there.
+    fn product_path(&self) -> String;
 }
 
 impl Text for str {
@@ -132,6 +134,10 @@ impl Text for str {
 
     fn as_moment(&self) -> String {
         common::dates::parse_date(self).map_or_else(|_| self.to_owned(), |date| date.0.moment())
+    }
+
+    fn product_path(&self) -> String {
+        format!("/products/{}", self.replace('/', ":"))
     }
 }
 

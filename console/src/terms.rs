@@ -85,7 +85,7 @@ impl Preview {
         let terms = package.claimed_terms();
         let id = terms.license.to_string();
         let current =
-            inventory.licenses_of(terms.name.as_str()).iter().find(|it| it.status.id == id);
+            inventory.licenses_of(terms.pool().as_str()).iter().find(|it| it.status.id == id);
         let newest = current.map(|it| it.validity.pending.map_or(it.status.serial, |it| it.serial));
         let (installable, kind) = match newest {
             _ if terms.cluster.to_string() != inventory.status.cluster_id => {
@@ -105,7 +105,7 @@ impl Preview {
             installed.push(("emergency starts", format!("{left} left")));
         }
         Self {
-            name: terms.display_name(),
+            name: admin::accounts::display_name(terms.pool().as_str(), &terms.display_name()),
             id,
             vendor: package.claimed_certificate().vendor().to_owned(),
             kind,

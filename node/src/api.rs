@@ -23,6 +23,7 @@ mod grpc;
 mod json;
 mod listing;
 mod origin;
+mod quota;
 mod reporting;
 mod rest;
 mod seats;
@@ -44,6 +45,7 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Status};
 use wire::v1::cluster_server::ClusterServer;
 use wire::v1::licensing_server::LicensingServer;
+use wire::v2::accounts_server::AccountsServer;
 use wire::v2::catalog_server::CatalogServer;
 use wire::v2::cluster_server::ClusterServer as ClusterServerV2;
 use wire::v2::device_admin_server::DeviceAdminServer;
@@ -160,6 +162,7 @@ pub(crate) fn routes(
         .add_service(DeviceAdminServer::new(devices).max_decoding_message_size(bytes_max))
         .add_service(cluster::policy::service(cluster.clone()))
         .add_service(cluster::recovery::service(cluster.clone()))
+        .add_service(AccountsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(ReportsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(ClusterServer::from_arc(cluster).max_decoding_message_size(bytes_max))
         .into_axum_router()

@@ -1,10 +1,12 @@
 //! The JSON API for shops and ERP systems. One request is one transaction.
 
+mod hosting;
 pub(crate) mod idempotency;
 mod openapi;
 mod outbound;
 mod reports;
 mod routes;
+mod sign_in;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequestParts, Request, State};
@@ -52,17 +54,24 @@ struct Call {
 pub(crate) fn router(portal: Portal) -> Router {
     let mut router = Router::new()
         .merge(reports::routes())
+        .merge(hosting::routes())
+        .merge(sign_in::routes())
+        .merge(crate::functions::routes())
         .merge(crate::issuing::site::routes())
         .route("/healthz", get(health))
         .route("/v1/openapi.json", get(async || Json(openapi::document())))
         .route("/v1/{*unknown}", any(async || Error::NotFound("route; see /v1/openapi.json")));
-    for operation in routes::OPERATIONS.iter().chain(outbound::OPERATIONS) {
+    for operation in all_operations() {
         let method = operation.method.clone().try_into().expect("a standard method");
         let handler =
             move |State(portal), Caller(actor), request| operation.serve(portal, actor, request);
         router = router.route(operation.path, on(method, handler));
     }
     router.with_state(portal)
+}
+
+fn all_operations() -> impl Iterator<Item = &'static Operation> {
+    [routes::OPERATIONS, outbound::OPERATIONS, hosting::OPERATIONS].into_iter().flatten()
 }
 
 async fn health(State(portal): State<Portal>) -> (StatusCode, &'static str) {
@@ -76,8 +85,12 @@ impl Operation {
     async fn serve(&self, portal: Portal, actor: Actor, request: Request) -> Result<Response> {
         actor.require(self.scope)?;
         let (head, body) = request.into_parts();
-        let is_logo = self.path == "/v1/branding";
-        let body = read_body(body, if is_logo { LOGO_BYTES_MAX } else { BODY_BYTES_MAX }).await?;
+        let bytes_max = match self.path {
+            "/v1/branding" => LOGO_BYTES_MAX,
+            "/v1/modules" if actor.is_admin() => crate::functions::MODULE_BYTES_MAX * 3 / 2,
+            _ => BODY_BYTES_MAX,
+        };
+        let body = read_body(body, bytes_max).await?;
         let call = self.call(&head, &body)?;
         let reply = if self.method == Method::GET {
             (self.run)(&mut portal.read(&actor).await?, call).await?

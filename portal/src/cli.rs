@@ -15,8 +15,10 @@ use send::mail::{Mailbox, Smtp};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
+use trine_activation::File;
 
 use crate::domain::{Actor, KeyInput, Mailer, Scope};
+use crate::functions::{Functions, MODULE_BYTES_MAX, ModuleInput};
 use crate::issuing::{Import, Passphrase};
 use crate::portal::Portal;
 
@@ -70,6 +72,13 @@ enum Command {
         #[arg(long, value_name = "EMAIL")]
         user: Option<String>,
     },
+    /// Upload or replace the WebAssembly module with a product's remote functions
+    Module {
+        /// The name that applications request
+        product: String,
+        /// A .wasm or .wat file of at most 8 MiB
+        file: PathBuf,
+    },
     /// Copy the database to a file; the portal may keep running
     Backup(backup::Backup),
     /// Fill an empty database from a backup, also to move between SQLite and PostgreSQL
@@ -95,6 +104,10 @@ struct Serve {
     trusted_proxy: Vec<IpNet>,
     #[command(flatten)]
     passphrase: Passphrase,
+    /// How much work one remote function call may do, roughly in WebAssembly instructions
+    #[arg(long, value_name = "N", env = "TRINE_PORTAL_FUNCTION_FUEL")]
+    #[arg(default_value_t = 1_000_000_000, value_parser = clap::value_parser!(u64).range(1..=20_000_000_000))]
+    function_fuel: u64,
     /// Mail server: smtp://USER:PASSWORD@HOST (STARTTLS), smtps://... or smtp://HOST?tls=none
     #[arg(long, value_name = "URL", requires = "mail_from", help_heading = "Mail")]
     #[arg(env = "TRINE_PORTAL_SMTP", hide_env_values = true)]
@@ -160,6 +173,15 @@ impl Cli {
                 tx.commit().await?;
                 self.print(&key.secret, &json!(key))
             }
+            Command::Module { product, file } => {
+                let content = common::files::read_raw("module", file, MODULE_BYTES_MAX as u64)?;
+                let input = ModuleInput { product: product.clone(), content: File(content) };
+                let mut tx = self.open_existing().await?.write(&operator).await?;
+                let module = tx.save_module(input).await?;
+                tx.commit().await?;
+                let text = format!("Functions of {product}: {}", module.functions.join(", "));
+                self.print(&text, &json!(module))
+            }
             Command::Backup(backup) => {
                 self.require_existing()?;
                 let (text, json) = backup.run(&self.dir, self.database.as_deref()).await?;
@@ -189,6 +211,7 @@ impl Cli {
         let mailer = serve.mailer(&address)?;
         let mut portal = self.open().await?;
         portal.mailer = mailer;
+        portal.functions = Functions::new(serve.function_fuel).into();
         portal.proxies = serve.trusted_proxy.as_slice().into();
         portal.unlock(&serve.passphrase).await?;
         portal.run_due_work().await?;
@@ -209,6 +232,7 @@ impl Cli {
             never = portal.keep_running_due_work() => match never {},
             never = portal.keep_giving_notices() => match never {},
             never = portal.keep_sending() => match never {},
+            never = portal.keep_hosting() => match never {},
             _ = terminate.recv() => {}
             _ = tokio::signal::ctrl_c() => {}
         }

@@ -28,6 +28,9 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0003_sales.sql"),
     include_str!("../migrations/0004_after_sale.sql"),
     include_str!("../migrations/0005_outbound.sql"),
+    include_str!("../migrations/0006_hosting.sql"),
+    include_str!("../migrations/0007_devices.sql"),
+    include_str!("../migrations/0008_functions.sql"),
 ];
 
 /// Allows for the largest report.

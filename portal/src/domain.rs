@@ -36,6 +36,7 @@ mod catalog;
 mod changes;
 mod credentials;
 mod customers;
+mod devices;
 mod groups;
 mod keys;
 mod lifecycle;
@@ -44,6 +45,7 @@ mod messages;
 mod overview;
 mod query;
 mod sales;
+mod sign_in;
 mod sso;
 mod subscriptions;
 mod terms;
@@ -53,6 +55,6 @@ mod webhooks;
 
 pub(crate) use self::{
     activations::*, actor::*, audit::*, branding::*, calendar::*, catalog::*, changes::*,
-    credentials::*, customers::*, groups::*, keys::*, lifecycle::*, mail::*, messages::*,
+    credentials::*, customers::*, devices::*, sign_in::*, groups::*, keys::*, lifecycle::*, mail::*, messages::*,
     overview::*, query::*, sales::*, subscriptions::*, terms::*, tickets::*, users::*, webhooks::*,
 };

@@ -28,6 +28,8 @@ pub(crate) enum Error {
     Conflict(String),
     #[error("Too many failed attempts. Try again in {seconds} seconds.")]
     RateLimited { seconds: u64 },
+    #[error("{0} Try again shortly.")]
+    Busy(&'static str),
     #[error("The portal could not finish the request. Try again; its log has the cause.")]
     Internal(String),
 }
@@ -82,7 +84,9 @@ impl Error {
             Self::Forbidden(_) => (StatusCode::FORBIDDEN, "FORBIDDEN"),
             Self::NotFound(_) => (StatusCode::NOT_FOUND, "NOT_FOUND"),
             Self::Conflict(_) => (StatusCode::CONFLICT, "CONFLICT"),
-            Self::RateLimited { .. } => (StatusCode::TOO_MANY_REQUESTS, "RATE_LIMITED"),
+            Self::RateLimited { .. } | Self::Busy(_) => {
+                (StatusCode::TOO_MANY_REQUESTS, "RATE_LIMITED")
+            }
             Self::Internal(_) => (StatusCode::INTERNAL_SERVER_ERROR, "INTERNAL"),
         }
     }

@@ -5,6 +5,7 @@
 
 mod clusters;
 mod delivery;
+mod hosted;
 mod import;
 mod keys;
 mod machines;
@@ -20,6 +21,7 @@ use serde_json::json;
 use trine_activation::{Activated, File};
 use utoipa::ToSchema;
 
+pub(crate) use self::hosted::{HostedLicense, Installed};
 pub(crate) use self::import::Import;
 pub(crate) use self::keys::{Passphrase, Signer};
 use self::revisions::Issued;
@@ -78,7 +80,7 @@ impl Portal {
     }
 
     /// Limits the guesses of each client.
-    async fn ticket_with_code(&self, client: Client, code: &str) -> Result<i64> {
+    pub(crate) async fn ticket_with_code(&self, client: Client, code: &str) -> Result<i64> {
         self.guesses.check(client)?;
         match self.read(&site::actor(client)).await?.ticket_by_code(code).await {
             Err(Error::NotFound(_)) => {
@@ -144,6 +146,7 @@ impl Tx {
         request: &ClusterRequest,
         reactivate: bool,
     ) -> Result<Activation> {
+        ticket.require_not_hosted()?;
         vendor::hosting::check(ticket.terms.placement().hosting, request).map_err(refused)?;
         match request.machine() {
             Some(_) => self.bind_machine(ticket, request, reactivate).await,
@@ -178,6 +181,7 @@ impl Tx {
         request: Option<&ClusterRequest>,
         containers_gone: bool,
     ) -> Result<Activated> {
+        self.ticket(site.ticket_id).await?.require_not_hosted()?;
         let file = if site.kind.is_local() {
             let why = "The portal needs a request from this machine. Run `trine local request`.";
             let stored = site.request.as_ref().ok_or(Error::Conflict(why.into()))?;

@@ -7,6 +7,8 @@ mod cli;
 mod db;
 mod domain;
 mod error;
+mod functions;
+mod hosting;
 mod issuing;
 mod limiter;
 mod money;

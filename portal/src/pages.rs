@@ -6,9 +6,12 @@ mod activations;
 mod branding;
 mod catalog;
 mod changes;
+mod clusters;
 mod customers;
+mod devices;
 mod editor;
 mod home;
+mod hosting;
 mod licenses;
 mod mail;
 mod reports;
@@ -81,6 +84,16 @@ fn private() -> Router<Portal> {
         .route("/activations/{id}", get(activations::show))
         .route("/activations/{id}/free", form(activations::free))
         .route("/activations/{id}/license", get(activations::download))
+        .route("/accounts", get(hosting::list))
+        .route("/accounts/{id}", get(hosting::show))
+        .route("/accounts/{id}/sync", form(hosting::sync))
+        .route("/accounts/{id}/move", form(hosting::start_move))
+        .route("/clusters", get(clusters::list))
+        .route("/clusters/new", form(clusters::edit))
+        .route("/clusters/{id}", get(clusters::show))
+        .route("/clusters/{id}/edit", form(clusters::edit))
+        .route("/clusters/{id}/sync", form(clusters::sync))
+        .route("/clusters/{id}/delete", form(clusters::delete))
         .route("/upload", form(licenses::upload))
         .route("/products", get(catalog::products))
         .route("/products/new", form(catalog::edit_product))
@@ -99,6 +112,11 @@ fn private() -> Router<Portal> {
         .route("/users/new", form(users::edit))
         .route("/users/{id}", form(users::edit))
         .route("/users/{id}/invite", form(users::invite))
+        .route("/users/{id}/remove", form(devices::remove_user))
+        .route("/device", form(devices::approve))
+        .route("/devices", get(devices::list))
+        .route("/devices/{id}", get(devices::show))
+        .route("/devices/{id}/remove", form(devices::remove))
         .route("/groups", get(users::groups))
         .route("/groups/new", form(users::edit_group))
         .route("/groups/{id}", get(users::show_group))

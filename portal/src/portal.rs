@@ -48,6 +48,8 @@ pub(crate) struct Portal {
     pub resets: Arc<Limiter>,
     /// Bounds the memory and processors that password hashing takes.
     pub hashing: Arc<Semaphore>,
+    pub functions: Arc<crate::functions::Functions>,
+    pub connections: Arc<crate::hosting::Connections>,
     /// When the due work last committed.
     written: watch::Sender<Instant>,
 }
@@ -63,6 +65,8 @@ impl Portal {
             logins: Arc::default(),
             resets: Arc::default(),
             hashing: Semaphore::new(2).into(),
+            functions: Arc::default(),
+            connections: Arc::default(),
             written: watch::Sender::new(Instant::now()),
         })
     }

@@ -102,6 +102,7 @@ pub(crate) struct Selection {
     item: String,
     /// An SQL pattern for the license id.
     pub license: Option<String>,
+    pub customer_id: Option<i64>,
 }
 
 impl Filter {
@@ -123,13 +124,18 @@ impl Filter {
             customer: given(&self.customer),
             item: given(&self.item),
             license: None,
+            customer_id: None,
         })
     }
 }
 
 impl Portal {
     pub(crate) async fn report(&self, actor: &Actor, kind: Kind, filter: &Filter) -> Result<Table> {
-        let (selection, mut tx) = (filter.check()?, self.read(actor).await?);
+        let selection = filter.check()?;
+        if matches!(kind, Kind::Royalties | Kind::Usage) {
+            self.refresh_usage().await;
+        }
+        let mut tx = self.read(actor).await?;
         match kind {
             Kind::Sales => tx.sales(&selection).await,
             Kind::Renewals => tx.renewals(&selection).await,
@@ -305,8 +311,11 @@ impl Tx {
         rest: &str,
         bounds: Value,
     ) -> Result<Vec<Value>> {
+        let customer = selection
+            .customer_id
+            .map_or("TRUE".into(), |id| format!("c.id = {id} AND t.customer_id = {id}"));
         let sql = format!(
-            "{select} WHERE ({visible}) \
+            "{select} WHERE ({visible}) AND {customer} \
              AND ($3 = '' OR LOWER(c.name) = LOWER($3) OR c.reference = $3) \
              AND ($4 = '' OR LOWER($4) IN (LOWER(p.item), LOWER(p.name))) \
              AND ($5 = '' OR t.id IN (SELECT ticket_id FROM revisions WHERE license LIKE $5)) \

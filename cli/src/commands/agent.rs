@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin::context::{Pair, Purpose, Target, environment};
+use admin::context::{Pair, Purpose, Target, environment, sign_ins};
 use clap::Args;
 use common::dates::parse_short_duration;
 use common::exit::Exit;
@@ -63,6 +63,12 @@ impl Agent {
     pub fn run(self, call: &Call) -> Result<Exit, Failure> {
         let config = self.config()?;
         let cluster = Target::resolve(&call.global, Purpose::Application)?;
+        if cluster.is_sign_in() && sign_ins(&environment).len() > 1 {
+            return Err(Failure::usage(
+                "an agent serves one vendor, and you are signed in to several",
+            )
+            .next("set TRINE_PORTAL to one of the portals in `trine login --status`"));
+        }
         process::log_to_stderr(LogStyle { level: "info", json: call.global.json })?;
         // One thread, because handing a call between threads costs more than relaying it.
         admin::connection::runtime()?.block_on(async {

@@ -26,8 +26,10 @@ use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
+use license::account::AccountName;
 use license::product::LicenseId;
 use serde::Serialize;
+use trine_client::Operator;
 
 use super::Call;
 
@@ -93,7 +95,11 @@ struct Request {
 Examples:
   trine license list
   trine --json license list | jq '.licenses[] | select(.serving | not)'")]
-struct List {}
+struct List {
+    /// Show only this account
+    #[arg(long)]
+    account: Option<AccountName>,
+}
 
 /// Show one license, or all of one product
 #[derive(Debug, Args)]
@@ -155,7 +161,7 @@ impl License {
                 Action::Receipt(receipt) => receipt.run(call, &connection.await?).await,
                 Action::Request(request) => request.run(call, &connection.await?).await,
                 Action::Install(install) => install.run(call, &connection.await?).await,
-                Action::List(List {}) => list(call, &connection.await?).await,
+                Action::List(List { account }) => list(call, &connection.await?, account).await,
                 Action::Show(show) => show.run(call, &connection.await?).await,
                 Action::WithdrawShare(withdraw) => withdraw.run(call, &connection.await?).await,
                 Action::Repair(repair) => repair.run(call, &connection.await?).await,
@@ -212,8 +218,11 @@ impl Request {
 }
 
 /// The installed licenses, by product and id, including those that are not there for users.
-async fn installed(connection: &Connection, name: &str) -> Result<Vec<report::License>, Failure> {
-    let status = connection.operator().only(name).status().await;
+async fn installed(
+    connection: &Connection,
+    operator: &Operator,
+) -> Result<Vec<report::License>, Failure> {
+    let status = operator.status().await;
     let licenses = status.map_err(|error| connection.unread(&error))?.licenses;
     let mut licenses: Vec<report::License> = licenses.into_iter().map(Into::into).collect();
     licenses.sort_by(|a, b| (&a.product, &a.id).cmp(&(&b.product, &b.id)));
@@ -222,7 +231,7 @@ async fn installed(connection: &Connection, name: &str) -> Result<Vec<report::Li
 
 /// The license with this id, or all licenses of this product.
 async fn matching(connection: &Connection, name: &str) -> Result<Vec<report::License>, Failure> {
-    let mut licenses = installed(connection, name).await?;
+    let mut licenses = installed(connection, &connection.operator().only(name)).await?;
     licenses.retain(|license| license.product.eq_ignore_ascii_case(name) || license.id == name);
     if licenses.is_empty() {
         return Err(Failure::refused(
@@ -234,13 +243,18 @@ async fn matching(connection: &Connection, name: &str) -> Result<Vec<report::Lic
     Ok(licenses)
 }
 
-async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
+async fn list(
+    call: &Call,
+    connection: &Connection,
+    account: Option<AccountName>,
+) -> Result<Exit, Failure> {
+    let operator = admin::accounts::operator(connection, account.as_ref()).await?;
     // The status tells this cause from others only by its reason, in every release.
     let lacks_shares =
         |it: &report::License| it.reason.as_ref().is_some_and(|why| why.contains(" shares live "));
     let (hidden, licenses): (Vec<_>, Vec<_>) =
-        installed(connection, "").await?.into_iter().partition(lacks_shares);
-    let (operator, unread) = (connection.operator(), |error| connection.unread(&error));
+        installed(connection, &operator).await?.into_iter().partition(lacks_shares);
+    let unread = |error| connection.unread(&error);
     let validity = validity::fetch_as(&operator).await.map_err(unread)?;
     let listed = Listed {
         licenses: roots::fetch(&operator, &licenses, &validity).await.map_err(unread)?,

@@ -192,7 +192,7 @@ impl OtherPortal {
     }
 }
 
-fn open_portal(url: &str, ca: Option<&Path>) -> Result<Portal, Failure> {
+pub(super) fn open_portal(url: &str, ca: Option<&Path>) -> Result<Portal, Failure> {
     let Some(path) = ca else { return Ok(Portal::new(url)) };
     Ok(Portal::new(url).ca(&input::to_pem(&files::read_raw("CA file", path, FILE_BYTES_MAX)?)))
 }
@@ -277,10 +277,12 @@ fn wall(time: SystemTime) -> WallTime {
     WallTime(since_epoch.as_millis().try_into().unwrap_or(i64::MAX))
 }
 
-fn failed(error: CallError) -> Failure {
+pub(super) fn failed(error: CallError) -> Failure {
     let (reason, message) = (error.reason(), &error.failure().message);
     match reason {
         Reason::Invalid => Failure::usage(message),
+        _ if reason.is_not_allowed() => Failure::not_allowed(reason.as_str(), message),
+        _ if reason.is_outage() => Failure::unreachable(reason.as_str(), message),
         Reason::PortalUnavailable => Failure::unreachable(reason.as_str(), message),
         Reason::LocalStore => Failure::refused(reason.as_str(), message).with_exit(Exit::Failed),
         _ => Failure::refused(reason.as_str(), message),

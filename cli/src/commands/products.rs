@@ -1,12 +1,14 @@
 //! `trine products`: what is licensed, and how much of it is free.
 
-use admin::connection;
+use admin::connection::{self, Connection};
+use admin::context::Purpose;
 use admin::terminal::{Cell, Page};
 use admin::validity::REVOKED;
 use clap::Args;
 use common::dates::{show_end, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
+use license::account::AccountName;
 use license::product::WallTime;
 use rest::{Product, Seconds};
 
@@ -31,6 +33,9 @@ pub struct Products {
     /// List who holds its seats, if the site policy allows that
     #[arg(long, requires = "product")]
     holders: bool,
+    /// List this account's products (operators)
+    #[arg(long, conflicts_with = "holders")]
+    account: Option<AccountName>,
 }
 
 impl Products {
@@ -39,9 +44,16 @@ impl Products {
             return holders(call, product);
         }
         let products = connection::runtime()?.block_on(async {
+            let name = self.product.as_deref().unwrap_or("");
+            if self.account.is_some() {
+                let connection = Connection::find(&call.global, Purpose::Operator).await?;
+                let operator =
+                    admin::accounts::operator(&connection, self.account.as_ref()).await?;
+                let listed = operator.only(name).list_products().await;
+                return listed.map_err(|error| connection.unread(&error));
+            }
             let connection = connect(call, &Pinned::default(), &[], &[]).await?;
-            let listed =
-                connection.client.products_named(self.product.as_deref().unwrap_or("")).await;
+            let listed = connection.client.products_named(name).await;
             listed.map_err(|error| connection.unread(&error))
         })?;
         if let Some(name) = self.product.filter(|_| products.is_empty()) {
@@ -96,7 +108,7 @@ fn show(products: &[Product], ends: &[Option<WallTime>], page: &mut Page) {
         |count: Option<u64>| count.map_or("unlimited".to_owned(), |count| count.to_string());
     let row = |(product, date): (&Product, &Option<WallTime>)| {
         let cells = [
-            product.display_name.clone(),
+            admin::accounts::display_name(&product.name, &product.display_name),
             seats(product.total),
             product.used.to_string(),
             seats(product.free),

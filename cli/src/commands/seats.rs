@@ -7,8 +7,9 @@ use admin::context::Purpose;
 use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
+use license::account::AccountName;
 use serde::Serialize;
-use trine_client::Reason;
+use trine_client::{Operator, Reason};
 use wire::v2::ListSeatsRequest;
 
 use self::listing::Listed;
@@ -34,6 +35,9 @@ Examples:
 pub struct Seats {
     /// Filter by product
     product: Option<String>,
+    /// Show only this account
+    #[arg(long)]
+    account: Option<AccountName>,
     /// Filter by text in the user, machine, holder or subject, ignoring case
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
@@ -95,7 +99,9 @@ impl Seats {
                         machine: self.machine.unwrap_or_default(),
                         ..ListSeatsRequest::default()
                     };
-                    list(call, &connection, &filter).await
+                    let operator =
+                        admin::accounts::operator(&connection, self.account.as_ref()).await?;
+                    list(call, &connection, &operator, &filter).await
                 }
             }
         })
@@ -120,12 +126,12 @@ impl Revoke {
 async fn list(
     call: &Call,
     connection: &Connection,
+    operator: &Operator,
     filter: &ListSeatsRequest,
 ) -> Result<Exit, Failure> {
     let is_by_name = !filter.user.is_empty() || !filter.machine.is_empty();
     let is_searching = is_by_name || !filter.search.is_empty() || filter.borrowed_only;
-    let operator = connection.operator();
-    let listed = match Listed::fetch(&operator, filter).await {
+    let listed = match Listed::fetch(operator, filter).await {
         // The leader runs release 0.1.0.
         Err(error) if error.reason() == Reason::UnknownCall && !is_searching => {
             operator.seats(Some(&filter.product)).await.map(Listed::from)
@@ -141,7 +147,7 @@ async fn list(
         .next("use --search, or upgrade the nodes"));
     }
     if !filter.product.is_empty() && listed.is_empty() {
-        require_licensed(connection, &filter.product).await?;
+        require_licensed(connection, operator, &filter.product).await?;
     }
     let if_none = if is_searching { "No seats match." } else { "No seats are held." };
     call.console.result(&listed, |page| listed.show(page, if_none))?;
@@ -149,11 +155,18 @@ async fn list(
 }
 
 /// Tells a misspelled product from an idle one.
-async fn require_licensed(connection: &Connection, product: &str) -> Result<(), Failure> {
+async fn require_licensed(
+    connection: &Connection,
+    operator: &Operator,
+    product: &str,
+) -> Result<(), Failure> {
     // Unlike the license list, the status includes licenses that lack shares.
-    let listed = connection.operator().only(product).status().await;
+    let listed = operator.only(product).status().await;
     let licenses = listed.map_err(|error| connection.unread(&error))?.licenses;
-    if licenses.iter().any(|license| license.product.eq_ignore_ascii_case(product)) {
+    // Release 0.1.1 sends all licenses.
+    let is_it =
+        |pool: &str| admin::accounts::of(pool).is_some() || pool.eq_ignore_ascii_case(product);
+    if licenses.iter().any(|license| is_it(&license.product)) {
         return Ok(());
     }
     Err(Failure::refused("UNKNOWN_PRODUCT", format!("there is no product {product:?}"))

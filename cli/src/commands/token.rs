@@ -9,6 +9,8 @@ use clap::{Args, Subcommand};
 use common::dates::show_date;
 use common::exit::Exit;
 use common::failure::Failure;
+use ledger::name::Subject;
+use license::account::AccountName;
 use license::product::WallTime;
 use serde::Serialize;
 
@@ -43,7 +45,8 @@ enum Action {
 Examples:
   trine token issue ci-runner > ci-runner.token && chmod 600 ci-runner.token
   TRINE_TOKEN_FILE=ci-runner.token trine acquire cad-pro
-  trine token issue grafana --role viewer")]
+  trine token issue grafana --role viewer
+  trine token issue laptop --account acme --user ann@acme.example")]
 struct Issue {
     #[command(flatten)]
     holder: Holder,
@@ -58,7 +61,11 @@ struct Issue {
 Examples:
   trine token list
   trine --json token list")]
-struct List {}
+struct List {
+    /// List this account's tokens instead of those outside accounts
+    #[arg(long)]
+    account: Option<AccountName>,
+}
 
 /// Revoke every token of an application, at once and on all nodes
 #[derive(Debug, Args)]
@@ -77,17 +84,32 @@ struct Holder {
     /// The holder's role
     #[arg(long, value_enum, default_value_t)]
     role: ClientRole,
+    /// The account that the token belongs to; NAME is then a device, which has one token
+    #[arg(long, conflicts_with = "role")]
+    account: Option<AccountName>,
+    /// The user of every request made with the account's token
+    #[arg(long, requires = "account")]
+    user: Option<String>,
 }
 
 impl Holder {
     /// As the cluster lists it.
-    fn name(self) -> String {
-        match self.role {
-            ClientRole::Application => self.name,
+    fn name(&self) -> Result<String, Failure> {
+        if let Some(account) = &self.account {
+            let subject = Subject::in_account(account, self.user.as_deref(), &self.name);
+            return Ok(account_token_name(subject.map_err(Failure::usage)?.as_str()));
+        }
+        Ok(match self.role {
+            ClientRole::Application => self.name.clone(),
             ClientRole::Viewer => format!("viewer/{}", self.name),
             ClientRole::Backup => format!("backup/{}", self.name),
-        }
+        })
     }
+}
+
+/// `account/ACCOUNT/[USER/]DEVICE`
+fn account_token_name(subject: &str) -> String {
+    subject.replacen("acct:", "account/", 1)
 }
 
 /// `trine token issue --json`
@@ -131,7 +153,7 @@ impl Token {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
             match self.action {
                 Action::Issue(issue) => issue.run(call, &connection).await,
-                Action::List(List {}) => list(call, &connection).await,
+                Action::List(List { account }) => list(call, &connection, account.as_ref()).await,
                 Action::Revoke(revoke) => revoke.run(call, &connection).await,
             }
         })
@@ -141,8 +163,9 @@ impl Token {
 impl Issue {
     async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
         let lifetime = Duration::from_secs(u64::from(self.days) * 24 * 60 * 60);
-        let name = self.holder.name();
-        let issued = connection.operator().issue_token(&name, lifetime).await;
+        let name = self.holder.name()?;
+        let operator = admin::accounts::operator(connection, self.holder.account.as_ref()).await?;
+        let issued = operator.issue_token(&name, lifetime).await;
         let issued = issued.map_err(|error| connection.failed(&error))?;
         let expires = show_date(WallTime(issued.expires_ms));
         let issued = Issued { name, token: issued.secret, expires };
@@ -156,14 +179,28 @@ impl Issue {
     }
 }
 
-async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
-    let listed = connection.operator().list_tokens().await;
-    let tokens = listed.map_err(|error| connection.unread(&error))?.tokens;
-    let listing = |token: wire::v1::list_tokens_reply::Token| Listing {
-        name: token.subject,
-        expires: show_date(WallTime(token.expires_ms)),
+/// The tokens of an account, or those outside accounts.
+async fn tokens(
+    connection: &Connection,
+    account: Option<&AccountName>,
+) -> Result<Vec<Listing>, Failure> {
+    let operator = admin::accounts::operator(connection, account).await?;
+    let listing = |name, expires_ms| Listing { name, expires: show_date(WallTime(expires_ms)) };
+    let unread = |error| connection.unread(&error);
+    let Some(account) = account else {
+        let tokens = operator.list_tokens().await.map_err(unread)?.tokens.into_iter();
+        return Ok(tokens.map(|it| listing(it.subject, it.expires_ms)).collect());
     };
-    let listed = Listed { tokens: tokens.into_iter().map(listing).collect() };
+    let tokens = operator.list_account_tokens(account.as_str()).await.map_err(unread)?.into_iter();
+    Ok(tokens.map(|it| listing(account_token_name(&it.subject), it.expires_ms)).collect())
+}
+
+async fn list(
+    call: &Call,
+    connection: &Connection,
+    account: Option<&AccountName>,
+) -> Result<Exit, Failure> {
+    let listed = Listed { tokens: tokens(connection, account).await? };
     call.console.result(&listed, |page| {
         if listed.tokens.is_empty() {
             return page.line("No active tokens.");
@@ -176,16 +213,16 @@ async fn list(call: &Call, connection: &Connection) -> Result<Exit, Failure> {
 
 impl Revoke {
     async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
-        let listed = connection.operator().list_tokens().await;
-        let listed = listed.map_err(|error| connection.unread(&error))?.tokens;
-        let name = self.holder.name();
+        let name = self.holder.name()?;
+        let listed = tokens(connection, self.holder.account.as_ref()).await?;
         let revoked = connection.operator().revoke_token(&name).await;
         revoked.map_err(|error| connection.failed(&error))?;
         // Revoked all the same: one may have been issued since.
-        if !listed.iter().any(|token| token.subject == name) {
+        if !listed.iter().any(|token| token.name == name) {
             let what = format!("{name} has no active token");
+            let flag = self.holder.account.map(|it| format!(" --account {it}")).unwrap_or_default();
             return Err(Failure::refused("UNKNOWN_TOKEN", what)
-                .next("see `trine token list` for the active tokens"));
+                .next(format!("see `trine token list{flag}` for the active tokens")));
         }
         let revoked = Revoked { name, revoked: true };
         call.console.result(&revoked, |page| {

@@ -5,6 +5,7 @@ use admin::context::Purpose;
 use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
+use license::account::AccountName;
 use serde::Serialize;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -32,7 +33,11 @@ pub struct Units {
 enum Action {
     /// Show the units sold, used and left of each license (operators)
     #[command(after_help = "Examples:\n  trine units list")]
-    List,
+    List {
+        /// Show only this account
+        #[arg(long)]
+        account: Option<AccountName>,
+    },
     Consume(Consume),
 }
 
@@ -79,16 +84,17 @@ impl Units {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         let runtime = connection::runtime()?;
         match self.action {
-            Action::List => runtime.block_on(list(call))?,
+            Action::List { account } => runtime.block_on(list(call, account.as_ref()))?,
             Action::Consume(consume) => runtime.block_on(consume.run(call))?,
         }
         Ok(Exit::Done)
     }
 }
 
-async fn list(call: &Call) -> Result<(), Failure> {
+async fn list(call: &Call, account: Option<&AccountName>) -> Result<(), Failure> {
     let connection = Connection::find(&call.global, Purpose::Operator).await?;
-    let licenses = admin::terms::fetch(&connection.operator()).await;
+    let licenses =
+        admin::terms::fetch(&admin::accounts::operator(&connection, account).await?).await;
     let counters =
         licenses.map_err(|error| connection.unread(&error))?.into_iter().filter_map(|terms| {
             let (sold, used) = (terms.units?, terms.units_used);

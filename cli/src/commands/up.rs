@@ -48,6 +48,10 @@ pub struct Up {
     /// Storage engine: embedded, or rocksdb in builds that have it
     #[arg(long, value_parser = devcluster::engine)]
     engine: Option<String>,
+    /// Append this file's TOML tables, such as [limits] or [tls.public], to each node's
+    /// configuration; use absolute paths in it
+    #[arg(long, value_name = "FILE")]
+    node_config: Option<PathBuf>,
 }
 
 // The path of releases 0.1.0 and 0.1.1.
@@ -118,6 +122,11 @@ impl Up {
     async fn stay_up(&self, plan: Plan, call: &Call) -> Result<Exit, Failure> {
         let console = call.console;
         let mut cluster = DevCluster::prepare(plan, call.world)?;
+        if let Some(file) = &self.node_config {
+            let tables = input::read_text(file, 1 << 20);
+            let tables = tables.map_err(|error| Failure::reading("configuration", file, &error))?;
+            cluster.configure_nodes(&tables)?;
+        }
         let mut interrupt = catch(SignalKind::interrupt())?;
         let mut terminate = catch(SignalKind::terminate())?;
         console.note(format_args!(

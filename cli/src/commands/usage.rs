@@ -21,6 +21,7 @@ use common::dates::{parse_date, parse_duration};
 use common::exit::Exit;
 use common::failure::Failure;
 use ledger::name::{HolderName, Subject};
+use license::account::AccountName;
 use license::product::{ProductName, WallTime};
 
 use super::Call;
@@ -86,8 +87,11 @@ struct List {
     /// Filter by project
     #[arg(long)]
     project: Option<String>,
+    /// Filter by account
+    #[arg(long)]
+    account: Option<AccountName>,
     /// Filter by product
-    #[arg(long, value_parser = common::text::parse_product)]
+    #[arg(long, value_parser = admin::accounts::parse_pool)]
     product: Option<ProductName>,
     /// Filter by user
     #[arg(long)]

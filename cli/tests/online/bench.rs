@@ -270,6 +270,15 @@ fn pairs_are_spread_over_many_products() {
 }
 
 #[test]
+fn proved_pairs_are_spread_over_accounts() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let bench = ["bench", "--spawn", "--accounts", "3", "--proofs", "--closed-loop", "--secs", "2"];
+    let report = Caller::new(dir.path()).json(&[&bench[..], &["--clients", "4"]].concat());
+    assert_eq!(report["accounts"], 3);
+    assert!(report["runs"][0]["per_second"].as_f64() > Some(0.0), "{report}");
+}
+
+#[test]
 fn failover_is_measured_for_a_killed_and_a_frozen_leader() {
     let dir = tempfile::tempdir().expect("a directory");
     let caller = Caller::new(dir.path());

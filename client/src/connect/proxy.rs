@@ -1,9 +1,10 @@
 //! Tunnels through an HTTP proxy with `CONNECT`. TLS runs inside, from client to node.
 
-use std::io;
+use std::{fmt, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use hyper_util::client::proxy::matcher::Matcher;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -14,11 +15,19 @@ const URL_BYTES_MAX: usize = 2_048;
 const RESPONSE_BYTES_MAX: usize = 16 * 1_024;
 
 /// A proxy and the credentials for it.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Proxy {
     pub(super) address: Endpoint,
-    /// A whole header line, or empty.
-    authorization: String,
+    /// The value of `Proxy-Authorization`.
+    authorization: Option<String>,
+    /// The variable that sets it, for messages.
+    variable: &'static str,
+}
+
+impl fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Proxy").field("address", &self.address).finish_non_exhaustive()
+    }
 }
 
 impl Proxy {
@@ -39,32 +48,48 @@ impl Proxy {
         let address = Endpoint::parse(address).ok();
         let address =
             address.filter(|it| has_port && it.socket().is_none() && url.len() <= URL_BYTES_MAX);
-        let authorization = if user.is_empty() {
-            String::new()
-        } else {
+        let authorization = (!user.is_empty()).then(|| {
             let mut credentials: Vec<u8> = percent_decode_str(user).collect();
             credentials.extend((!user.contains(':')).then_some(b':'));
-            format!("Proxy-Authorization: Basic {}\r\n", STANDARD.encode(credentials))
-        };
-        Ok(Self { address: address.ok_or(SYNTAX)?, authorization })
+            format!("Basic {}", STANDARD.encode(credentials))
+        });
+        Ok(Self { address: address.ok_or(SYNTAX)?, authorization, variable: "TRINE_PROXY" })
+    }
+
+    /// The HTTP proxy that `HTTPS_PROXY` and `NO_PROXY` give a server on the internet.
+    pub(crate) fn of_environment(to: &Endpoint) -> Option<Self> {
+        let server = format!("https://{to}").parse().ok().filter(|_| to.loopback().is_empty())?;
+        let found = Matcher::from_env().intercept(&server)?;
+        let url = Some(found.uri()).filter(|url| url.scheme_str() == Some("http"))?;
+        let host = url.host()?.trim_matches(['[', ']']);
+        Some(Self {
+            address: Endpoint::new(host, url.port_u16().unwrap_or(80)),
+            authorization: found.basic_auth().and_then(|it| Some(it.to_str().ok()?.to_owned())),
+            variable: "HTTPS_PROXY",
+        })
+    }
+
+    pub(crate) fn url_and_authorization(&self) -> (String, Option<&str>) {
+        (format!("http://{}", self.address), self.authorization.as_deref())
     }
 
     /// Asks the proxy at the other end of `stream` for a tunnel. It resolves the name itself.
     pub(super) async fn tunnel(&self, stream: &mut impl Stream, to: &Endpoint) -> io::Result<()> {
-        let (proxy, target) = (&self.address, to.to_string());
+        let (proxy, variable, target) = (&self.address, self.variable, to.to_string());
         if !target.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(io::Error::other("a proxy needs a host name in ASCII"));
         }
+        let header = self.authorization.as_ref().map(|it| format!("Proxy-Authorization: {it}\r\n"));
         let request = format!(
             "CONNECT {target} HTTP/1.1\r\nHost: {target}\r\nUser-Agent: trine\r\n{}\r\n",
-            self.authorization
+            header.unwrap_or_default()
         );
         stream.write_all(request.as_bytes()).await.map_err(|error| self.failed(&error))?;
         match status(stream).await.map_err(|error| self.failed(&error))? {
             200..300 => Ok(()),
             // tinyproxy answers a wrong password with 401.
             code @ (401 | 407) => Err(io::Error::other(Misconfigured(format!(
-                "the proxy {proxy} answered {code}: set TRINE_PROXY to http://USER:PASSWORD@{proxy} \
+                "the proxy {proxy} answered {code}: set {variable} to http://USER:PASSWORD@{proxy} \
                  with a valid password; only Basic authentication is supported"
             )))),
             code @ (403 | 405) => Err(io::Error::other(format!(
@@ -77,7 +102,7 @@ impl Proxy {
     pub(super) fn failed(&self, error: &io::Error) -> io::Error {
         io::Error::new(
             error.kind(),
-            format!("the proxy {} (TRINE_PROXY) failed: {error}", self.address),
+            format!("the proxy {} ({}) failed: {error}", self.address, self.variable),
         )
     }
 }
@@ -114,12 +139,12 @@ mod tests {
     fn a_url_needs_a_port_and_may_hold_any_password() {
         for url in ["http://p:8", "HTTP://p:8/", " p:8\r\n"] {
             let proxy = Proxy::parse(url).unwrap();
-            assert_eq!((proxy.address, &*proxy.authorization), (Endpoint::new("p", 8), ""));
+            assert_eq!((proxy.address, proxy.authorization), (Endpoint::new("p", 8), None));
         }
         for url in ["http://a%40b:c%3A%40%2F@[::1]:8", "http://a@b:c:@/@[::1]:8"] {
             let proxy = Proxy::parse(url).unwrap();
             assert_eq!(proxy.address, Endpoint::new("::1", 8));
-            assert!(proxy.authorization.contains(&STANDARD.encode("a@b:c:@/")), "{url}");
+            assert!(proxy.authorization.unwrap().contains(&STANDARD.encode("a@b:c:@/")), "{url}");
         }
         let long = format!("{}@p:8", "u".repeat(URL_BYTES_MAX));
         for url in ["", "p", "[::1]", "p:0", "p:8/x", "https://p:8", "socks5://p:8", "/a:8", &long]

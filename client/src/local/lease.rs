@@ -139,6 +139,18 @@ impl Lease {
         self.instance().take();
     }
 
+    /// A proof with a nonce that somebody else chose.
+    pub(crate) fn proof(
+        self: &Arc<Self>,
+        core: &Core,
+        nonce: [u8; 32],
+    ) -> Result<Vec<u8>, Failure> {
+        self.with_entry(|state, keys, index| {
+            let claim = Claim { nonce, ..self.grant(core, state, keys, index, false)?.claim };
+            Ok(keys.prove(&state.entries[index].package, claim))
+        })
+    }
+
     fn with_entry<T>(
         &self,
         serve: impl FnOnce(&mut State, &Keys, usize) -> Result<T, Failure>,

@@ -10,6 +10,7 @@ use super::activation::not_installed;
 use super::entry::Phase;
 use super::store::read;
 use super::{License, Store, blocking, invalid, refused};
+use crate::connect::Proxy;
 use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::proof::{self, VendorRoot};
 
@@ -20,14 +21,17 @@ const CA_BYTES_MAX: usize = 1 << 20;
 /// The address of a vendor's portal. `HTTPS_PROXY` applies.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Portal {
-    url: String,
-    ca: Option<String>,
+    pub(crate) url: String,
+    pub(crate) ca: Option<String>,
+    /// Replaces `HTTPS_PROXY`.
+    #[serde(skip)]
+    pub(crate) proxy: Option<Proxy>,
 }
 
 impl Portal {
     /// The portal at `url`, which must use HTTPS except on loopback.
     pub fn new(url: &str) -> Self {
-        Self { url: url.to_owned(), ca: None }
+        Self { url: url.to_owned(), ca: None, proxy: None }
     }
 
     /// Trusts these PEM certificates instead of the system's.
@@ -36,12 +40,13 @@ impl Portal {
         Self { ca: Some(pem.to_owned()), ..self }
     }
 
-    fn client(&self) -> Result<trine_activation::Portal, Failure> {
+    pub(crate) fn client(&self) -> Result<trine_activation::Portal, Failure> {
         if self.url.len() > URL_BYTES_MAX || self.ca.as_ref().map(String::len) > Some(CA_BYTES_MAX)
         {
             return Err(invalid("a portal's address has at most 2,048 bytes, and its CA 1 MiB"));
         }
-        trine_activation::Portal::new(&self.url, self.ca.as_deref()).map_err(failed)
+        let proxy = self.proxy.as_ref().map(Proxy::url_and_authorization);
+        trine_activation::Portal::through(&self.url, self.ca.as_deref(), proxy).map_err(failed)
     }
 }
 
@@ -52,13 +57,11 @@ impl Store {
     /// # Errors
     /// The portal refuses or cannot be reached, or the store cannot be written.
     pub async fn activate(&self, ticket: &str, portal: &Portal) -> Result<Vec<License>, CallError> {
-        if !(1..=TICKET_BYTES_MAX).contains(&ticket.trim().len()) {
-            return Err(invalid("enter the ticket's code, as the vendor sent it").into());
-        }
+        let ticket = ticket_code(ticket)?;
         let client = portal.client()?;
         let root = root_of(&client).await?;
         let path = self.run(move |store| store.installation(&root)).await?;
-        let activate = Activate { ticket: ticket.to_owned(), request: self.send(&path).await? };
+        let activate = Activate { ticket, request: self.send(&path).await? };
         let answer = client.activate(&activate).await.map_err(failed)?.license;
         Ok(self.receive(&path, answer, portal).await?)
     }
@@ -196,6 +199,11 @@ impl Store {
     }
 }
 
+pub(crate) fn ticket_code(typed: &str) -> Result<String, Failure> {
+    let code = Some(typed.trim()).filter(|code| (1..=TICKET_BYTES_MAX).contains(&code.len()));
+    code.map(str::to_owned).ok_or_else(|| invalid("enter the ticket's code, as the vendor sent it"))
+}
+
 async fn root_of(portal: &trine_activation::Portal) -> Result<VendorRoot, Failure> {
     let root = proof::vendor_root(&portal.vendor_root().await.map_err(failed)?);
     root.map_err(|why| failed(portal.invalid_reply(why)))
@@ -207,7 +215,7 @@ fn no_portal() -> Failure {
     )
 }
 
-fn failed(failure: common::failure::Failure) -> Failure {
+pub(crate) fn failed(failure: common::failure::Failure) -> Failure {
     let message = failure.to_string().replace("\n  ", "; ");
     match failure.exit() {
         Exit::Usage => invalid(message),

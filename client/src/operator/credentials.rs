@@ -18,6 +18,17 @@ impl AtNode {
         Ok(self.core.exchange(&self.endpoint, self.core.answer_within, call).await?)
     }
 
+    /// The renewal (PEM) of the caller's certificate `chain`; empty if this node has none.
+    #[doc(hidden)]
+    pub async fn get_renewal(&self, chain: String) -> Result<String, CallError> {
+        let call = |connection| async move {
+            let mut node = CredentialsClient::with_origin(connection, origin());
+            let reply = node.get_renewal(v2::GetRenewalRequest { chain }).await;
+            reply.map(|reply| reply.into_inner().certificate)
+        };
+        Ok(self.core.exchange(&self.endpoint, self.core.answer_within, call).await?)
+    }
+
     /// The tokens and this node's callers' certificates that end soon.
     #[doc(hidden)]
     pub async fn list_expiring(&self) -> Result<v2::ListExpiringReply, CallError> {

@@ -6,7 +6,6 @@ use super::{Operator, REPLY_BYTES_MAX};
 use crate::connection::Connection;
 use crate::core::origin;
 use crate::error::CallError;
-use crate::paging;
 
 impl Operator {
     /// One page of live leases.
@@ -18,7 +17,7 @@ impl Operator {
         request: &v2::ListSeatsRequest,
     ) -> Result<v2::ListHoldersReply, CallError> {
         self.ask_over(self.core.patiently(), |connection| async move {
-            service(connection).list_holders(request.clone()).await
+            service(connection).list_holders(self.in_account(request)).await
         })
         .await
     }
@@ -32,7 +31,7 @@ impl Operator {
         request: &v2::ListSeatsRequest,
     ) -> Result<v2::ListWaitersReply, CallError> {
         self.ask_over(self.core.patiently(), |connection| async move {
-            service(connection).list_waiters(request.clone()).await
+            service(connection).list_waiters(self.in_account(request)).await
         })
         .await
     }
@@ -42,7 +41,7 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_terms(&self) -> Result<v2::ListTermsReply, CallError> {
-        paging::all(&self.only, |page| {
+        self.pages(|page| {
             self.ask_over(self.core.patiently(), move |connection| {
                 let request = v2::ListTermsRequest { page: Some(page.clone()) };
                 async move { service(connection).list_terms(request).await }
@@ -110,6 +109,14 @@ impl Operator {
             }
             cursor = page.next;
         }
+    }
+
+    fn in_account(&self, request: &v2::ListSeatsRequest) -> v2::ListSeatsRequest {
+        let mut request = request.clone();
+        if request.account.is_empty() {
+            request.account.clone_from(&self.account);
+        }
+        request
     }
 }
 

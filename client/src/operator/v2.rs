@@ -7,7 +7,6 @@ use super::Operator;
 use crate::connection::Connection;
 use crate::core::origin;
 use crate::error::{CallError, Reason};
-use crate::paging;
 
 impl Operator {
     /// The cluster as the leader sees it, linearizable. Licenses beyond the first thousand
@@ -16,7 +15,7 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn status(&self) -> Result<v1::StatusReply, CallError> {
-        let reply = paging::all(&self.only, |page| self.status_page(Some(page))).await?;
+        let reply = self.pages(|page| self.status_page(Some(page))).await?;
         Ok(reply.status.unwrap_or_default())
     }
 
@@ -43,7 +42,7 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_license_roots(&self) -> Result<v2::ListLicenseRootsReply, CallError> {
-        paging::all(&self.only, |page| {
+        self.pages(|page| {
             self.ask_over(self.core.patiently(), move |connection| {
                 let request = v2::ListLicenseRootsRequest { page: Some(page.clone()) };
                 async move { cluster(connection).list_license_roots(request).await }
@@ -57,7 +56,7 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_validity(&self) -> Result<v2::ListValidityReply, CallError> {
-        paging::all(&self.only, |page| {
+        self.pages(|page| {
             self.ask_over(self.core.patiently(), move |connection| {
                 let request = v2::ListValidityRequest { page: Some(page.clone()) };
                 async move { cluster(connection).list_validity(request).await }

@@ -148,13 +148,16 @@ impl Keeper {
         tokio::time::sleep(nap.max(Duration::from_millis(1))).await;
     }
 
-    /// Takes a new lease if the old one expired while the application ran on the tolerance.
+    /// Takes a new lease if the old one expired while the application ran on the tolerance, or
+    /// stayed behind when the account moved.
     async fn renew_or_replace(&self) -> Result<State, Failure> {
         let mut ended = match self.renew().await {
             Err(failure) if has_ended(&failure) => failure,
             renewed => return renewed,
         };
-        if !(self.hold().until()..self.usable_until()).contains(&self.core.now()) {
+        let has_moved = ended.reason == Reason::NoSuchLease
+            && self.core.home.as_ref().is_some_and(|home| home.has_moved());
+        if !has_moved && !(self.hold().until()..self.usable_until()).contains(&self.core.now()) {
             return Err(ended);
         }
         match Box::pin(self.replace(self.replacement())).await {

@@ -17,7 +17,7 @@ use super::search::{Found, Search};
 use super::{ROWS_MAX, require_operator};
 use crate::cache::{Loaded, TICK};
 use crate::inventory::{Inventory, License};
-use crate::show::{Count, Date};
+use crate::show::{Count, Date, Text};
 use crate::terms::Preview;
 use crate::{App, problem};
 

@@ -15,7 +15,7 @@ use crate::cache::{Loaded, TICK};
 use crate::conditions::Conditions;
 use crate::health::Health;
 use crate::inventory::Inventory;
-use crate::show::{Count, Date};
+use crate::show::{Count, Date, Text};
 
 #[derive(Template)]
 #[template(path = "overview.html")]

@@ -179,7 +179,7 @@ impl Question {
         current: &Current,
         inventory: Option<&Inventory>,
     ) -> Result<Explanation, String> {
-        let product = common::text::parse_product(&self.product).map_err(|it| it.to_string())?;
+        let product = admin::accounts::parse_pool(&self.product).map_err(|it| it.to_string())?;
         let [user, machine, address, credential] =
             [&self.user, &self.machine, &self.address, &self.credential]
                 .map(|text| Some(text.trim()).filter(|text| !text.is_empty()));
@@ -197,6 +197,6 @@ impl Question {
         let version = Some(self.version.trim()).filter(|text| !text.is_empty());
         let version = version.map(Version::parse).transpose().map_err(|it| it.to_string())?;
         let context = Context { vendor, version, ..Context::default() };
-        Ok(policy::explain_in(&current.compile(), &who, &product, context))
+        Ok(policy::explain_in(&current.compile(), &who, &product.bare(), context))
     }
 }

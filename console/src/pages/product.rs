@@ -6,7 +6,6 @@ use askama::Template;
 use axum::Extension;
 use axum::extract::{Path, Query, State};
 use axum::response::Redirect;
-use common::text::parse_product;
 use serde::Deserialize;
 use web::{Page, Problem, Visitor};
 use wire::v2;
@@ -53,7 +52,7 @@ pub(super) async fn show(
     Path(name): Path<String>,
     Query(mut filter): Query<Filter>,
 ) -> Result<Page, Problem> {
-    let name = parse_product(&name).map_err(Problem::not_found)?.to_string();
+    let name = pool(&name)?;
     let text = search::text(&filter.q)?.to_owned();
     if filter.period.is_empty() {
         filter.period = "24h".into();
@@ -99,8 +98,8 @@ pub(super) async fn confirm(
     Path((product, number)): Path<(String, u64)>,
 ) -> Result<Page, Problem> {
     require_operator(&visitor)?;
-    let product = parse_product(&product).map_err(Problem::not_found)?.to_string();
-    let back = format!("/products/{product}");
+    let product = pool(&product)?;
+    let back = product.product_path();
     // The cursor is the first seat number to list.
     let request = v2::ListSeatsRequest { product, cursor: number, limit: 1, ..Default::default() };
     let listed = app.connection.operator().list_holders(&request).await;
@@ -136,9 +135,15 @@ pub(super) async fn revoke(
     Extension(visitor): Extension<Visitor>,
     Path((product, seat)): Path<(String, u64)>,
 ) -> Result<Redirect, Problem> {
-    let product = parse_product(&product).map_err(Problem::not_found)?;
+    let product = pool(&product)?;
     app.change(&visitor, |it| async move { it.revoke(seat).await }).await.map_err(problem)?;
-    Ok(visitor.done(&format!("/products/{product}"), format!("Seat {seat} is revoked.")))
+    Ok(visitor.done(&product.product_path(), format!("Seat {seat} is revoked.")))
+}
+
+/// The inverse of [`Text::product_path`].
+fn pool(segment: &str) -> Result<String, Problem> {
+    let pool = admin::accounts::parse_pool(&segment.replacen(':', "/", 1));
+    Ok(pool.map_err(Problem::not_found)?.to_string())
 }
 
 impl Filter {

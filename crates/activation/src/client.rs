@@ -1,10 +1,12 @@
 //! The site's HTTP client.
 
+pub mod sign_in;
+
 use std::error::Error;
 use std::time::Duration;
 
 use common::failure::Failure;
-use reqwest::{Certificate, RequestBuilder, StatusCode};
+use reqwest::{Certificate, Proxy, RequestBuilder, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use url::{Host, Url};
@@ -23,16 +25,25 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(60);
 pub struct Portal {
     url: String,
     http: reqwest::Client,
+    proxy_variable: &'static str,
 }
 
 impl Portal {
     /// `ca` holds PEM certificates that replace the system's. Plain HTTP is accepted only
     /// on loopback.
     pub fn new(address: &str, ca: Option<&str>) -> Result<Self, Failure> {
-        let url = parse(address).map_err(|why| {
-            Failure::usage(format!("the portal's address {why}"))
-                .next("write it as https://portal.example.com")
-        })?;
+        Self::through(address, ca, None)
+    }
+
+    /// Like [`new`](Self::new). A proxy's URL and `Proxy-Authorization` replace `HTTPS_PROXY`.
+    #[doc(hidden)]
+    pub fn through(
+        address: &str,
+        ca: Option<&str>,
+        proxy: Option<(String, Option<&str>)>,
+    ) -> Result<Self, Failure> {
+        let url = parse(address).map_err(invalid_address)?;
+        let proxy_variable = if proxy.is_some() { "TRINE_PROXY" } else { "HTTPS_PROXY" };
         // reqwest uses the process's default provider. An error means that there is one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut http = reqwest::Client::builder()
@@ -42,6 +53,11 @@ impl Portal {
             .timeout(ANSWER_WITHIN);
         if is_loopback(&url) {
             http = http.no_proxy();
+        }
+        if let Some((url, authorization)) = proxy {
+            let proxy = Proxy::https(url).map_err(|_| Failure::usage("TRINE_PROXY is invalid"))?;
+            let authorization = authorization.and_then(|value| value.parse().ok());
+            http = http.proxy(authorization.into_iter().fold(proxy, Proxy::custom_http_auth));
         }
         if let Some(pem) = ca {
             let roots = Certificate::from_pem_bundle(pem.as_bytes()).unwrap_or_default();
@@ -59,7 +75,13 @@ impl Portal {
                     "install the package ca-certificates, or give the portal's CA with --portal-ca",
                 )
         })?;
-        Ok(Self { url: url.as_str().trim_end_matches('/').to_owned(), http })
+        Ok(Self { url: Self::address(address)?, http, proxy_variable })
+    }
+
+    /// The normal form of a portal's address.
+    #[doc(hidden)]
+    pub fn address(address: &str) -> Result<String, Failure> {
+        Ok(parse(address).map_err(invalid_address)?.as_str().trim_end_matches('/').to_owned())
     }
 
     /// The vendor's root file.
@@ -118,11 +140,14 @@ impl Portal {
             .next("check the address with the vendor")
     }
 
-    fn post(&self, route: &str) -> RequestBuilder {
+    pub(crate) fn post(&self, route: &str) -> RequestBuilder {
         self.http.post(format!("{}/site/v1/{route}", self.url))
     }
 
-    async fn call<T: DeserializeOwned>(&self, request: RequestBuilder) -> Result<T, Failure> {
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        request: RequestBuilder,
+    ) -> Result<T, Failure> {
         let reply = self.send(request).await?;
         serde_json::from_slice(&reply).map_err(|_| self.invalid_reply("unexpected content"))
     }
@@ -163,14 +188,19 @@ impl Portal {
     fn not_reached(&self, error: &reqwest::Error) -> Failure {
         let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
         let tunnel = causes.find(|cause| cause.to_string().starts_with("tunnel error"));
+        let variable = self.proxy_variable;
         match tunnel.map(cause) {
             None => self.unavailable(&cause(error)),
             Some(why) if why.contains("authorization required") => self
                 .unavailable("the proxy asks for a valid user name and password (HTTP 407)")
-                .next("set HTTPS_PROXY=http://USER:PASSWORD@HOST:PORT; only Basic authentication works"),
-            Some(why) => self
-                .unavailable(&format!("cannot connect through the proxy: {why}"))
-                .next("check HTTPS_PROXY, and that the proxy allows the portal's host and port"),
+                .next(format!(
+                    "set {variable}=http://USER:PASSWORD@HOST:PORT; only Basic authentication works"
+                )),
+            Some(why) => {
+                self.unavailable(&format!("cannot connect through the proxy: {why}")).next(format!(
+                    "check {variable}, and that the proxy allows the portal's host and port"
+                ))
+            }
         }
     }
 
@@ -190,6 +220,11 @@ impl Portal {
 pub fn printable(text: &str) -> String {
     let text: String = text.chars().filter(|letter| !letter.is_control()).take(1_000).collect();
     common::text::visible(&text)
+}
+
+fn invalid_address(why: &str) -> Failure {
+    Failure::usage(format!("the portal's address {why}"))
+        .next("write it as https://portal.example.com")
 }
 
 fn parse(address: &str) -> Result<Url, &'static str> {

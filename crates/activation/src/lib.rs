@@ -6,9 +6,13 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod functions;
 mod period;
 mod protocol;
 
+#[doc(hidden)]
+pub use client::sign_in;
 pub use client::{Portal, printable};
+pub use functions::*;
 pub use period::periods;
 pub use protocol::*;

@@ -205,6 +205,9 @@ impl Connection {
                     failure.next(format!("tried {}, from {}", asked.join(", "), self.target.hosts_origin()))
                 }
             },
+            Reason::NoQuorum | Reason::SharesMissing if self.target.is_sign_in() => {
+                failure.next("try again, or tell the vendor")
+            }
             Reason::NoQuorum => failure.next("`trine cluster doctor` shows which nodes are down"),
             Reason::SharesMissing => {
                 failure.next("see `trine cluster status` for which shares are live")
@@ -269,6 +272,10 @@ pub(crate) fn translate(
 
 /// The options of a client of `target`. Reads its credentials.
 pub fn options(target: &Target) -> Result<Options, Failure> {
+    if target.is_sign_in() {
+        let options = Options::from_vars_with(|name| environment(name)?.into_string().ok(), None);
+        return Ok(options.map_err(Failure::usage)?.borrowed_seats(None));
+    }
     let text = |path: &std::path::Path| path.to_string_lossy().into_owned();
     let hosts: Vec<String> = target.hosts.iter().map(ToString::to_string).collect();
     let find = |name: &str| match (name, &target.credential) {

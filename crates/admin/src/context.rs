@@ -1,4 +1,5 @@
-//! Which servers to ask and as whom: flags, then environment, then the context file.
+//! Which servers to ask and as whom: flags, then environment, then the context file, then
+//! a sign-in.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -13,6 +14,10 @@ use trine_client::credentials::CredentialsFile;
 use crate::global::Global;
 
 mod agent;
+mod sign_in;
+
+#[doc(hidden)]
+pub use sign_in::sign_ins;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -107,6 +112,7 @@ impl Target {
             SERVERS.into_iter().find_map(|name| Some((name, environment(name)?)))
         else {
             return match environment("TRINE_CREDENTIALS") {
+                _ if self.is_sign_in() => "the sign-in",
                 Some(_) => "--host or TRINE_CREDENTIALS",
                 None => "--host or the context file",
             };
@@ -123,6 +129,9 @@ impl Target {
         let mut context = read_context(global, environment)?;
         let named =
             global.host.is_some() || SERVERS.into_iter().any(|name| environment(name).is_some());
+        if !named && let Some(target) = sign_in::find(global, &context, purpose, environment) {
+            return Ok(target);
+        }
         if let Some(agent) = agent::find(global, &context, purpose, environment)? {
             return Ok(agent);
         }
@@ -158,7 +167,7 @@ impl Target {
 const SERVERS: [&str; 2] = ["TRINE_HOST", "CODEMETER_HOST"];
 
 const HOW_TO_CONNECT: &str = "run `trine up` for a development cluster, set TRINE_CREDENTIALS, or set TRINE_HOST, TRINE_CA, \
-     and TRINE_CERT with TRINE_KEY or TRINE_TOKEN_FILE";
+     and TRINE_CERT with TRINE_KEY or TRINE_TOKEN_FILE; for seats that a vendor hosts, run `trine login`";
 
 /// Where the servers are named already.
 const HOW_TO_TRUST: &str = "set TRINE_CA to the cluster's ca.pem, and set your identity: TRINE_CERT with TRINE_KEY, or \

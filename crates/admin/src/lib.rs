@@ -19,6 +19,8 @@ pub mod validity;
 
 // Shared by the crates that make up the `trine` binary. Not a public API.
 #[doc(hidden)]
+pub mod accounts;
+#[doc(hidden)]
 pub mod activation;
 #[doc(hidden)]
 pub mod authority;

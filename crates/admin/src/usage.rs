@@ -8,4 +8,4 @@ pub mod source;
 #[doc(hidden)]
 pub mod summary;
 
-pub use history::{Progress, report, report_file};
+pub use history::{Progress, report, report_file, usage_by_pool};

@@ -122,7 +122,7 @@ impl DevCluster {
         Self::until_serving(&connection, installed).await
     }
 
-    /// Licenses many new products, and waits until all serve.
+    /// Licenses many new products (`PRODUCT` or `ACCOUNT/PRODUCT`), and waits until all serve.
     ///
     /// They are left out of the issuance log, so call this last, on a cluster that is not kept.
     pub async fn license_products(&self, products: &[String], seats: u32) -> Result<(), Failure> {
@@ -131,10 +131,14 @@ impl DevCluster {
         let dir = VendorDir::new(self.layout().vendor());
         let (vendor, entries) = (dir.open(PASSPHRASE)?, dir.entries()?);
         let sign = |(product, number): (&String, u32)| -> Result<_, Failure> {
-            let name = ProductName::parse(product)?;
+            let pool = ProductName::parse_pool(product)?;
+            let name = pool.bare();
             let code = ProductCode(directory::product_code(&entries, &name).0 + number);
-            let license = directory::license_id(FIRM, code, 1);
-            let terms = self.terms(&request, (license, LicenseSerial(1)), name, seats);
+            // An account may have a product that is licensed outside accounts too.
+            let license =
+                directory::license_id(FIRM, code, 1 + u32::from(pool.account().is_some()));
+            let mut terms = self.terms(&request, (license, LicenseSerial(1)), name, seats);
+            terms.set_account(pool.account().map(str::parse).transpose()?.as_ref());
             Ok(directory::sign(&vendor, &request, terms, Vec::new())?.0.encode())
         };
         let install = |package| async move {

@@ -276,11 +276,11 @@ impl Layout {
         self.home(server).join(format!("{}.log", server.verb()))
     }
 
-    /// Writes the five configuration files.
-    pub fn write_configs(&self, made: &Made) -> Result<(), Failure> {
+    /// Writes the five configuration files, with `node_tables` at the end of the nodes'.
+    pub fn write_configs(&self, made: &Made, node_tables: &str) -> Result<(), Failure> {
         for server in Server::all() {
             let text = match server {
-                Server::Node(number) => node_config(number, made),
+                Server::Node(number) => node_config(number, made) + node_tables,
                 Server::Balancer(number) => balancer_config(number, made),
             };
             files::private_dir("directory", &self.home(server))?;

@@ -111,7 +111,7 @@ impl DevCluster {
         }
         make_certificates(&layout, &world)?;
         make_vendor(&layout)?;
-        layout.write_configs(&made)?;
+        layout.write_configs(&made, "")?;
         Ok(Self {
             layout,
             made,
@@ -120,6 +120,11 @@ impl DevCluster {
             running: BTreeMap::new(),
             _lock: lock,
         })
+    }
+
+    /// Appends TOML tables to each node's configuration. Call this before a start.
+    pub fn configure_nodes(&self, tables: &str) -> Result<(), Failure> {
+        self.layout.write_configs(&self.made, tables)
     }
 
     /// Makes it a single server instead, which runs as `Server::Node(1)`. Call this before a start.

@@ -3,6 +3,7 @@
 //! These types are the log format: a rule never changes under an old command,
 //! so a changed rule is a new variant at the end (S22).
 
+mod account;
 mod devices;
 mod firm;
 mod options;
@@ -13,6 +14,8 @@ mod trust;
 
 use std::fmt;
 
+#[doc(hidden)]
+pub use account::{AccountChange, AccountCommand, AccountToken, LicenseUse};
 pub use devices::{DeviceCommand, DeviceItem, DeviceOrder, DeviceRefusal};
 pub use firm::{FirmRefusal, RemoveLicense, RotateRoot};
 use license::build::Level;
@@ -173,6 +176,9 @@ pub enum Command {
     SignNodeTerm(NodeTerm),
     /// A renewal by a holder that is idle.
     RenewIdle(RenewIdle),
+    /// Changes an account.
+    #[doc(hidden)]
+    Account(Box<AccountCommand>),
 }
 
 /// Who forms the cluster, and whom it trusts.

@@ -184,8 +184,8 @@ impl Ledger {
             Command::SignNodeTerm(body) => return done(self.sign_node_term(body, entry)),
             Command::WithdrawShare(body) => return done(self.withdraw_share(body, entry)),
             Command::Heartbeat(heartbeat) => return done(self.hear(heartbeat, entry)),
-            Command::IssueToken(body) => return done(self.issue_token(body)),
-            Command::RevokeToken(body) => return done(self.revoke_token(body)),
+            Command::IssueToken(body) => return done(self.issue_token(body, entry)),
+            Command::RevokeToken(body) => return done(self.revoke_token(body, entry)),
             Command::BeginReplacement(body) => return done(self.begin_replacement(body)),
             Command::FinishReplacement(body) => return done(self.finish_replacement(body, entry)),
             Command::AbandonReplacement(body) => return done(self.abandon_replacement(body)),
@@ -209,6 +209,7 @@ impl Ledger {
             Command::AddNamedUser(body) => return done(self.add_named_user(body, entry)),
             Command::RemoveNamedUser(body) => return done(self.remove_named_user(body, entry)),
             Command::Device(body) => return done(self.change_devices(body, entry)),
+            Command::Account(body) => return done(self.change_account(body, entry)),
             Command::RecordAction(body) => {
                 self.record_action(body, entry);
                 return Outcome::Done;

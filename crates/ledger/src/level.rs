@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 pub use license::build::Level;
 use license::product::NodeId;
 
-use crate::command::{Batch, Command, RaiseLevel, Refusal, RuleRefusal};
+use crate::command::{Batch, Command, RaiseLevel, Refusal};
 use crate::ledger::{Entry, Ledger};
 use crate::policy::PolicyRefusal;
 use crate::usage::Fact;
@@ -33,7 +33,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::THREE,
-        "100,000 licenses, 256 vendors, 64 products in a request, cheaper proofs, one user under all of a site's spellings, reservations that add up, corrected queue and linger rules, extending a borrow, idle timeouts, alternatives, projects, and more kinds of policy rules",
+        "100,000 licenses, 256 vendors, 64 products in a request, cheaper proofs, one user under all of a site's spellings, reservations that add up, corrected queue and linger rules, extending a borrow, idle timeouts, alternatives, projects, accounts, and more kinds of policy rules",
     ),
 ];
 
@@ -47,6 +47,7 @@ impl Command {
     pub fn level(&self) -> Level {
         // No wildcard: a new command must find its level.
         match self {
+            _ if self.names_account() => Level::THREE,
             Self::Genesis(_)
             | Self::Acquire(_)
             | Self::Renew(_)
@@ -74,7 +75,10 @@ impl Command {
             | Self::RaiseLevel(_) => Level::LOWEST,
             Self::PolicyPart(_) | Self::ApplyPolicy(_) => Level::TWO,
             Self::AcquireWith(body) => body.level(),
-            Self::ExtendBorrow(_) | Self::SignNodeTerm(_) | Self::RenewIdle(_) => Level::THREE,
+            Self::ExtendBorrow(_)
+            | Self::SignNodeTerm(_)
+            | Self::RenewIdle(_)
+            | Self::Account(_) => Level::THREE,
             Self::Unlock(_)
             | Self::RotateRoot(_)
             | Self::RemoveLicense(_)
@@ -85,6 +89,20 @@ impl Command {
             | Self::Device(_)
             | Self::RecordAction(_) => Level::TWO,
         }
+    }
+
+    /// Whether it is a command of an earlier level that would store something of an account.
+    fn names_account(&self) -> bool {
+        let (subject, names_pool) = match self {
+            Self::Acquire(body) => (&body.subject, body.product.account().is_some()),
+            Self::AcquireWith(body) => (&body.acquire.subject, body.names_pool()),
+            Self::Consume(body) => (&body.subject, body.product.account().is_some()),
+            Self::Cancel(body) => (&body.subject, false),
+            Self::Unlock(body) => (&body.subject, false),
+            Self::IssueToken(body) => (&body.subject, false),
+            _ => return false,
+        };
+        names_pool || subject.account().is_some()
     }
 }
 
@@ -135,9 +153,9 @@ impl Refusal {
             | Self::BuildUnknown { .. }
             | Self::BuildTooOld { .. }
             | Self::Trust(_) => Level::LOWEST,
-            Self::Rule(rule) if matches!(**rule, RuleRefusal::Idle { .. }) => Level::THREE,
+            Self::Rule(rule) => rule.level(),
             Self::Policy(rule) if matches!(**rule, PolicyRefusal::Unborrowable(..)) => Level::THREE,
-            Self::Policy(_) | Self::Rule(_) => Level::TWO,
+            Self::Policy(_) => Level::TWO,
             Self::ReleaseLocked | Self::OptionsInvalid | Self::Firm(_) | Self::TableFull { .. } => {
                 Level::TWO
             }

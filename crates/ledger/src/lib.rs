@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod accounts;
 mod auth;
 mod bound;
 pub mod cluster;

@@ -5,7 +5,7 @@
 //! | live and waiting requests | 2,000,000 | `LedgerFull` |
 //! | remembered, waiting and live requests | 4,000,000 | `LedgerFull` |
 //! | live and waiting requests of one subject | 100,000 | `TooManySeats` |
-//! | requests waiting for one product | 10,000 | `QueueFull` |
+//! | requests waiting for one product | 10,000; 1,000 in an account | `QueueFull` |
 //! | seats of one lease | 1,000,000 | `OptionsInvalid` |
 //! | products of one request | 64; 8 below level 3 | `OptionsInvalid` |
 //! | large waiters of one product that hold seats back | the first 64, with 512 products in all | the others wait for their turn |
@@ -17,7 +17,11 @@
 //! | licenses | 100,000; 64 below level 3 | `LedgerFull` |
 //! | removed licenses | 100,000; 1,024 below level 3 | `TableFull` |
 //! | pairs of a firm and a vendor root | 4,096 | `TableFull` |
-//! | bearer tokens | 10,000 | `LedgerFull` |
+//! | bearer tokens outside accounts | 10,000 | `LedgerFull` |
+//! | bearer tokens of all accounts; of one | 1,000,000; 50,000 | `LedgerFull`; `AccountFull` |
+//! | licenses of one account | 1,000 | `AccountFull` |
+//! | requests and consumption ids of one account | as many as remain free | `AccountFull` |
+//! | TTL in an account | 5 min | the TTL is shortened |
 //! | vendors trusted | 256; 16 below level 3 | `TrustRefusal` |
 //! | cluster CAs trusted | 4 of 4,096 bytes | `TrustRefusal` |
 //! | nodes that are gone | 1,000 | `LedgerFull` |
@@ -119,7 +123,7 @@ pub const VENDOR_ROOTS_MAX: u32 = 256;
 pub const CLUSTER_CAS_MAX: u32 = 4;
 /// Longest certificate of a cluster CA, in bytes of DER.
 pub const CA_BYTES_MAX: usize = 4 * 1024;
-/// Bearer tokens.
+/// Bearer tokens outside accounts.
 pub const BEARER_TOKENS_MAX: u64 = 10_000;
 /// Nodes that were replaced, or were to replace one and did not: their ids and
 /// containers are remembered for ever.
@@ -185,3 +189,25 @@ pub const ALTERNATIVES_MAX: usize = 7;
 /// Idle time from which listings and the history count a lease as idle, unless its timeout
 /// is shorter.
 pub const IDLE_MILLIS: u64 = 5 * 60 * 1_000;
+
+/// Bearer tokens of all accounts.
+#[doc(hidden)]
+pub const ALL_ACCOUNT_TOKENS_MAX: u64 = 1_000_000;
+/// Bearer tokens of one account.
+#[doc(hidden)]
+pub const ACCOUNT_TOKENS_MAX: usize = 50_000;
+/// Tokens in one command.
+#[doc(hidden)]
+pub const ACCOUNT_TOKENS_AT_ONCE: usize = 1_024;
+/// Installed licenses of one account.
+#[doc(hidden)]
+pub const ACCOUNT_LICENSES_MAX: usize = 1_000;
+/// Requests waiting for one product in an account. A release may have to visit them all, and
+/// other accounts wait for that.
+pub(crate) const ACCOUNT_QUEUE_MAX: u32 = 1_000;
+/// The longest TTL in an account, in milliseconds. It bounds how long a removed device
+/// keeps its seat.
+#[doc(hidden)]
+pub const ACCOUNT_TTL_MILLIS: u64 = 5 * 60 * 1_000;
+/// Different denials of an account that are told apart in a minute, whatever others do.
+pub(crate) const ACCOUNT_DENIALS_MIN: u64 = 16;

@@ -3,8 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 
-use license::product::{InvalidName, read_name};
+use license::account::AccountName;
+use license::product::{InvalidName, ProductName, read_name};
 use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::command::LeaseId;
+use crate::state::encoding;
+
+/// How the subjects of accounts begin.
+const ACCOUNT_PREFIX: &str = "acct:";
 
 /// Who a connection proved to be: a certificate's or a bearer token's subject.
 ///
@@ -30,6 +37,61 @@ impl Subject {
     /// The subject as text.
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+}
+
+/// The subjects of an account are `acct:ACCOUNT/USER/DEVICE` and `acct:ACCOUNT/DEVICE`.
+#[doc(hidden)]
+impl Subject {
+    /// The subject of a device in an account. `user` fixes the user of all its requests.
+    pub fn in_account(
+        account: &AccountName,
+        user: Option<&str>,
+        device: &str,
+    ) -> Result<Self, InvalidName> {
+        if device.is_empty() || device.contains('/') {
+            return Err(InvalidName::new("device name", device, "use a name without '/'"));
+        }
+        let user = user.map(|user| format!("{user}/")).unwrap_or_default();
+        Self::parse(&format!("{ACCOUNT_PREFIX}{account}/{user}{device}"))
+    }
+
+    /// The account that it belongs to.
+    pub fn account(&self) -> Option<&str> {
+        Some(self.split()?.0)
+    }
+
+    /// The user of an account's subject, if it fixes one.
+    pub fn user(&self) -> Option<&str> {
+        Some(self.split()?.1.rsplit_once('/')?.0).filter(|user| !user.is_empty())
+    }
+
+    /// The device of an account's subject.
+    pub fn device(&self) -> Option<&str> {
+        self.split()?.1.rsplit('/').next().filter(|device| !device.is_empty())
+    }
+
+    /// The pool that this subject takes a product from.
+    pub fn pool(&self, product: &ProductName) -> ProductName {
+        product.in_account(self.account())
+    }
+
+    /// The ledger's id for a request that this subject calls `id`. No id that one account can
+    /// choose is the same as an id of another.
+    pub fn scope(&self, id: LeaseId) -> LeaseId {
+        let Some(account) = self.account() else { return id };
+        let digest = encoding::digest(&("trine account request", account, id));
+        LeaseId(u128::from_be_bytes(std::array::from_fn(|at| digest[at])))
+    }
+
+    /// Stands for a whole account. It sorts directly before the account's subjects.
+    pub(crate) fn of_account(account: &str) -> Self {
+        Self(format!("{ACCOUNT_PREFIX}{account}/").into())
+    }
+
+    fn split(&self) -> Option<(&str, &str)> {
+        let parts = self.0.strip_prefix(ACCOUNT_PREFIX)?.split_once('/');
+        parts.filter(|(account, _)| AccountName::is_valid(account))
     }
 }
 

@@ -199,6 +199,10 @@ impl Rule {
         if self.groups.iter().chain(self.except_groups()).any(|group| *group as usize >= groups) {
             return Err("names a group that does not exist");
         }
+        let excepted = self.conditions.iter().flat_map(|it| &it.except_products);
+        if self.products.iter().chain(excepted).any(|product| product.account().is_some()) {
+            return Err("names an account's pool; name only the product");
+        }
         let selects_products =
             |it: &Conditions| it.vendor.is_some() || !it.except_products.is_empty();
         match self.effect {

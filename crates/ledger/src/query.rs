@@ -235,12 +235,10 @@ impl Ledger {
         })
     }
 
-    /// The bearer tokens that work, by subject and end.
+    /// The bearer tokens outside accounts that work, by subject and end.
     pub fn bearer_tokens(&self) -> Vec<BearerView> {
         let mut tokens: Vec<_> = self
-            .state
-            .bearers
-            .iter()
+            .site_bearers()
             .filter(|(_, bearer)| self.is_valid(bearer))
             .map(|(_, bearer)| BearerView {
                 subject: bearer.subject.clone(),
@@ -304,7 +302,7 @@ impl Ledger {
     pub fn license(&self, id: LicenseId) -> Option<LicenseView> {
         let installed = self.state.licenses.get(&id)?;
         let terms = installed.current.license.terms();
-        let charge = self.index.pools.get(&terms.name).map(|pool| pool.charges.get(&id));
+        let charge = self.index.pools.get(&terms.pool()).map(|pool| pool.charges.get(&id));
         Some(LicenseView {
             terms: terms.clone(),
             service: self.service(id),

@@ -11,6 +11,8 @@ use license::terms::Terms;
 use license::trust::VendorRoot;
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use crate::accounts::query::{AccountLicense, AccountView};
 use crate::command::{ShareState, Token};
 use crate::name::{HolderName, Subject};
 pub use crate::query::leases::{

@@ -241,6 +241,33 @@ fn idle_time_a_project_and_alternatives_keep_their_bytes() {
     golden("batch-2-level-3-idle.bin", &Batch { stamp, commands }.encode().unwrap());
 }
 
+#[test]
+fn changes_to_an_account_keep_their_bytes() {
+    use ledger::command::{AccountChange, AccountCommand, AccountToken, LicenseUse};
+    use license::product::{LicenseId, WallTime};
+
+    let license = LicenseId::parse("1:2:3").unwrap();
+    let tokens = vec![AccountToken {
+        subject: subject("acct:acme/ana/d1"),
+        digest: [7; 32],
+        expires: WallTime(5),
+        licenses: Some(vec![license]),
+    }];
+    let used = LicenseUse { units: 4, first_use: Some(WallTime(5)), emergencies: 6 };
+    let changes = [
+        AccountChange::SetTokens { after: None, through: Some(subject("acct:acme/z")), tokens },
+        AccountChange::CarryOver { license, used },
+        AccountChange::Remove,
+    ];
+    let commands = changes.map(|change| {
+        let (account, by) = ("acme".parse().unwrap(), subject("ops"));
+        Command::Account(Box::new(AccountCommand { account, change, by }))
+    });
+    let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
+    let batch = Batch { stamp, commands: commands.into() };
+    golden("batch-2-level-3-account.bin", &batch.encode().unwrap());
+}
+
 /// The page that the batch writes: seats, a place given up, an operator's word.
 #[test]
 fn a_page_of_history_has_the_bytes_it_always_had() {

@@ -6,6 +6,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod account;
 pub mod build;
 pub mod bundle;
 pub mod codec;

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::account::AccountName;
+
 /// A name or number that breaks the rules of its kind.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{kind} {value:?} is not valid: {rule}")]
@@ -57,6 +59,8 @@ pub fn read_name<'de, D: Deserializer<'de>, T>(
 ///
 /// 1 to 64 characters of `a-z`, `0-9`, `.`, `_` and `-`, beginning with a
 /// letter or digit. Cloning is cheap: copies share one allocation.
+///
+/// The ledger names the pool of a product in an account `ACCOUNT/PRODUCT`, with this type too.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub struct ProductName(Arc<str>);
 
@@ -87,6 +91,45 @@ impl ProductName {
     }
 }
 
+#[doc(hidden)]
+impl ProductName {
+    /// Parses the name of a pool: `PRODUCT` or `ACCOUNT/PRODUCT`.
+    pub fn parse_pool(name: &str) -> Result<Self, InvalidName> {
+        let Some((account, product)) = name.split_once('/') else { return Self::parse(name) };
+        Ok(Self::parse(product)?.in_account(Some(AccountName::parse(account)?.as_str())))
+    }
+
+    /// The pool of the same product in `account`, which must be a valid account name.
+    #[must_use]
+    pub fn in_account(&self, account: Option<&str>) -> Self {
+        match (self.split(), account) {
+            ((own, _), _) if own == account => self.clone(),
+            ((_, product), Some(account)) => Self([account, product].join("/").into()),
+            ((_, product), None) => Self(product.into()),
+        }
+    }
+
+    /// The account of a pool.
+    pub fn account(&self) -> Option<&str> {
+        self.split().0
+    }
+
+    /// The product of a pool, as applications name it.
+    #[must_use]
+    pub fn bare(&self) -> Self {
+        self.in_account(None)
+    }
+
+    pub(crate) fn split(&self) -> (Option<&str>, &str) {
+        self.0.split_once('/').map_or((None, self.as_str()), |(account, it)| (Some(account), it))
+    }
+
+    /// Deserializes a name that must not have an account.
+    pub(crate) fn read_bare<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        read_name(from, Self::parse)
+    }
+}
+
 impl fmt::Display for ProductName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -95,7 +138,7 @@ impl fmt::Display for ProductName {
 
 impl<'de> Deserialize<'de> for ProductName {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        read_name(deserializer, Self::parse)
+        read_name(deserializer, Self::parse_pool)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::account;
 use crate::build::Level;
 use crate::hosting::{LOCAL_TAG, Placement};
 use crate::model::{self, Model};
@@ -12,6 +13,7 @@ const CRITICAL: &[(u16, Level)] = &[
     (model::EXTENSION_TAG, Level::TWO),
     (crate::revocation::EXTENSION_TAG, Level::TWO),
     (LOCAL_TAG, Level::ANY),
+    (account::EXTENSION_TAG, Level::THREE),
 ];
 
 /// The terms of one license, in one update of it.
@@ -29,6 +31,7 @@ pub struct Terms {
     /// The one cluster it is good for.
     pub cluster: ClusterId,
     /// The name applications ask for.
+    #[serde(deserialize_with = "ProductName::read_bare")]
     pub name: ProductName,
     /// How many seats, 1 to [`Terms::SEATS_MAX`]; 0 when counting is unlimited, or
     /// when the license sells only devices.
@@ -228,6 +231,10 @@ impl Terms {
                 return Err(TermsRefusal::UnknownExtension { tag });
             }
             if tag == model::EXTENSION_TAG && !Model::is_valid(&extension.value, self) {
+                return Err(TermsRefusal::UnknownExtension { tag });
+            }
+            if tag == account::EXTENSION_TAG && (self.account().is_none() || !self.allows_account())
+            {
                 return Err(TermsRefusal::UnknownExtension { tag });
             }
             if tag == LOCAL_TAG && !Placement::is_valid(&extension.value, self) {

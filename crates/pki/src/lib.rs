@@ -19,6 +19,7 @@ mod enroller;
 mod identity;
 mod pem;
 mod profile;
+mod public;
 mod renewal;
 mod shown;
 mod summary;
@@ -34,6 +35,8 @@ pub use enroller::{Enroller, enroller_of};
 pub use identity::{Identity, IdentityError, InvalidIdentity, Restricted, Role, identity_of};
 pub use pem::{Pem, PemError};
 pub use profile::{Profile, SigningRequest};
+#[doc(hidden)]
+pub use public::{public_certificate, with_public_certificate};
 pub use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 pub use shown::Shown;
 pub use summary::Summary;

@@ -9,9 +9,10 @@ use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls_pki_types::UnixTime;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 
 use crate::credentials::{Ca, CredentialError, Credentials};
+use crate::summary::Summary;
 use crate::tls::refused;
 use crate::trust::Fingerprint;
 
@@ -24,7 +25,7 @@ struct Pair {
     key: Arc<CertifiedKey>,
     fingerprint: Fingerprint,
     expires: UnixTime,
-    /// Nearest first; never empty.
+    /// Nearest first. Empty only for a public certificate.
     issuers: Vec<Ca>,
 }
 
@@ -46,6 +47,34 @@ impl Shown {
         let pair = Arc::new(Pair::of(credentials)?);
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = pair;
         Ok(())
+    }
+
+    pub(crate) fn without_issuers(
+        chain: Vec<CertificateDer<'static>>,
+        key: &PrivateKeyDer<'_>,
+        own: &Summary,
+    ) -> Result<Self, CredentialError> {
+        let signer = ring::sign::any_supported_type(key).map_err(refused)?;
+        let pair = Pair {
+            key: Arc::new(CertifiedKey::new(chain, signer)),
+            fingerprint: own.fingerprint,
+            expires: own.expires,
+            issuers: Vec::new(),
+        };
+        Ok(Self(Arc::new(RwLock::new(Arc::new(pair)))))
+    }
+
+    /// Presents the certificate of `other` from the next handshake on. Returns whether it differs.
+    #[doc(hidden)]
+    pub fn replace_with(&self, other: &Self) -> bool {
+        let new = other.pair();
+        let mut current = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let old = std::mem::replace(&mut *current, new);
+        old.key.cert != current.key.cert
+    }
+
+    pub(crate) fn certified_key(&self) -> Arc<CertifiedKey> {
+        self.pair().key.clone()
     }
 
     /// The certificate that is shown.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use ledger::name::{HolderName, Name, Subject};
+use license::account::AccountName;
 use license::product::{ProductName, WallTime};
 
 /// The period, filters and settings of a report.
@@ -16,6 +17,9 @@ pub struct Query {
     pub from: Option<WallTime>,
     /// Its end, exclusive; `None` for now.
     pub to: Option<WallTime>,
+    /// Only the pools of this account.
+    #[doc(hidden)]
+    pub account: Option<AccountName>,
     /// Only this product.
     pub product: Option<ProductName>,
     /// Only this [user](user_name), in any case.
@@ -39,6 +43,7 @@ impl Default for Query {
         Self {
             from: None,
             to: None,
+            account: None,
             product: None,
             user: None,
             holder: None,

@@ -310,6 +310,11 @@ impl<'a> Tally<'a> {
 
     fn wants(&self, product: &ProductName) -> bool {
         self.query.product.as_ref().is_none_or(|wanted| wanted == product)
+            && self.wants_account(product.account())
+    }
+
+    fn wants_account(&self, account: Option<&str>) -> bool {
+        self.query.account.as_ref().is_none_or(|wanted| Some(wanted.as_str()) == account)
     }
 
     fn counts(&mut self, product: &ProductName) -> &mut Product {

@@ -30,14 +30,11 @@ impl Totals {
         from: WallTime,
         to: WallTime,
     ) -> Result<Self, Failure> {
-        let query = Query { window: Duration::ZERO, points: 2, ..Query::default() };
-        let (period, mut tally) =
-            (Period { from: Some(from), to: Some(to) }, Tally::new(&query, None).without_charts());
-        let coverage = scan(history, period, 0, &mut tally).await?;
-        if from >= to || coverage.last.date < period.to {
+        let (coverage, products) = add_up(history, from, to).await?;
+        if from >= to || coverage.last.date < Some(to) {
             return Err(Failure::usage("the period is empty or has not ended"));
         }
-        Ok(Self { from, to, coverage, products: Arc::new(tally.into_totals()) })
+        Ok(Self { from, to, coverage, products: Arc::new(products) })
     }
 
     /// The statement about one product.
@@ -47,4 +44,25 @@ impl Totals {
         let body = Body::Usage(Usage { observed_ms, ..usage });
         Statement { from: self.from, to: self.to, epoch, incomplete_before, body }
     }
+}
+
+/// Each pool's use in a period that ends no later than the cluster date. It needs no later record.
+#[doc(hidden)]
+pub async fn usage_by_pool(
+    history: &mut impl History,
+    from: WallTime,
+    to: WallTime,
+) -> Result<BTreeMap<ProductName, Usage>, Failure> {
+    Ok(add_up(history, from, to).await?.1)
+}
+
+async fn add_up(
+    history: &mut impl History,
+    from: WallTime,
+    to: WallTime,
+) -> Result<(Coverage, BTreeMap<ProductName, Usage>), Failure> {
+    let query = Query { window: Duration::ZERO, points: 2, ..Query::default() };
+    let mut tally = Tally::new(&query, None).without_charts();
+    let coverage = scan(history, Period { from: Some(from), to: Some(to) }, 0, &mut tally).await?;
+    Ok((coverage, tally.into_totals()))
 }

@@ -129,7 +129,7 @@ pub struct UsageFilter {
     /// The last second, in UTC.
     #[schema(example = "2026-11-30T23:59:59")]
     to: Option<String>,
-    /// The cluster id.
+    /// An account, or the cluster id for use outside accounts.
     pub customer_identification: Option<String>,
     /// The product name, in any case.
     pub item_identification: Option<String>,
@@ -239,7 +239,7 @@ pub struct ProductUsageReply {
 /// The sum of one product's rows in the license view.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ProductUsage {
-    /// The cluster id.
+    /// The account, or else the cluster id.
     pub customer: String,
     /// The product name in lower case.
     pub item: String,
@@ -266,7 +266,9 @@ pub struct SeatUsageRequest {
     pub month: Option<String>,
     /// Such as `Europe/Berlin` or `+02:00`. Absent for the site policy's, or else UTC.
     pub time_zone: Option<String>,
-    /// Only this product.
+    /// Only this account.
+    pub account: Option<String>,
+    /// Only this product, of that account.
     pub product: Option<String>,
     /// Only this project.
     pub project: Option<String>,
@@ -288,7 +290,7 @@ pub struct SeatUsageReply {
 #[derive(Debug, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SeatUsage {
-    /// The product.
+    /// The product; `ACCOUNT/PRODUCT` in an account.
     pub product: String,
     /// The project, machine, month, user or product; `(none)` for use without one.
     pub name: String,

@@ -68,17 +68,20 @@ impl Node {
         if server.check {
             extras.load_service_accounts(&config).map_err(Failure::usage)?;
             let now = call.world.wall_time();
-            let files = config.check(now).map_err(|wrong| {
-                let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
-                Failure::usage(wrong.join("\n"))
-            })?;
+            let unusable = |wrong| failure_of(HostError::Config { wrong });
+            let files = config.check(now).map_err(unusable)?;
+            let mut expired = Vec::new();
+            if let Some(public) = &extras.public_certificate {
+                config.check_public(public, None).map_err(unusable)?;
+                expired = config.check_public(public, Some(now)).err().unwrap_or_default();
+            }
             // The container may not exist yet, or be readable only by the service's user.
             let container = node::host::look(&config).ok().and_then(|seal| seal.container);
             let container = container.map(|(sealed, _)| sealed.identity().clone());
             let warnings =
                 config.check_later_use(&files, container.as_ref(), now).map_err(Failure::usage)?;
             let mut checked = Checked::of_node(&server.config, &config.tls.container);
-            checked.warnings = warnings.iter().map(ToString::to_string).collect();
+            checked.warnings = warnings.iter().chain(&expired).map(ToString::to_string).collect();
             call.console.result(&checked, |page| checked.show(page))?;
             return Ok(Exit::Done);
         }

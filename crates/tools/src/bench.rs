@@ -1,5 +1,6 @@
 //! `trine bench`: how many seats a second, how soon, and at what cost.
 
+mod accounts;
 mod cost;
 mod crowd;
 mod expiry;
@@ -31,6 +32,7 @@ use devcluster::PRODUCT;
 use tokio_util::sync::CancellationToken;
 use trine_client::{Endpoint, Ticket};
 
+use self::accounts::Accounts;
 use self::cost::{Cost, Reading, Teller};
 use self::crowd::Crowd;
 use self::plan::{Mode, Step};
@@ -133,6 +135,10 @@ pub struct Bench {
     /// With --spawn and `pair`: license this many products; each client keeps to one of them
     #[arg(long, value_name = "N", requires = "spawn", value_parser = plan::products_parser())]
     products: Option<u32>,
+    /// With --spawn and `pair`: create this many accounts, each with a license and three tokens;
+    /// each connection keeps to one of them
+    #[arg(long, value_name = "N", requires = "spawn", conflicts_with = "products", value_parser = clap::value_parser!(u32).range(1..100_000))]
+    accounts: Option<u32>,
     /// Do not ask for confirmation; implied by --spawn
     #[arg(long)]
     yes: bool,
@@ -189,8 +195,10 @@ impl Bench {
         if self.modes.contains(&Mode::Rest) && (self.proofs || self.users.is_some()) {
             return Err(Failure::usage("the mode rest supports neither --proofs nor --users"));
         }
-        if self.products.is_some() && self.modes.iter().any(|mode| *mode != Mode::Pair) {
-            return Err(Failure::usage("--products is for the mode pair"));
+        if self.products.or(self.accounts).is_some()
+            && self.modes.iter().any(|mode| *mode != Mode::Pair)
+        {
+            return Err(Failure::usage("--products and --accounts are for the mode pair"));
         }
         let has_leases = |mode: &Mode| matches!(mode, Mode::Renew | Mode::Expire);
         if self.leases.is_some() && !self.modes.iter().any(has_leases) {
@@ -340,7 +348,14 @@ impl Bench {
         let idle =
             if self.single { Some(cost::idle_memory(&ground.tellers[0]).await?) } else { None };
         let root = ground.spawned.filter(|_| self.proofs).map(Spawned::vendor_root).transpose()?;
-        let hosts = ground.spawned.map(|_| Workstations::new(&ground.application)).transpose()?;
+        let mut accounts = None;
+        if let Some((spawned, count)) = ground.spawned.zip(self.accounts) {
+            let creating = Accounts::create(spawned, count, most, call.console);
+            accounts = stop.run_until_cancelled(creating).await.transpose()?;
+        }
+        let tokens = accounts.as_ref().map(|it| it.tokens(connections)).unwrap_or_default();
+        let hosts = ground.spawned.map(|_| Workstations::with_tokens(&ground.application, tokens));
+        let hosts = hosts.transpose()?;
         let crowd =
             Crowd::gather(&ground.application, hosts, connections, self.alone, root, stop).await?;
         let crowd = crowd.with_users(self.users);
@@ -353,6 +368,8 @@ impl Bench {
             connections,
             calls_alone: self.alone,
             products: self.products.unwrap_or(1),
+            accounts: self.accounts,
+            account_memory_bytes: accounts.and_then(|it| it.memory_bytes_each),
             proofs: self.proofs,
             engine: ground.spawned.map(|cluster| cluster.engine().to_owned()),
             data_in_memory: ground.spawned.is_some_and(Spawned::is_in_memory),

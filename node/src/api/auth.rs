@@ -20,9 +20,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
 use super::error::{self, No};
+use super::quota::Quota;
 use super::roles::Call;
 use super::{Answers, rest};
-use crate::api::concurrency::{Place, Room};
+use crate::api::concurrency::{Full, Place, Room};
 use crate::api::session_auth::Turnstile;
 use crate::base::config::Limits;
 use crate::base::outcome::NotAnswered;
@@ -46,6 +47,9 @@ const TOKEN_PAUSE: Duration = Duration::from_millis(25);
 /// unknown token is refused at the first look.
 const TOKENS_SOUGHT_MAX: usize = 256;
 
+/// Content keys that one account may fetch at once. Each costs two nodes public-key operations.
+const ACCOUNT_CONTENT_KEYS_MAX: usize = 16;
+
 type FindToken = dyn Fn(&[u8; 32]) -> Option<Subject> + Send + Sync;
 
 /// The gate of the client listener.
@@ -61,6 +65,9 @@ pub struct Gate {
     room: Room,
     /// Counted apart, so that no amount of new work keeps out a renewal.
     renewals: Room,
+    account_content_keys: Room,
+    account_connections: Arc<Quota>,
+    account_warnings: Throttle,
     calls_per_session: usize,
     request_bytes: u32,
     metrics: Arc<Metrics>,
@@ -89,6 +96,9 @@ impl Gate {
             accounts: None,
             room: Room::new(limits),
             renewals: Room::new(limits),
+            account_content_keys: Room::new(limits).per_account(ACCOUNT_CONTENT_KEYS_MAX),
+            account_connections: Quota::new(limits.connections as usize / 4),
+            account_warnings: Throttle::default(),
             calls_per_session: usize::try_from(limits.streams_per_connection).unwrap_or(usize::MAX),
             request_bytes: limits.request_bytes,
             answers: Answers { metrics: metrics.clone(), service: None },
@@ -139,10 +149,22 @@ impl Gate {
         };
         match caller.restriction() {
             Some(role) if !call.is_open_to(role) => return Err(error::restricted(role, call.name)),
+            None if caller.subject.account().is_some() && !call.is_open_to_accounts() => {
+                return Err(error::not_for_accounts(call.name));
+            }
             None if !call.allows(caller.role) => {
                 return Err(error::wrong_role(caller.role, call.name));
             }
             _ => {}
+        }
+        if let (Some(account), Some(admission)) =
+            (caller.subject.account(), request.extensions.get::<Admission>())
+        {
+            if !admission.count(|| self.account_connections.claim(account)) {
+                return Err(self.account_overloaded(&caller, "connections"));
+            }
+            // Also if the call is refused: all accounts share the limit on anonymous connections.
+            admission.note();
         }
         let place = self.place(&caller, call.name)?;
         if call.is_session() || call.waits() {
@@ -167,8 +189,23 @@ impl Gate {
 
     /// Room for one more call of `caller`, if there is any.
     pub(super) fn place(&self, caller: &Caller, call: &str) -> Result<Place, No> {
-        let room = if call == "Renew" { &self.renewals } else { &self.room };
-        room.enter(&caller.subject).ok_or_else(|| error::not_answered(&NotAnswered::Overloaded))
+        let room = match call {
+            "Renew" => &self.renewals,
+            "ContentKey" if caller.subject.account().is_some() => &self.account_content_keys,
+            _ => &self.room,
+        };
+        room.enter(&caller.subject).map_err(|full| match full {
+            Full::Node => error::not_answered(&NotAnswered::Overloaded),
+            Full::Account => self.account_overloaded(caller, "calls"),
+        })
+    }
+
+    fn account_overloaded(&self, caller: &Caller, what: &str) -> No {
+        if self.account_warnings.allows() {
+            let account = caller.subject.account();
+            tracing::warn!(account, "an account has reached its limit of {what}");
+        }
+        error::account_overloaded(what)
     }
 
     /// Whether the certificate, if one was shown, still counts.

@@ -7,11 +7,12 @@ use license::product::ProductName;
 use tonic::{Request, Response, Status};
 use wire::v2;
 
-use super::listing::Listing;
+use super::listing::{Listing, Scope};
 use super::origin::Origin;
 use super::seats::visible_holders;
 use super::{Answers, convert, error};
 use crate::base::outcome::NotAnswered;
+use crate::net::identity::Caller;
 use crate::raft::service::Service;
 
 const HOLDERS_MAX: usize = 1_000;
@@ -23,9 +24,22 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    pub(super) async fn list(&self, page: Option<v2::Page>) -> Result<v2::ProductsReply, Status> {
+    pub(super) async fn list(
+        &self,
+        caller: &Caller,
+        page: Option<v2::Page>,
+    ) -> Result<v2::ProductsReply, Status> {
         self.require_ready()?;
-        let listing = Listing::of(page).map_err(|no| self.answers.tell(no))?;
+        let tell = |no| self.answers.tell(no);
+        let mut listing = Listing::of(page).map_err(tell)?;
+        if !caller.sees_all_accounts() {
+            let own = convert::account(caller.subject.account().unwrap_or_default());
+            listing = listing.within(own.map_err(tell)?.map_or(Scope::NoAccount, Scope::Account));
+        }
+        let show = |ledger: &Ledger, pool: &ProductName| {
+            let name = if caller.sees_all_accounts() { pool.clone() } else { pool.bare() };
+            ledger.product_named(pool).map(|product| message(&name, product))
+        };
         let (products, next) = listing.finish(&self.service, show).await;
         Ok(v2::ProductsReply { products, next })
     }
@@ -39,7 +53,7 @@ impl Catalog {
         let look = |ledger: &Ledger| {
             let product = convert::product(&request.product)?;
             let requester = origin.requester(request.requester)?;
-            if ledger.lease_count(&product).is_none() {
+            if ledger.lease_count(&origin.caller.subject.pool(&product)).is_none() {
                 return Err(error::refused_here(&Refusal::UnknownProduct { product }));
             }
             visible_holders(ledger, (&origin.caller, &requester), &product, HOLDERS_MAX)
@@ -65,7 +79,8 @@ impl v2::catalog_server::Catalog for Catalog {
         &self,
         request: Request<v2::ProductsRequest>,
     ) -> Result<Response<v2::ProductsReply>, Status> {
-        self.list(request.into_inner().page).await.map(Response::new)
+        let caller = self.answers.caller(&request)?;
+        self.list(&caller, request.into_inner().page).await.map(Response::new)
     }
 
     async fn holders(
@@ -77,11 +92,7 @@ impl v2::catalog_server::Catalog for Catalog {
     }
 }
 
-fn show(ledger: &Ledger, name: &ProductName) -> Option<v2::Product> {
-    ledger.product_named(name).map(message)
-}
-
-fn message(product: ProductView) -> v2::Product {
+fn message(name: &ProductName, product: ProductView) -> v2::Product {
     let state = match product.service {
         State::Serving => "serving",
         State::TermUnsigned => "term-unsigned",
@@ -108,7 +119,7 @@ fn message(product: ProductView) -> v2::Product {
     });
     v2::Product {
         licenses: listed.collect(),
-        name: product.product.to_string(),
+        name: name.to_string(),
         display_name: product.display_name,
         state: state.to_owned(),
         revoked,

@@ -45,6 +45,8 @@ const CHANGES: &[(&str, &str, &[&str])] = &[
     ("ApplyPolicy", "apply-policy", &["revision"]),
     ("IssueToken", "issue-token", &["subject"]),
     ("RevokeToken", "revoke-token", &["subject"]),
+    ("CarryOverUse", "carry-over-use", &["account", "license"]),
+    ("RemoveAccount", "remove-account", &["account"]),
     ("RevokeCertificate", "revoke-certificate", &["revoked/subject", "revoked/fingerprint"]),
     ("AddTrust", "add-trust", &["kind", "digest"]),
     ("RemoveTrust", "remove-trust", &["kind", "digest"]),
@@ -161,8 +163,10 @@ mod tests {
     use crate::net::identity::Role;
 
     /// Reads, early steps of a restore, a node's own files, and `SignReport`, which records itself.
+    /// `SetAccountTokens` follows every sign-in, and would crowd out the operators' changes.
     const NOT_RECORDED: &str = "List Get Status NodeStatus Seats RequestLicense UsagePages Backup BeginRestore \
-         RestorePart RestoreHistory RecordBackup InstallEnrollment PublishRenewal SignReport";
+         RestorePart RestoreHistory RecordBackup InstallEnrollment PublishRenewal SignReport \
+         SetAccountTokens";
 
     #[test]
     fn every_operator_call_is_classified_and_its_fields_exist() {

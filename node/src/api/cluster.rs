@@ -1,5 +1,6 @@
 //! What operators call: form, see, license, revoke.
 
+mod accounts;
 mod backup;
 mod certificates;
 pub(super) mod credentials;
@@ -25,6 +26,7 @@ use ledger::command::{
 };
 use ledger::level::Level;
 use ledger::name::{Address, Subject};
+use license::account::AccountName;
 use license::package::Package;
 use license::product::{LicenseId, NodeId};
 use license::reset::ClockReset;
@@ -132,12 +134,27 @@ impl Cluster {
         self.answers.tell(error::invalid(message))
     }
 
+    fn parsed<T>(&self, parsed: Result<T, error::No>) -> Result<T, Status> {
+        parsed.map_err(|no| self.answers.tell(no))
+    }
+
     fn license_id(&self, text: &str) -> Result<LicenseId, Status> {
         LicenseId::parse(text).map_err(|name| self.answers.tell(error::invalid_name(&name)))
     }
 
-    /// The subject that a token call names: an application, `viewer/NAME` or `backup/NAME`.
+    /// The subject that a token call names: an application, `viewer/NAME`, `backup/NAME` or
+    /// `account/ACCOUNT/[USER/]DEVICE`.
     fn token_subject(&self, name: &str) -> Result<Subject, Status> {
+        if let Some((account, rest)) =
+            name.strip_prefix("account/").and_then(|it| it.split_once('/'))
+        {
+            self.require_level_three()?;
+            let (user, device) =
+                rest.rsplit_once('/').map_or((None, rest), |(user, device)| (Some(user), device));
+            let subject =
+                AccountName::parse(account).and_then(|it| Subject::in_account(&it, user, device));
+            return self.parsed(subject.map_err(convert::name));
+        }
         let parts = name.split_once('/');
         let identity = match parts.and_then(|(role, name)| Some((Restricted::parse(role)?, name))) {
             Some((role, name)) => {
@@ -234,7 +251,7 @@ impl cluster_server::Cluster for Cluster {
         self.operator(&request)?;
         let product = match request.get_ref().product.as_str() {
             "" => None,
-            name => Some(convert::product(name).map_err(|no| self.answers.tell(no))?),
+            name => Some(self.parsed(convert::pool(name))?),
         };
         let product = product.as_ref();
         let look = |ledger: &Ledger| (ledger.seats(product), ledger.waiters(product));

@@ -1,97 +1,83 @@
 //! How many calls there may be at once: some being answered, others held open
 //! for a seat. Each has its own room, so that who waits for a seat never keeps
 //! out who renews one. Of the calls being answered no caller has more than half (L9).
+//! All credentials of an account together have at most a quarter of either.
 
-use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use ledger::name::Subject;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::quota::{Claim, Quota};
 use crate::base::config::Limits;
+
+/// The most calls of one account. From three nodes they are less than one batch, so they
+/// cannot fill the leader's backlog and make it shed other accounts' calls.
+const ACCOUNT_CALLS_MAX: usize = 256;
 
 /// The room of one listener.
 pub(super) struct Room {
     in_flight: Arc<Semaphore>,
     held_open: Arc<Semaphore>,
-    callers: Arc<Callers>,
+    callers: Arc<Quota>,
+    accounts: Arc<Quota>,
+    accounts_held_open: Arc<Quota>,
 }
 
-/// How many places each caller has.
-struct Callers {
-    places: Mutex<BTreeMap<Subject, usize>>,
-    most: usize,
-}
-
-/// A caller's place among those being answered, until it is dropped.
-struct Answering {
-    _permit: OwnedSemaphorePermit,
-    caller: Subject,
-    callers: Arc<Callers>,
+/// Which limit a call has met.
+pub(super) enum Full {
+    Node,
+    Account,
 }
 
 /// One call's place, in the extensions of its request. Cloning shares it.
 #[derive(Clone)]
 pub struct Place {
-    in_flight: Arc<Mutex<Option<Answering>>>,
+    in_flight: Arc<Mutex<Option<(OwnedSemaphorePermit, Claim)>>>,
     held_open: Arc<Semaphore>,
+    /// The caller and the limit on its held-open calls, if it belongs to an account.
+    account: Option<(Subject, Arc<Quota>)>,
 }
 
 /// The place of a call that is held open; dropping it frees the place.
 #[derive(Debug)]
-pub struct HeldOpen(#[expect(dead_code, reason = "held for its drop")] OwnedSemaphorePermit);
+pub struct HeldOpen {
+    _permit: OwnedSemaphorePermit,
+    _claim: Option<Claim>,
+}
 
 impl Room {
     /// Room for `in_flight` calls being answered, and half as many held open.
     pub(super) fn new(limits: &Limits) -> Self {
         let in_flight = usize::try_from(limits.in_flight).unwrap_or(Semaphore::MAX_PERMITS);
+        let held_open = (in_flight / 2).max(1);
         Self {
             in_flight: Arc::new(Semaphore::new(in_flight)),
-            held_open: Arc::new(Semaphore::new((in_flight / 2).max(1))),
-            callers: Arc::new(Callers { places: Mutex::default(), most: in_flight.div_ceil(2) }),
+            held_open: Arc::new(Semaphore::new(held_open)),
+            callers: Quota::new(in_flight.div_ceil(2)),
+            accounts: Quota::new(in_flight.div_ceil(4).min(ACCOUNT_CALLS_MAX)),
+            accounts_held_open: Quota::new(held_open.div_ceil(4)),
         }
     }
 
-    /// A place for one more call of `caller`, if there is one.
-    pub(super) fn enter(&self, caller: &Subject) -> Option<Place> {
-        let permit = self.in_flight.clone().try_acquire_owned().ok()?;
-        let answering = Callers::count(&self.callers, caller, permit)?;
-        let in_flight = Arc::new(Mutex::new(Some(answering)));
-        Some(Place { in_flight, held_open: self.held_open.clone() })
-    }
-}
-
-impl Callers {
-    fn count(
-        callers: &Arc<Self>,
-        caller: &Subject,
-        permit: OwnedSemaphorePermit,
-    ) -> Option<Answering> {
-        let mut places = callers.places();
-        match places.get_mut(caller) {
-            Some(taken) if *taken >= callers.most => return None,
-            Some(taken) => *taken += 1,
-            None => drop(places.insert(caller.clone(), 1)),
-        }
-        Some(Answering { _permit: permit, caller: caller.clone(), callers: Arc::clone(callers) })
+    /// Lowers the limit of each account, for calls that cost much CPU time.
+    pub(super) fn per_account(self, most: usize) -> Self {
+        Self { accounts: Quota::new(most), ..self }
     }
 
-    /// Nothing panics under this lock.
-    fn places(&self) -> MutexGuard<'_, BTreeMap<Subject, usize>> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for Answering {
-    fn drop(&mut self) {
-        let mut places = self.callers.places();
-        if let Some(taken) = places.get_mut(&self.caller) {
-            *taken -= 1;
-            if *taken == 0 {
-                places.remove(&self.caller);
-            }
-        }
+    /// A place for one more call of `caller`.
+    pub(super) fn enter(&self, caller: &Subject) -> Result<Place, Full> {
+        let claim = match caller.account() {
+            Some(account) => self.accounts.claim(account).ok_or(Full::Account)?,
+            None => self.callers.claim(caller.as_str()).ok_or(Full::Node)?,
+        };
+        let permit = self.in_flight.clone().try_acquire_owned().map_err(|_| Full::Node)?;
+        Ok(Place {
+            in_flight: Arc::new(Mutex::new(Some((permit, claim)))),
+            held_open: self.held_open.clone(),
+            account: caller.account().map(|_| (caller.clone(), self.accounts_held_open.clone())),
+        })
     }
 }
 
@@ -117,9 +103,34 @@ impl Place {
     /// Changes the call's place for one among those held open. `None`, and
     /// nothing changed, when these are all taken: answer the call at once.
     pub fn hold_open(&self) -> Option<HeldOpen> {
+        let claim = match &self.account {
+            Some((caller, quota)) => Some(quota.claim(caller.account()?)?),
+            None => None,
+        };
         let permit = self.held_open.clone().try_acquire_owned().ok()?;
         // Nothing panics under this lock.
         drop(self.in_flight.lock().unwrap_or_else(PoisonError::into_inner).take());
-        Some(HeldOpen(permit))
+        Some(HeldOpen { _permit: permit, _claim: claim })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::config::Config;
+
+    #[test]
+    fn the_devices_of_an_account_share_its_limits() {
+        let example = include_str!("../../../deploy/node.example.toml");
+        let room = Room::new(&Config::parse(example, "node.toml".as_ref()).unwrap().limits);
+        let enter = |account: &str, device: usize| {
+            room.enter(&Subject::parse(&format!("acct:{account}/{device}")).unwrap()).ok()
+        };
+        let waiting: Vec<_> = (0..).map_while(|device| enter("a", device)?.hold_open()).collect();
+        let calls: Vec<_> = (0..).map_while(|device| enter("a", device)).collect();
+        assert_eq!((waiting.len(), calls.len()), (2_048, 256));
+        assert!(enter("b", 0).unwrap().hold_open().is_some());
+        drop((waiting, calls));
+        assert!(enter("a", 0).unwrap().hold_open().is_some());
     }
 }

@@ -7,6 +7,7 @@ use ledger::command::{
 };
 use ledger::name::Subject;
 use ledger::time::ClusterTime;
+use license::account::AccountName;
 use license::product::{ProductName, Version};
 use wire::v1;
 
@@ -21,18 +22,19 @@ const LEASE_BYTES: usize = 16;
 
 /// A renewal.
 pub(super) fn renew(request: &v1::RenewRequest, subject: Subject) -> Result<Renew, No> {
-    let (lease, token) = (lease(&request.lease)?, Token(request.token));
+    let (lease, token) = (subject.scope(lease(&request.lease)?), Token(request.token));
     Ok(Renew { lease, subject, token, hold_ended: request.hold_ended })
 }
 
 /// A release.
 pub(super) fn release(request: &v1::ReleaseRequest, subject: Subject) -> Result<Release, No> {
-    Ok(Release { lease: lease(&request.lease)?, subject, token: Token(request.token) })
+    let lease = subject.scope(lease(&request.lease)?);
+    Ok(Release { lease, subject, token: Token(request.token) })
 }
 
 /// A cancel.
 pub(super) fn cancel(request: &v1::CancelRequest, subject: Subject) -> Result<Cancel, No> {
-    Ok(Cancel { lease: lease(&request.lease)?, subject })
+    Ok(Cancel { lease: subject.scope(lease(&request.lease)?), subject })
 }
 
 /// How long a bearer token lives, in milliseconds.
@@ -48,6 +50,16 @@ pub(super) fn token_lifetime(lifetime_ms: u64) -> Result<i64, No> {
 /// A product's name.
 pub(super) fn product(text: &str) -> Result<ProductName, No> {
     ProductName::parse(&text.to_ascii_lowercase()).map_err(name)
+}
+
+/// A product as operators name it: `PRODUCT` or `ACCOUNT/PRODUCT`.
+pub(super) fn pool(text: &str) -> Result<ProductName, No> {
+    ProductName::parse_pool(&text.to_ascii_lowercase()).map_err(name)
+}
+
+/// An account's name; `None` for an empty text.
+pub(super) fn account(text: &str) -> Result<Option<AccountName>, No> {
+    (!text.is_empty()).then(|| AccountName::parse(text).map_err(name)).transpose()
 }
 
 /// A product version; `None` for an empty text.
@@ -85,6 +97,7 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     })
 }
 
+/// The caller's own id of a request. The ledger knows it by [`Subject::scope`].
 pub(super) fn lease(bytes: &[u8]) -> Result<LeaseId, No> {
     match <[u8; LEASE_BYTES]>::try_from(bytes) {
         Ok(bytes) => Ok(LeaseId(u128::from_be_bytes(bytes))),

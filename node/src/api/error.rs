@@ -126,7 +126,10 @@ pub(super) fn verdict(refusal: &Refusal) -> (Code, &'static str) {
         Refusal::BuildTooOld { .. } => (Code::FailedPrecondition, "BUILD_TOO_OLD"),
         Refusal::ReleaseLocked => (Code::FailedPrecondition, "RELEASE_LOCKED"),
         Refusal::Policy(refusal) => policy_verdict(refusal),
-        Refusal::Rule(rule) if rule.is_shortage() => (Code::ResourceExhausted, rule.code()),
+        Refusal::Rule(rule) if rule.is_shortage() || rule.code() == "LEDGER_FULL" => {
+            (Code::ResourceExhausted, rule.code())
+        }
+        Refusal::Rule(rule) if rule.code() == "INVALID" => (Code::InvalidArgument, rule.code()),
         Refusal::Rule(rule) => (Code::FailedPrecondition, rule.code()),
         Refusal::Firm(_) => (Code::FailedPrecondition, "FIRM_BOUND"),
         Refusal::OptionsInvalid => (Code::InvalidArgument, "INVALID"),
@@ -369,6 +372,20 @@ pub(super) fn wrong_role(role: Role, call: &str) -> No {
 pub(super) fn restricted(role: pki::Restricted, call: &str) -> No {
     let message = format!("a {} credential may not call {call}", role.as_str());
     No::new((Code::PermissionDenied, "WRONG_ROLE"), message, NOT_DONE, [])
+}
+
+/// An account's credential, beyond its calls.
+pub(super) fn not_for_accounts(call: &str) -> No {
+    let message = format!("an account's credential may not call {call}");
+    No::new((Code::PermissionDenied, "WRONG_ROLE"), message, NOT_DONE, [])
+}
+
+/// The caller's account has as many `calls` or `connections` as it may.
+pub(super) fn account_overloaded(what: &str) -> No {
+    let message = format!(
+        "your account has reached its limit of concurrent {what}; nothing was done: try again"
+    );
+    No::new((Code::ResourceExhausted, "OVERLOADED"), message, NOT_DONE, [])
 }
 
 /// No such call.

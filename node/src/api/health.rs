@@ -7,7 +7,7 @@
 //! | `/leader` | who leads, as this node knows it |
 //! | `/metrics` | every figure of [`telemetry`](crate::base::telemetry) |
 //!
-//! Nothing here is secret and nothing here changes anything.
+//! Nothing here is secret and nothing here changes anything. No answer names an account.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ use ledger::view::{Comparison, Service as LicenseService};
 use license::product::{LicenseId, NodeId, ProductName};
 use serde::Serialize;
 
-use super::listing::Listing;
+use super::listing::{Listing, Scope};
 use super::validity;
 use crate::base::config::Limits;
 use crate::base::telemetry::{Counts, LicenseReading, Metrics, PoolReading, Reading};
@@ -124,7 +124,7 @@ async fn figures(State(health): State<Health>) -> Response {
     let disk = health.data.as_deref().and_then(diagnostics::disk);
     let disk = disk.map(|disk| (disk.bytes_free, disk.bytes_total));
     let epochs_differing = health.acquaintances.of_later_epochs().len() as u64;
-    let (pools, _) = Listing::all().finish(&health.service, pool).await;
+    let (pools, _) = Listing::all().within(Scope::NoAccount).finish(&health.service, pool).await;
     let mut reader = validity::Reader::default();
     let show = |ledger: &Ledger, id: &LicenseId| license(ledger, *id, &mut reader);
     let (licenses, _) = Listing::all().finish(&health.service, show).await;
@@ -162,16 +162,33 @@ fn license(
     id: LicenseId,
     reader: &mut validity::Reader,
 ) -> Option<LicenseReading> {
-    let (license, validity) = (ledger.license(id)?, reader.read(ledger, id)?);
+    let license = ledger.license(id)?;
+    let shares_live =
+        license.shares.iter().filter(|it| it.state == ShareState::Live).count() as u64;
+    let serving = license.service == LicenseService::Serving;
+    if license.terms.account().is_some() {
+        // It has series only while the cluster fails it; its dates are the customer's concern.
+        if shares_live == 3 && license.service != LicenseService::TermUnsigned {
+            return None;
+        }
+        return Some(LicenseReading {
+            license: id.to_string(),
+            product: String::new(),
+            required: reader.read(ledger, id)?.required,
+            remaining_seconds: None,
+            shares_live,
+            serving,
+        });
+    }
+    let validity = reader.read(ledger, id)?;
     let dates = validity.end_ms.zip(validity.date_ms);
-    let live = license.shares.iter().filter(|share| share.state == ShareState::Live);
     Some(LicenseReading {
         license: validity.license,
         product: validity.product,
         required: validity.required,
         remaining_seconds: dates.map(|(end, date)| end.saturating_sub(date) / 1_000),
-        shares_live: live.count() as u64,
-        serving: license.service == LicenseService::Serving,
+        shares_live,
+        serving,
     })
 }
 
@@ -190,6 +207,7 @@ fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
         });
     Reading {
         devices: devices.collect(),
+        licenses_installed: ledger.license_count(),
         counts: Counts {
             granted: counters.granted,
             released: counters.released,

@@ -3,21 +3,48 @@
 
 use std::fmt::Display;
 
-use common::text::parse_product;
 use ledger::Ledger;
+use license::account::AccountName;
 use license::product::{LicenseId, ProductName};
 use wire::v2::Page;
 
+use super::convert;
 use super::error::{self, No};
 use crate::raft::service::Service;
 
 const PAGE_MAX: usize = 1_000;
 
+/// Whose entries a listing has.
+pub(super) enum Scope {
+    All,
+    NoAccount,
+    Account(AccountName),
+}
+
+impl Scope {
+    fn account(&self) -> Option<&str> {
+        match self {
+            Self::Account(account) => Some(account.as_str()),
+            Self::All | Self::NoAccount => None,
+        }
+    }
+
+    /// The pool that `name` means, if it is one of this scope.
+    fn pool(&self, name: &str) -> Option<ProductName> {
+        let named = convert::pool(name).ok()?;
+        match self {
+            Self::All => Some(named),
+            _ if named.account().is_some_and(|it| Some(it) != self.account()) => None,
+            _ => Some(named.bare().in_account(self.account())),
+        }
+    }
+}
+
 /// What a listing is ordered by.
 pub(super) trait Key: Clone + Display + Sized {
     fn from_cursor(cursor: &str) -> Option<Self>;
-    /// The first page of keys above `after` that `name` selects.
-    fn page(ledger: &Ledger, name: &str, after: Option<Self>) -> Vec<Self>;
+    /// The first page of keys above `after` that `scope` and `name` select.
+    fn page(ledger: &Ledger, scope: &Scope, name: &str, after: Option<Self>) -> Vec<Self>;
 }
 
 impl Key for LicenseId {
@@ -25,13 +52,19 @@ impl Key for LicenseId {
         Self::parse(cursor).ok()
     }
 
-    fn page(ledger: &Ledger, name: &str, after: Option<Self>) -> Vec<Self> {
-        if name.is_empty() {
-            return ledger.license_ids(after).take(PAGE_MAX).collect();
-        }
-        let mut ids = match parse_product(name) {
-            Ok(product) => ledger.licenses_of(&product).to_vec(),
-            Err(_) => Self::parse(name).into_iter().collect(),
+    fn page(ledger: &Ledger, scope: &Scope, name: &str, after: Option<Self>) -> Vec<Self> {
+        let id = Self::parse(name).ok();
+        let mut ids: Vec<Self> = match (scope, scope.pool(name)) {
+            (_, Some(pool)) => ledger.licenses_of(&pool).to_vec(),
+            (Scope::All, None) if name.is_empty() => {
+                return ledger.license_ids(after).take(PAGE_MAX).collect();
+            }
+            (Scope::All, None) => id.into_iter().collect(),
+            (_, None) => {
+                let pools = ledger.pools_of(scope.account(), None);
+                let all = pools.flat_map(|pool| ledger.licenses_of(pool)).copied();
+                all.filter(|own| name.is_empty() || Some(*own) == id).collect()
+            }
         };
         ids.retain(|id| Some(*id) > after);
         ids.sort_unstable();
@@ -42,19 +75,24 @@ impl Key for LicenseId {
 
 impl Key for ProductName {
     fn from_cursor(cursor: &str) -> Option<Self> {
-        Self::parse(cursor).ok()
+        Self::parse_pool(cursor).ok()
     }
 
-    fn page(ledger: &Ledger, name: &str, after: Option<Self>) -> Vec<Self> {
-        if name.is_empty() {
+    fn page(ledger: &Ledger, scope: &Scope, name: &str, after: Option<Self>) -> Vec<Self> {
+        if !name.is_empty() {
+            return scope.pool(name).into_iter().filter(|it| Some(it) > after.as_ref()).collect();
+        }
+        if let Scope::All = scope {
             return ledger.product_names(after).take(PAGE_MAX).cloned().collect();
         }
-        parse_product(name).into_iter().filter(|name| Some(name) > after.as_ref()).collect()
+        let after = after.map(|name| name.bare());
+        ledger.pools_of(scope.account(), after.as_ref()).take(PAGE_MAX).cloned().collect()
     }
 }
 
 /// A listing under way.
 pub(super) struct Listing<K, T> {
+    scope: Scope,
     name: String,
     /// Whether the caller asked for one page, or for all.
     is_paged: bool,
@@ -66,22 +104,35 @@ pub(super) struct Listing<K, T> {
 impl<K: Key, T> Listing<K, T> {
     /// The whole listing.
     pub(super) fn all() -> Self {
-        Self { name: String::new(), is_paged: false, is_begun: false, after: None, entries: vec![] }
+        Self {
+            scope: Scope::All,
+            name: String::new(),
+            is_paged: false,
+            is_begun: false,
+            after: None,
+            entries: vec![],
+        }
     }
 
     /// The listing that a request asks for.
     pub(super) fn of(page: Option<Page>) -> Result<Self, No> {
-        let Some(Page { name, cursor }) = page else { return Ok(Self::all()) };
+        let Some(Page { name, cursor, account }) = page else { return Ok(Self::all()) };
         let after = K::from_cursor(&cursor);
         if after.is_none() && !cursor.is_empty() {
             return Err(error::invalid("cursor: send `next` of the previous page, or nothing"));
         }
-        Ok(Self { name, is_paged: true, after, ..Self::all() })
+        let scope = convert::account(&account)?.map_or(Scope::All, Scope::Account);
+        Ok(Self { scope, name, is_paged: true, after, ..Self::all() })
+    }
+
+    /// Replaces the scope, whatever the request asked for.
+    pub(super) fn within(self, scope: Scope) -> Self {
+        Self { scope, ..self }
     }
 
     /// Adds the next page.
     pub(super) fn step(&mut self, ledger: &Ledger, mut show: impl FnMut(&Ledger, &K) -> Option<T>) {
-        let keys = K::page(ledger, &self.name, self.after.take());
+        let keys = K::page(ledger, &self.scope, &self.name, self.after.take());
         self.entries.extend(keys.iter().filter_map(|key| show(ledger, key)));
         (self.is_begun, self.after) = (true, keys.get(PAGE_MAX - 1).cloned());
     }

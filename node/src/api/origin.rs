@@ -2,7 +2,8 @@
 //!
 //! A credential's name may contain the comma-separated attributes `user=NAME`,
 //! `machine=NAME` and `agent=MACHINE`. Only operators issue credentials, so these
-//! override what a request claims.
+//! override what a request claims. An account's credential has no attributes; it may name
+//! its user.
 
 use std::net::IpAddr;
 
@@ -40,7 +41,8 @@ impl Origin {
     /// Combines the credential with what the request claims.
     pub(super) fn requester(&self, claimed: Option<v2::Requester>) -> Result<Requester, No> {
         let claimed = claimed.unwrap_or_default();
-        let (user, agent) = (self.attribute("user="), self.attribute("agent="));
+        let user = self.caller.subject.user().or(self.attribute("user="));
+        let agent = self.attribute("agent=");
         let machine = self.attribute("machine=").or(agent);
         let is_vouched = agent.is_some() && claimed.user_verified && !claimed.user.is_empty();
         Ok(Requester {
@@ -53,7 +55,8 @@ impl Origin {
     }
 
     fn attribute(&self, prefix: &str) -> Option<&str> {
-        let (_role, name) = self.caller.subject.as_str().split_once(':')?;
+        let subject = Some(&self.caller.subject).filter(|it| it.account().is_none())?;
+        let (_role, name) = subject.as_str().split_once(':')?;
         name.split(',').find_map(|part| part.strip_prefix(prefix)).filter(|value| !value.is_empty())
     }
 }

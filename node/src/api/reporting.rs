@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::failure::Failure;
-use common::text::parse_product;
 use http::StatusCode;
+use license::account::AccountName;
 use license::product::ProductName;
 use reports::{Access, Consumer, Months, Outcome, Period, Query, View};
 use rest::Problem;
@@ -51,7 +51,7 @@ impl Reporting for Usage {
     }
 
     async fn product_usage(&self, filter: UsageFilter) -> Result<ProductUsageReply, Problem> {
-        let customer = self.cluster()?;
+        let cluster = self.cluster()?;
         let mut sums = BTreeMap::<ProductName, ProductUsage>::new();
         let take = |product, row: LicenseUsage, _| {
             if row.success == 0 {
@@ -60,9 +60,9 @@ impl Reporting for Usage {
             let sum = sums.entry(product).or_insert_with_key(|product| {
                 let licensed = self.service.peek(|ledger| ledger.product_named(product));
                 ProductUsage {
-                    customer: customer.clone(),
-                    item: product.to_string(),
-                    name: licensed.map_or(product.to_string(), |it| it.display_name),
+                    customer: product.account().unwrap_or(&cluster).to_owned(),
+                    item: product.bare().to_string(),
+                    name: licensed.map_or(product.bare().to_string(), |it| it.display_name),
                     user: row.user_identification.clone(),
                     seconds: 0,
                     success: 0,
@@ -123,15 +123,14 @@ impl Usage {
         mut take: impl FnMut(ProductName, LicenseUsage, u64) -> bool + Send,
     ) -> Result<Option<UsageTime>, Problem> {
         let (from, to) = filter.period()?;
-        if !is_text(&filter.customer_identification, &self.cluster()?) {
-            return Ok(None);
-        }
+        let cluster = self.cluster()?;
         let mut take = |mut access: Access| {
             let installed = || self.service.peek(|ledger| ledger.license(access.license?));
             access.feature_map =
                 access.feature_map.or_else(|| Some(installed()?.terms.feature.map));
             let (product, times, row) = (access.product.clone(), access.times, row(access));
-            !matches(filter, &product, &row) || take(product, row, times)
+            let customer = product.account().unwrap_or(&cluster);
+            !matches(filter, customer, &product.bare(), &row) || take(product, row, times)
         };
         let mut history = self.reporter.history();
         let read = reports::accesses(&mut history, Period { from, to }, &mut take);
@@ -150,8 +149,11 @@ impl Usage {
             let months = months.parse::<Months>().map_err(|why| Problem::invalid("month", why))?;
             (query.from, query.to) = months.period(&query.zone);
         }
-        let product = request.product.as_deref().map(parse_product).transpose();
-        query.product = product.map_err(|why| Problem::invalid("product", why.to_string()))?;
+        let account = request.account.as_deref().map(AccountName::parse).transpose();
+        query.account = account.map_err(|why| Problem::invalid("account", why.to_string()))?;
+        let product = request.product.as_deref().map(common::text::parse_product).transpose();
+        let product = product.map_err(|why| Problem::invalid("product", why.to_string()))?;
+        query.product = product.map(|it| it.in_account(request.account.as_deref()));
         query.project = request.project;
         Ok(query)
     }
@@ -193,12 +195,18 @@ fn row(access: Access) -> LicenseUsage {
     }
 }
 
-fn matches(filter: &UsageFilter, product: &ProductName, row: &LicenseUsage) -> bool {
+fn matches(
+    filter: &UsageFilter,
+    customer: &str,
+    product: &ProductName,
+    row: &LicenseUsage,
+) -> bool {
     let is_code = |wanted: Option<u64>, code| wanted.is_none_or(|it| it == 0 || it == code);
     is_code(filter.firm_code, row.firm_code)
         && is_code(filter.product_code, row.product_code)
         && is_code(filter.ticket_license_id, row.ticket_license_id)
         && filter.feature_code.is_none_or(|bits| row.feature_map & bits == bits)
+        && is_text(&filter.customer_identification, customer)
         && is_text(&filter.item_identification, product.as_str())
         && is_text(&filter.user_identification, &row.user_identification)
 }

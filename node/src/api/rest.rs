@@ -83,8 +83,9 @@ impl Backend for Rest {
         Ok(self.seats.consume(origin, request).await.map_err(problem)?.remaining)
     }
 
-    async fn products(&self, _: &Extensions) -> Result<Vec<v2::Product>, Problem> {
-        Ok(self.catalog.list(None).await.map_err(problem)?.products)
+    async fn products(&self, context: &Extensions) -> Result<Vec<v2::Product>, Problem> {
+        let caller = self.origin(context)?.caller;
+        Ok(self.catalog.list(&caller, None).await.map_err(problem)?.products)
     }
 
     async fn holders(

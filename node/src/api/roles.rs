@@ -34,6 +34,9 @@ const DIAGNOSTICS: &str = "trine.v2.Diagnostics";
 const BACKUPS: &str = "trine.v2.Backups";
 const POLICY: &str = "trine.v2.SitePolicy";
 const CATALOG: &str = "trine.v2.Catalog";
+const ACCOUNTS: &str = "trine.v2.Accounts";
+const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
+const REFLECTION_ALPHA: &str = "grpc.reflection.v1alpha.ServerReflection";
 const HEALTH: &str = "grpc.health.v1.Health";
 const REST: &str = "REST";
 
@@ -117,6 +120,12 @@ pub const CALLS: &[Call] = &[
     call(BACKUPS, "RestoreHistory", OPERATORS),
     call(REPORTS, "SignReport", OPERATORS),
     call(REPORTS, "ListChanges", OPERATORS),
+    call(ACCOUNTS, "ListAccounts", OPERATORS),
+    call(ACCOUNTS, "GetAccount", OPERATORS),
+    call(ACCOUNTS, "ListAccountTokens", OPERATORS),
+    call(ACCOUNTS, "SetAccountTokens", OPERATORS),
+    call(ACCOUNTS, "CarryOverUse", OPERATORS),
+    call(ACCOUNTS, "RemoveAccount", OPERATORS),
     call(POLICY, "GetPolicy", OPERATORS),
     call(POLICY, "ApplyPolicy", OPERATORS),
     call(POLICY, "ListReservations", OPERATORS),
@@ -137,8 +146,8 @@ pub const CALLS: &[Call] = &[
 pub(super) const STANDARD_CALLS: &[Call] = &[
     call(HEALTH, "Check", PUBLIC),
     call(HEALTH, "Watch", ANYONE),
-    call("grpc.reflection.v1.ServerReflection", "ServerReflectionInfo", ANYONE),
-    call("grpc.reflection.v1alpha.ServerReflection", "ServerReflectionInfo", ANYONE),
+    call(REFLECTION, "ServerReflectionInfo", ANYONE),
+    call(REFLECTION_ALPHA, "ServerReflectionInfo", ANYONE),
 ];
 
 /// The REST routes. Metrics count each under the name of the equivalent gRPC call.
@@ -166,6 +175,7 @@ const VIEWER_CALLS: &[(&str, &[&str])] = &[
     (CLUSTER_V2, &["Status", "ListValidity", "ListLicenseRoots"]),
     (ENTITLEMENTS, &["ListHolders", "ListWaiters", "ListTerms", "ListNamedUsers"]),
     (REPORTS, &["ListChanges"]),
+    (ACCOUNTS, &["ListAccounts", "GetAccount"]),
     (BACKUPS, &["GetLastBackup"]),
     (DIAGNOSTICS, &["ListBalancers"]),
     (POLICY, &["GetPolicy", "ListReservations"]),
@@ -181,6 +191,18 @@ const BACKUP_CALLS: &[(&str, &[&str])] = &[
     (CLUSTER, &["Backup", "UsagePages", "Status", "NodeStatus"]),
     (CLUSTER_V2, &["Status"]),
     (BACKUPS, &["GetRecovery", "RecordBackup", "GetLastBackup"]),
+];
+
+/// All that an account's credential may call. Each must answer from that account alone, as
+/// `node/tests/e2e/test_accounts.py` checks.
+const ACCOUNT_CALLS: &[(&str, &[&str])] = &[
+    (LICENSING, &["Clock", "Acquire", "Renew", "Release", "Cancel", "Session"]),
+    (LICENSING_V2, &["Acquire", "Renew", "Release", "Consume", "Session", "ContentKey"]),
+    (CATALOG, &["Products", "Holders"]),
+    (REST, &["Acquire", "Renew", "Release", "Products", "Holders", "Consume"]),
+    (HEALTH, &["Watch"]),
+    (REFLECTION, &["ServerReflectionInfo"]),
+    (REFLECTION_ALPHA, &["ServerReflectionInfo"]),
 ];
 
 impl Call {
@@ -233,11 +255,18 @@ impl Call {
 
     /// Whether this restricted role may make it.
     pub(super) fn is_open_to(&self, role: Restricted) -> bool {
-        let calls = match role {
+        self.is_among(match role {
             Restricted::Viewer => VIEWER_CALLS,
             Restricted::Backup => BACKUP_CALLS,
             _ => &[],
-        };
+        })
+    }
+
+    pub(super) fn is_open_to_accounts(&self) -> bool {
+        self.is_among(ACCOUNT_CALLS)
+    }
+
+    fn is_among(&self, calls: &[(&str, &[&str])]) -> bool {
         calls.iter().any(|(service, names)| *service == self.service && names.contains(&self.name))
     }
 

@@ -86,7 +86,7 @@ impl Seats {
     ) -> Result<v1::ReleaseReply, Status> {
         let unlock = Unlock {
             key: self.valid(required("release_key", &request.release_key))?,
-            lease: self.valid(convert::lease(&request.lease))?,
+            lease: caller.subject.scope(self.valid(convert::lease(&request.lease))?),
             subject: caller.subject,
             token: request.token.map(Token),
         };
@@ -129,7 +129,7 @@ impl Seats {
         idle_ms: u64,
     ) -> Result<(v1::RenewReply, Decided), Status> {
         let renew = self.valid(convert::renew(&request, caller.subject))?;
-        let lease = renew.lease;
+        let (lease, named) = (renew.lease, self.valid(convert::lease(&request.lease))?);
         // No idle timeout is shorter than a second, and none exists below level 3.
         let is_idle =
             idle_ms >= Ttl::MILLIS_MIN && self.service.peek(Ledger::level) >= Level::THREE;
@@ -144,7 +144,7 @@ impl Seats {
         };
         let (index, stamp_ms, deadline_ms) = (reply.log_id.index, reply.stamp.0, deadline.0);
         let renewal = v1::RenewReply { envelope: envelope(&reply), deadline_ms };
-        Ok((renewal, Decided { lease, index, stamp_ms, deadline_ms }))
+        Ok((renewal, Decided { lease, named, index, stamp_ms, deadline_ms }))
     }
 
     /// The ledger's reply, unless it is a refusal.

@@ -27,11 +27,13 @@ impl Reader {
         });
         Some(Validity {
             license: id.to_string(),
-            product: license.terms.name.to_string(),
+            product: license.terms.pool().to_string(),
             date_ms: date.map(|date| date.0),
             end_ms: end_ms(&current, pending.as_ref()),
             required: match current.phase() {
                 Phase::NotYetActive => false,
+                // A customer who does not renew is no outage of the cluster that hosts it.
+                Phase::Expired if license.terms.account().is_some() => false,
                 Phase::Expired => !self.has_active(ledger, &license.terms.name),
                 Phase::Active | Phase::Unspecified => true,
             },

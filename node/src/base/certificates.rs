@@ -12,7 +12,7 @@ use tokio::sync::watch;
 pub struct Certificates {
     /// Whom the listeners and the dialing side believe.
     pub trust: Trust,
-    /// What is shown, by where: `client` or `peer`.
+    /// What is shown, by where: `client`, then `public` if there is one, then `peer`.
     pub shown: Vec<(&'static str, Shown)>,
     /// Why the files are not taken as they are now.
     pub refused: Refused,
@@ -38,7 +38,7 @@ impl Refused {
 /// One certificate in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InUse {
-    /// `client`, `peer` or `ca`.
+    /// `client`, `public`, `peer` or `ca`.
     pub which: &'static str,
     /// What names it.
     pub fingerprint: Fingerprint,

@@ -65,6 +65,8 @@ pub struct Config {
 pub struct Extras {
     /// Whether the client listener also accepts TLS 1.2.
     pub allow_tls12: bool,
+    /// What the client listener presents to callers that ask for one of its names.
+    pub public_certificate: Option<Pair>,
     /// The file that admits Kubernetes service accounts.
     pub service_accounts: Option<PathBuf>,
     /// TLS handshakes that the client listener starts in a second.
@@ -84,6 +86,7 @@ impl Default for Extras {
         let handshakes_per_second = const { NonZeroU32::new(2_000).unwrap() };
         Self {
             allow_tls12: false,
+            public_certificate: None,
             service_accounts: None,
             handshakes_per_second,
             tpm: None,

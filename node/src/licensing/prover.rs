@@ -92,7 +92,10 @@ impl From<Status> for NotProved {
 /// A grant or renewal that the ledger decided.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Decided {
+    /// The ledger's id of the lease.
     pub(crate) lease: LeaseId,
+    /// The caller's id, which differs in an account.
+    pub(crate) named: LeaseId,
     pub(crate) index: u64,
     pub(crate) stamp_ms: u64,
     pub(crate) deadline_ms: u64,
@@ -135,12 +138,12 @@ impl Prover {
         decided: Decided,
         Challenge { nonce, format }: Challenge,
     ) -> Result<Vec<u8>, NotProved> {
-        let Decided { lease, index, stamp_ms, deadline_ms } = decided;
+        let Decided { lease, named, index, stamp_ms, deadline_ms } = decided;
         let opened = self.license_of(decided).await?;
         let claim = self.witness.view.look(|ledger| {
             let evidence = ledger.evidence(lease).ok_or_else(NotProved::not_live)?;
             Ok::<_, NotProved>(Claim {
-                lease: lease.0.to_be_bytes(),
+                lease: named.0.to_be_bytes(),
                 token: evidence.token.0,
                 subject: evidence.subject.to_string(),
                 stamp_ms,

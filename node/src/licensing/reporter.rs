@@ -114,7 +114,7 @@ impl reporter_server::Reporter for Reporter {
         let (pages_read, pages) = *job.progress.borrow();
         let mut reply = PrepareReportReply { pages_read, pages, ..Default::default() };
         let Some(totals) = job.totals.borrow().clone() else { return Ok(Response::new(reply)) };
-        let statement = totals.map_err(refuse)?.statement(&opened.license.terms().name);
+        let statement = totals.map_err(refuse)?.statement(&opened.license.terms().pool());
 
         let share = opened.share().map_err(refuse)?;
         let (nonces, commitment) = share.commit(&mut shares.rng()).map_err(refuse)?;

@@ -33,7 +33,8 @@ use crate::raft::Raft;
 use crate::store::state_machine::View;
 use enrollment::Enrolled;
 
-/// How many editions stay open after their share was proved. Others are opened on first use.
+/// How many editions stay open after their share was proved. Others are opened on first use,
+/// and so are those of accounts, most of which are idle.
 const KEPT_OPEN_MAX: usize = 8_192;
 
 /// Why a single server refuses a license.
@@ -220,7 +221,7 @@ impl Shares {
         let share = opened.share().map_err(|refusal| Unusable::from(refusal).to_string())?;
         let proof = share.prove(epoch, node, &mut self.rng()).map_err(|e| e.to_string())?;
         let mut open = self.opened_shares();
-        if open.len() > KEPT_OPEN_MAX {
+        if open.len() > KEPT_OPEN_MAX || opened.license.terms().account().is_some() {
             open.remove(&(license, serial));
         }
         Ok(Attest { license, serial, node, proof })

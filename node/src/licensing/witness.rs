@@ -22,8 +22,8 @@ use wire::peer_v2::{
     SignRequest, VouchReply, VouchRequest, witness_server,
 };
 
-use self::confirm::Facts;
 pub(super) use self::confirm::checkout;
+use self::confirm::{Facts, lease_of};
 use self::devices::DeviceRound;
 use self::vouched::Vouched;
 use super::shares::{self, Edition, Opened, Shares, decode, encode};
@@ -107,7 +107,7 @@ impl Witness {
             return Vec::new();
         }
         let revisions: Vec<_> = self.view.look(|ledger| {
-            let evidence = ledger.evidence(LeaseId(u128::from_be_bytes(claim.lease)));
+            let evidence = lease_of(claim).and_then(|lease| ledger.evidence(lease));
             let parts = evidence.into_iter().flat_map(|it| it.split);
             parts.map(|(terms, _)| (terms.license, terms.serial)).collect()
         });
@@ -115,7 +115,7 @@ impl Witness {
         opened
             .filter(|other| other.firm_key == signing.firm_key)
             .map(|other| other.license.terms().clone())
-            .filter(|terms| terms.name == signing.license.terms().name)
+            .filter(|terms| terms.pool() == signing.license.terms().pool())
             .collect()
     }
 

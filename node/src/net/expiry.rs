@@ -64,7 +64,12 @@ pub(crate) async fn run(
         let (callers, tokens) = (&metrics.callers, view.look(Ledger::bearer_tokens));
         callers.report(&callers.expiring(tokens, &certificates.trust, clock.wall()));
         for (InUse { which, fingerprint, .. }, days) in told.next(&in_use, clock.wall()) {
-            if days == 0 {
+            if which == "public" {
+                // ACME clients renew it about 30 days before its end.
+                if days <= 7 {
+                    tracing::warn!(which, %fingerprint, days, "the certificate in [tls.public] is at or near its end: renew it with its CA");
+                }
+            } else if days == 0 {
                 tracing::error!(
                     which, %fingerprint,
                     "by this node's clock this certificate has expired, and the other nodes trust it only while their own clock or the cluster's date is behind: renew it now with `trine pki renew` and put the files in place"

@@ -247,7 +247,7 @@ async fn serve_connection<S>(
             return;
         }
         () = &mut stays_a_stranger => {
-            tracing::debug!(%address, "connection closed: the caller did not authenticate");
+            tracing::debug!(%address, "connection closed: the caller was not admitted");
             // With a GOAWAY, so that a call just sent is sent again elsewhere.
             serving.as_mut().graceful_shutdown();
             drop(timeout(bounds.header, serving).await);
@@ -280,16 +280,17 @@ async fn serve_connection<S>(
 }
 
 /// Resolves when a caller without a certificate has had its time and no call of
-/// it was let in.
+/// it was let in, or its account has too many connections.
 async fn stays_a_stranger(limit: Option<Duration>, admission: Admission, slot: &mut Option<Slot>) {
     if let Some(limit) = limit {
-        let was_let_in = timeout(limit, admission.noted()).await.is_ok();
-        match slot {
-            Some(slot) if was_let_in => slot.identified(),
-            Some(slot) => slot.refused("anonymous"),
-            None => {}
+        let may_stay = timeout(limit, admission.decided()).await.ok();
+        match (slot, may_stay) {
+            (Some(slot), Some(true)) => slot.identified(),
+            (Some(slot), Some(false)) => slot.refused("account_limit"),
+            (Some(slot), None) => slot.refused("anonymous"),
+            (None, _) => {}
         }
-        if !was_let_in {
+        if may_stay != Some(true) {
             return;
         }
     }

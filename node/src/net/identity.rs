@@ -38,6 +38,11 @@ impl Caller {
     pub(crate) fn restriction(&self) -> Option<Restricted> {
         Restricted::parse(self.subject.as_str().split_once(':')?.0)
     }
+
+    /// Whether its listings cover every account.
+    pub(crate) fn sees_all_accounts(&self) -> bool {
+        self.role == Role::Operator || self.restriction() == Some(Restricted::Viewer)
+    }
 }
 
 /// What a caller of the client listener may be. Nodes are none of these: they
@@ -115,9 +120,10 @@ pub fn operator(name: &str) -> Result<Subject, InvalidName> {
 }
 
 /// Whether a caller of the client listener may be this subject: see
-/// [`application`] and [`operator`].
+/// [`application`], [`operator`] and [`Subject::in_account`].
 pub(crate) fn is_caller(subject: &Subject) -> bool {
-    ["app:", "op:"].iter().any(|station| subject.as_str().starts_with(station))
+    subject.account().is_some()
+        || ["app:", "op:"].iter().any(|station| subject.as_str().starts_with(station))
 }
 
 /// How the ledger and operators call whom a certificate speaks for.

@@ -216,11 +216,22 @@ impl Prepared {
         let trust = Trust::new(&peers.cluster_cas())?;
         let client_shown = Shown::new(&clients)?;
         let peer_shown = Shown::new(&peers)?;
+        let mut tls = match extras.allow_tls12 {
+            true => pki::server_config_with_tls12(&trust, &client_shown)?,
+            false => pki::server_config(&trust, &client_shown, ClientAuth::Optional)?,
+        };
+        let mut shown = vec![("client", client_shown.clone()), ("peer", peer_shown.clone())];
+        let mut public = None;
+        if let Some(files) = &extras.public_certificate {
+            // An expired one does not stop a start: operators and the other nodes do not use it.
+            let pair =
+                config.check_public(files, None).map_err(|wrong| HostError::Config { wrong })?;
+            tls = pki::with_public_certificate(&tls, &pair);
+            shown.insert(1, ("public", pair.clone()));
+            public = Some((files.clone(), pair));
+        }
         let client_door = Door {
-            tls: match extras.allow_tls12 {
-                true => pki::server_config_with_tls12(&trust, &client_shown)?,
-                false => pki::server_config(&trust, &client_shown, ClientAuth::Optional)?,
-            },
+            tls,
             proxies: config.proxies.clone().into(),
             handshake: limits.handshake,
             trust: trust.clone(),
@@ -237,16 +248,13 @@ impl Prepared {
             slots: slots(Listener::Peer, PEER_CONNECTIONS_MAX, PEER_CONNECTIONS_MAX / 4),
         };
         let dial = TlsDial::new(pki::client_config(&trust, Some(&peer_shown))?, trust.clone());
-        let certificates = Certificates {
-            trust,
-            shown: vec![("client", client_shown.clone()), ("peer", peer_shown.clone())],
-            refused: Refused::default(),
-        };
+        let certificates = Certificates { trust, shown, refused: Refused::default() };
         let reload = Reload {
             config: config.clone(),
             certificates: certificates.clone(),
             client: client_shown,
             peer: peer_shown,
+            public,
             clock: machine.clock.clone(),
             metrics: metrics.clone(),
             wished: machine.reload.clone(),

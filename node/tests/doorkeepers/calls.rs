@@ -90,7 +90,7 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
         "trine.peer.v1.Peer" | "trine.peer.v2.Witness" => Listener::Peers,
         "trine.peer.v2.Reporter" => Listener::Peers,
         "trine.v2.Diagnostics" => Listener::Clients,
-        "trine.v2.Backups" => Listener::Clients,
+        "trine.v2.Backups" | "trine.v2.Accounts" => Listener::Clients,
         "trine.v2.Credentials" => Listener::Clients,
         "trine.v2.SitePolicy" | "trine.v2.Reports" => Listener::Clients,
         "trine.v2.Devices" | "trine.v2.DeviceAdmin" => Listener::Clients,

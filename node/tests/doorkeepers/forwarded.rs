@@ -18,13 +18,14 @@ use wire::peer::{ForwardRequest, Packed, PresentRequest};
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 6] = [
+const EVERY_COMMAND: [&[u8]; 7] = [
     include_bytes!("../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-extend.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-term.bin"),
     include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-idle.bin"),
+    include_bytes!("../../../crates/ledger/tests/golden/batch-2-level-3-account.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.
@@ -99,6 +100,7 @@ table! {
     Command::RemoveNamedUser(_) => "RemoveNamedUser" Nobody,
     Command::RecordAction(_) => "RecordAction" Nobody,
     Command::Device(_) => "Device" Nobody,
+    Command::Account(_) => "Account" Nobody,
 }
 
 /// The same command in this subject's name.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{OpenApi, PartialSchema, ToSchema};
 
-use super::{Operation, idempotency, routes};
+use super::{Operation, all_operations, hosting, idempotency, reports};
 use crate::domain::Filter;
 use crate::error::Problem;
 
@@ -21,12 +21,12 @@ pub(super) fn describe<T: ToSchema>(schemas: &mut Schemas) -> Value {
 
 pub(super) fn document() -> Value {
     // Routes with handlers of their own are described by utoipa.
-    let mut document = json!(super::reports::Document::openapi());
+    let mut document = json!(reports::Document::openapi().merge_from(hosting::Document::openapi()));
     document["info"] = json!({"title": "Trine portal", "version": env!("CARGO_PKG_VERSION")});
     document["security"] = json!([{"key": []}]);
     document["components"]["securitySchemes"]["key"] = json!({"type": "http", "scheme": "bearer"});
     let mut schemas = Schemas::new();
-    for operation in routes::OPERATIONS.iter().chain(super::outbound::OPERATIONS) {
+    for operation in all_operations() {
         let method = operation.method.as_str().to_lowercase();
         document["paths"][operation.path][method] = operation.describe(&mut schemas);
     }

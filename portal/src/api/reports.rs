@@ -169,6 +169,7 @@ async fn product_usage(
     let parts = [asked.firm_code, asked.product_code, asked.ticket_license_id];
     let parts = parts.map(|part| part.filter(|it| *it > 0).map_or("%".into(), |it| it.to_string()));
     selection.license = Some(parts.join(":"));
+    portal.refresh_usage().await;
     let table = portal.read(&actor).await?.usage(&selection).await?;
     let product_usage_list =
         serde_json::from_value(table.objects().collect()).map_err(Error::internal)?;

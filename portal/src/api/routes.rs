@@ -8,6 +8,7 @@ use super::Operation;
 use super::openapi::describe;
 use crate::domain::*;
 use crate::error::parse;
+use crate::functions::{Module, ModuleInput};
 use crate::issuing::{ActivationInput, Upload};
 
 /// Each entry is `name: METHOD path [filters of a list] (Input), Scope => STATUS Output,` and
@@ -64,6 +65,18 @@ operations! { |call|
     /// Replace a product
     replace_product: PUT "/v1/products/{id}" (ProductInput),
         CatalogWrite => OK Product, save_product(Some(call.id));
+
+    /// List the modules of remote functions
+    list_modules: GET "/v1/modules" [q], CatalogRead => OK Module, modules(&call.filter);
+    /// Upload or replace a product's module
+    upload_module: POST "/v1/modules" (ModuleInput), CatalogWrite => OK Module, save_module();
+    /// Delete a module
+    delete_module: DELETE "/v1/modules/{id}", CatalogWrite => NO_CONTENT, delete_module(call.id);
+
+    /// List the devices that are signed in for hosted seats
+    list_devices: GET "/v1/devices" [q customer_id], CustomersRead => OK Device, devices(&call.filter);
+    /// Remove a device, which ends its access
+    remove_device: DELETE "/v1/devices/{id}", CustomersWrite => NO_CONTENT, remove_device(call.id);
 
     /// List resellers
     list_resellers: GET "/v1/resellers" [q], CustomersRead => OK Named, resellers(&call.filter);

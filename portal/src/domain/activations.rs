@@ -38,11 +38,16 @@ pub(crate) struct Activation {
     pub kind: Hosting,
     /// The name that a machine or drive gave.
     pub name: Option<String>,
+    /// The account, if the portal hosts the licenses.
+    pub account: Option<String>,
     pub state: ActivationState,
     pub delivery: Delivery,
     pub activated_at: String,
     pub contact_at: Option<String>,
     pub ended_at: Option<String>,
+    /// The customer at the time.
+    #[serde(skip_serializing)]
+    pub customer_id: i64,
     #[serde(skip_serializing)]
     pub uses_move: bool,
     #[serde(skip_serializing)]
@@ -81,6 +86,13 @@ impl Activation {
 impl Ticket {
     pub(crate) fn moves_left(&self) -> u32 {
         self.terms.moves.unwrap_or(1).saturating_sub(self.moves_used)
+    }
+
+    /// Only the portal installs and moves a hosted ticket.
+    pub(crate) fn require_not_hosted(&self) -> Result<()> {
+        let why =
+            "This ticket is hosted by the vendor, and needs no activation. Run `trine login`.";
+        self.terms.hosted.map_or(Ok(()), |_| Err(Error::Conflict(why.into())))
     }
 
     /// Refuses a move that the customer may not make alone.
@@ -145,6 +157,7 @@ impl Tx {
         input: MoveInput,
         by_vendor: bool,
     ) -> Result<Ticket> {
+        ticket.require_not_hosted()?;
         if by_vendor {
             self.record_spent(&ticket, &cluster, input).await?;
         }
@@ -168,6 +181,7 @@ impl Tx {
     ) -> Result<Activation> {
         let mut activation = self.activation(id).await?;
         let ticket = self.current_ticket(activation.ticket_id).await?;
+        ticket.require_not_hosted()?;
         let by_vendor = self.actor.moves_freely(&ticket);
         if !activation.kind.is_local() {
             // On their own word, customers could collect a license for each cluster.
@@ -236,6 +250,11 @@ impl Tx {
             fits,
             "The ticket is active elsewhere. Deactivate it first.",
         );
+        // The two kinds record their use differently.
+        let sql = "SELECT * FROM activations WHERE ticket_id = $1 LIMIT 1";
+        let any: Option<Activation> = self.first(sql, json!([ticket.id])).await?;
+        let fits = any.is_none_or(|it| it.account.is_some() == ticket.terms.hosted.is_some());
+        checks.require("terms.hosted", fits, "This ticket has been in use. Create a new one.");
         let fits = in_use.len() <= ticket.terms.machines() as usize;
         let message =
             format!("{} machines are active. Deactivate or free some first.", in_use.len());

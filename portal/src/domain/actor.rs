@@ -161,6 +161,6 @@ impl Actor {
     }
 }
 
-pub(super) fn permit(allowed: bool, needed: &str) -> Result<()> {
+pub(crate) fn permit(allowed: bool, needed: &str) -> Result<()> {
     if allowed { Ok(()) } else { Err(Error::Forbidden(format!("This needs {needed}."))) }
 }

@@ -86,6 +86,8 @@ impl Tx {
         let detail = json!({"before": before.customer_id, "customer_id": customer.id});
         self.audit("ticket.transfer", id, detail).await?;
         let after = self.ticket(id).await?;
+        self.host_ticket(&before).await?;
+        self.host_ticket(&after).await?;
         self.book_difference(LineKind::Transfer, &before, &after, Refill::default()).await?;
         self.book_periods(&after, LineKind::Transfer).await?;
         self.announce_ticket(&after).await?;
@@ -99,6 +101,7 @@ impl Tx {
         self.update("tickets", id, json!({"code": new_code()?})).await?;
         self.audit("ticket.replace_code", id, json!({})).await?;
         let ticket = self.ticket(id).await?;
+        self.host_ticket(&ticket).await?;
         self.announce_ticket(&ticket).await?;
         Ok(ticket)
     }

@@ -104,7 +104,8 @@ impl Tx {
         user: i64,
         input: MemberInput,
     ) -> Result<()> {
-        self.check_membership(group, user).await?;
+        let customer = self.check_membership(group, user).await?;
+        self.request_sync(customer).await?;
         let sql = "INSERT INTO members (group_id, user_id, admin_flag) VALUES ($1, $2, $3) \
                    ON CONFLICT (user_id, group_id) DO UPDATE SET admin_flag = $3";
         self.execute(sql, json!([group, user, input.admin])).await?;
@@ -113,16 +114,19 @@ impl Tx {
     }
 
     pub(crate) async fn remove_member(&mut self, group: i64, user: i64) -> Result<()> {
-        self.check_membership(group, user).await?;
+        let customer = self.check_membership(group, user).await?;
+        self.request_sync(customer).await?;
         let sql = "DELETE FROM members WHERE group_id = $1 AND user_id = $2";
         self.execute(sql, json!([group, user])).await?;
         self.audit("customer_group.remove_member", group, json!({"user_id": user})).await
     }
 
-    async fn check_membership(&mut self, group: i64, user: i64) -> Result<()> {
+    /// Returns their customer.
+    async fn check_membership(&mut self, group: i64, user: i64) -> Result<i64> {
         self.actor.require_manager()?;
         let customer = self.group(group).await?.customer_id;
-        self.require_of_customer("users", "user_id", Some(user), customer).await
+        self.require_of_customer("users", "user_id", Some(user), customer).await?;
+        Ok(customer)
     }
 
     /// Refuses the id in `field` unless that row of `table` belongs to `customer`.

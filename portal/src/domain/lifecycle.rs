@@ -44,6 +44,7 @@ impl Tx {
         mut ticket: Ticket,
         added: Refill,
     ) -> Result<Ticket> {
+        ticket.terms.check_group(ticket.group_id, "terms.hosted")?;
         self.check_activations(&ticket).await?;
         let today = self.today();
         if ticket.first_period().is_some() {

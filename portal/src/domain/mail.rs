@@ -40,6 +40,9 @@ pub(crate) struct TicketMail {
 
 impl Ticket {
     pub(crate) fn activation_command(&self, portal_url: impl Display) -> String {
+        if self.terms.hosted.is_some() {
+            return format!("trine login --portal {portal_url}");
+        }
         let (noun, flags) = match self.terms.hosting() {
             Hosting::Cluster | Hosting::Server => ("license", ""),
             Hosting::Machine => ("local", ""),
@@ -180,8 +183,13 @@ impl Tx {
     async fn queue_ticket(&mut self, ticket: &Ticket, recipients: &[String]) -> Result<()> {
         let (mailer, vendor) = (self.require_mailer()?, self.vendor_name().await?);
         let (Ticket { id, item, customer, code, .. }, url) = (ticket, &mailer.portal_url);
-        let place = if ticket.terms.is_node_locked() { "computer" } else { "license server" };
-        let command = ticket.activation_command(url);
+        let is_local = ticket.terms.is_node_locked() || ticket.terms.hosted.is_some();
+        let place = if is_local { "computer" } else { "license server" };
+        let mut command = ticket.activation_command(url);
+        // The recipient may have no password. A group's members sign in as themselves.
+        if ticket.terms.hosted.is_some() && ticket.group_id.is_none() {
+            command.push_str(&format!(" --ticket {code}"));
+        }
         let text = format!(
             "This is the ticket for {item}, licensed to {customer} by {vendor}:\n\n{code}\n\n\
              Anyone who knows it can redeem it, so keep it private.\n\n\

@@ -4,9 +4,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::{Day, HOUR, Status};
+use super::{Day, Filter, HOUR, Status};
 use crate::db::Tx;
 use crate::error::Result;
+use crate::hosting::{Account, Cluster};
 
 const ENDING_DAYS: i64 = 30;
 const GRACE_DAYS_MAX: i64 = 90;
@@ -26,6 +27,10 @@ pub(crate) struct Overview {
     pub unconfirmed: Vec<Unconfirmed>,
     /// Sites that used to sync and have not for 7 days, most recent first.
     pub silent: Vec<SilentSite>,
+    /// Hosted clusters with an error or a warning. Vendor only.
+    pub clusters: Vec<Cluster>,
+    /// Hosted accounts whose last sync has failed. Vendor only.
+    pub accounts: Vec<Account>,
 }
 
 #[derive(Serialize, Deserialize, ToSchema)]
@@ -104,6 +109,9 @@ impl Tx {
              GROUP BY t.customer_id, a.cluster ORDER BY MAX(a.contact_at) DESC LIMIT {rows_max}"
         );
         let silent = self.all(&sql, json!([self.after(-SILENT_DAYS * 24 * HOUR)])).await?;
-        Ok(Overview { ending, unconfirmed, silent })
+        let rows = Filter { limit: Some(rows_max as i64), ..Filter::default() };
+        let clusters = self.clusters_with_problems(&rows).await?;
+        let accounts = self.failed_accounts(&rows).await?;
+        Ok(Overview { ending, unconfirmed, silent, clusters, accounts })
     }
 }

@@ -25,11 +25,12 @@ pub(crate) struct Filter {
     pub product_id: Option<i64>,
     pub reseller_id: Option<i64>,
     pub group_id: Option<i64>,
+    pub cluster_id: Option<i64>,
     pub status: Option<Status>,
 }
 
 impl Filter {
-    pub(super) fn search_text(&self) -> Option<&str> {
+    pub(crate) fn search_text(&self) -> Option<&str> {
         self.q.as_deref().map(str::trim).filter(|text| !text.is_empty())
     }
 }
@@ -42,18 +43,18 @@ pub(crate) struct List<T> {
 }
 
 /// A query for the rows that an actor sees. Its main table has the alias `t`.
-pub(super) struct Select {
+pub(crate) struct Select {
     sql: String,
     args: Vec<Value>,
 }
 
 impl Select {
-    pub(super) fn new(select: &str, visible: &str) -> Self {
+    pub(crate) fn new(select: &str, visible: &str) -> Self {
         Self { sql: format!("{select} WHERE ({visible})"), args: Vec::new() }
     }
 
     /// Adds a condition in which `?` stands for `value`, unless that is `None`.
-    pub(super) fn and(mut self, condition: &str, value: impl Serialize) -> Self {
+    pub(crate) fn and(mut self, condition: &str, value: impl Serialize) -> Self {
         let value = json!(value);
         if !value.is_null() {
             self.args.push(value);
@@ -68,14 +69,14 @@ impl Select {
     }
 
     /// Requires `expression` to contain the search text literally, in any case.
-    pub(super) fn search(self, expression: &str, filter: &Filter) -> Self {
+    pub(crate) fn search(self, expression: &str, filter: &Filter) -> Self {
         let escape = |text: &str| text.replace('!', "!!").replace('%', "!%").replace('_', "!_");
         let pattern = filter.search_text().map(|text| format!("%{}%", escape(text)));
         // PostgreSQL expects a bare LIKE to match almost nothing, and would read every row.
         self.and(&format!("COALESCE(LOWER({expression}) LIKE LOWER(?) ESCAPE '!', FALSE)"), pattern)
     }
 
-    pub(super) async fn get<T: DeserializeOwned>(
+    pub(crate) async fn get<T: DeserializeOwned>(
         self,
         tx: &mut Tx,
         noun: &'static str,
@@ -85,7 +86,7 @@ impl Select {
         tx.first(&sql, args.into()).await?.ok_or(Error::NotFound(noun))
     }
 
-    pub(super) async fn page<T: DeserializeOwned>(
+    pub(crate) async fn page<T: DeserializeOwned>(
         self,
         tx: &mut Tx,
         filter: &Filter,
@@ -114,7 +115,7 @@ pub(crate) fn among(column: &str, ids: impl Iterator<Item = i64>) -> String {
 
 impl Tx {
     /// Refuses a value that a row other than `id` has.
-    pub(super) async fn require_unique(
+    pub(crate) async fn require_unique(
         &mut self,
         table: &str,
         id: Option<i64>,

@@ -11,7 +11,7 @@ use utoipa::ToSchema;
 use vendor::directory::Sold;
 
 use super::{DAY_MS, PeriodEnd, Schedule};
-use crate::error::{Checks, Result, parse};
+use crate::error::{Checks, Error, Result, parse};
 
 keywords!(
     /// What takes a seat.
@@ -70,6 +70,12 @@ impl Hosting {
     }
 }
 
+keywords!(
+    /// The portal installs the license on one of the vendor's clusters. A personal license is
+    /// for one user on up to three devices, and an enterprise license for a group.
+    Hosted { Personal = "personal", Enterprise = "enterprise" }
+);
+
 macro_rules! optional_terms {
     ($($(#[doc = $doc:tt])* $name:ident: $kind:ident,)+) => {
         /// The flags of `trine vendor issue`, and a subscription. Dates are `2027-01-31` or
@@ -99,6 +105,7 @@ optional_terms! {
     /// How long the license outlasts a period whose renewal is not paid: 0 to 90.
     grace_days: u32,
     hosting: Hosting,
+    hosted: Hosted,
     /// How many machines or drives may activate the ticket: 1 to 1,000, by default 1.
     machines: u32,
     /// How often the customer may leave a cluster or free a lost machine; by default once.
@@ -234,7 +241,7 @@ impl Terms {
         let sold = Sold {
             seats: self
                 .seats
-                .unwrap_or((self.is_node_locked() && counting != Counting::Unlimited).into()),
+                .unwrap_or((self.has_one_seat() && counting != Counting::Unlimited).into()),
             counting,
             activation_ms,
             expiration_ms,
@@ -245,6 +252,16 @@ impl Terms {
         Ok((sold, model))
     }
 
+    /// Nobody could use a personal license of a group.
+    pub(super) fn check_group(&self, group: Option<i64>, field: &str) -> Result<()> {
+        match (self.hosted, group) {
+            (Some(Hosted::Personal), Some(_)) => {
+                Err(Error::field(field, "A personal license belongs to a person, not a group."))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Like [`Self::sold`], but a product may leave the number of seats to the sale.
     pub(super) fn check_as_defaults(&self) -> Result<()> {
         let seats = self.seats.or((self.seat_counting() != SeatCounting::Unlimited).then_some(1));
@@ -252,7 +269,15 @@ impl Terms {
     }
 
     fn seat_counting(&self) -> SeatCounting {
-        self.counting.unwrap_or(SeatCounting::PerInstance)
+        self.counting.unwrap_or(match self.hosted {
+            Some(Hosted::Personal) => SeatCounting::PerUser,
+            _ => SeatCounting::PerInstance,
+        })
+    }
+
+    /// Unless it names a number.
+    fn has_one_seat(&self) -> bool {
+        self.is_node_locked() || self.hosted == Some(Hosted::Personal)
     }
 
     fn check_numbers(&self, checks: &mut Checks) {
@@ -284,7 +309,7 @@ impl Terms {
             let message = "Leave this out when counting is unlimited.";
             refuse("seats", self.seats.is_some(), message);
             refuse("overdraft", self.overdraft > Some(0), message);
-        } else if self.devices.is_none() && !self.is_node_locked() {
+        } else if self.devices.is_none() && !self.has_one_seat() {
             refuse("seats", self.seats.is_none(), "Enter the number of seats.");
         }
         if let Some(end) = self.subscription {
@@ -320,6 +345,16 @@ impl Terms {
             let message = "This applies only to a license on a machine or drive.";
             refuse("machines", self.machines.is_some(), message);
             refuse("contact_every", self.contact_every.is_some(), message);
+        }
+        if self.hosted.is_some() {
+            let message = "Leave this out for a hosted license.";
+            refuse("hosting", self.is_node_locked(), message);
+            refuse("moves", self.moves.is_some(), message);
+            refuse("named_users", self.named_users.is_some(), message);
+            refuse("emergencies", self.emergencies > Some(0), message);
+            refuse("devices", self.devices.is_some(), message);
+            let is_shared = self.hosted == Some(Hosted::Personal) && self.seats > Some(1);
+            refuse("seats", is_shared, "A personal license has one seat.");
         }
         let stray = self.devices_per_user.is_some() && self.named_users.is_none();
         refuse("devices_per_user", stray, "This applies only to named users.");

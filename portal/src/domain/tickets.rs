@@ -266,6 +266,7 @@ impl Tx {
         let id = self.insert("tickets", row).await?;
         self.audit("ticket.create", id, detail).await?;
         let ticket = self.ticket(id).await?;
+        ticket.terms.check_group(ticket.group_id, "group_id")?;
         self.book(&ticket, Booking::of(kind, &ticket, 1).adding(Refill::of(&terms))).await?;
         self.start_ticket(ticket).await
     }
@@ -274,8 +275,11 @@ impl Tx {
         let ticket = self.ticket(id).await?;
         self.actor.require_manager()?;
         self.check_assignment(ticket.customer_id, &to).await?;
+        ticket.terms.check_group(to.group_id, "group_id")?;
         self.update("tickets", id, json!(to)).await?;
         self.audit("ticket.assign", id, json!(to)).await?;
+        self.host_ticket(&ticket).await?;
+        self.reassign_devices(&ticket, &to).await?;
         self.ticket(id).await
     }
 

@@ -175,6 +175,12 @@ impl Tx {
         }
         self.require_unique("users", id, "email", &input.email).await?;
         let id = self.save("user", id, json!(input)).await?;
+        if let Some(customer) = input.customer_id {
+            self.request_sync(customer).await?;
+        }
+        if input.disabled {
+            self.end_devices_of(id).await?;
+        }
         if let Some(before) = before {
             if before.role == Role::Admin && self.first_admin().await?.is_none() {
                 let field = if input.disabled { "disabled" } else { "role" };

@@ -56,7 +56,8 @@ impl Ticket {
             due.model.units = None;
             all.push(due);
         }
-        for due in &mut all {
+        // A hosted cluster is told the use after the installation.
+        for due in all.iter_mut().filter(|_| site.account.is_none()) {
             due.placement.used = site.used.get(&due.product()).copied().unwrap_or_default();
         }
         Ok(all)
@@ -70,7 +71,7 @@ impl Tx {
             self.check_receipts(ticket, site).await?;
         }
         ticket.delivery = self.summarize_delivery(ticket.id).await?;
-        Ok(())
+        self.host_ticket(ticket).await
     }
 
     /// Updates one site's delivery. The receipts of a leaving cluster complete its move.

@@ -1,14 +1,16 @@
-//! The firm key. The database holds it encrypted, and never the passphrase.
+//! The firm key and operator keys. The database holds them encrypted, and never the passphrase.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use argon2::Argon2;
 use clap::Args;
 use common::failure::Failure;
 use license::request::ClusterRequest;
 use license::trust::{FirmCertificate, VendorRoot};
 use license::vendor::Vendor;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::Mutex;
@@ -20,6 +22,8 @@ use crate::db::Tx;
 use crate::domain::Actor;
 use crate::error::{Error, Result};
 use crate::portal::Portal;
+
+const SALT_BYTES: usize = 16;
 
 #[derive(Args)]
 pub(crate) struct Passphrase {
@@ -70,6 +74,36 @@ impl Signer {
     }
 }
 
+impl Signer {
+    /// Encrypts a secret under the passphrase: a salt, then the ciphertext and its tag.
+    pub(crate) fn encrypt(&self, secret: &str) -> Result<File> {
+        let mut salt = [0; SALT_BYTES];
+        getrandom::fill(&mut salt).map_err(Error::internal)?;
+        let (key, nonce) =
+            self.cipher(&salt).ok_or_else(|| Error::internal("cannot derive a key"))?;
+        let mut bytes = secret.as_bytes().to_vec();
+        key.seal_in_place_append_tag(nonce, Aad::empty(), &mut bytes).map_err(Error::internal)?;
+        Ok(File([&salt[..], &bytes].concat()))
+    }
+
+    /// `None` with another passphrase.
+    pub(crate) fn decrypt(&self, File(stored): &File) -> Option<Zeroizing<String>> {
+        let (salt, bytes) = stored.split_at_checked(SALT_BYTES)?;
+        let ((key, nonce), mut bytes) = (self.cipher(salt)?, Zeroizing::new(bytes.to_vec()));
+        let secret = key.open_in_place(nonce, Aad::empty(), bytes.as_mut_slice()).ok()?;
+        Some(Zeroizing::new(str::from_utf8(secret).ok()?.to_owned()))
+    }
+
+    /// Each salt gives a key that encrypts once, so the nonce can be constant.
+    fn cipher(&self, salt: &[u8]) -> Option<(LessSafeKey, Nonce)> {
+        let (mut key, passphrase) = (Zeroizing::new([0; 32]), self.passphrase.as_bytes());
+        let derive = || Argon2::default().hash_password_into(passphrase, salt, key.as_mut_slice());
+        tokio::task::block_in_place(derive).ok()?;
+        let key = UnboundKey::new(&CHACHA20_POLY1305, key.as_slice()).ok()?;
+        Some((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))
+    }
+}
+
 impl Portal {
     /// Reads and checks the passphrase. A portal without a key starts without one.
     pub(crate) async fn unlock(&mut self, passphrase: &Passphrase) -> Result<(), Failure> {
@@ -103,6 +137,12 @@ impl Tx {
         self.firm_keys().await?.pop().ok_or(Error::Conflict(missing.into()))
     }
 
+    /// Fails unless the portal has a firm key and its passphrase.
+    pub(crate) async fn require_unlocked(&mut self) -> Result<()> {
+        let key = self.firm_key().await?;
+        self.signer.open(&key).await.map(drop)
+    }
+
     /// The latest key. A machine's installation knows only one root, so it stays with that.
     pub(super) async fn firm_key_for(&mut self, request: &ClusterRequest) -> Result<StoredKey> {
         if let Some(machine) = request.machine() {
@@ -116,7 +156,7 @@ impl Tx {
         self.firm_key().await
     }
 
-    pub(super) async fn vendor_roots(&mut self) -> Result<Vec<VendorRoot>> {
+    pub(crate) async fn vendor_roots(&mut self) -> Result<Vec<VendorRoot>> {
         let keys = self.firm_keys().await?;
         keys.iter().map(|key| VendorRoot::decode(&key.root.0).map_err(Error::internal)).collect()
     }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use common::dates::{show_date, show_end};
+use license::account::AccountName;
 use license::product::{FirmCode, LicenseId, ProductCode, WallTime};
 use license::request::ClusterRequest;
 use serde::Deserialize;
@@ -62,6 +63,7 @@ pub(super) struct Issued {
     pub package: File,
     /// Whether it serves, and has no receipt yet.
     pub is_awaited: bool,
+    pub is_revoked: bool,
 }
 
 impl Revision {
@@ -166,7 +168,8 @@ impl Tx {
         {
             let (license, serial) = (last.license()?, line.entry.serial);
             let is_awaited = !revoked && last.confirmed_at.is_none();
-            return Ok(Some(Issued { license, serial, package: package.clone(), is_awaited }));
+            let package = package.clone();
+            return Ok(Some(Issued { license, serial, package, is_awaited, is_revoked: revoked }));
         }
         // Also for a revocation, or a copy of the cluster could sign its receipt.
         let gone = check_exchange(&history, &containers, containers_gone)?;
@@ -181,6 +184,8 @@ impl Tx {
         let sale = Sale { license, serial, product: name, sold, model };
         let mut terms = sale.terms(request, self.now).map_err(Error::internal)?;
         vendor::hosting::place(&mut terms, placement, request).map_err(super::refused)?;
+        let account = site.account.as_deref().map(AccountName::parse).transpose();
+        terms.set_account(account.map_err(Error::internal)?.as_ref());
         // An imported license can have terms that tickets do not state.
         if let Some(Revision { line, .. }) = last {
             terms.set_device_credits(&line.device_credits);
@@ -212,7 +217,7 @@ impl Tx {
         }
         let action = if last.is_none() { "ticket.activate" } else { "ticket.reissue" };
         self.audit(action, ticket.id, detail).await?;
-        Ok(Some(Issued { license, serial, package, is_awaited: !revoked }))
+        Ok(Some(Issued { license, serial, package, is_awaited: !revoked, is_revoked: revoked }))
     }
 
     /// Derived from the ticket's random code. A counter would repeat after a restore, and a new

@@ -188,8 +188,8 @@ impl Tx {
             None => ("", json!([cluster])),
         };
         let sql = format!(
-            "{HOLDINGS} WHERE r.cluster = $1 {filter} AND a.machine_json IS NULL AND ({}) \
-             ORDER BY r.ticket_id DESC",
+            "{HOLDINGS} WHERE r.cluster = $1 {filter} AND a.machine_json IS NULL \
+             AND a.account IS NULL AND ({}) ORDER BY r.ticket_id DESC",
             self.actor.visible_tickets()
         );
         self.all(&sql, args).await

@@ -105,17 +105,10 @@ impl Tx {
             }
             (row["from_ms"], row["to_ms"]) = (json!(statement.from), json!(statement.to));
             self.audit("ticket.report", ticket, row.clone()).await?;
-            (row["file_id"], row["ticket_id"]) = (json!(file_id), json!(ticket));
+            row["file_id"] = json!(file_id);
             (row["series"], row["statement"]) = (json!(series), json!(statement));
-            let sql = "SELECT royalty, currency, name, product_id, customer_id FROM tickets t \
-                       JOIN products p ON p.id = t.product_id WHERE t.id = $1";
-            let sale: Value = self.first(sql, json!([ticket])).await?.unwrap_or_default();
-            for column in ["royalty", "currency", "product_id", "customer_id"] {
-                row[column] = sale[column].clone();
-            }
-            if sale["name"].as_str().map(cluster_spelling).as_ref() != Some(&holding.product) {
-                row["product"] = json!(report.terms.display_name());
-            }
+            let name = report.terms.display_name();
+            self.add_sale_columns(&mut row, ticket, &holding.product, &name).await?;
             self.insert("reports", row).await?;
             grown.insert(series, (ticket, report));
             uploaded.reports += 1;
@@ -127,11 +120,33 @@ impl Tx {
         Ok(uploaded)
     }
 
+    /// Adds a report's ticket, and that ticket's present customer, item and price.
+    pub(super) async fn add_sale_columns(
+        &mut self,
+        row: &mut Value,
+        ticket: i64,
+        product: &str,
+        display_name: &str,
+    ) -> Result<()> {
+        let sql = "SELECT royalty, currency, name, product_id, customer_id, t.id AS ticket_id \
+                   FROM tickets t JOIN products p ON p.id = t.product_id WHERE t.id = $1";
+        let sale: Value = self.first(sql, json!([ticket])).await?.unwrap_or_default();
+        for column in ["royalty", "currency", "product_id", "customer_id", "ticket_id"] {
+            row[column] = sale[column].clone();
+        }
+        if sale["name"].as_str().map(cluster_spelling).as_deref() != Some(product) {
+            row["product"] = json!(display_name);
+        }
+        Ok(())
+    }
+
     async fn signer(&mut self, report: &Report) -> Result<Holding> {
         let license = report.terms.license.to_string();
         let holding = self.holding(&report.terms.cluster.to_string(), &license).await?;
         let holding = holding.ok_or_else(|| not_imported(report))?;
-        self.ticket(holding.ticket_id).await?;
+        if self.ticket(holding.ticket_id).await?.terms.hosted.is_some() {
+            return Err(refuse("This license is hosted. The portal reads its usage by itself."));
+        }
         if report.terms.hosting().is_local() {
             return Err(refuse("A machine sends its request on the ticket's page instead."));
         }
@@ -294,7 +309,7 @@ impl Holding {
 }
 
 /// The columns that billing sums.
-fn figures(statement: &Statement) -> Result<Value> {
+pub(super) fn figures(statement: &Statement) -> Result<Value> {
     let seconds = |millis: u64| millis.saturating_add(500) / 1_000;
     let figures = match &statement.body {
         Body::Usage(usage) => vec![

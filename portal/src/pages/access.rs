@@ -11,6 +11,7 @@ use crate::error::Error;
 pub(super) fn settings_tabs(visit: &Visit) -> Vec<(String, String, bool)> {
     let tabs = [
         ("API keys", "/keys"),
+        ("Clusters", "/clusters"),
         ("Webhooks", "/webhooks"),
         ("Outbox", "/messages"),
         ("Name and logo", "/branding"),

@@ -27,6 +27,8 @@ const SECTIONS: web::Sections = &[
     ("Settings", "/keys"),
     ("Audit log", "/audit"),
 ];
+const CUSTOMER_SECTIONS: web::Sections =
+    &[SECTIONS[1], SECTIONS[2], ("Devices", "/devices"), SECTIONS[3]];
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -52,8 +54,8 @@ pub(super) fn stamp(actor: &Actor) -> String {
 
 fn account(actor: &Actor) -> Account {
     let sections = match actor.user.role {
-        Role::CustomerUser => &SECTIONS[1..3],
-        Role::CustomerAdmin => &SECTIONS[1..4],
+        Role::CustomerUser => &CUSTOMER_SECTIONS[..3],
+        Role::CustomerAdmin => CUSTOMER_SECTIONS,
         Role::Reseller | Role::Staff => &SECTIONS[..6],
         Role::Admin => SECTIONS,
     };

@@ -45,10 +45,11 @@ pub(super) async fn show(visit: Visit) -> Reply {
         View::new(&visit, &format!("{} for {} on {}", ticket.item, ticket.customer, name(&site)));
     view.facts.push(("Activation", facts(&row(&site), FACTS.iter().copied())));
     let is_local = site.kind.is_local();
-    let may_free = site.is_in_use() && (is_local || visit.actor.moves_freely(&ticket));
+    let on_site = site.account.is_none();
+    let may_free = on_site && site.is_in_use() && (is_local || visit.actor.moves_freely(&ticket));
     view.table(Table::of_report(&tx.revisions(&site).await?).titled("Issued licenses"))
         .action(true, "Ticket", &sales::path(&ticket))
-        .action(true, "Download license", &at("license"))
+        .action(on_site, "Download license", &at("license"))
         .danger(
             may_free,
             if is_local { "Free lost machine" } else { "Record as destroyed" },

@@ -14,6 +14,7 @@ pub(super) const COLUMNS: Labels =
 pub(super) async fn list(visit: Visit) -> Reply {
     let customers = visit.begin().await?.customers(&visit.filter).await?;
     View::list(&visit, "Customers", Table::new(&visit, customers, COLUMNS, "/customers/{id}"))
+        .action(visit.actor.is_seller(), "Hosted accounts", "/accounts")
         .action(visit.actor.is_admin(), "Resellers", "/resellers")
         .action(visit.actor.is_seller(), "New customer", "/customers/new")
         .reply()
@@ -29,6 +30,9 @@ pub(super) async fn show(visit: Visit) -> Reply {
     let groups = users::group_table(&visit, tx.groups(&filter).await?);
     let mut view = View::new(&visit, &customer.name);
     view.facts.push(("Customer", facts(&customer, COLUMNS.iter().copied())));
+    if let Some(account) = tx.account_of(id).await? {
+        view = view.action(true, "Hosted seats", &format!("/accounts/{}", account.id));
+    }
     view.action(actor.is_seller(), "Edit", &format!("/customers/{id}/edit"))
         .action(actor.is_manager(), "New user", &own("/users/new"))
         .action(actor.is_manager(), "New group", &own("/groups/new"))

@@ -22,6 +22,7 @@ const UNCONFIRMED: Labels = &[
     ("Status", "status"),
     ("Since", "since"),
 ];
+const FAILED: Labels = &[("Customer", "customer"), ("Cluster", "cluster"), ("Error", "message")];
 const SILENT: Labels = &[
     ("Customer", "customer"),
     ("Cluster", "cluster"),
@@ -59,6 +60,14 @@ async fn overview(visit: Visit, rows: usize) -> Reply {
     let unconfirmed =
         table(&visit, overview.unconfirmed, rows, UNCONFIRMED, "/tickets/{ticket_id}");
     let silent = table(&visit, overview.silent, rows, SILENT, "/customers/{customer_id}");
+    for cluster in overview.clusters {
+        let problem = cluster.error.or(cluster.warning).unwrap_or_default();
+        view.notes.push(format!("Cluster {}: {problem}", cluster.name));
+    }
+    if !overview.accounts.is_empty() {
+        let failed = table(&visit, overview.accounts, rows, FAILED, "/accounts/{id}");
+        view = view.table(failed.titled("Hosted accounts that the portal cannot update"));
+    }
     view.action(tickets::may_sell(&visit.actor), "New ticket", "/tickets/new")
         .table(ending.titled("Ends within 30 days"))
         .table(unconfirmed.titled("Revocations and suspensions that no site has confirmed"))

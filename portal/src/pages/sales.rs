@@ -96,7 +96,7 @@ pub(super) async fn refill(visit: Visit) -> Reply {
     let fields = [
         ticket.terms.devices.map(|_| Field::new(Kind::Number, "devices", "Devices to add")),
         ticket.terms.units.map(|_| Field::new(Kind::Number, "units", "Units to add")),
-        (!ticket.terms.is_node_locked())
+        (!ticket.terms.is_node_locked() && ticket.terms.hosted.is_none())
             .then(|| Field::new(Kind::Number, "emergencies", "Emergency starts to add")),
     ];
     editor.add("", fields.into_iter().flatten().collect());

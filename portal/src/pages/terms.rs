@@ -5,17 +5,18 @@ use serde_json::json;
 use super::editor::Kind::{self, Flag, LastDay, Number, Text};
 use super::editor::{Editor, Field, last_days};
 use super::view::text;
-use crate::domain::{Hosting, PeriodEnd, Product, SeatCounting};
+use crate::domain::{Hosted, Hosting, PeriodEnd, Product, SeatCounting};
 
 /// Name, kind, label and hint.
 type Term = (&'static str, Kind, &'static str, &'static str);
 
 /// How many of [`TERMS`] a form always shows.
-pub(super) const USUAL: usize = 12;
+pub(super) const USUAL: usize = 13;
 pub(super) const TERMS: &[Term] = &[
     ("seats", Number, "Seats", ""),
     ("counting", Text, "Counting", "What takes a seat; by default each instance"),
     ("hosting", Text, "Runs on", "By default a cluster"),
+    ("hosted", Text, "Hosted", "On your own cluster; users only sign in"),
     ("machines", Number, "Machines", "For a machine or drive; by default 1"),
     ("trial_days", Number, "Trial days", "Counted from the first use"),
     ("expiration", LastDay, "Valid through", "YYYY-MM-DD in UTC, without a subscription"),
@@ -64,6 +65,7 @@ pub(super) fn field(prefix: &str, term: &Term, rule: Option<&String>) -> Field {
         (_, Some(rule)) => field.among(rule.split(',').map(str::trim).filter(|it| *it != "none")),
         ("counting", None) => field.among(SeatCounting::ALL),
         ("hosting", None) => field.among(Hosting::ALL),
+        ("hosted", None) => field.among(Hosted::ALL),
         ("subscription", None) => field.among(PeriodEnd::ALL),
         _ => field,
     }

@@ -73,13 +73,20 @@ pub(super) async fn show(visit: Visit) -> Reply {
     let (in_use, is_local) = (tx.activations_in_use(id).await?, ticket.terms.is_node_locked());
     let mut view = View::new(&visit, &format!("{} for {}", ticket.item, ticket.customer));
     view.copies.push(("Ticket", ticket.code.clone()));
-    if ticket.is_valid() && in_use.len() < ticket.terms.machines() as usize {
+    let is_hosted = ticket.terms.hosted.is_some();
+    if is_hosted {
+        view.copies.push(("Users sign in with", ticket.activation_command(visit.site.address())));
+        if let Some(account) = tx.account_of(ticket.customer_id).await? {
+            view = view.action(true, "Hosted seats", &format!("/accounts/{}", account.id));
+            view.notes.extend(account.message);
+        }
+    } else if ticket.is_valid() && in_use.len() < ticket.terms.machines() as usize {
         let caption =
             if is_local { "Activate it on a machine" } else { "Activate it on the cluster" };
         view.copies.push((caption, ticket.activation_command(visit.site.address())));
     }
     let is_leaving = in_use.iter().any(|it| it.state == ActivationState::Leaving);
-    if is_leaving {
+    if is_leaving && !is_hosted {
         let steps = "This ticket is moving. Run `trine license sync` on its cluster, or download and \
                      install the license there and upload the receipt. Then activate it elsewhere.";
         view.notes.push(steps.into());
@@ -90,7 +97,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
     if ticket.terms.renew_on_payment == Some(true) {
         sale["paid_through"] = json!(ticket.ends_on);
     }
-    if !in_use.is_empty() {
+    if !in_use.is_empty() && !is_hosted {
         sale["moves_left"] = ticket.moves_left().into();
         sale["last_contact_at"] = ticket.last_contact_at.as_deref().unwrap_or("never").into();
     }
@@ -115,9 +122,12 @@ pub(super) async fn show(visit: Visit) -> Reply {
         view =
             view.table(Table::of_report(&tx.revisions(cluster).await?).titled("Issued licenses"));
     }
-    let may_move =
-        cluster.is_some() && visit.actor.is_manager() && ticket.status != Status::Revoked;
+    let may_move = cluster.is_some()
+        && !is_hosted
+        && visit.actor.is_manager()
+        && ticket.status != Status::Revoked;
     let allows_emergency = !is_local
+        && !is_hosted
         && tx
             .product(ticket.product_id)
             .await
@@ -135,8 +145,9 @@ fn with_actions<'a>(
     let (Ticket { id, status, terms, .. }, actor) = (ticket, &visit.actor);
     let at = |action| format!("/tickets/{id}/{action}");
     let may = |right| actor.may(right, ticket.product_group_id) && *status != Status::Revoked;
-    let (valid, is_local, on_cluster) =
-        (ticket.is_valid(), terms.is_node_locked(), ticket.cluster.is_some());
+    let (valid, is_local) = (ticket.is_valid(), terms.is_node_locked());
+    let on_site = terms.hosted.is_none();
+    let on_cluster = on_site && ticket.cluster.is_some();
     let (is_subscription, runs) = (ticket.ends_on.is_some(), *status != Status::Expired);
     let may_change = may(Right::Create) && (runs || !is_subscription);
     let counts = terms.units.or(terms.devices).is_some();
@@ -148,7 +159,7 @@ fn with_actions<'a>(
         (false, true) => "Reissue",
         (false, false) => "Activate offline",
     };
-    view.action(valid || ticket.delivery != Delivery::Open, issue, &at("activate"))
+    view.action(on_site && (valid || ticket.delivery != Delivery::Open), issue, &at("activate"))
         .action(on_cluster, "Download license", &at("license"))
         .action(on_cluster && ticket.delivery == Delivery::Issued, "Upload receipt", "/upload")
         .action(may_move, "Move", &at("move"))

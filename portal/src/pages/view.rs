@@ -147,7 +147,7 @@ impl Cell {
         let text = field_text(field, record);
         let class = match (field, text.as_str()) {
             ("status" | "delivery" | "state", "active" | "confirmed" | "delivered") => "badge good",
-            ("status" | "delivery" | "state", "canceled" | "issued" | "leaving" | "pending") => {
+            ("status" | "delivery" | "state", "canceled" | "issued" | "leaving" | "moving" | "pending") => {
                 "badge warn"
             }
             ("status", "revoked" | "suspended" | "failed") => "badge bad",

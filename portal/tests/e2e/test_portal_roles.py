@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from console_browser import csrf, http
 
+from conftest import eventually
+
 pytest_plugins = ["portal_fixtures"]
 
 PASSWORD = "a long enough password"
@@ -14,7 +16,7 @@ ROUTER = (Path(__file__).parents[2] / "src/pages.rs").read_text().split("fn priv
 PAGES = re.findall(r'\.route\("([^"]+)", (get|form)\(', ROUTER)
 REPORTS = ("sales", "renewals", "subscriptions", "royalties", "usage")
 ADMIN_ONLY = ("/keys", "/audit", "/resellers", "/product-groups", "/products/", "/sales/")
-ADMIN_ONLY += ("/webhooks", "/messages", "/branding")
+ADMIN_ONLY += ("/webhooks", "/messages", "/branding", "/clusters")
 
 
 def sign_in(portal, user):
@@ -44,6 +46,14 @@ def other(portal):
         (ticket_id, customer_id, cluster, kind, name, state, activated_at) VALUES
         ({ticket["id"]}, {customer["id"]}, 'c', 'machine', 'hidden pc', 'active', '')""")
     (records["activations"],) = api.get(f"tickets/{ticket['id']}/activations")["items"]
+    portal.sql(f"""INSERT INTO devices (uid, customer_id, user_id, approved_flag, name, address,
+        key_digest, token_digest, signed_in_at) VALUES
+        ('u', {customer["id"]}, {user["id"]}, 1, 'hidden laptop', '::1', 'k', '{"0" * 64}', '')""")
+    api.ticket(product, customer, terms={"hosted": "personal"})
+    for kind in ("devices", "accounts"):
+        (records[kind],) = api.get(kind, customer_id=customer["id"])["items"]
+    # The portal reports once that no cluster has room.
+    eventually(lambda: api.get("audit-log", q="account.fail")["items"])
     records["sales"] = api.get("reports/sales", item=product["item"])["rows"][0]
     return records | {"product-groups": {"id": product["product_group_id"]}}
 
@@ -82,6 +92,7 @@ def valid_input(route, other):
         "/item": {"product_id": other["products"]["id"]},
         "}/customer": customer,
         "renew": {},
+        "accounts/": {"cluster_id": 1},
         "move": {},
         "free": {},
         "sales/": {"quantity": 1, "note": "x"},
@@ -131,14 +142,15 @@ def test_the_vendor_sees_all_customers(portal, other, role):
     session = sign_in(portal, portal.api.user(role))
     for route, _ in PAGES:
         replies = [session.get(portal.url + path) for path in addresses(route, other)]
-        if route.startswith(("/webhooks", "/messages", "/branding")):
+        if route.startswith(("/webhooks", "/messages", "/branding", "/clusters")):
             assert role == "admin" or {reply.status_code for reply in replies} <= {403, 404}, route
         elif role == "staff" and (
-            route.startswith(ADMIN_ONLY) or route.endswith(("/terms", "/item", "/customer"))
+            route.startswith(ADMIN_ONLY)
+            or route.endswith(("/terms", "/item", "/customer", "accounts/{id}/move"))
         ):
             assert {reply.status_code for reply in replies} == {403}, route
         elif not re.search(
-            "product|upload|account|keys/new|resellers/new|license|overview|mail", route
+            "product|upload|(account|device)$|keys/new|resellers/new|license|overview|mail", route
         ):
             assert any(reply.ok and shows(reply, other) for reply in replies), route
 

@@ -81,13 +81,16 @@ typedef int32_t trine_state;
 #endif // __STDC_VERSION__ >= 202311L
 #endif // __cplusplus
 
+// A token that ends the blocking calls of the threads that it is attached to.
+typedef struct trine_cancel trine_cancel;
+
 // Connections to one cluster, and the thread that renews its seats.
 typedef struct trine_client trine_client;
 
 // Up to 1,000 leases of a product, oldest first.
 typedef struct trine_holders trine_holders;
 
-// Manages node-locked licenses, for an activation dialog. Seats come from trine_acquire() and
+// Manages node-locked licenses and sign-ins, for a dialog. Seats come from trine_acquire() and
 // clients, as always. If a setter fails, later calls fail with the same error.
 typedef struct trine_local trine_local;
 
@@ -144,7 +147,7 @@ typedef struct {
   bool lingering;
 } trine_holder;
 
-// The contents of a file for the vendor.
+// The contents of a file for the vendor, or the result of a remote function.
 typedef struct {
   // Binary data.
   const uint8_t *data;
@@ -272,6 +275,10 @@ typedef struct {
 // Learns that a seat is overdue or lost. The strings are valid during the call.
 typedef void (*trine_lost_callback)(const char *reason, const char *message, void *context);
 
+// Shows the user which page to open and which code to enter there. It runs on the thread that is
+// signing in. The strings are valid during the call.
+typedef void (*trine_approval_callback)(const char *url, const char *code, void *context);
+
 #ifdef __cplusplus
 extern "C" {
 #endif // __cplusplus
@@ -302,6 +309,20 @@ trine_status trine_borrowed_check(const char *product,
 // Frees the result of trine_borrowed_check(). The seat stays borrowed.
 void trine_borrowed_free(trine_borrowed *borrowed);
 
+// Creates a token. Never returns NULL.
+trine_cancel *trine_cancel_new(void);
+
+// Makes this thread's later calls watch `cancel`, in place of any other token. NULL detaches.
+void trine_cancel_attach(const trine_cancel *cancel);
+
+// Makes current and future calls that watch the token return TRINE_CANCELED instead of waiting.
+// Releasing and closing are not canceled. Safe in any thread, but not in a signal handler.
+// Ignores NULL.
+void trine_cancel_trigger(const trine_cancel *cancel);
+
+// Frees a token. It may still be attached.
+void trine_cancel_free(trine_cancel *cancel);
+
 // Acquires one seat without waiting, on a client of its own that reads the environment.
 trine_status trine_acquire(const char *product, trine_seat **seat);
 
@@ -327,6 +348,11 @@ void trine_options_free(trine_options *options);
 
 // Creates a client, which connects on first use. `options` may be NULL.
 trine_status trine_client_new(const trine_options *options, trine_client **client);
+
+// Ends the client's calls and releases its seats, which takes up to 5 s if the cluster is
+// unreachable. Later calls return TRINE_CANCELED. Frees no handle, so other threads may be using
+// them. May be called again. Ignores NULL.
+void trine_client_close(const trine_client *client);
 
 // Frees a client. Its seats stay valid, and its thread ends with the last of them.
 void trine_client_free(trine_client *client);
@@ -416,13 +442,13 @@ trine_status trine_local_request(const trine_local *local,
 // Installs the vendor's answer to a request.
 trine_status trine_local_install(const trine_local *local, const void *answer, size_t answer_size);
 
-// Ends a license that is not in use, and makes the receipt to send to the vendor. Free the
-// result with trine_bytes_free().
+// Ends a license that is not in use, and makes the receipt to send to the vendor. It cannot be
+// canceled. Free the result with trine_bytes_free().
 trine_status trine_local_deactivate_offline(const trine_local *local,
                                             const char *product,
                                             trine_bytes **receipt);
 
-// Frees a request or a receipt.
+// Frees a request, a receipt or the result of a remote function.
 void trine_bytes_free(trine_bytes *bytes);
 
 // Lists the licenses, valid or not. Free the list with trine_local_licenses_free().
@@ -523,6 +549,10 @@ trine_status trine_seat_check(const trine_seat *seat);
 // means no limit.
 trine_status trine_seat_wait_usable(const trine_seat *seat, uint64_t timeout_ms);
 
+// Waits until the seat is overdue, lost or released, and then returns TRINE_SEAT_LOST with the
+// cause. Any number of threads may wait.
+trine_status trine_seat_wait_lost(const trine_seat *seat);
+
 // Says that the user is working. Call it after acquiring and for every input event; it does not
 // block. From the first call on, the site's idle timeout applies: the seat becomes at risk and
 // then overdue, and the next call acquires it again. Ignores NULL.
@@ -545,9 +575,34 @@ trine_status trine_seat_on_lost(const trine_seat *seat,
                                 trine_lost_callback callback,
                                 void *context);
 
+// Calls a function that the vendor keeps at its portal. Needs a pinned vendor root. If `portal` is
+// NULL, TRINE_PORTAL or the stored sign-in names it. `input` has up to 1 MiB, and may be NULL if
+// it is empty. Free the result with trine_bytes_free().
+trine_status trine_seat_call(const trine_seat *seat,
+                             const char *portal,
+                             const char *function,
+                             const void *input,
+                             size_t input_size,
+                             trine_bytes **result);
+
+// Releases the seat but keeps the handle, so other threads may be using it. They get
+// TRINE_SEAT_LOST with the reason "RELEASED". May be called again. trine_release() frees the handle.
+trine_status trine_seat_release(const trine_seat *seat);
+
 // Releases the seat, waits for a running callback, and frees the handle even on failure.
 // A seat that cannot be released ends with its TTL. In a forked child it only frees the handle.
 trine_status trine_release(trine_seat *seat);
+
+// Signs in at the "portal" with the code of a hosted ticket. If `ticket` is NULL, runs `callback`
+// once and waits until the user has approved this device. Otherwise `callback` may be NULL.
+// Clients that are created afterward use the sign-in, unless they are given a server.
+trine_status trine_local_sign_in(const trine_local *local,
+                                 const char *ticket,
+                                 trine_approval_callback callback,
+                                 void *context);
+
+// Removes this device at the "portal", and deletes its sign-in. Succeeds if there is none.
+trine_status trine_local_sign_out(const trine_local *local);
 
 #ifdef __cplusplus
 }  // extern "C"

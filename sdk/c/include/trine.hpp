@@ -35,6 +35,7 @@ inline void check(trine_status status) {
 struct Deleter {
   void operator()(trine_borrowed *p) const { trine_borrowed_free(p); }
   void operator()(trine_bytes *p) const { trine_bytes_free(p); }
+  void operator()(trine_cancel *p) const { trine_cancel_free(p); }
   void operator()(trine_client *p) const { trine_client_free(p); }
   void operator()(trine_holders *p) const { trine_holders_free(p); }
   void operator()(trine_local *p) const { trine_local_free(p); }
@@ -71,7 +72,24 @@ inline const char *text(const std::string &value) {
   return value.c_str();
 }
 
+inline std::string copy(const Owned<trine_bytes> &bytes) {
+  return std::string(reinterpret_cast<const char *>(bytes->data), bytes->size);
+}
+
 }  // namespace detail
+
+// Ends the blocking calls of the threads that it is attached to. They throw TRINE_CANCELED.
+class Cancel {
+ public:
+  // Applies to the calling thread until detach() or the next attach().
+  void attach() const noexcept { trine_cancel_attach(get()); }
+  static void detach() noexcept { trine_cancel_attach(nullptr); }
+  void trigger() const noexcept { trine_cancel_trigger(get()); }
+  trine_cancel *get() const { return handle_.get(); }
+
+ private:
+  Owned<trine_cancel> handle_{trine_cancel_new()};
+};
 
 class Options {
  public:
@@ -165,6 +183,13 @@ class [[nodiscard]] Seat {
   void report_activity() const noexcept { trine_seat_report_activity(get()); }
   trine_state state() const { return trine_seat_state(get()); }
   Owned<trine_seat_info> info() const { return make<trine_seat_info>(trine_seat_get_info, get()); }
+  // Calls a remote function. Without `portal`, TRINE_PORTAL or the stored sign-in names it.
+  std::string call(const std::string &function, const std::string &input,
+                   const std::string &portal = "") const {
+    const char *url = portal.empty() ? nullptr : detail::text(portal);
+    return detail::copy(make<trine_bytes>(trine_seat_call, get(), url, detail::text(function),
+                                          input.data(), input.size()));
+  }
 
   // The callback runs on its own thread. It must not throw, nor release or destroy this object.
   void on_lost(Callback callback) {
@@ -235,15 +260,19 @@ class Client {
   void return_borrowed(const std::string &product) const {
     check(trine_client_return_borrowed(get(), detail::text(product)));
   }
+  // Ends all calls and releases all seats.
+  void close() const noexcept { trine_client_close(get()); }
   trine_client *get() const { return handle_.get(); }
 
  private:
   Owned<trine_client> handle_;
 };
 
-// Manages node-locked licenses. Seats come from Client and Seat, as always.
+// Manages node-locked licenses and sign-ins. Seats come from Client and Seat, as always.
 class Local {
  public:
+  using OnApproval = std::function<void(const std::string &url, const std::string &code)>;
+
   Local &set(const std::string &name, const std::string &value) {
     check(trine_local_set(get(), detail::text(name), detail::text(value)));
     return *this;
@@ -263,20 +292,29 @@ class Local {
     return make<trine_local_licenses>(trine_local_status, get());
   }
   std::string request(const void *root, size_t size) const {
-    return copy(make<trine_bytes>(trine_local_request, get(), root, size));
+    return detail::copy(make<trine_bytes>(trine_local_request, get(), root, size));
   }
   void install(const std::string &file) const {
     check(trine_local_install(get(), file.data(), file.size()));
   }
   // Returns the receipt.
   std::string deactivate_offline(const std::string &product) const {
-    return copy(make<trine_bytes>(trine_local_deactivate_offline, get(), detail::text(product)));
+    return detail::copy(
+        make<trine_bytes>(trine_local_deactivate_offline, get(), detail::text(product)));
   }
+  void sign_in(const std::string &ticket) const {
+    check(trine_local_sign_in(get(), detail::text(ticket), nullptr, nullptr));
+  }
+  // Waits until the user has approved this device. `show` runs on this thread and must not throw.
+  void sign_in(OnApproval show) const {
+    check(trine_local_sign_in(get(), nullptr, show ? notify : nullptr, &show));
+  }
+  void sign_out() const { check(trine_local_sign_out(get())); }
   trine_local *get() const { return handle_.get(); }
 
  private:
-  static std::string copy(const Owned<trine_bytes> &bytes) {
-    return std::string(reinterpret_cast<const char *>(bytes->data), bytes->size);
+  static void notify(const char *url, const char *code, void *show) noexcept {
+    (*static_cast<OnApproval *>(show))(url, code);
   }
 
   Owned<trine_local> handle_{trine_local_new()};

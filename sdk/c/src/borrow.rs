@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use trine_sdk::unix_seconds;
 
+use crate::cancel::block;
 use crate::client::trine_client;
 use crate::error::{status, trine_status};
 use crate::ffi::{allocate, bytes, free, output, required, text};
@@ -37,7 +38,7 @@ pub extern "C" fn trine_client_borrow(
     status(|| {
         let request = required("request", request)?.get()?;
         let period = Duration::from_millis(period_ms);
-        required("client", client)?.0.borrow(request, period)?.wait().map(drop)
+        block(|| required("client", client)?.0.borrow(request, period)).map(drop)
     })
 }
 
@@ -51,7 +52,7 @@ pub unsafe extern "C" fn trine_client_extend_borrowed(
     status(|| {
         let product = unsafe { text("product", product) }?;
         let period = Duration::from_millis(period_ms);
-        required("client", client)?.0.extend_borrowed(product, period)?.wait().map(drop)
+        block(|| required("client", client)?.0.extend_borrowed(product, period)).map(drop)
     })
 }
 
@@ -62,7 +63,8 @@ pub unsafe extern "C" fn trine_client_return_borrowed(
     product: *const c_char,
 ) -> trine_status {
     status(|| {
-        required("client", client)?.0.return_borrowed(unsafe { text("product", product) }?)?.wait()
+        let product = unsafe { text("product", product) }?;
+        block(|| required("client", client)?.0.return_borrowed(product))
     })
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use trine_sdk::{Client, Error, Result, Settings};
 
+use crate::cancel::{block, start};
 use crate::error::{guard, status, trine_status};
 use crate::ffi::{bytes, check_array, output, required, text, update};
 use crate::request::{trine_request, trine_request_new};
@@ -91,6 +92,17 @@ pub extern "C" fn trine_client_new(
     output(client, || Ok(Some(Box::new(trine_client::new(options)?))))
 }
 
+/// Ends the client's calls and releases its seats, which takes up to 5 s if the cluster is
+/// unreachable. Later calls return TRINE_CANCELED. Frees no handle, so other threads may be using
+/// them. May be called again. Ignores NULL.
+#[unsafe(no_mangle)]
+pub extern "C" fn trine_client_close(client: Option<&trine_client>) {
+    let _ = guard(|| {
+        required("client", client)?.0.close();
+        Ok(())
+    });
+}
+
 /// Frees a client. Its seats stay valid, and its thread ends with the last of them.
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_client_free(client: Option<Box<trine_client>>) {
@@ -145,7 +157,7 @@ pub unsafe extern "C" fn trine_client_consume(
 ) -> trine_status {
     output(units_left.or(Some(&mut MaybeUninit::uninit())), || {
         let product = unsafe { text("product", product) }?;
-        required("client", client)?.0.consume(product, units, None)?.wait()
+        block(|| required("client", client)?.0.consume(product, units, None))
     })
 }
 
@@ -161,7 +173,7 @@ pub unsafe extern "C" fn trine_client_consume_with_id(
 ) -> trine_status {
     output(units_left.or(Some(&mut MaybeUninit::uninit())), || {
         let (product, id) = unsafe { (text("product", product)?, text("id", id)?) };
-        required("client", client)?.0.consume(product, units, Some(id))?.wait()
+        block(|| required("client", client)?.0.consume(product, units, Some(id)))
     })
 }
 
@@ -182,7 +194,7 @@ impl trine_client {
                 "the request has {products} products; give trine_client_acquire_all room for each"
             )));
         }
-        let seats = request.wait(&self.0.acquire(request.get()?)?)?;
+        let seats = request.wait(&start(|| self.0.acquire(request.get()?))?)?;
         Ok(seats.into_iter().map(|seat| Box::new(trine_seat::new(seat, Arc::clone(&self.0)))))
     }
 }

@@ -5,6 +5,7 @@ use std::mem::MaybeUninit;
 
 use trine_sdk::Reader;
 
+use crate::cancel::block;
 use crate::error::trine_status;
 use crate::ffi::{check_array, output, required, text};
 use crate::seat::trine_seat;
@@ -21,7 +22,7 @@ pub unsafe extern "C" fn trine_seat_open(
 ) -> trine_status {
     output(reader, || {
         let path = unsafe { text("path", path) }?;
-        let key = required("seat", seat)?.seat.content_key()?.wait()?;
+        let key = block(|| required("seat", seat)?.seat.content_key())?;
         Ok(Some(Box::new(trine_reader(Reader::open(path.as_ref(), &key)?))))
     })
 }

@@ -17,7 +17,14 @@ pub(crate) unsafe fn text<'a>(name: &str, pointer: *const c_char) -> Result<&'a 
 }
 
 pub(crate) unsafe fn text_or_empty<'a>(name: &str, pointer: *const c_char) -> Result<&'a str> {
-    if pointer.is_null() { Ok("") } else { unsafe { text(name, pointer) } }
+    unsafe { optional_text(name, pointer) }.map(Option::unwrap_or_default)
+}
+
+pub(crate) unsafe fn optional_text<'a>(
+    name: &str,
+    pointer: *const c_char,
+) -> Result<Option<&'a str>> {
+    (!pointer.is_null()).then(|| unsafe { text(name, pointer) }).transpose()
 }
 
 pub(crate) unsafe fn bytes<'a>(name: &str, data: *const c_void, size: usize) -> Result<&'a [u8]> {

@@ -3,6 +3,7 @@
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
 
+use crate::cancel::block;
 use crate::client::trine_client;
 use crate::error::trine_status;
 use crate::ffi::{Buffers, output, required, text};
@@ -44,7 +45,7 @@ pub unsafe extern "C" fn trine_client_holders(
 ) -> trine_status {
     output(holders, || {
         let (product, mut buffers) = (unsafe { text("product", product) }?, Buffers::default());
-        let listed = required("client", client)?.0.holders(product)?.wait()?;
+        let listed = block(|| required("client", client)?.0.holders(product))?;
         let holders = listed.iter().map(|holder| trine_holder {
             user: buffers.text(&holder.user),
             machine: buffers.text(&holder.machine),

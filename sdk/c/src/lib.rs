@@ -10,6 +10,7 @@
 #![expect(clippy::missing_safety_doc, reason = "the contract is stated once, above")]
 
 pub mod borrow;
+pub mod cancel;
 pub mod client;
 pub mod content;
 pub mod error;
@@ -20,6 +21,7 @@ pub mod products;
 pub mod proof;
 pub mod request;
 pub mod seat;
+pub mod sign_in;
 
 /// The library's version, such as "0.1.1".
 #[unsafe(no_mangle)]

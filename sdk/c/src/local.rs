@@ -6,10 +6,11 @@ use std::mem::MaybeUninit;
 use trine_sdk::local::Local;
 use trine_sdk::{Result, unix_seconds};
 
+use crate::cancel::block;
 use crate::error::{status, trine_status};
 use crate::ffi::{Buffers, allocate, bytes, free, output, required, text, text_or_empty, update};
 
-/// Manages node-locked licenses, for an activation dialog. Seats come from trine_acquire() and
+/// Manages node-locked licenses and sign-ins, for a dialog. Seats come from trine_acquire() and
 /// clients, as always. If a setter fails, later calls fail with the same error.
 pub struct trine_local(Result<Local>);
 
@@ -48,7 +49,7 @@ pub struct trine_local_license {
     pub on_drive: bool,
 }
 
-/// The contents of a file for the vendor.
+/// The contents of a file for the vendor, or the result of a remote function.
 #[repr(C)]
 pub struct trine_bytes {
     /// Binary data.
@@ -87,7 +88,7 @@ pub unsafe extern "C" fn trine_local_activate(
     local: Option<&trine_local>,
     ticket: *const c_char,
 ) -> trine_status {
-    status(|| get(local)?.activate(unsafe { text("ticket", ticket) }?)?.wait().map(drop))
+    status(|| block(|| get(local)?.activate(unsafe { text("ticket", ticket) }?)).map(drop))
 }
 
 /// Fetches renewals and revocations from the vendor of `product`, or from all if it is NULL.
@@ -96,7 +97,7 @@ pub unsafe extern "C" fn trine_local_sync(
     local: Option<&trine_local>,
     product: *const c_char,
 ) -> trine_status {
-    status(|| get(local)?.sync(unsafe { text_or_empty("product", product) }?)?.wait().map(drop))
+    status(|| block(|| get(local)?.sync(unsafe { text_or_empty("product", product) }?)).map(drop))
 }
 
 /// Ends a license that is not in use, and frees its activation for another machine.
@@ -105,7 +106,7 @@ pub unsafe extern "C" fn trine_local_deactivate(
     local: Option<&trine_local>,
     product: *const c_char,
 ) -> trine_status {
-    status(|| get(local)?.deactivate(unsafe { text("product", product) }?)?.wait())
+    status(|| block(|| get(local)?.deactivate(unsafe { text("product", product) }?)))
 }
 
 /// Makes the request to send to the vendor from a machine without a network. `root` is the
@@ -118,7 +119,8 @@ pub unsafe extern "C" fn trine_local_request(
     request: Option<&mut MaybeUninit<*mut trine_bytes>>,
 ) -> trine_status {
     output(request, || {
-        get(local)?.request(unsafe { bytes("root", root, root_size) }?)?.wait().map(file)
+        let root = unsafe { bytes("root", root, root_size) }?;
+        block(|| get(local)?.request(root)).map(trine_bytes::new)
     })
 }
 
@@ -130,12 +132,13 @@ pub unsafe extern "C" fn trine_local_install(
     answer_size: usize,
 ) -> trine_status {
     status(|| {
-        get(local)?.install(unsafe { bytes("answer", answer, answer_size) }?)?.wait().map(drop)
+        let answer = unsafe { bytes("answer", answer, answer_size) }?;
+        block(|| get(local)?.install(answer)).map(drop)
     })
 }
 
-/// Ends a license that is not in use, and makes the receipt to send to the vendor. Free the
-/// result with trine_bytes_free().
+/// Ends a license that is not in use, and makes the receipt to send to the vendor. It cannot be
+/// canceled. Free the result with trine_bytes_free().
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_local_deactivate_offline(
     local: Option<&trine_local>,
@@ -143,11 +146,12 @@ pub unsafe extern "C" fn trine_local_deactivate_offline(
     receipt: Option<&mut MaybeUninit<*mut trine_bytes>>,
 ) -> trine_status {
     output(receipt, || {
-        get(local)?.deactivate_offline(unsafe { text("product", product) }?)?.wait().map(file)
+        let product = unsafe { text("product", product) }?;
+        get(local)?.deactivate_offline(product)?.wait().map(trine_bytes::new)
     })
 }
 
-/// Frees a request or a receipt.
+/// Frees a request, a receipt or the result of a remote function.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_bytes_free(bytes: *mut trine_bytes) {
     unsafe { free(bytes) }
@@ -161,7 +165,7 @@ pub extern "C" fn trine_local_status(
 ) -> trine_status {
     output(licenses, || {
         let mut buffers = Buffers::default();
-        let listed = get(local)?.status()?.wait()?;
+        let listed = block(|| get(local)?.status())?;
         let licenses = listed.iter().map(|license| trine_local_license {
             product: buffers.text(&license.product),
             license: buffers.text(&license.license),
@@ -195,10 +199,12 @@ pub extern "C" fn trine_local_licenses_free(licenses: Option<Box<trine_local_lic
     drop(licenses);
 }
 
-fn get(local: Option<&trine_local>) -> Result<&Local> {
+pub(crate) fn get(local: Option<&trine_local>) -> Result<&Local> {
     required("local", local)?.0.as_ref().map_err(Clone::clone)
 }
 
-fn file(data: Vec<u8>) -> *mut trine_bytes {
-    allocate(|buffers| trine_bytes { size: data.len(), data: buffers.bytes(data) })
+impl trine_bytes {
+    pub(crate) fn new(data: Vec<u8>) -> *mut Self {
+        allocate(|buffers| Self { size: data.len(), data: buffers.bytes(data) })
+    }
 }

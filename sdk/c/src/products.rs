@@ -3,6 +3,7 @@
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
 
+use crate::cancel::block;
 use crate::client::trine_client;
 use crate::error::trine_status;
 use crate::ffi::{Buffers, output, required};
@@ -52,7 +53,7 @@ pub extern "C" fn trine_client_products(
 ) -> trine_status {
     output(products, || {
         let mut buffers = Buffers::default();
-        let listed = required("client", client)?.0.products()?.wait()?;
+        let listed = block(|| required("client", client)?.0.products())?;
         let products = listed.iter().map(|product| trine_product {
             name: buffers.text(&product.name),
             display_name: buffers.text(&product.display_name),

@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use trine_sdk::{Client, Error, Info, ProcessLocal, Result, Seat, State, unix_seconds};
 
+use crate::cancel::block;
 use crate::error::{guard, status, trine_status};
-use crate::ffi::{Context, allocate, c_string, free, output, required};
+use crate::ffi::{Context, allocate, bytes, c_string, free, optional_text, output, required, text};
+use crate::local::trine_bytes;
 
 /// A lease of one or more seats of a product. It is renewed until trine_release().
 pub struct trine_seat {
@@ -88,7 +90,15 @@ pub extern "C" fn trine_seat_wait_usable(
     seat: Option<&trine_seat>,
     timeout_ms: u64,
 ) -> trine_status {
-    status(|| required("seat", seat)?.seat.until_usable(Duration::from_millis(timeout_ms))?.wait())
+    let timeout = Duration::from_millis(timeout_ms);
+    status(|| block(|| required("seat", seat)?.seat.until_usable(timeout)))
+}
+
+/// Waits until the seat is overdue, lost or released, and then returns TRINE_SEAT_LOST with the
+/// cause. Any number of threads may wait.
+#[unsafe(no_mangle)]
+pub extern "C" fn trine_seat_wait_lost(seat: Option<&trine_seat>) -> trine_status {
+    status(|| Err(block(|| required("seat", seat)?.seat.until_lost())?))
 }
 
 /// Says that the user is working. Call it after acquiring and for every input event; it does not
@@ -181,6 +191,34 @@ pub unsafe extern "C" fn trine_seat_on_lost(
         *watcher = Some(thread.spawn(notify).map_err(Error::internal)?);
         Ok(())
     })
+}
+
+/// Calls a function that the vendor keeps at its portal. Needs a pinned vendor root. If `portal` is
+/// NULL, TRINE_PORTAL or the stored sign-in names it. `input` has up to 1 MiB, and may be NULL if
+/// it is empty. Free the result with trine_bytes_free().
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn trine_seat_call(
+    seat: Option<&trine_seat>,
+    portal: *const c_char,
+    function: *const c_char,
+    input: *const c_void,
+    input_size: usize,
+    result: Option<&mut MaybeUninit<*mut trine_bytes>>,
+) -> trine_status {
+    output(result, || {
+        let (portal, function) =
+            unsafe { (optional_text("portal", portal)?, text("function", function)?) };
+        let input =
+            if input_size == 0 { &[] } else { unsafe { bytes("input", input, input_size) }? };
+        block(|| required("seat", seat)?.seat.call(portal, function, input)).map(trine_bytes::new)
+    })
+}
+
+/// Releases the seat but keeps the handle, so other threads may be using it. They get
+/// TRINE_SEAT_LOST with the reason "RELEASED". May be called again. trine_release() frees the handle.
+#[unsafe(no_mangle)]
+pub extern "C" fn trine_seat_release(seat: Option<&trine_seat>) -> trine_status {
+    status(|| required("seat", seat)?.seat.release().wait())
 }
 
 /// Releases the seat, waits for a running callback, and frees the handle even on failure.

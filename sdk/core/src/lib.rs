@@ -22,6 +22,7 @@ pub use offline::{Reader, check_borrowed, vendor_root, verify_proof};
 pub use request::{Item, Request, unix_seconds};
 pub use seat::{Info, Losses, Seat, State, Status};
 pub use task::{Progress, Task};
+pub use tokio_util::sync::CancellationToken;
 pub use trine_client::borrow::Borrowed;
 pub use trine_client::content::ContentKey;
 pub use trine_client::proof::Verified;

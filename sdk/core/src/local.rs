@@ -1,8 +1,9 @@
-//! Manages node-locked licenses. Each call has a background thread of its own.
+//! Manages this machine's node-locked licenses and sign-ins. Each call has a background thread of its own.
 
 use std::path::Path;
 
 use trine_client::local::{Portal, Store};
+use trine_client::sign_in::{self, Pending};
 use trine_client::{CallError, Options};
 
 pub use trine_client::local::License;
@@ -44,8 +45,7 @@ impl Local {
 
     /// Redeems a ticket at the portal.
     pub fn activate(&self, ticket: &str) -> Result<Task<Vec<License>>> {
-        let portal = self.portal().ok_or_else(|| Error::invalid("set the portal's address"))?;
-        let ticket = ticket.to_owned();
+        let (ticket, portal) = (ticket.to_owned(), self.required_portal()?);
         self.call(|store| async move { store.activate(&ticket, &portal).await })
     }
 
@@ -85,6 +85,30 @@ impl Local {
         self.call(|store| async move { store.deactivate_offline(&product) })
     }
 
+    /// Signs in at the portal with the code of a hosted ticket.
+    pub fn sign_in(&self, ticket: &str) -> Result<Task<()>> {
+        let (ticket, portal) = (ticket.to_owned(), self.required_portal()?);
+        let store = sign_in::Store::from_env()?;
+        run(async move { store.with_ticket(&portal, &ticket).await.map(drop) })
+    }
+
+    /// Starts a sign-in that the user approves in a browser.
+    pub fn request_approval(&self) -> Result<Task<Approval>> {
+        let (portal, store) = (self.required_portal()?, sign_in::Store::from_env()?);
+        run(async move { store.begin(&portal).await.map(Approval) })
+    }
+
+    /// Ends the sign-in at the portal, if there is one.
+    pub fn sign_out(&self) -> Result<Task<()>> {
+        let url = self.portal.clone().ok_or_else(no_portal)?;
+        let store = sign_in::Store::from_env()?;
+        run(async move { store.sign_out(&url).await })
+    }
+
+    fn required_portal(&self) -> Result<Portal> {
+        self.portal().ok_or_else(no_portal)
+    }
+
     fn portal(&self) -> Option<Portal> {
         let portal = Portal::new(self.portal.as_ref()?);
         Some(self.ca.iter().fold(portal, |portal, pem| portal.ca(pem)))
@@ -94,14 +118,43 @@ impl Local {
     where
         F: Future<Output = std::result::Result<T, CallError>> + Send + 'static,
     {
-        let call =
-            call(self.drive.as_ref().map_or_else(Store::from_env, |it| Ok(Store::on_drive(it)))?);
-        let client = Client::start(Options::without_server())?;
-        let task = client.open()?.1.call(async { Ok(call.await?) });
-        // The task owns the thread.
-        Ok(task.map(move |value| {
-            client.close();
-            value
-        }))
+        run(call(self.drive.as_ref().map_or_else(Store::from_env, |it| Ok(Store::on_drive(it)))?))
     }
+}
+
+/// A sign-in that the user has yet to approve.
+pub struct Approval(Pending);
+
+impl Approval {
+    /// The page to open.
+    pub fn url(&self) -> &str {
+        &self.0.url
+    }
+
+    /// The code to enter there.
+    pub fn code(&self) -> &str {
+        &self.0.user_code
+    }
+
+    /// Waits for the approval, and stores the sign-in.
+    pub fn finish(&self) -> Result<Task<()>> {
+        let pending = self.0.clone();
+        run(async move { pending.wait().await.map(drop) })
+    }
+}
+
+fn run<T: Send + 'static>(
+    call: impl Future<Output = std::result::Result<T, CallError>> + Send + 'static,
+) -> Result<Task<T>> {
+    let client = Client::start(Options::without_server())?;
+    let task = client.open()?.1.call(async { Ok(call.await?) });
+    // The task owns the thread.
+    Ok(task.map(move |value| {
+        client.close();
+        value
+    }))
+}
+
+fn no_portal() -> Error {
+    Error::invalid("set the portal's address")
 }

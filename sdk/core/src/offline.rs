@@ -10,7 +10,7 @@ use trine_client::proof::{VendorRoot, Verifier, Version};
 
 use crate::{Borrowed, ContentKey, Error, Kind, Result, Verified};
 
-/// The largest vendor root or proof.
+/// The largest vendor root, proof or input of a remote function.
 const BYTES_MAX: usize = 1 << 20;
 
 /// Parses the contents of a `vendor.root` file.
@@ -60,10 +60,10 @@ fn parse_version(version: &str) -> Result<Option<Version>> {
     (!version.is_empty()).then(|| Version::parse(version)).transpose().map_err(Error::invalid)
 }
 
-fn bounded<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a [u8]> {
+pub(crate) fn bounded<'a>(name: &str, bytes: &'a [u8]) -> Result<&'a [u8]> {
     if bytes.len() > BYTES_MAX {
         return Err(Error::invalid(format!(
-            "the {name} exceeds 1 MiB; check that it is the right file"
+            "the {name} exceeds 1 MiB; check that it is the right data"
         )));
     }
     Ok(bytes)

@@ -7,9 +7,11 @@ use tokio::sync::{Mutex, RwLock, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use trine_client::clock::{BootClock, Clock};
+use trine_client::local::Portal;
 use trine_client::{Details, Failure, Grant, Loss, Reason, Standing};
 
 use crate::executor::Executor;
+use crate::offline::bounded;
 use crate::{ContentKey, Error, Kind, ProcessLocal, Result, Task, Verified};
 
 /// The state of a seat.
@@ -129,11 +131,11 @@ impl Seat {
     /// Waits until the seat is usable. Fails if it is lost or released, or after `timeout`.
     pub fn until_usable(&self, timeout: Duration) -> Result<Task<()>> {
         let shared = Arc::clone(self.shared.get()?);
-        if shared.status().remaining.is_ok() {
+        if shared.status().is_usable() {
             return Ok(Task::new(async { Ok(()) }));
         }
         let waiting = AbortOnDropHandle::new(shared.executor.clone().spawn(async move {
-            let status = tokio::time::timeout(timeout, shared.until_usable_is(true)).await;
+            let status = tokio::time::timeout(timeout, shared.until(Status::is_usable)).await;
             status.unwrap_or_else(|_| shared.status()).remaining.map(drop)
         }));
         Ok(Task::new(async { waiting.await.unwrap_or_else(|_| Err(released())) }))
@@ -152,10 +154,10 @@ impl Seat {
         // On the background thread, because a busy application would miss a short loss.
         let observer = shared.executor.clone().spawn(async move {
             while let Status { state: State::Overdue | State::Lost, remaining: Err(why), .. } =
-                shared.until_usable_is(false).await
+                shared.until(|status| !status.is_usable()).await
             {
                 let _ = report.send(why);
-                if shared.until_usable_is(true).await.remaining.is_err() {
+                if shared.until_recovered().await.has_ended() {
                     break;
                 }
             }
@@ -172,6 +174,25 @@ impl Seat {
             let seat = shared.seat.read().await;
             let key = seat.as_ref().ok_or_else(released)?.content_key();
             Ok(shared.releasing.run_until_cancelled(key).await.ok_or_else(released)??)
+        }))
+    }
+
+    /// Calls a function of the product's module at the vendor's portal. Without `portal`, that is
+    /// the one in `TRINE_PORTAL` or in the stored sign-in.
+    pub fn call(
+        &self,
+        portal: Option<&str>,
+        function: &str,
+        input: &[u8],
+    ) -> Result<Task<Vec<u8>>> {
+        self.status().remaining?;
+        let shared = Arc::clone(self.shared.get()?);
+        let (portal, function) = (portal.map(Portal::new), function.to_owned());
+        let input = bounded("input", input)?.to_vec();
+        Ok(shared.executor.clone().call(async move {
+            let seat = shared.seat.read().await;
+            let call = seat.as_ref().ok_or_else(released)?.call(portal.as_ref(), &function, &input);
+            Ok(shared.releasing.run_until_cancelled(call).await.ok_or_else(released)??)
         }))
     }
 
@@ -208,14 +229,24 @@ impl Losses {
 }
 
 impl Shared {
-    /// Waits until the seat's usability equals `usable`, or the seat is lost or released.
-    async fn until_usable_is(&self, usable: bool) -> Status {
+    /// Waits until an overdue seat has been usable again, or is lost or released.
+    ///
+    /// If the process is suspended right after the recovery, the seat is overdue again before this
+    /// task runs. The new hold then shows that there was a recovery.
+    async fn until_recovered(&self) -> Status {
+        let hold = || self.read(trine_client::Seat::hold);
+        let (old, overdue_at) = (hold(), BootClock.now());
+        let was_extended = || hold().is_some_and(|new| Some(new) != old && new.is_safe(overdue_at));
+        self.until(|status| status.is_usable() || was_extended()).await
+    }
+
+    /// Waits until the status is `wanted`, or the seat is lost or released.
+    async fn until(&self, wanted: impl Fn(&Status) -> bool) -> Status {
         let mut standing = self.standing.clone();
         loop {
             standing.mark_unchanged();
             let status = self.status();
-            let has_ended = matches!(status.state, State::Lost | State::Released);
-            if has_ended || status.remaining.is_ok() == usable {
+            if status.has_ended() || wanted(&status) {
                 return status;
             }
             let changed = self.releasing.run_until_cancelled(standing.changed()).await;
@@ -247,6 +278,16 @@ impl Shared {
             Some(Standing::Lost(Loss::Released)) | None => (State::Released, Err(released())),
         };
         Status { state, remaining: remaining.map(|until| until.since(BootClock.now())), risk }
+    }
+}
+
+impl Status {
+    fn is_usable(&self) -> bool {
+        self.remaining.is_ok()
+    }
+
+    fn has_ended(&self) -> bool {
+        matches!(self.state, State::Lost | State::Released)
     }
 }
 

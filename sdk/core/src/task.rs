@@ -7,6 +7,7 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio_util::sync::CancellationToken;
 use trine_client::Place;
 
 use crate::{Error, ProcessLocal, Result};
@@ -38,6 +39,24 @@ impl<T: 'static> Task<T> {
 
     pub(crate) fn with_places(self, places: UnboundedReceiver<Place>) -> Self {
         Self::running(self.take().map(|running| Running { places: Some(places), ..running }))
+    }
+
+    /// Starts `call`, unless `token` is canceled already. Canceling it later ends the task.
+    pub fn with_cancellation(
+        token: CancellationToken,
+        call: impl FnOnce() -> Result<Self>,
+    ) -> Result<Self> {
+        let canceled = || Error::canceled("the call was canceled");
+        if token.is_cancelled() {
+            return Err(canceled());
+        }
+        Ok(Self::running(call()?.take().map(|Running { result, places }| Running {
+            result: Box::pin(async move {
+                let result = token.run_until_cancelled(result).await;
+                result.unwrap_or_else(|| Err(Error { outcome_unknown: true, ..canceled() }))
+            }),
+            places,
+        })))
     }
 
     /// Converts the result.

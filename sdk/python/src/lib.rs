@@ -14,7 +14,7 @@ mod _native {
     #[pymodule_export]
     use crate::client::{Client, check_borrowed, verify_proof};
     #[pymodule_export]
-    use crate::local::Local;
+    use crate::local::{Approval, Local};
     #[pymodule_export]
     use crate::seat::{ContentKey, Losses, Reader, Seat};
     #[pymodule_export]

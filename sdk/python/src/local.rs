@@ -1,4 +1,4 @@
-//! Managing node-locked licenses.
+//! Managing node-locked licenses and sign-ins.
 
 use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
@@ -47,6 +47,36 @@ impl Local {
 
     fn deactivate_offline(&self, product: &str) -> PyResult<Task> {
         Task::new(self.0.deactivate_offline(product), |py, file| file.into_py_any(py))
+    }
+
+    fn sign_in(&self, ticket: &str) -> PyResult<Task> {
+        Task::new(self.0.sign_in(ticket), |py, ()| Ok(py.None()))
+    }
+
+    fn request_approval(&self) -> PyResult<Task> {
+        Task::new(self.0.request_approval(), |py, approval| Approval(approval).into_py_any(py))
+    }
+
+    fn sign_out(&self) -> PyResult<Task> {
+        Task::new(self.0.sign_out(), |py, ()| Ok(py.None()))
+    }
+}
+
+#[pyclass(frozen)]
+pub(crate) struct Approval(trine_sdk::local::Approval);
+
+#[pymethods]
+impl Approval {
+    fn url(&self) -> &str {
+        self.0.url()
+    }
+
+    fn code(&self) -> &str {
+        self.0.code()
+    }
+
+    fn finish(&self) -> PyResult<Task> {
+        Task::new(self.0.finish(), |py, ()| Ok(py.None()))
     }
 }
 

@@ -58,6 +58,10 @@ impl Seat {
         Task::new(self.0.content_key(), |py, key| ContentKey(key).into_py_any(py))
     }
 
+    fn call(&self, portal: Option<&str>, function: &str, data: &[u8]) -> PyResult<Task> {
+        Task::new(self.0.call(portal, function, data), |py, output| output.into_py_any(py))
+    }
+
     fn release(&self) -> PyResult<Task> {
         Task::new(Ok(self.0.release()), |py, ()| Ok(py.None()))
     }

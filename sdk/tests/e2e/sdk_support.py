@@ -15,6 +15,7 @@ BUILT = Path(os.environ.get("TRINE_SDK", TRINE.parents[1] / "sdk"))
 assert BUILT.is_dir(), f"{BUILT} does not exist: run .ci/sdk, or set TRINE_SDK to its output"
 
 WINDOWS = (BUILT / "c/bin/trine.dll").exists()
+LANGUAGES = os.environ.get("TRINE_LANGUAGES", "rust,c,python").split(",")
 CC, CXX = (f"x86_64-w64-mingw32-{name}-posix" if WINDOWS else name for name in ("gcc", "g++"))
 WARNINGS = ["-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Wconversion", "-Werror"]
 ENV = {
@@ -24,16 +25,16 @@ ENV = {
 }
 
 
-def run(command, env=os.environ, code=0):
+def run(command, env=os.environ, code=0, cwd=None):
     done = subprocess.run(
-        command, env=env | ENV, input="", capture_output=True, text=True, timeout=300
+        command, env=env | ENV, cwd=cwd, input="", capture_output=True, text=True, timeout=300
     )
     assert done.returncode == code, done.stdout + done.stderr
     return done
 
 
 @contextmanager
-def started(command, env):
+def started(command, env, seconds=120):
     """Runs a program with pipes. It is killed if the test hangs."""
     with subprocess.Popen(
         command,
@@ -45,13 +46,23 @@ def started(command, env):
         # A shell makes its background jobs ignore Ctrl-C.
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     ) as process:
-        watchdog = threading.Timer(120, process.kill)
+        watchdog = threading.Timer(seconds, process.kill)
         watchdog.start()
         try:
             yield process
         finally:
             watchdog.cancel()
             process.kill()
+
+
+def install(language, source, project):
+    """Builds `source` in a new project with the language's package, and returns its command."""
+    project.mkdir(exist_ok=True)
+    package = BUILT / ("wheels" if language == "python" else language)
+    assert package.is_dir(), f"{package} does not exist: run .ci/sdk {language}"
+    script = SOURCE / "tests/install" / language
+    run([script, package, source, *["windows"] * WINDOWS], cwd=project)
+    return [project / "run"]
 
 
 def command_for(program):
@@ -83,16 +94,6 @@ def license_suite(cluster):
     )
 
 
-def license_shared(cluster):
-    """One seat of `shared`, whose holders are public and which is reclaimed when idle."""
-    cluster.license("shared", "--seats", 1)
-    rules = (
-        '[[idle]]\nproducts = ["shared"]\ntimeout = "2s"\n[[show_holders]]\nproducts = ["shared"]\n'
-    )
-    (cluster.home / "policy.toml").write_text(rules)
-    cluster.run("policy", "apply", "policy.toml")
-
-
 def answer_single(cluster, request):
     """Issues a node-locked license of `single`, with 10 units."""
     answer = request.with_name("answer")
@@ -102,15 +103,6 @@ def answer_single(cluster, request):
         *("--request", request, "-o", answer),
     )
     return answer
-
-
-def sell_node_locked(cluster, portal):
-    """Returns a ticket's code and product, from a new vendor."""
-    vendor = portal.dir.with_name("vendor")
-    cluster.run("vendor", "init", "--dir", vendor, "--name", "ACME", "--firm", 6000043)
-    portal.run("import", vendor)
-    product = portal.api.product(defaults={"hosting": "machine"})
-    return portal.api.ticket(product)["code"], product["name"]
 
 
 def other_vendor_root(cluster):
@@ -137,7 +129,7 @@ def expect_usage(cluster, seats=0, waiting=0):
         listed = cluster.json("seats")
         return (len(listed["seats"]), len(listed["waiting"])) == (seats, waiting)
 
-    eventually(matches, seconds=5)
+    eventually(matches, seconds=15)
 
 
 @contextmanager

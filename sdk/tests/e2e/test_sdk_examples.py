@@ -1,15 +1,12 @@
 """Every C, C++ and Python example, directly and through the agent."""
 
-import select
 import signal
 import sys
-import time
-from contextlib import ExitStack
 
 import pytest
 import sdk_support as sdk
 
-from conftest import eventually, read_json
+from conftest import read_json
 
 C, PYTHON = sdk.SOURCE / "c/examples", sdk.SOURCE / "python/examples"
 LANGUAGES = ["c", "python"]
@@ -83,35 +80,3 @@ def test_unix_ctrl_c_leaves_the_queue(cluster, examples, language):
             assert "canceled" in waiter.communicate()[0]
         sdk.expect_usage(cluster, seats=1, waiting=0)
         holder.communicate()
-
-
-@pytest.mark.parametrize("language", LANGUAGES)
-def test_a_seat_and_a_wait_survive_a_leader_kill(cluster, examples, language):
-    hold = [*examples[language]["hold"], "single"]
-    with sdk.started(hold, cluster.app_env) as holder:
-        assert holder.stdout.readline() == "licensed\n"
-        with sdk.started(hold, cluster.app_env) as waiter:
-            assert waiter.stdout.readline() == "waiting: 1 of 1\n"
-            cluster.kill_leader()
-            time.sleep(10)  # One TTL: the seat is now usable only if it was renewed.
-            assert holder.communicate("first\n")[0] == "done: first\n"
-            assert waiter.communicate("second\n")[0] == "licensed\ndone: second\n"
-    sdk.expect_usage(cluster)
-
-
-@pytest.mark.parametrize("language", LANGUAGES)
-def test_unix_work_pauses_after_a_sleep_until_the_seat_is_free(cluster, examples, language):
-    hold = [*examples[language]["hold"], "single"]
-    with sdk.started(hold, cluster.app_env) as sleeper, ExitStack() as stack:
-        assert sleeper.stdout.readline() == "licensed\n"
-        with sdk.asleep(cluster, sleeper):
-            other = stack.enter_context(sdk.started(hold, cluster.app_env))
-            assert other.stdout.readline() == "licensed\n"
-        print("work", file=sleeper.stdin, flush=True)
-        assert sleeper.stdout.readline().startswith("lost: ")
-        eventually(lambda: cluster.json("seats")["waiting"])
-        assert not select.select([sleeper.stdout], [], [], 0)[0]
-        other.communicate()
-        assert sleeper.stdout.readline() == "done: work\n"
-        assert (sleeper.communicate()[0], sleeper.returncode) == ("", 0)
-    sdk.expect_usage(cluster)

@@ -1,4 +1,4 @@
-"""The Python API, from the installed wheel."""
+"""What only the Python API has, from the installed wheel."""
 
 import asyncio
 import importlib
@@ -12,7 +12,6 @@ from unittest import mock
 
 import pytest
 import sdk_support as sdk
-from portal_fixtures import Portal
 
 from conftest import eventually
 
@@ -45,36 +44,11 @@ def test_a_with_block_holds_the_seat_and_releases_it_on_an_exception():
         assert seat.check() > timedelta(minutes=30)
         with raises(trine.NoSeatError, "NO_SEAT_FREE"):
             trine.seat("single")
-        with raises(trine.NoSeatError, "WAITED_IN_VAIN"):
-            trine.seat("single", wait=1)
         raise KeyError
     assert seat.state is trine.State.RELEASED
     seat.release()
     with raises(trine.SeatLostError, "RELEASED"), seat:
         pytest.fail("the block ran without a seat")
-
-
-def test_an_idle_seat_gets_notice_and_comes_back_with_its_user(cluster, client):
-    sdk.license_shared(cluster)
-    losses = queue.Queue()
-    wish = {"ttl": 3600, "alternatives": ["demo"], "project": "bridge", "user": "ann"}
-    with client.seat("shared", on_lost=losses.put, **wish) as seat:
-        seat.report_activity()
-        eventually(lambda: seat.risk == "SEAT_IDLE" or not seat.usable)
-        eventually(lambda: seat.report_activity() or seat.state is trine.State.HELD)
-        token = seat.info.token
-
-        with client.seat("shared", wait=60, user="bob"):
-            assert losses.get(timeout=60).reason == "SEAT_IDLE"
-            assert [holder.user for holder in client.holders("shared")] == ["bob"]
-            with client.seat("shared", **wish) as other:
-                assert other.info.product == "demo"
-            seat.report_activity()
-            sdk.expect_usage(cluster, seats=1, waiting=1)
-        seat.wait_usable(60)
-        assert seat.info.token > token and seat.info.product == "shared"
-    with pytest.raises(TypeError):
-        client.seat("shared", alternatives="demo")
 
 
 def test_a_block_that_cannot_start_releases_its_other_seats(client):
@@ -105,6 +79,17 @@ def test_a_block_that_cannot_start_releases_its_other_seats(client):
 def test_an_invalid_argument_is_named(name, value, error):
     with pytest.raises(error, match=f"(?i){name}"):
         trine.seat(**{"product": "demo", name: value})
+
+
+def test_arguments_of_the_wrong_kind_are_refused():
+    with pytest.raises(TypeError, match="list of products"):
+        trine.seat("single", alternatives="demo")
+    with pytest.raises(TypeError, match="on_approval"):
+        trine.Local("https://portal.example").sign_in()
+    with pytest.raises(trine.InvalidError, match="portal"):
+        trine.Local().sign_out()
+    with trine.seat("single") as seat, pytest.raises(trine.InvalidError, match="1 MiB"):
+        seat.call("reverse", bytes(2**20 + 1))
 
 
 def test_a_credentials_file_replaces_the_other_settings(cluster, tmp_path, monkeypatch):
@@ -188,21 +173,6 @@ def test_other_greenlets_run_during_waits_and_on_lost(cluster, library):
         assert (process.stdout.read(), process.wait()) == ("", 0)
 
 
-def test_asyncio_cancellation_leaves_the_queue(cluster):
-    async def main():
-        async with trine.aio.Client() as client, client.seat("single"):
-            queued = asyncio.Event()
-            request = client.seat("single", wait=600, on_queue=lambda *_: queued.set())
-            waiter = asyncio.create_task(request)
-            await queued.wait()
-            waiter.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await waiter
-            sdk.expect_usage(cluster, seats=1, waiting=0)
-
-    asyncio.run(asyncio.wait_for(main(), 60))
-
-
 def test_asyncio_cancellation_at_any_moment_leaks_no_seat():
     async def job():
         async with trine.aio.seat("demo", wait=60, ttl=3600):
@@ -215,20 +185,7 @@ def test_asyncio_cancellation_at_any_moment_leaks_no_seat():
     assert {type(result) for result in asyncio.run(main())} == {asyncio.TimeoutError}
 
 
-def test_asyncio_reports_a_revoked_seat(cluster):
-    async def main():
-        losses = asyncio.Queue()
-        async with trine.aio.seat("single", ttl=5, on_lost=losses.put_nowait) as seat:
-            cluster.run("seats", "revoke", seat.info.token)
-            assert (await seat.wait_lost()).reason == (await losses.get()).reason == "SEAT_REVOKED"
-            assert not seat.usable
-            with raises(trine.SeatLostError, "SEAT_REVOKED"):
-                await seat.wait_usable()
-
-    asyncio.run(asyncio.wait_for(main(), 60))
-
-
-def test_proofs_verify_only_under_the_vendors_root(cluster):
+def test_any_of_several_roots_verifies_a_proof(cluster):
     root = Path(cluster.vendor_root).read_bytes()
     other = sdk.other_vendor_root(cluster).read_bytes()
     with trine.Client(vendor_root=[other, root]).seat("single") as seat:
@@ -241,21 +198,6 @@ def test_proofs_verify_only_under_the_vendors_root(cluster):
     assert trine.verify_proof(proof.data, vendor_root=root, product="single") == proof
     with pytest.raises(trine.ProofError):
         trine.verify_proof(proof.data[:-1], vendor_root=root, product="single")
-    with pytest.raises(trine.ProofError):
-        trine.Client(vendor_root=other).seat("single")
-
-
-def test_a_seat_decrypts_protected_files(cluster, client):
-    plain, protected = sdk.protected_file(cluster)
-    seat = client.seat("single")
-    with seat.open(protected) as file:
-        assert file.read() == plain.read_bytes()
-    protected.write_bytes(protected.read_bytes()[:-1])
-    with pytest.raises(trine.ContentError), seat.open(protected) as file:
-        file.read()
-    seat.release()
-    with pytest.raises(trine.SeatLostError):
-        seat.open(protected)
 
 
 def test_license_models(cluster, client):
@@ -307,20 +249,6 @@ def test_emergency_mode_is_flagged(cluster, client):
         assert client.seat("plant").info.emergency and not before.emergency
 
 
-def test_a_borrowed_seat_works_offline(cluster, client):
-    cluster.license("field", "--seats", 2, "--borrow", "1d")
-    root = Path(cluster.vendor_root).read_bytes()
-    assert client.borrow("field", timedelta(hours=1), count=2).count == 2
-    assert client.extend_borrowed("field", timedelta(hours=3)).remaining > timedelta(hours=2)
-    with cluster.frozen(*NODES):
-        assert trine.check_borrowed("field", vendor_root=root).remaining > timedelta(minutes=30)
-        with trine.Client(vendor_root=root).seat("field") as seat:
-            assert seat.info.borrowed
-    client.return_borrowed("field")
-    with pytest.raises(trine.NotBorrowedError):
-        trine.check_borrowed("field", vendor_root=root)
-
-
 def test_an_outage_stops_only_seats_without_tolerance(cluster, client):
     cluster.license("tolerant", "--seats", 1, "--outage-tolerance", "1h")
     losses = queue.Queue()
@@ -335,48 +263,3 @@ def test_an_outage_stops_only_seats_without_tolerance(cluster, client):
             trine.Client(timeout=0.5).seat("demo")
         assert losses.empty()
     eventually(lambda: tolerant.state is trine.State.HELD)
-
-
-@pytest.fixture
-def no_server(cluster, tmp_path):
-    env = cluster.bare_env | {"TRINE_LOCAL_DIR": str(tmp_path / "local")}
-    with mock.patch.dict("os.environ", env, clear=True):
-        yield
-
-
-def test_a_node_locked_license_from_a_file_needs_no_server(cluster, tmp_path, no_server):
-    local, root = trine.Local(), Path(cluster.vendor_root).read_bytes()
-    (tmp_path / "request").write_bytes(local.request(root))
-    answer = sdk.answer_single(cluster, tmp_path / "request").read_bytes()
-    with raises(trine.RefusedError, "PACKAGE_REFUSED"):
-        local.install(answer[:-1])
-    [installed] = local.install(answer)
-    assert (installed.product, installed.seats, installed.reason) == ("single", 1, None)
-    plain, protected = sdk.protected_file(cluster)
-    with trine.Client(vendor_root=root) as client, client.seat("single") as seat:
-        proof = trine.verify_proof(seat.info.proof.data, vendor_root=root, product="single")
-        assert (proof.feature_map, proof.subject) == (5, "node-locked")
-        assert seat.open(protected).read() == plain.read_bytes()
-        assert [client.consume("single", 3, id="job") for _ in range(2)] == [7, 7]
-        [product] = client.products()
-        assert (product.total, product.free, product.units_left) == (1, 0, 7)
-        with raises(trine.NoSeatError, "NO_SEAT_FREE"):
-            client.seat("single")
-    assert local.deactivate_offline("single")
-    assert [license.reason for license in local.status()] == ["DEACTIVATED"]
-
-
-def test_asyncio_activates_a_ticket(cluster, tmp_path, no_server):
-    async def activate(url, ticket, product):
-        local = trine.aio.Local(url)
-        with raises(trine.RefusedError, "PORTAL_REFUSED"):
-            await local.activate("WRONG")
-        assert await local.activate(ticket) == await local.status() == await local.sync(product)
-        async with trine.aio.Client() as client, client.seat(product):
-            with raises(trine.RefusedError, "LOCAL_IN_USE"):
-                await local.deactivate(product)
-        await local.deactivate(product)
-        assert await local.status() == []
-
-    with Portal(tmp_path) as portal:
-        asyncio.run(activate(portal.url, *sdk.sell_node_locked(cluster, portal)))

@@ -1,8 +1,7 @@
-// Usage: scenarios NAME [FILE...]. Exercises both headers; test_sdk_c.py prepares the licenses.
+// Usage: scenarios NAME. Exercises both headers; test_sdk_c.py prepares the licenses.
 #include <atomic>
 #include <cstdlib>
 #include <ctime>
-#include <fstream>
 #include <future>
 #include <iostream>
 #include <map>
@@ -21,8 +20,6 @@ using trine::Client, trine::make, trine::Options, trine::Request, trine::Seat;
 #define EXPECT(condition) expect(condition, #condition, __LINE__)
 #define THROWS(status, call) EXPECT(thrown([&] { (void)(call); }) == status)
 
-static char **files;
-
 static void expect(bool holds, const char *condition, int line) {
   if (holds) return;
   std::cerr << line << ": " << condition << "; last error: " << trine_error_message() << '\n';
@@ -34,33 +31,6 @@ static trine_status thrown(const std::function<void()> &call) try {
   return TRINE_OK;
 } catch (const trine::Error &error) {
   return error.status;
-}
-
-static std::string contents(const char *path) {
-  std::ifstream file(path, std::ios::binary);
-  return {std::istreambuf_iterator<char>(file), {}};
-}
-
-static void sharing() {
-  Client client;
-  Request request("shared");
-  request.alternative("demo", 2).project("bridge").user("ann").ttl(1h);
-  Seat seat = client.acquire(request);
-  EXPECT(seat.info()->product == "shared"s && seat.info()->risk == ""s);
-  EXPECT(client.acquire(request).info()->product == "demo"s);
-  auto holders = client.holders("shared");
-  EXPECT(trine_holders_get(holders.get(), 0)->user == "ann"s);
-  EXPECT(!trine_holders_get(holders.get(), 1));
-  THROWS(TRINE_REFUSED, client.holders("demo"));
-
-  uint64_t token = seat.info()->token;
-  trine_seat_report_activity(nullptr);
-  seat.report_activity();
-  client.acquire(Request("shared").wait(1min)).release();
-  EXPECT(!seat.usable() && trine_error_reason() == "SEAT_IDLE"s);
-  seat.report_activity();
-  seat.wait_usable(1min);
-  EXPECT(seat.info()->token > token && seat.info()->product == "shared"s);
 }
 
 static void arguments() {
@@ -77,6 +47,14 @@ static void arguments() {
   EXPECT(trine_seat_check(nullptr) == TRINE_INVALID);
   EXPECT(trine_seat_state(nullptr) == TRINE_STATE_LOST);
   EXPECT(trine_release(nullptr) == TRINE_OK);
+  EXPECT(trine_seat_release(nullptr) == TRINE_INVALID);
+  EXPECT(trine_local_sync(nullptr, nullptr) == TRINE_INVALID);
+  EXPECT(trine_local_sign_in(trine::Local().get(), nullptr, nullptr, nullptr) == TRINE_INVALID);
+  trine_seat_report_activity(nullptr);
+  trine_client_close(nullptr);
+  trine_cancel_trigger(nullptr);
+  THROWS(TRINE_INVALID, trine::Local().set("host", ""));
+  THROWS(TRINE_INVALID, trine::Local().activate("no portal is set"));
   THROWS(TRINE_INVALID, Seat(std::string(1 << 20, 'x')));
   THROWS(TRINE_INVALID, Seat("demo\0x"s));
   THROWS(TRINE_INVALID, client.acquire(Request("demo").wait(-1s)));
@@ -136,6 +114,30 @@ static void cancel() {
   waiter.join();
 }
 
+// Other threads are using the handles meanwhile.
+static void closing() {
+  Client client;
+  Seat seat = client.acquire(Request("single"));
+  auto cancel = std::make_unique<trine::Cancel>();
+  cancel->attach();
+  std::thread([&] { cancel->trigger(); }).join();
+  cancel.reset();
+  EXPECT(trine_seat_wait_lost(seat.get()) == TRINE_CANCELED);
+  THROWS(TRINE_CANCELED, client.consume("single", 1));
+  EXPECT(!trine_error_outcome_unknown());
+  trine::Cancel::detach();
+
+  std::thread watcher([&] {
+    EXPECT(trine_seat_wait_lost(seat.get()) == TRINE_SEAT_LOST);
+    EXPECT(trine_error_reason() == "RELEASED"s);
+  });
+  std::thread waiter([&] { THROWS(TRINE_CANCELED, client.acquire(Request("single").wait(1h))); });
+  client.close();
+  watcher.join();
+  waiter.join();
+  EXPECT(trine_seat_release(seat.get()) == TRINE_OK);
+}
+
 static void release_in_callback() {
   trine_seat *seat;
   trine::check(trine_client_acquire(Client().get(), Request("single").ttl(4s).get(), &seat));
@@ -148,86 +150,6 @@ static void release_in_callback() {
   trine::check(trine_seat_on_lost(seat, release, seat));
   std::cout << "licensed" << std::endl;
   EXPECT(released.get_future().get() == TRINE_OK);
-}
-
-// Files: the vendor's root and another vendor's.
-static void proofs() {
-  auto root = contents(files[0]), other = contents(files[1]);
-  EXPECT(!Seat("single").info()->proof);
-  Client pinned(Options().vendor_root(root.data(), root.size()));
-  auto info = pinned.acquire(Request("single")).info();
-  auto verify = [&](const std::string &under, const char *product) {
-    return make<trine_proof>(trine_proof_verify, info->proof, info->proof_size, under.data(),
-                             under.size(), product, nullptr);
-  };
-  auto proof = verify(root, "single");
-  EXPECT(proof->token == info->token && proof->license_seats == 1);
-  EXPECT(proof->feature_map == 5 && proof->feature_text == "Büro"s);
-  THROWS(TRINE_BAD_PROOF, verify(root, "demo"));
-  THROWS(TRINE_BAD_PROOF, verify(other, "single"));
-  Client foreign(Options().vendor_root(other.data(), other.size()));
-  THROWS(TRINE_BAD_PROOF, foreign.acquire(Request("single")));
-}
-
-// Files: a plain file and its protected form.
-static void content() {
-  Seat seat("single");
-  THROWS(TRINE_BAD_CONTENT, make<trine_reader>(trine_seat_open, seat.get(), files[0]));
-  auto reader = make<trine_reader>(trine_seat_open, seat.get(), files[1]);
-  std::string plain;
-  char buffer[5000];
-  size_t count;
-  do {
-    trine::check(trine_reader_read(reader.get(), buffer, sizeof buffer, &count));
-    plain.append(buffer, count);
-  } while (count);
-  EXPECT(plain == contents(files[0]));
-}
-
-// Files: the vendor's root, and a path for the request.
-static void local_request() {
-  std::string root = contents(files[0]);
-  THROWS(TRINE_INVALID, trine::Local().request("root", 4));
-  THROWS(TRINE_INVALID, trine::Local().set("host", ""));
-  EXPECT(trine_local_sync(nullptr, nullptr) == TRINE_INVALID);
-  THROWS(TRINE_CONFIG, Client());
-  std::ofstream(files[1], std::ios::binary) << trine::Local().request(root.data(), root.size());
-}
-
-// Files: a plain file, its protected form, the vendor's root and its answer.
-static void local_install() {
-  trine::Local local;
-  std::string root = contents(files[2]), answer = contents(files[3]);
-  THROWS(TRINE_REFUSED, local.install(answer.substr(0, answer.size() - 1)));
-  local.install(answer);
-  content();
-  Client client(Options().vendor_root(root.data(), root.size()));
-  Seat seat = client.acquire(Request("single"));
-  EXPECT(seat.info()->feature_map == 5 && seat.info()->proof_size > 0);
-  THROWS(TRINE_NO_SEAT, Seat("single"));
-  EXPECT(client.consume("single", 3) == 7);
-  auto licenses = local.status();
-  auto *license = trine_local_licenses_get(licenses.get(), 0);
-  EXPECT(license->product == "single"s && license->reason == ""s && license->units_left == 7);
-  EXPECT(license->seats == 1 && license->seats_used == 1 && license->ends == 0);
-  EXPECT(!trine_local_licenses_get(licenses.get(), 1));
-  THROWS(TRINE_REFUSED, local.deactivate_offline("single"));
-  seat.release();
-  EXPECT(!local.deactivate_offline("single").empty());
-  THROWS(TRINE_REFUSED, Seat("single"));
-  EXPECT(trine_error_reason() == "DEACTIVATED"s);
-}
-
-// Arguments: the portal, a ticket and its product.
-static void local_portal() {
-  THROWS(TRINE_INVALID, trine::Local().activate(files[1]));
-  THROWS(TRINE_REFUSED, trine::Local().set("portal", files[0]).activate("WRONG"));
-  trine::Local().set("portal", files[0]).activate(files[1]);
-  EXPECT(Seat(files[2]).usable());
-  // Another vendor's license is installed too.
-  trine::Local().set("portal", files[0]).sync();
-  trine::Local().deactivate(files[2]);
-  THROWS(TRINE_REFUSED, Seat(files[2]));
 }
 
 static void models() {
@@ -253,22 +175,6 @@ static void models() {
     totals[product->name] = product->seats_total;
   }
   EXPECT(totals["demo"] == 50 && totals["suite"] == 2);
-}
-
-// Files: the vendor's root.
-static void borrow() {
-  auto root = contents(files[0]);
-  auto check = [&] {
-    return make<trine_borrowed>(trine_borrowed_check, "field", root.data(), root.size());
-  };
-  THROWS(TRINE_NOT_BORROWED, check());
-  THROWS(TRINE_REFUSED, Client().borrow(Request("field"), 48h));
-  Client().borrow(Request("field").count(2), 1h);
-  EXPECT(check()->count == 2 && check()->ends > std::time(nullptr));
-  Client().extend_borrowed("field", 3h);
-  EXPECT(check()->count == 2 && check()->ends > std::time(nullptr) + 2 * 3600);
-  Client().return_borrowed("field");
-  THROWS(TRINE_NOT_BORROWED, check());
 }
 
 #ifndef _WIN32
@@ -321,18 +227,6 @@ static void unix_daemon() {
   }
 }
 
-// The test suspends this program until its lease has ended.
-static void unix_reacquire() {
-  std::promise<void> lost;
-  Seat seat = Client().acquire(Request("single").ttl(4s).reacquire());
-  uint64_t token = seat.info()->token;
-  seat.on_lost([&](const trine::Error &) { lost.set_value(); });
-  std::cout << "licensed" << std::endl;
-  lost.get_future().get();
-  seat.wait_usable();
-  EXPECT(seat.info()->token > token);
-}
-
 // The process would die if the library's thread accepted the signal.
 static void unix_signals() {
   Seat seat("single");
@@ -350,14 +244,11 @@ static void unix_signals() {
 int main(int, char **argv) {
 #define SCENARIO(name) {#name, name}
   const std::map<std::string, void (*)()> scenarios = {
-      SCENARIO(arguments), SCENARIO(ownership),    SCENARIO(threads),
-      SCENARIO(cancel),    SCENARIO(proofs),       SCENARIO(content),
-      SCENARIO(models),    SCENARIO(borrow),       SCENARIO(release_in_callback),
-      SCENARIO(local_request), SCENARIO(local_install), SCENARIO(local_portal), SCENARIO(sharing),
+      SCENARIO(arguments), SCENARIO(ownership), SCENARIO(threads), SCENARIO(cancel),
+      SCENARIO(closing), SCENARIO(models), SCENARIO(release_in_callback),
 #ifndef _WIN32
-      SCENARIO(unix_fork), SCENARIO(unix_daemon), SCENARIO(unix_signals), SCENARIO(unix_reacquire),
+      SCENARIO(unix_fork), SCENARIO(unix_daemon), SCENARIO(unix_signals),
 #endif
   };
-  files = argv + 2;
   scenarios.at(argv[1])();
 }

@@ -293,6 +293,7 @@ impl Cluster {
             | Command::RevokeCertificate(_)
             | Command::RaiseLevel(_)
             | Command::Device(_)
+            | Command::Account(_)
             | Command::RecordAction(_)
             | Command::SetRetention(_)
             | Command::Trust(_)

@@ -40,6 +40,11 @@ impl List {
         if self.csv && call.console.json() {
             return Err(Failure::usage("--csv and --json cannot be used together"));
         }
+        if let (Some(account), Some(product)) = (&self.account, &mut self.product)
+            && product.account().is_none()
+        {
+            *product = product.in_account(Some(account.as_str()));
+        }
         let source = source(call, self.file.take()).await?;
         let is_report = self.summary || self.by.is_some();
         if let Source::Cluster(connection) = &source
@@ -60,7 +65,8 @@ impl List {
             return self.summarize(call, &source, &told).await;
         }
         let mut listing = Listing::new(self.filter(), self.user.as_deref(), self.window)
-            .of_project(self.project.clone());
+            .of_project(self.project.clone())
+            .of_account(self.account.clone());
         let mut out = Out::new(&self, call)?;
         let (progress, pages) = (Progress::new(call), &told.dated);
         let shows_rows = self.csv && std::io::stdout().is_terminal();

@@ -37,7 +37,7 @@ pub(super) struct Report {
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     to: Option<WallTime>,
     /// Report on this product; repeat for several [default: all]
-    #[arg(long, value_parser = common::text::parse_product)]
+    #[arg(long, value_parser = admin::accounts::parse_pool)]
     product: Vec<ProductName>,
     /// Report on all products of this firm code
     #[arg(long, value_name = "CODE", conflicts_with = "product")]

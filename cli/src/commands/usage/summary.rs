@@ -35,7 +35,7 @@ impl List {
         (query.product, query.user) = (self.product, self.user);
         (query.holder, query.subject) = (self.holder, self.subject);
         (query.zone, query.points) = (self.time_zone.unwrap_or(TimeZone::UTC), self.points.into());
-        query.project = self.project;
+        (query.project, query.account) = (self.project, self.account);
         let report = {
             let progress = Progress::new(call);
             let progress = &|read, total| progress.set(read, total);

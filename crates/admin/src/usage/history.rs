@@ -1,5 +1,6 @@
 //! A cluster and an exported file as the sources of a report.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
@@ -10,7 +11,8 @@ use ledger::policy::Who;
 use ledger::time::ClusterTime;
 use ledger::usage::Held;
 use ledger::usage::audit::Charged;
-use license::product::{LicenseId, ProductName};
+use license::product::{LicenseId, ProductName, WallTime};
+use license::report::Usage;
 use reports::{Extent, History, Lease, Period, Query, Report};
 use tokio::time::Instant;
 use trine_client::Operator;
@@ -45,6 +47,16 @@ pub async fn report(
         })
     };
     reports::report(&mut Cluster { operator, progress, last: None }, query, &groups).await
+}
+
+/// Each pool's use in a period that ends no later than the cluster date.
+pub async fn usage_by_pool(
+    operator: &Operator,
+    from: WallTime,
+    to: WallTime,
+) -> Result<BTreeMap<ProductName, Usage>, Failure> {
+    reports::usage_by_pool(&mut Cluster { operator, progress: &|_, _| {}, last: None }, from, to)
+        .await
 }
 
 /// A report on a file from `trine usage export`. It has no groups, and is not verified here.
@@ -108,7 +120,7 @@ impl History for Cluster<'_> {
 fn lease(seat: &v1::Seat) -> Option<Lease> {
     let held = Held {
         token: Token(seat.seat),
-        product: ProductName::parse(&seat.product).ok()?,
+        product: ProductName::parse_pool(&seat.product).ok()?,
         license: LicenseId::parse(&seat.license).ok()?,
         subject: Subject::parse(&seat.subject).ok()?,
         holder: HolderName::parse(&seat.holder).ok()?,

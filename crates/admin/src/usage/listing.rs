@@ -9,6 +9,7 @@ use ledger::name::Name;
 use ledger::usage::detail::{Detail, DetailedPage};
 use ledger::usage::{Fact, Held, Page};
 use ledger::view::Flags;
+use license::account::AccountName;
 use license::product::{LicenseId, ProductName};
 use serde::Serialize;
 
@@ -54,6 +55,7 @@ pub struct Listing {
     filter: Filter,
     user: Option<String>,
     project: Option<String>,
+    account: Option<AccountName>,
     rows: Rows,
     /// One for each row that is held back.
     details: VecDeque<Details>,
@@ -67,13 +69,19 @@ impl Listing {
     pub fn new(filter: Filter, user: Option<&str>, window: Duration) -> Self {
         let (user, rows) = (user.map(str::to_lowercase), Rows::new(Filter::default(), window));
         let (details, products, live) = Default::default();
-        Self { filter, user, project: None, rows, details, products, live }
+        Self { filter, user, project: None, account: None, rows, details, products, live }
     }
 
     /// Keeps only the entries of a project's leases, if one is given.
     #[must_use]
     pub fn of_project(self, project: Option<String>) -> Self {
         Self { project, ..self }
+    }
+
+    /// Keeps only the entries of an account's products, if one is given.
+    #[must_use]
+    pub fn of_account(self, account: Option<AccountName>) -> Self {
+        Self { account, ..self }
     }
 
     /// Reads a page, and returns the entries that are settled now.
@@ -172,7 +180,9 @@ impl Listing {
         let Filter { product, holder, subject, .. } = &self.filter;
         let mut names = [&details.user, &row.holder, &row.subject].into_iter().flatten();
         let user = names.find(|name| !name.is_empty());
+        let account = row.product.as_deref().and_then(crate::accounts::of);
         product.as_ref().is_none_or(|it| row.product.as_deref() == Some(it.as_str()))
+            && self.account.as_ref().is_none_or(|it| account == Some(it.as_str()))
             && holder.as_ref().is_none_or(|it| row.holder.as_deref() == Some(it.as_str()))
             && subject.as_ref().is_none_or(|it| row.subject.as_deref() == Some(it.as_str()))
             && (self.project.is_none() || details.project == self.project)
@@ -229,6 +239,10 @@ impl Entry {
                 (row.subject, details.units) = (text(subject), Some(*units));
                 row.reason = Some(format!("{used} used in total"));
                 ("consumed", Some(*license))
+            }
+            Detail::UnitsCarriedOver { license, used } => {
+                row.reason = Some(format!("{used} used in total"));
+                ("units-carried-over", Some(*license))
             }
             Detail::UsagePeriodStarted { license, end } => {
                 row.reason = until(*end);

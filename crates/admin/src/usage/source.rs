@@ -141,7 +141,7 @@ fn told(reply: &v1::UsagePagesReply) -> Option<Told> {
     let mut since = BTreeMap::new();
     for seat in &reply.seats {
         let charged = Charged {
-            product: ProductName::parse(&seat.product).ok()?,
+            product: ProductName::parse_pool(&seat.product).ok()?,
             license: license_id(&seat.license)?,
             subject: Subject::parse(&seat.subject).ok()?,
         };

@@ -105,6 +105,7 @@ impl AcquireWith {
         let is_count = |count: u32| (1..=COUNT_MAX).contains(&count);
         let mut is_locked = matches!(self.options.first(), Some(AcquireOption::ReleaseLock(_)));
         self.options.is_sorted_by(|first, second| first.kind().0 < second.kind().0)
+            && !self.names_pool()
             && self.options.iter().all(|option| match option {
                 AcquireOption::Count(count) => is_count(*count),
                 AcquireOption::More(items) => {
@@ -122,6 +123,18 @@ impl AcquireWith {
                 }
                 _ => true,
             })
+    }
+
+    /// Whether a product has an account in its name. Only the subject may choose the account.
+    pub(crate) fn names_pool(&self) -> bool {
+        let items = self.options.iter().flat_map(|option| match option {
+            AcquireOption::More(items) | AcquireOption::Alternatives(items) => &items[..],
+            _ => &[],
+        });
+        items
+            .map(|item| &item.product)
+            .chain([&self.acquire.product])
+            .any(|it| it.account().is_some())
     }
 
     fn are_distinct(&self, items: &[Item]) -> bool {

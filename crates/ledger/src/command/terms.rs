@@ -4,7 +4,9 @@
 use license::product::{LicenseId, ProductName, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{DeviceRefusal, LeaseId, Refusal, Requester};
+use crate::command::{Bound, DeviceRefusal, LeaseId, Refusal, Requester};
+use crate::level::Level;
+use crate::limits::{ACCOUNT_LICENSES_MAX, ACCOUNT_TOKENS_AT_ONCE};
 use crate::name::{Name, Subject};
 use crate::reason::Reason;
 use crate::time::{ClusterTime, Span};
@@ -124,6 +126,16 @@ pub enum RuleRefusal {
         Span(*idle_ms)
     )]
     Idle { idle_ms: u64 },
+    #[error(
+        "no license of {product} is assigned to you on this device; ask your account's administrator"
+    )]
+    NotAssigned { product: ProductName },
+    #[error("the account is at its limit of {what}; {}", what.remedy(what.limit()))]
+    AccountFull { what: Bound },
+    #[error(
+        "the account's tokens are invalid: send at most {ACCOUNT_TOKENS_AT_ONCE}, in ascending order of subject and within the range, each with a device of the account, a digest of its own and at most {ACCOUNT_LICENSES_MAX} licenses"
+    )]
+    TokensInvalid,
 }
 
 impl RuleRefusal {
@@ -145,12 +157,26 @@ impl RuleRefusal {
             Self::Lingering { .. } => "LEASE_ENDED",
             Self::Device(refusal) => refusal.code(),
             Self::Idle { .. } => "SEAT_IDLE",
+            Self::NotAssigned { .. } => "POLICY_DENIED",
+            Self::AccountFull { .. } => "LEDGER_FULL",
+            Self::TokensInvalid => "INVALID",
         }
     }
 
     /// Whether waiting for seats can help.
     pub fn is_shortage(&self) -> bool {
         matches!(self, Self::TooFewFree { .. } | Self::HeldForQueue { .. })
+    }
+
+    /// The level from which it may be given.
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::Idle { .. }
+            | Self::NotAssigned { .. }
+            | Self::AccountFull { .. }
+            | Self::TokensInvalid => Level::THREE,
+            _ => Level::TWO,
+        }
     }
 
     /// The nearest reason of level 1, whose list is frozen.
@@ -161,6 +187,7 @@ impl RuleRefusal {
             Self::MaintenanceExpired { .. } => Reason::VersionTooHigh,
             Self::Lingering { .. } => Reason::LeaseEnded,
             Self::Idle { .. } => Reason::SeatRevoked,
+            Self::AccountFull { .. } => Reason::LedgerFull,
             _ => Reason::TooManySeats,
         }
     }

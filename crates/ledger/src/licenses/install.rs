@@ -10,9 +10,9 @@ use license::product::{LicenseId, ProductName};
 use license::terms::Terms;
 
 use crate::bound::check_table;
-use crate::command::{Bound, DeviceRefusal, Install, Refusal, RemoveLicense};
+use crate::command::{Bound, DeviceRefusal, Install, Refusal, RemoveLicense, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
-use crate::limits::{LICENSES, REMOVED_LICENSES};
+use crate::limits::{ACCOUNT_LICENSES_MAX, LICENSES, REMOVED_LICENSES};
 use crate::state::{Edition, Installed};
 use crate::usage::Fact;
 use crate::view::Service;
@@ -109,7 +109,10 @@ impl Ledger {
     fn add_license(&mut self, license: Installed, entry: &mut Entry) -> Result<(), Refusal> {
         let terms = license.current.license.terms();
         let id = terms.license;
-        self.check_name_is_the_firms(id, &terms.name)?;
+        self.check_name_is_the_firms(id, &terms.pool())?;
+        if terms.account().is_some_and(|it| self.installed_in(it).count() >= ACCOUNT_LICENSES_MAX) {
+            return Err(RuleRefusal::AccountFull { what: Bound::Licenses }.into());
+        }
         let limit = LICENSES.at(self.level());
         if self.state.licenses.len() >= limit {
             return Err(Refusal::LedgerFull { what: Bound::Licenses, limit });
@@ -169,11 +172,11 @@ fn check_update(known: &Terms, offered: &Terms) -> Result<(), Refusal> {
         return Err(Refusal::Package(PackageRefusal::NotNewer { installed, offered }));
     }
     // Seats and queues are the product's: under another name they would be nobody's.
-    if known.name != offered.name {
+    if known.pool() != offered.pool() {
         return Err(Refusal::Package(PackageRefusal::OtherProduct {
             license: known.license,
-            installed: known.name.clone(),
-            offered: offered.name.clone(),
+            installed: known.pool(),
+            offered: offered.pool(),
         }));
     }
     let kind = |terms: &Terms| terms.model().devices.map(|quota| quota.development);

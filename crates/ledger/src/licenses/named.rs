@@ -185,7 +185,7 @@ impl Ledger {
         if !assignment.machines.is_empty() {
             self.count_removal(license, limit)?;
         }
-        let pool = self.terms(license).and_then(|terms| self.index.pools.get(&terms.name));
+        let pool = self.terms(license).and_then(|terms| self.index.pools.get(&terms.pool()));
         let leases = pool.into_iter().flat_map(|pool| pool.leases.values());
         let held = leases.filter_map(|id| self.state.lease(*id)).filter(|(lease, _)| {
             self.normalized(&lease.wanted.checkout().requester).user.as_ref() == Some(&user)

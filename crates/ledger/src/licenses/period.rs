@@ -16,7 +16,7 @@ use crate::usage::detail::Detail;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Used {
     /// The first use while the license had a usage period.
-    first: Option<WallTime>,
+    pub(crate) first: Option<WallTime>,
     pub(crate) units: u64,
     pub(crate) emergencies: u32,
     /// Present while emergency mode is on.

@@ -160,7 +160,7 @@ impl Ledger {
         self.arrange_license(id, entry);
         self.mark_freed(id, entry);
         if let Some(terms) = self.terms(id) {
-            let (serial, product) = (terms.serial, terms.name.clone());
+            let (serial, product) = (terms.serial, terms.pool());
             entry.events.push(Event::LicenseInForce { license: id, serial, product });
         }
         self.note_licensed(id, again, entry);
@@ -171,8 +171,9 @@ impl Ledger {
     /// More may fit into the license's pool now.
     pub(super) fn mark_freed(&self, id: LicenseId, entry: &mut Entry) {
         if let Some(terms) = self.terms(id) {
-            entry.chances.for_everybody(&self.index.interned(&terms.name));
-            self.mark_linked(&terms.name, entry);
+            let product = terms.pool();
+            entry.chances.for_everybody(&product);
+            self.mark_linked(&product, entry);
         }
     }
 }

@@ -1,12 +1,14 @@
 //! Unit counters. A license states the units sold in all and the ledger counts those used,
 //! so installing a top-up twice adds nothing.
 
+use license::account::AccountName;
 use license::product::LicenseId;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Bound, Consume, LeaseId, Refusal, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{CONSUMPTION_MEMORY_MILLIS, CONSUMPTIONS_MAX, FORGETS_PER_ENTRY};
+use crate::name::Subject;
 use crate::seats::placement::keep_most_useful;
 use crate::seats::requests::BodyDigest;
 use crate::time::ClusterTime;
@@ -42,7 +44,7 @@ impl Ledger {
             Some(_) => self.take_units(body, entry),
             None => {
                 timely?;
-                self.make_room_for_consumption()?;
+                self.make_room_for_consumption(&body.subject)?;
                 self.take_units(body, entry)
             }
         };
@@ -50,7 +52,8 @@ impl Ledger {
             // The caller retries this attempt, so it is not an outcome.
             Err(unsigned @ Refusal::TermUnsigned { .. }) => return Err(unsigned.clone()),
             Err(refusal) => {
-                let (subject, product) = (Some(body.subject.clone()), Some(body.product.clone()));
+                let (subject, product) =
+                    (Some(body.subject.clone()), Some(body.subject.pool(&body.product)));
                 let denial = Denial { subject, product, holder: None, reason: refusal.reason() };
                 self.tally_denial(
                     denial,
@@ -67,7 +70,12 @@ impl Ledger {
             outcome: outcome.clone().map_err(Box::new),
         };
         self.state.tagged.consumptions.insert(body.id, remembered);
-        self.index.consumptions.insert((body.not_after, body.id));
+        let (key, account) = ((body.not_after, body.id), body.subject.account());
+        self.index.consumptions.insert(key);
+        self.index.accounts.update(account, |held| held.consumptions.extend([key]));
+        if let Some(Ok(account)) = account.map(AccountName::parse) {
+            self.state.tagged.consumers.insert(body.id, account);
+        }
         outcome.map(drop)
     }
 
@@ -84,7 +92,7 @@ impl Ledger {
             missing -= units;
             self.note_use(license, &body.requester, entry);
             self.state.update_used(license, |used| used.units += units);
-            let Consume { product, subject, .. } = body.clone();
+            let (product, subject) = (body.subject.pool(&body.product), body.subject.clone());
             let requester = self.normalized(&body.requester).into_owned();
             let used = self.state.used(license).units;
             entry.note_detail(Detail::UnitsConsumed {
@@ -101,8 +109,8 @@ impl Ledger {
 
     /// The units left on each license that the caller may use, if they are enough.
     fn balances(&self, body: &Consume) -> Result<Vec<(LicenseId, u64)>, Refusal> {
-        let product = body.product.clone();
-        let Some(pool) = self.index.pools.get(&product) else {
+        let product = body.product.bare();
+        let Some(pool) = self.index.pools.get(&body.subject.pool(&product)) else {
             return Err(Refusal::UnknownProduct { product });
         };
         let ruling = self.ruling_for(&body.subject, &body.requester, &product, (None, None));
@@ -113,7 +121,9 @@ impl Ledger {
         for terms in pool.licenses.iter().filter_map(|id| self.terms(*id)) {
             let id = terms.license;
             let Some(sold) = self.rules(id).and_then(|rules| rules.model.units) else { continue };
-            match self.serves(id, terms).and_then(|()| self.check_named(terms, &body.requester)) {
+            let serves =
+                self.check_assigned(terms, &body.subject).and_then(|()| self.serves(id, terms));
+            match serves.and_then(|()| self.check_named(terms, &body.requester)) {
                 Ok(()) => balances.push((id, sold.saturating_sub(self.state.used(id).units))),
                 Err(why) if self.must_await(id, &body.requester, &why) => return Err(why),
                 Err(why) => keep_most_useful(&mut refusal, why),
@@ -132,7 +142,17 @@ impl Ledger {
     }
 
     /// A full table drops its oldest id, unless an attempt with that id could still arrive.
-    fn make_room_for_consumption(&mut self) -> Result<(), Refusal> {
+    /// An account that has its share of the table drops an id of its own.
+    fn make_room_for_consumption(&mut self, subject: &Subject) -> Result<(), Refusal> {
+        if let Some(own) = subject.account().map(|it| &self.index.accounts.get(it).consumptions)
+            && own.len() as u64 + self.state.tagged.consumptions.len() >= CONSUMPTIONS_MAX
+            && let Some(&(not_after, id)) = own.first()
+        {
+            if not_after >= self.clock() {
+                return Err(RuleRefusal::AccountFull { what: Bound::Memories }.into());
+            }
+            self.forget_consumption(id);
+        }
         if self.state.tagged.consumptions.len() < CONSUMPTIONS_MAX
             || self.forget_oldest_consumption(0)
         {
@@ -158,7 +178,10 @@ impl Ledger {
 
     fn forget_consumption(&mut self, id: LeaseId) {
         if let Some(known) = self.state.tagged.consumptions.remove(&id) {
-            self.index.consumptions.remove(&(known.not_after, id));
+            let (key, account) = ((known.not_after, id), self.state.tagged.consumers.remove(&id));
+            self.index.consumptions.remove(&key);
+            let account = account.as_ref().map(AccountName::as_str);
+            self.index.accounts.update(account, |held| _ = held.consumptions.remove(&key));
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Evaluates a policy. A decision visits only the rules that match its requester.
+//!
+//! A rule for a product applies to its pool in every account.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -274,7 +276,7 @@ impl Compiled {
 
     /// All reservations of a product, in file order.
     pub fn reservations(&self, product: &ProductName) -> &[Reservation] {
-        self.by_product.get(product).map_or(&[], |scope| &scope.reservations)
+        self.by_product.get(&product.bare()).map_or(&[], |scope| &scope.reservations)
     }
 
     /// The products that rules name, in order.
@@ -318,11 +320,13 @@ impl Compiled {
         context: Context,
     ) -> impl Iterator<Item = &Scope> + Clone {
         let vendor = context.vendor.and_then(|vendor| self.by_vendor.get(&vendor));
-        [self.by_product.get(product), vendor, Some(&self.every_product)].into_iter().flatten()
+        [self.by_product.get(&product.bare()), vendor, Some(&self.every_product)]
+            .into_iter()
+            .flatten()
     }
 
     fn covers(&self, id: RuleId, product: &ProductName, context: Context) -> bool {
-        self.rule(id).conditions.as_ref().is_none_or(|it| it.cover(product, context))
+        self.rule(id).conditions.as_ref().is_none_or(|it| it.cover(&product.bare(), context))
     }
 
     /// Whether a rule excepts a requester who is in these member lists.

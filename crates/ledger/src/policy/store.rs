@@ -157,7 +157,7 @@ impl Ledger {
     /// so the vendor rules that apply to them may change.
     pub(crate) fn arrange_license(&mut self, id: LicenseId, entry: &mut Entry) {
         let Some(known) = self.known_license(id) else { return };
-        let product = known.current.license.terms().name.clone();
+        let product = known.current.license.terms().pool();
         let before = self.vendor_for_rules(&product);
         self.index.arrange_license(&self.state, id);
         let pool = self.index.pools.get(&product);

@@ -1,5 +1,6 @@
 //! Leases and waiters with their users and counts, one at a time or by the page.
 
+use license::account::AccountName;
 use license::product::{ProductName, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,7 @@ use crate::name::Name;
 use crate::policy::fold;
 use crate::seats::checkout::Demand;
 use crate::seats::lease::told;
+use crate::seats::pool::Pool;
 use crate::seats::requests::Lease;
 use crate::time::ClusterTime;
 use crate::view::{SeatView, WaiterView};
@@ -72,6 +74,8 @@ pub struct NameFilter {
     pub machine: String,
     /// The beginning of the user or of the machine.
     pub prefix: String,
+    /// The account; `None` for any.
+    pub account: Option<AccountName>,
 }
 
 /// One page of a list.
@@ -124,7 +128,12 @@ impl NameFilter {
     /// The names as the ledger spells them.
     fn normalized(&self, ledger: &Ledger) -> Self {
         let user = |name: &str| ledger.index.policy.normalize_user(name);
-        Self { user: user(&self.user), machine: fold(&self.machine), prefix: user(&self.prefix) }
+        Self {
+            user: user(&self.user),
+            machine: fold(&self.machine),
+            prefix: user(&self.prefix),
+            account: self.account.clone(),
+        }
     }
 
     fn matches(&self, requester: &Requester) -> bool {
@@ -151,6 +160,10 @@ impl Filter {
             let mut texts = names.chain([demand.wanted.holder.as_str(), demand.subject.as_str()]);
             (!self.borrowed_only || demand.checkout().borrow_ms.is_some())
                 && by_name.matches(demand.requester())
+                && by_name
+                    .account
+                    .as_ref()
+                    .is_none_or(|it| demand.subject.account() == Some(it.as_str()))
                 && (search.is_empty() || texts.any(|text| text.to_lowercase().contains(&search)))
         }
     }
@@ -218,8 +231,7 @@ impl Ledger {
     pub fn holders_named(&self, filter: &Filter, names: &NameFilter) -> Paged<HolderView> {
         let names = names.normalized(self);
         let (start, matches) = (Token(filter.cursor), filter.matcher(&names));
-        let is_selected = |product| filter.product.as_ref().is_none_or(|only| only == product);
-        let pools = self.index.pools.iter().filter(|(product, _)| is_selected(*product));
+        let pools = self.selected_pools(filter, &names);
         let view = |id: &LeaseId| {
             let (lease, _) = self
                 .state
@@ -245,7 +257,7 @@ impl Ledger {
             let tokens = self.index.names.find(name, is_prefix, start);
             filter.page(tokens.filter_map(|token| view(leases?.get(&token)?)))
         } else if filter.borrowed_only {
-            let pinned = pools.flat_map(|(_, pool)| pool.pinned.keys());
+            let pinned = pools.flat_map(|pool| pool.pinned.keys());
             let tokens =
                 pinned.filter_map(|(_, id)| Some((self.state.lease(*id)?.0.grant.token, id)));
             let mut tokens: Vec<_> = tokens.filter(|(token, _)| *token >= start).collect();
@@ -253,12 +265,29 @@ impl Ledger {
             filter.page(tokens.into_iter().filter_map(|(_, id)| view(id)))
         } else if filter.product.is_some() {
             filter.page(
-                pools
-                    .flat_map(|(_, pool)| pool.leases.range(start..))
-                    .filter_map(|(_, id)| view(id)),
+                pools.flat_map(|pool| pool.leases.range(start..)).filter_map(|(_, id)| view(id)),
             )
+        } else if names.account.is_some() {
+            let mut tokens: Vec<_> = pools.flat_map(|pool| pool.leases.range(start..)).collect();
+            tokens.sort_unstable();
+            filter.page(tokens.into_iter().filter_map(|(_, id)| view(id)))
         } else {
             filter.page(self.index.seats.range(start..).filter_map(|(_, id)| view(id)))
+        }
+    }
+
+    /// The pools that a listing has to visit.
+    fn selected_pools<'a>(
+        &'a self,
+        filter: &Filter,
+        names: &NameFilter,
+    ) -> Box<dyn Iterator<Item = &'a Pool> + 'a> {
+        match (&filter.product, &names.account) {
+            (Some(product), _) => Box::new(self.index.pools.get(product).into_iter()),
+            (None, Some(account)) => {
+                Box::new(self.pools_in(Some(account.as_str()), None).map(|(_, pool)| pool))
+            }
+            (None, None) => Box::new(self.index.pools.values()),
         }
     }
 
@@ -278,9 +307,8 @@ impl Ledger {
     pub fn queue_named(&self, filter: &Filter, names: &NameFilter) -> Paged<QueuedView> {
         let names = names.normalized(self);
         let matches = filter.matcher(&names);
-        let is_selected = |product| filter.product.as_ref().is_none_or(|only| only == product);
-        let pools = self.index.pools.iter().filter(|(product, _)| is_selected(*product));
-        let queued = pools.flat_map(|(_, pool)| pool.queue.iter().zip(1..)).zip(0..);
+        let pools = self.selected_pools(filter, &names);
+        let queued = pools.flat_map(|pool| pool.queue.iter().zip(1..)).zip(0..);
         let rest = queued.skip_while(|(_, cursor)| *cursor < filter.cursor);
         filter.page(rest.filter_map(|((queued, position), cursor)| {
             let demand = self.state.demand(queued.lease).filter(|demand| matches(*demand))?;

@@ -123,7 +123,7 @@ impl Ledger {
             None => self.claims(pool, Turn::LAST).total(),
         };
         Some(ProductView {
-            product: best.terms.name.clone(),
+            product: best.terms.pool(),
             display_name: best.terms.display_name(),
             service: best.service,
             total: room.capacity,

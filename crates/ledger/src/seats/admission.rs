@@ -86,7 +86,7 @@ impl Ledger {
         turn: Turn,
         has_seats: bool,
     ) -> Result<Placement, Blocked> {
-        let product = || demand.wanted.product.clone();
+        let product = || demand.wanted.product.bare();
         let Some(pool) = self.index.pools.get(&demand.wanted.product) else {
             return Err(Blocked::for_good(Refusal::UnknownProduct { product: product() }));
         };

@@ -47,7 +47,7 @@ impl Ledger {
         }
         let serving = |(license, seats)| {
             let terms = self.terms(license)?;
-            let is_own = (terms.license, &terms.name) == (license, &lease.wanted.product);
+            let is_own = terms.license == license && terms.is_in(&lease.wanted.product);
             (is_own && self.serves(license, terms).is_ok()).then_some((terms, seats))
         };
         Some(Evidence {

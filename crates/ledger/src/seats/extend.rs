@@ -31,6 +31,7 @@ impl Ledger {
         self.check_unborrowable(pool, &ruling, &product, 0)?;
         let mut lasts_ms = period_ms;
         for (license, _) in lease.parts() {
+            let product = product.bare();
             match self.rules(license).and_then(|rules| rules.model.borrow_max_ms) {
                 None => return Err(RuleRefusal::NoBorrowing { product, license }.into()),
                 Some(longest_ms) if period_ms > longest_ms => {

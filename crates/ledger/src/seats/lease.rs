@@ -37,7 +37,7 @@ impl Ledger {
                 return Err(Refusal::IdReused);
             }
         }
-        self.check_room_for(&lines)
+        self.check_room_for(&body.subject, &lines)
             .inspect_err(|full| self.note_denial(lines[0].wanted.by(&body.subject), full, entry))?;
         // From here on the request is remembered, whatever its outcome.
         let open = Request {
@@ -126,7 +126,9 @@ impl Ledger {
     }
 
     /// A full ledger cannot even remember the refusal.
-    fn check_room_for(&self, lines: &[Line]) -> Result<(), Refusal> {
+    fn check_room_for(&self, subject: &Subject, lines: &[Line]) -> Result<(), Refusal> {
+        self.check_share(subject, Bound::Leases)?;
+        self.check_share(subject, Bound::Memories)?;
         // Who waits counts too: a seat that comes free is handed on unasked.
         Bound::Leases.check_room((self.index.ends.len() + lines.len() - 1) as u64)?;
         let new = lines.iter().filter(|line| self.state.requests.get(&line.id).is_none()).count();
@@ -272,6 +274,7 @@ impl Ledger {
 
     /// The request itself may still be on its way; it must find its id taken.
     fn cancel_unseen(&mut self, body: &Cancel) -> Result<Outcome, Refusal> {
+        self.check_share(&body.subject, Bound::Memories)?;
         Bound::Memories.check_room(self.state.requests.len())?;
         let not_after = self.clock().plus_millis(NOT_AFTER_AHEAD_MILLIS);
         let forget_at = Request::forget_at(not_after, self.clock());

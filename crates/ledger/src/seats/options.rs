@@ -62,7 +62,7 @@ impl Ledger {
         let is_group = !first.group.is_empty();
         let line = |id, product, version, checkout: Checkout| {
             let mut wanted = Wanted {
-                product: self.index.interned(product),
+                product: self.index.interned(&body.subject.pool(product)),
                 holder: body.holder.clone(),
                 version,
                 ttl: body.ttl,

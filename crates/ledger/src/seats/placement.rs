@@ -62,7 +62,7 @@ impl Ledger {
         let shares = |id| pool.charges.get(&id).is_shared_with(&self.sharing(id, demand));
         let mut room = self.room(pool);
         room.taken -= u64::from(leaves.is_some_and(shares));
-        let product = || demand.wanted.product.clone();
+        let product = || demand.wanted.product.bare();
         let is_preferred =
             |id: &LicenseId| shares(*id) || self.is_named(*id, &demand.checkout().requester);
         let candidates = || pool.licenses.iter().copied().filter(|id| leaves != Some(*id));
@@ -169,7 +169,8 @@ impl Ledger {
     ) -> Result<Vec<LicenseId>, Refusal> {
         let suits = |id: &LicenseId| {
             let covers = |terms| {
-                self.check_covers(terms, demand.wanted)
+                self.check_assigned(terms, demand.subject)
+                    .and_then(|()| self.check_covers(terms, demand.wanted))
                     .and_then(|()| self.check_model(terms, demand))
                     .is_ok()
             };
@@ -183,8 +184,7 @@ impl Ledger {
                 return Ok(set);
             }
         }
-        Err(RuleRefusal::CountTooHigh { product: demand.wanted.product.clone(), count, most }
-            .into())
+        Err(RuleRefusal::CountTooHigh { product: demand.wanted.product.bare(), count, most }.into())
     }
 
     /// Everything that a license requires of a request, except free seats.
@@ -195,6 +195,7 @@ impl Ledger {
         demand: Demand<'_>,
     ) -> Result<(), Refusal> {
         let terms = self.terms(id).ok_or(Refusal::UnknownLicense { license: id })?;
+        self.check_assigned(terms, demand.subject)?;
         self.check_covers(terms, demand.wanted)?;
         self.serves(id, terms)?;
         self.check_model(terms, demand)?;
@@ -254,6 +255,7 @@ pub(crate) fn keep_most_useful(kept: &mut Option<Refusal>, other: Refusal) {
         Refusal::StationHolds { .. } => 6,
         Refusal::SharesMissing { .. } => 5,
         Refusal::Rule(rule) => match **rule {
+            RuleRefusal::NotAssigned { .. } => -1,
             RuleRefusal::UsagePeriodOver { .. } => 0,
             RuleRefusal::NoBorrowing { .. } | RuleRefusal::MaintenanceExpired { .. } => 3,
             _ => 4,

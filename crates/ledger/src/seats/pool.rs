@@ -71,6 +71,8 @@ pub(crate) struct Queued {
     pub(crate) version: Option<Version>,
     pub(crate) count: u32,
     pub(crate) ruling: Option<Arc<Ruling>>,
+    /// The subject, if it is in an account and so may not have every license.
+    pub(crate) restricted: Option<Subject>,
 }
 
 /// The rules of every license, installed or removed.
@@ -156,7 +158,8 @@ impl Pool {
             self.capped.insert(turn, lease);
         }
         let (version, ruling) = (waiting.wanted.version, waiting.wanted.ruling.clone());
-        let queued = Queued { turn, lease, version, count: demand.count(), ruling };
+        let restricted = subject.account().map(|_| subject.clone());
+        let queued = Queued { turn, lease, version, count: demand.count(), ruling, restricted };
         self.queue.insert(self.ahead_of(turn), queued);
     }
 

@@ -6,7 +6,9 @@
 use crate::command::{Ending, LeaseId, Outcome, Place, Refusal};
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
-use crate::limits::{ENDINGS_PER_ENTRY, FORGETS_PER_ENTRY, QUEUE_MAX, SESSION_MILLIS};
+use crate::limits::{
+    ACCOUNT_QUEUE_MAX, ENDINGS_PER_ENTRY, FORGETS_PER_ENTRY, QUEUE_MAX, SESSION_MILLIS,
+};
 use crate::seats::admission::{Blocked, Line};
 use crate::seats::requests::{Due, Request, RequestState, Waiting};
 use crate::time::ClusterTime;
@@ -15,13 +17,14 @@ use crate::usage::history::gave_up;
 
 impl Ledger {
     pub(crate) fn check_queues(&self, lines: &[Line]) -> Result<(), Blocked> {
+        let limit = lines[0].wanted.product.account().map_or(QUEUE_MAX, |_| ACCOUNT_QUEUE_MAX);
         let is_full = |line: &Line| {
             let pool = self.index.pools.get(&line.wanted.product);
-            pool.is_some_and(|pool| pool.queue.len() >= QUEUE_MAX as usize)
+            pool.is_some_and(|pool| pool.queue.len() >= limit as usize)
         };
         let Some(line) = lines.iter().position(is_full) else { return Ok(()) };
-        let product = lines[line].wanted.product.clone();
-        Err(Blocked { line, ..Blocked::for_good(Refusal::QueueFull { product, limit: QUEUE_MAX }) })
+        let product = lines[line].wanted.product.bare();
+        Err(Blocked { line, ..Blocked::for_good(Refusal::QueueFull { product, limit }) })
     }
 
     /// Queues a request that has just been found unable to get its seats.
@@ -184,7 +187,7 @@ impl Ledger {
             waiting.wanted.checkout().group.iter().filter_map(|id| self.state.demand(*id));
         let short = group.find(|demand| self.admit_line(*demand, waiting.turn(), false).is_err());
         let short = short.or_else(|| self.state.demand(*waiting.wanted.alternatives().first()?));
-        let product = short.map_or(&waiting.wanted, |demand| demand.wanted).product.clone();
+        let product = short.map_or(&waiting.wanted, |demand| demand.wanted).product.bare();
         let in_vain = Refusal::WaitedInVain { product };
         self.check_not_quiet().err().unwrap_or(in_vain)
     }

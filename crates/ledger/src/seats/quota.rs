@@ -256,7 +256,7 @@ impl Ledger {
         sharing: &Sharing,
         (cost, free): (u32, u64),
     ) -> Result<(), Refusal> {
-        let (policy, product) = (&self.index.policy, &demand.wanted.product);
+        let (policy, product) = (&self.index.policy, &demand.wanted.product.bare());
         let (ruling, cost) = (demand.wanted.ruling(), u64::from(cost));
         if let Some(((rule, key), seats)) =
             quotas.exceeded(ruling, sharing, demand.count()).cloned()
@@ -287,7 +287,7 @@ impl Ledger {
         if pool.borrowed + u64::from(count) + u64::from(kept) <= seats {
             return Ok(());
         }
-        Err(PolicyRefusal::Unborrowable(self.policy().cite(rule), product.clone(), kept).into())
+        Err(PolicyRefusal::Unborrowable(self.policy().cite(rule), product.bare(), kept).into())
     }
 
     /// Whether the policy lets a requester list the holders of a product.
@@ -315,7 +315,8 @@ impl Ledger {
             user_authenticated: requester.user_authenticated,
             machine_authenticated: requester.machine_authenticated,
         };
-        let context = Context { vendor: self.vendor_for_rules(product), version, borrowed };
+        let vendor = self.vendor_for_rules(&subject.pool(product));
+        let context = Context { vendor, version, borrowed };
         self.index.policy.decide_in(&who, product, context)
     }
 
@@ -333,7 +334,12 @@ impl Ledger {
             idle_waiting_ms: decision.idle_waiting_ms,
             ttl_max_ms: decision.ttl_max_ms,
             unborrowable: decision.unborrowable.filter(|_| borrow_ms.is_some()),
-            denial: self.index.policy.check(&decision, product, borrow_ms).err().map(Box::new),
+            denial: self
+                .index
+                .policy
+                .check(&decision, &product.bare(), borrow_ms)
+                .err()
+                .map(Box::new),
             priority: decision.priority,
             reservations: decision.reservations,
             maximums: decision

@@ -9,7 +9,7 @@ use license::terms::Feature;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Ending, Grant, LeaseId, LogId, Refusal, Token};
-use crate::limits::MEMORY_MILLIS;
+use crate::limits::{ACCOUNT_TTL_MILLIS, MEMORY_MILLIS};
 use crate::name::{HolderName, Subject};
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
@@ -103,10 +103,11 @@ pub(crate) struct Wanted {
 }
 
 impl Wanted {
-    /// The requested TTL, within the site policy's limit.
+    /// The requested TTL, within the limits of the site policy and of accounts.
     pub(crate) fn ttl(&self) -> Ttl {
-        let limit = self.ruling().ttl_max_ms.and_then(|millis| Ttl::from_millis(millis).ok());
-        limit.map_or(self.ttl, |limit| limit.min(self.ttl))
+        let limits = [self.ruling().ttl_max_ms, self.product.account().map(|_| ACCOUNT_TTL_MILLIS)];
+        let limits = limits.into_iter().filter_map(|millis| Ttl::from_millis(millis?).ok());
+        limits.fold(self.ttl, Ttl::min)
     }
 }
 
@@ -142,7 +143,7 @@ impl GrantRecord {
         Box::new(Grant {
             lease,
             token: self.token,
-            product: self.product.clone(),
+            product: self.product.bare(),
             license: self.license,
             log_id: self.log_id,
             granted: self.granted,

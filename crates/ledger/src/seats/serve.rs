@@ -148,6 +148,15 @@ impl Ledger {
         let mut short_line = 0;
         let waiters =
             pool.queue.range(pool.ahead_of(from)..).filter(|it| highest.covers(it.version));
+        // A license that is another user's may stay vacant however long the queue is.
+        let mut has_vacancy = BTreeMap::new();
+        let is_vacant_for =
+            |subject, id| self.may_use(subject, id) && self.room_on(pool, id).free() > 0;
+        let waiters = waiters.filter(|&it| {
+            let Some(subject) = &it.restricted else { return true };
+            let find = || pool.licenses.iter().any(|id| is_vacant_for(subject, *id));
+            *has_vacancy.entry(subject).or_insert_with(find)
+        });
         let mut waiters = waiters
             .filter(|it| {
                 !(pool.large.contains_key(&it.turn) && self.is_short(it.lease, &mut short_line))

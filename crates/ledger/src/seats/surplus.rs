@@ -23,10 +23,10 @@ impl Ledger {
         let mut changes: Vec<(LeaseId, bool)> = Vec::new();
         let mut by_product = BTreeMap::<_, Vec<LicenseId>>::new();
         for terms in changed.iter().filter_map(|id| self.terms(*id)) {
-            by_product.entry(&terms.name).or_default().push(terms.license);
+            by_product.entry(terms.pool()).or_default().push(terms.license);
         }
         for (product, changed) in by_product {
-            let Some(pool) = self.index.pools.get(product) else { continue };
+            let Some(pool) = self.index.pools.get(&product) else { continue };
             let used = changed.iter().filter(|id| pool.charges.get(id).seats > 0);
             let mut kept: BTreeMap<_, _> = used.map(|id| (*id, Charge::default())).collect();
             if kept.is_empty() {
@@ -76,7 +76,7 @@ impl Ledger {
             let differs =
                 license != lease.charged && features.get(&license) != features.get(&lease.charged);
             if differs
-                || terms.name != lease.wanted.product
+                || !terms.is_in(&lease.wanted.product)
                 || self.check_covers(terms, &lease.wanted).is_err()
             {
                 return Err(gone());

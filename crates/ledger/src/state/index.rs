@@ -9,6 +9,7 @@ use std::sync::Arc;
 use license::product::{LicenseId, ProductName, WallTime};
 use license::terms::Feature;
 
+use crate::accounts::index::Accounts;
 use crate::command::{LeaseId, Token};
 use crate::devices::store::DeviceIndex;
 use crate::licenses::standing::LicenseStanding;
@@ -21,7 +22,7 @@ use crate::seats::pool::{LicenseRules, Pool};
 use crate::seats::quota::Quotas;
 use crate::seats::recent_rows::RecentRows;
 use crate::seats::requests::{Due, Request, RequestState};
-use crate::state::State;
+use crate::state::{Bearer, State};
 use crate::time::ClusterTime;
 use crate::usage::Denial;
 
@@ -33,6 +34,8 @@ pub(crate) struct Index {
     pub(crate) forgets: BTreeSet<(ClusterTime, LeaseId)>,
     /// Exactly one entry per bearer token, under its expiry.
     pub(crate) bearer_ends: BTreeSet<(WallTime, [u8; 32])>,
+    /// The digests of the bearer tokens outside accounts.
+    pub(crate) site_bearers: BTreeSet<[u8; 32]>,
     /// Every live lease by its token.
     pub(crate) seats: BTreeMap<Token, LeaseId>,
     /// Every live lease by its user and by its machine.
@@ -60,6 +63,7 @@ pub(crate) struct Index {
     pub(crate) consumptions: BTreeSet<(ClusterTime, LeaseId)>,
     pub(crate) devices: DeviceIndex,
     pub(crate) recent_rows: RecentRows,
+    pub(crate) accounts: Accounts,
 }
 
 impl Index {
@@ -73,9 +77,7 @@ impl Index {
         state.licenses.iter().for_each(|(id, installed)| {
             index.standing.insert(*id, state.standing(&installed.current));
         });
-        state.bearers.iter().for_each(|(digest, bearer)| {
-            index.bearer_ends.insert((bearer.expires, *digest));
-        });
+        state.bearers.iter().for_each(|(digest, bearer)| index.link_bearer(*digest, bearer));
         index.link_all(state);
         state.denials.iter().for_each(|(denial, _)| index.count_denial(denial));
         let tagged = &state.tagged;
@@ -83,6 +85,10 @@ impl Index {
         tagged.named.iter().for_each(|((id, _), _)| *index.named.entry(*id).or_default() += 1);
         index.consumptions =
             tagged.consumptions.iter().map(|(id, known)| (known.not_after, *id)).collect();
+        for (id, account) in tagged.consumers.iter() {
+            let key = tagged.consumptions.get(id).map(|known| (known.not_after, *id));
+            index.accounts.update(Some(account.as_str()), |held| held.consumptions.extend(key));
+        }
         index.devices = DeviceIndex::of(state);
         index
     }
@@ -108,6 +114,7 @@ impl Index {
             if let RequestState::Live(live) = &request.state {
                 seats.push((live.grant.token, *lease));
             }
+            self.accounts.count(request, 1);
             self.count(*lease, request);
         }
         self.ends = ends.into_iter().collect();
@@ -124,6 +131,7 @@ impl Index {
         if let RequestState::Live(live) = &request.state {
             self.seats.insert(live.grant.token, lease);
         }
+        self.accounts.count(request, 1);
         self.count(lease, request);
     }
 
@@ -156,6 +164,7 @@ impl Index {
             Due::Ends(time) => self.ends.remove(&(time, lease)),
             Due::Forgotten(time) => self.forgets.remove(&(time, lease)),
         };
+        self.accounts.count(request, -1);
         let product = match &request.state {
             RequestState::Live(live) => {
                 self.seats.remove(&live.grant.token);
@@ -185,10 +194,17 @@ impl Index {
         }
     }
 
-    /// Counts one more kind of denial of its subject.
+    pub(crate) fn link_bearer(&mut self, digest: [u8; 32], bearer: &Bearer) {
+        self.bearer_ends.insert((bearer.expires, digest));
+        if bearer.subject.account().is_none() {
+            self.site_bearers.insert(digest);
+        }
+    }
+
+    /// Counts one more kind of denial of its subject, and of the subject's account.
     pub(crate) fn count_denial(&mut self, denial: &Denial) {
-        if let Some(subject) = &denial.subject {
-            *self.denials.entry(subject.clone()).or_default() += 1;
+        for subject in denial.subject.clone().into_iter().chain(denial.account()) {
+            *self.denials.entry(subject).or_default() += 1;
         }
     }
 
@@ -210,7 +226,13 @@ impl Index {
             let versions = (terms.version_max.is_none(), terms.version_max);
             Some((versions, (terms.expiration.is_none(), terms.expiration), *id))
         };
-        let pool = pool_in(&mut self.pools, &self.policy, &terms.name);
+        self.accounts.update(terms.account(), |held| {
+            if let Err(place) = held.licenses.binary_search(&id) {
+                held.licenses.insert(place, id);
+            }
+        });
+        let product = terms.pool();
+        let pool = pool_in(&mut self.pools, &self.policy, &product);
         pool.licenses.retain(|other| *other != id);
         if installed.is_some() {
             let place = pool.licenses.partition_point(|other| turn(other) < turn(&id));
@@ -219,7 +241,7 @@ impl Index {
         } else {
             self.features.remove(&id);
             if pool.is_empty() {
-                self.pools.remove(&terms.name);
+                self.pools.remove(&product);
             }
         }
         let rules = Rules::of(terms);

@@ -7,10 +7,12 @@
 use std::iter;
 use std::sync::Arc;
 
+use license::account::AccountName;
 use license::device::{Chain, DeviceId};
 use license::product::{FirmCode, LicenseId, NodeId, ProductName, WallTime};
 use license::report::Statement;
 
+use crate::accounts::tokens::Access;
 use crate::auth::firm::{Binding, Root};
 use crate::command::{Action, Blob, LeaseId};
 use crate::devices::store::Page;
@@ -123,6 +125,10 @@ tables! {
     31, Level::THREE, signed_terms: NodeId => u64;
     /// Only in a backup that is being restored: the nodes are given its history.
     36, Level::THREE, history_supplied: () => bool;
+    /// The one bearer token of each subject of an account, and what it may use.
+    40, Level::THREE, access: Subject => Access;
+    /// The account of each remembered unit consumption that has one.
+    41, Level::THREE, consumers: LeaseId => AccountName;
 }
 
 #[cfg(test)]

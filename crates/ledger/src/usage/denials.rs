@@ -4,11 +4,21 @@
 use crate::command::Refusal;
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
-use crate::limits::{DENIALS_APART_MAX, DENIALS_OF_SUBJECT_MAX, DENIALS_OF_USERS_MAX};
+use crate::limits::{
+    ACCOUNT_DENIALS_MIN, DENIALS_APART_MAX, DENIALS_OF_SUBJECT_MAX, DENIALS_OF_USERS_MAX,
+};
+use crate::name::Subject;
 use crate::seats::checkout::Demand;
 use crate::usage::detail::{Detail, RequestDetail};
 use crate::usage::history::Tally;
 use crate::usage::{Denial, Denied, Fact};
+
+impl Denial {
+    /// The subject that stands for the caller's whole account.
+    pub(crate) fn account(&self) -> Option<Subject> {
+        self.subject.as_ref()?.account().map(Subject::of_account)
+    }
+}
 
 impl Ledger {
     /// `None` at level 1.
@@ -44,11 +54,18 @@ impl Ledger {
             denial.subject.as_ref().and_then(|subject| self.index.denials.get(subject));
         let has_user = detail.as_ref().is_some_and(|detail| detail.user.is_some());
         let limit = if has_user { DENIALS_OF_USERS_MAX } else { DENIALS_OF_SUBJECT_MAX };
-        let room = self.state.denials.len() + self.state.tagged.denials.len() < DENIALS_APART_MAX;
+        let kinds = self.state.denials.len() + self.state.tagged.denials.len();
+        let (free, account) = (DENIALS_APART_MAX.saturating_sub(kinds), denial.account());
+        let room = account.as_ref().map_or(free > 0, |account| {
+            let own = self.index.denials.get(account).copied().unwrap_or(0);
+            u64::from(own) < free.max(ACCOUNT_DENIALS_MIN)
+        });
         let (denial, detail) = match (room, of_subject.is_none_or(|kinds| *kinds < limit)) {
             (true, true) => (denial, detail),
             (true, false) => (Denial { product: None, holder: None, ..denial }, None),
-            (false, _) => (Denial { product: None, holder: None, subject: None, ..denial }, None),
+            (false, _) => {
+                (Denial { product: None, holder: None, subject: account, ..denial }, None)
+            }
         };
         if self.count_again(&denial, detail.as_ref()) {
             return;

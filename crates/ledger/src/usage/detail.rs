@@ -120,6 +120,8 @@ pub enum Detail {
     Active { seat: Held, at: ClusterTime },
     /// The lease is given up because it was idle. Precedes its `Ended` or `Lingering` (level 3).
     Reclaimed { seat: Held, idle_ms: u64 },
+    /// The license's account came from a cluster where it had `used` so many units (level 3).
+    UnitsCarriedOver { license: LicenseId, used: u64 },
 }
 
 impl Detail {
@@ -130,6 +132,7 @@ impl Detail {
             | Self::Project { .. }
             | Self::Idle { .. }
             | Self::Active { .. }
+            | Self::UnitsCarriedOver { .. }
             | Self::Reclaimed { .. } => Level::THREE,
             _ => Level::TWO,
         }

@@ -161,7 +161,7 @@ impl Ledger {
         let fact = Fact::Licensed(Licensed {
             license,
             serial: terms.serial,
-            product: terms.name.clone(),
+            product: terms.pool(),
             counting: terms.counting,
             seats: terms.seats,
             again,

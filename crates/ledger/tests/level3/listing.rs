@@ -16,8 +16,12 @@ fn leases_are_found_by_name_across_products_and_pages() {
     }
     cluster.release(7);
     let find = |of: Option<&str>, [user, machine, prefix]: [&str; 3]| {
-        let names =
-            NameFilter { user: user.into(), machine: machine.into(), prefix: prefix.into() };
+        let names = NameFilter {
+            user: user.into(),
+            machine: machine.into(),
+            prefix: prefix.into(),
+            account: None,
+        };
         let (mut tokens, mut next) = (Vec::new(), Some(0));
         while let Some(cursor) = next {
             let filter = Filter { product: of.map(product), cursor, limit: 2, ..Filter::default() };

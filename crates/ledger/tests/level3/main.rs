@@ -1,5 +1,6 @@
 //! The rules of feature level 3, and those of level 2 that still hold at it.
 
+mod accounts;
 mod alternatives;
 #[path = "../level2/cluster.rs"]
 #[expect(dead_code, reason = "shared with the tests of level 2")]

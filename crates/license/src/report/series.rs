@@ -69,7 +69,7 @@ pub fn check_series(
     let mut series = BTreeMap::<_, Vec<&Statement>>::new();
     for Report { terms, statement } in reports {
         // Usage is reported for a product, and devices for each license.
-        let key = (terms.cluster, &terms.name, statement.devices().map(|_| terms.license));
+        let key = (terms.cluster, terms.pool(), statement.devices().map(|_| terms.license));
         series.entry(key).or_default().push(statement);
     }
     let mut findings = Vec::new();

@@ -128,3 +128,26 @@ fn a_spelling_can_change_only_the_case() {
     terms.set_display_name("another");
     assert_eq!(terms.display_name(), terms.name.as_str());
 }
+
+#[test]
+fn an_account_needs_level_3_and_a_valid_name() {
+    let mut terms = World::new(3).terms();
+    terms.set_account(Some(&"acme".parse().unwrap()));
+    assert_eq!(terms.pool().as_str(), format!("acme/{}", terms.name));
+    assert!(terms.is_in(&terms.pool()) && !terms.is_in(&terms.name));
+    let unknown = Err(TermsRefusal::UnknownExtension { tag: crate::account::EXTENSION_TAG });
+    assert_eq!(terms.validate_at(Level::THREE), Ok(()));
+    assert_eq!(terms.validate_at(Level::TWO), unknown);
+    for name in ["", "Acme", "a/b", &"a".repeat(33)] {
+        terms.set_extension(crate::account::EXTENSION_TAG, Some(name.into()));
+        assert_eq!(terms.validate(), unknown, "{name}");
+    }
+}
+
+#[test]
+fn a_pool_name_is_no_product_name() {
+    let mut terms = World::new(3).terms();
+    assert!(crate::product::ProductName::parse("acme/cad").is_err());
+    terms.name = crate::product::ProductName::parse_pool("acme/cad").unwrap();
+    assert!(postcard::from_bytes::<Terms>(&crate::codec::body(&terms)).is_err());
+}

@@ -65,6 +65,9 @@ impl Tally<'_> {
             Fact::GaveUp { reason, waited_ms, .. } => (*reason, 1, false, Some(*waited_ms)),
             _ => return,
         };
+        if !self.wants_account(fact.subject().and_then(Subject::account)) {
+            return;
+        }
         let has_room = self.pools.len() < self.products.len() + PRODUCTS_MAX;
         let product = fact.product().filter(|it| has_room || self.pools.contains_key(*it));
         let (Some(product), Some(subject), holder) = (product, fact.subject(), fact.holder())

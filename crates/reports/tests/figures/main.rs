@@ -1,5 +1,6 @@
 //! Each figure, from a real ledger's history, against a value worked out another way.
 
+mod accounts;
 mod charge_back;
 mod site;
 #[path = "../../../ledger/tests/support/mod.rs"]

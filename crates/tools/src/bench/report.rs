@@ -29,6 +29,10 @@ pub(super) struct Report {
     pub(super) calls_alone: bool,
     /// How many products were licensed for the clients.
     pub(super) products: u32,
+    /// How many accounts `--accounts` created.
+    pub(super) accounts: Option<u32>,
+    /// The resident memory that an idle account added to a node; null below 1,000 accounts.
+    pub(super) account_memory_bytes: Option<u64>,
     /// Each grant and renewal came with a proof that its client verified.
     pub(super) proofs: bool,
     /// The storage engine of the bench's own cluster; null of another.
@@ -350,6 +354,9 @@ impl Report {
             }
         }
         self.show_cost(page);
+        if let Some(bytes) = self.account_memory_bytes {
+            page.line(format_args!("Memory of an idle account: {:.1} KiB", bytes as f64 / 1_024.0));
+        }
         if let Some(bytes) = self.idle_memory_bytes {
             page.line(format_args!(
                 "Idle memory of the single server: {:.1} MiB",

@@ -18,11 +18,18 @@ pub(super) struct Workstations {
     hosts: Vec<Endpoint>,
     /// Makes a connector; all share one TLS configuration.
     tls: Box<dyn Fn() -> Tls>,
+    /// One for each workstation, or none.
+    tokens: Vec<String>,
 }
 
 impl Workstations {
     /// For a cluster on loopback that admits `target`'s certificate.
     pub(super) fn new(target: &Target) -> Result<Self, Failure> {
+        Self::with_tokens(target, Vec::new())
+    }
+
+    /// With any `tokens`, each workstation shows its own instead of the certificate.
+    pub(super) fn with_tokens(target: &Target, tokens: Vec<String>) -> Result<Self, Failure> {
         let Credential::Certificate(pair) = &target.credential else {
             return Err(Failure::failed("the benchmark's cluster has no client certificate"));
         };
@@ -31,15 +38,22 @@ impl Workstations {
         let configure = || {
             let (ca, cert) = (Pem::new("ca", &ca), Pem::new("cert", &cert));
             let own = Credentials::parse(ca, cert, Pem::new("key", &key))?;
-            pki::client_config(&Trust::new(own.cas())?, Some(&Shown::new(&own)?))
+            let shown = Shown::new(&own)?;
+            pki::client_config(&Trust::new(own.cas())?, tokens.is_empty().then_some(&shown))
         };
         let config = configure().map_err(Failure::failed)?;
-        Ok(Self { hosts: target.hosts.clone(), tls: Box::new(move || Tls::new(config.clone())) })
+        let tls = Box::new(move || Tls::new(config.clone()));
+        Ok(Self { hosts: target.hosts.clone(), tls, tokens })
     }
 
     pub(super) fn options(&self, number: u32) -> Options {
         let source = Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + number);
-        Options::new(self.hosts.clone(), Arc::new((self.tls)().source(source.into())))
+        let options =
+            Options::new(self.hosts.clone(), Arc::new((self.tls)().source(source.into())));
+        match self.tokens.get(number as usize) {
+            Some(token) => options.token(token).expect("the benchmark's tokens are valid"),
+            None => options,
+        }
     }
 }
 

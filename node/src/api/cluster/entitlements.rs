@@ -145,6 +145,7 @@ impl Cluster {
             user,
             machine,
             name_prefix,
+            account,
         } = request.into_inner();
         let texts = [
             ("search", &search),
@@ -155,10 +156,14 @@ impl Cluster {
         if let Some((field, _)) = texts.iter().find(|(_, text)| text.len() > SEARCH_BYTES_MAX) {
             return Err(self.invalid(format!("{field} is longer than {SEARCH_BYTES_MAX} bytes")));
         }
-        let product = (!product.is_empty()).then(|| convert::product(&product)).transpose();
-        let product = product.map_err(|no| self.answers.tell(no))?;
+        let account = self.parsed(convert::account(&account))?;
+        let product = (!product.is_empty()).then(|| convert::pool(&product)).transpose();
+        let product = self.parsed(product)?.map(|pool| match (pool.account(), &account) {
+            (None, Some(account)) => pool.in_account(Some(account.as_str())),
+            _ => pool,
+        });
         let limit = PAGE_MAX.min(limit as usize);
-        let names = NameFilter { user, machine, prefix: name_prefix };
+        let names = NameFilter { user, machine, prefix: name_prefix, account };
         Ok((Filter { product, search, borrowed_only, cursor, limit }, names))
     }
 
@@ -206,7 +211,7 @@ fn terms(license: &Entitlement) -> v2::LicenseTerms {
     let Entitlement { terms, model, .. } = license;
     v2::LicenseTerms {
         license: terms.license.to_string(),
-        product: terms.name.to_string(),
+        product: terms.pool().to_string(),
         display_name: terms.display_name(),
         station: text(
             model.station.map(|station| if station == Station::User { "user" } else { "machine" }),

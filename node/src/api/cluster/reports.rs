@@ -25,7 +25,7 @@ impl reports_server::Reports for Cluster {
     ) -> Result<Response<v2::SignReportReply>, Status> {
         let (by, person) = (self.operator(&request)?, changes::person(request.metadata()));
         let v2::SignReportRequest { product, from_ms, to_ms, job, license } = request.into_inner();
-        let product = convert::product(&product).map_err(|no| self.answers.tell(no))?;
+        let product = convert::pool(&product).map_err(|no| self.answers.tell(no))?;
         let (from, to) = (WallTime(from_ms), WallTime(to_ms));
         if from >= to {
             return Err(self.invalid("the period must start before it ends"));

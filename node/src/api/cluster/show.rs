@@ -172,7 +172,7 @@ fn message(ledger: &Ledger, view: &LicenseView) -> v1::License {
     v1::License {
         id: terms.license.to_string(),
         serial: terms.serial.0,
-        product: terms.name.to_string(),
+        product: terms.pool().to_string(),
         seats: u64::from(terms.seats),
         counting: counting(terms.counting).to_owned(),
         activation_ms: terms.activation.map(|time| time.0),
@@ -182,7 +182,7 @@ fn message(ledger: &Ledger, view: &LicenseView) -> v1::License {
         feature_text: terms.feature.text.clone(),
         vendor: ledger.vendor_of(terms.license).unwrap_or_default().to_owned(),
         seats_held: view.seats,
-        waiting: ledger.occupancy(&terms.name).map_or(0, |(.., waiting)| waiting),
+        waiting: ledger.occupancy(&terms.pool()).map_or(0, |(.., waiting)| waiting),
         shares: view.shares.iter().map(|share| self::share(ledger, share)).collect(),
         signed: ledger.signed_for_term(terms.license),
         serving: view.service == Service::Serving,

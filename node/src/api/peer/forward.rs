@@ -52,6 +52,7 @@ pub(super) fn may_be_forwarded(command: &Command) -> bool {
         | Command::AddNamedUser(_)
         | Command::RemoveNamedUser(_)
         | Command::Device(_)
+        | Command::Account(_)
         | Command::RecordAction(_)
         | Command::RotateRoot(_)
         | Command::RemoveLicense(_) => false,

@@ -45,9 +45,10 @@ pub(super) async fn acquire(
 ) -> Result<Vec<Lease>, Problem> {
     let origin = node.origin(context)?;
     let id = node.request_id(order.key.as_ref(), &origin.caller);
+    let lease = origin.caller.subject.scope(LeaseId(id));
     // With a key, the caller can come back for its seats or its queue position.
     let withdraw_as = order.key.is_none().then_some(origin);
-    let mut attempt = Attempt { node, context, order, id, not_after_ms: 0, withdraw_as };
+    let mut attempt = Attempt { node, context, order, id, lease, not_after_ms: 0, withdraw_as };
     let result = match attempt.begin().await {
         Ok(reply) if reply.queued.is_some() => attempt.wait().await,
         decided => decided,
@@ -65,6 +66,8 @@ struct Attempt<'a> {
     order: &'a SeatOrder,
     /// The first item's lease id.
     id: u128,
+    /// The same in the ledger.
+    lease: LeaseId,
     not_after_ms: u64,
     /// If set, dropping the attempt withdraws it: nobody else could learn its lease ids.
     withdraw_as: Option<Origin>,
@@ -102,7 +105,7 @@ impl Attempt<'_> {
     async fn failed(&self, status: Status) -> Problem {
         // During the grant freeze, the ledger also refuses the retry of a live lease.
         if let Some(at) = refused_at(&status, "RESTORED") {
-            let grant = self.node.service().peek_after(at, |ledger| ledger.grant(LeaseId(self.id)));
+            let grant = self.node.service().peek_after(at, |ledger| ledger.grant(self.lease));
             if !matches!(grant.await, Ok(None)) {
                 return problem(status).with_unknown_outcome();
             }
@@ -113,9 +116,7 @@ impl Attempt<'_> {
     /// The first attempt's `not_after`, or a new one if this node knows of no attempt.
     fn first_not_after(&self) -> u64 {
         self.node.service().peek(|ledger| {
-            ledger
-                .not_after(LeaseId(self.id))
-                .map_or(ledger.clock().0 + NOT_AFTER_AHEAD_MS, |at| at.0)
+            ledger.not_after(self.lease).map_or(ledger.clock().0 + NOT_AFTER_AHEAD_MS, |at| at.0)
         })
     }
 
@@ -135,7 +136,7 @@ impl Attempt<'_> {
             if let Some(Err(revoked)) = self.context.get::<Turnstile>().map(Turnstile::caller) {
                 return Err(self.unsettled(revoked));
             }
-            let mut waiter = service.wait_for(LeaseId(self.id));
+            let mut waiter = service.wait_for(self.lease);
             let pause = match self.resend().await {
                 Ok(reply) if reply.queued.is_some() => {
                     confirmed = Instant::now();

@@ -5,8 +5,7 @@ use std::time::Duration;
 use futures_util::future::{try_join, try_join_all};
 use ledger::Ledger;
 use ledger::command::{
-    Acquire, AcquireOption, AcquireWith, Command, Grant, LeaseId, LogId, Outcome, Refusal, Reply,
-    Standing,
+    Acquire, AcquireOption, AcquireWith, Command, Grant, LogId, Outcome, Refusal, Reply, Standing,
 };
 use ledger::level::Level;
 use ledger::time::ClusterTime;
@@ -16,7 +15,7 @@ use tonic::Status;
 use wire::seats::{SeatGrant, SeatReply, SeatRequest};
 use wire::v2;
 
-use super::request::{self, Parsed};
+use super::request::{self, Ids, Parsed};
 use super::{Seats, details, holders};
 use crate::api::concurrency::Place;
 use crate::api::origin::Origin;
@@ -30,8 +29,17 @@ impl Seats {
         origin: Origin,
         request: SeatRequest,
     ) -> Result<SeatReply, Status> {
-        let Parsed { acquire, options, hold_open, nonce, requester, count, alternatives, more } =
-            self.valid(request::acquire(&origin, request))?;
+        let Parsed {
+            acquire,
+            options,
+            hold_open,
+            nonce,
+            requester,
+            count,
+            alternatives,
+            first,
+            more,
+        } = self.valid(request::acquire(&origin, request))?;
         let reply = self.acquire_or_wait(acquire, options, hold_open, origin.place).await;
         if let Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) = &reply
             && let Some(product) = holders::short_of(refusal)
@@ -60,11 +68,11 @@ impl Seats {
             }
             _ => None,
         };
-        let (at, lease) = ((log_id, stamp), grant.lease);
-        let mut grants = vec![SeatGrant::new(lease.0, convert::granted(grant, standing))];
+        let at = (log_id, stamp);
+        let mut grants = vec![SeatGrant::new(first.named.0, convert::granted(grant, standing))];
         grants[0].details = details;
         if nonce.is_some() || !more.is_empty() {
-            let first = self.prove_grant(at, lease, standing, nonce);
+            let first = self.prove_grant(at, first, standing, nonce);
             let more = try_join_all(more.into_iter().map(|id| self.item(at, id, nonce)));
             // Boxed, so that ordinary acquires do not carry its state.
             let (proof, more) = Box::pin(try_join(first, more)).await?;
@@ -131,16 +139,17 @@ impl Seats {
     async fn item(
         &self,
         (log_id, stamp): (LogId, ClusterTime),
-        lease: LeaseId,
+        ids: Ids,
         nonce: Option<Challenge>,
     ) -> Result<SeatGrant, Status> {
+        let lease = ids.lease;
         let (grant, details) =
             self.read(log_id, |ledger| (ledger.grant(lease), details(ledger, lease))).await?;
         // On a late retry, this lease may have ended and been forgotten.
         let forgotten = || error::refused(&Refusal::NoSuchLease, log_id, stamp);
         let (grant, standing) = self.valid(grant.ok_or_else(forgotten))?;
-        let proof = self.prove_grant((log_id, stamp), lease, standing, nonce).await?;
-        let mut item = SeatGrant::new(lease.0, convert::granted(*grant, standing));
+        let proof = self.prove_grant((log_id, stamp), ids, standing, nonce).await?;
+        let mut item = SeatGrant::new(ids.named.0, convert::granted(*grant, standing));
         (item.proof, item.details) = (proof, details);
         Ok(item)
     }
@@ -148,12 +157,12 @@ impl Seats {
     async fn prove_grant(
         &self,
         (log_id, stamp): (LogId, ClusterTime),
-        lease: LeaseId,
+        Ids { lease, named }: Ids,
         standing: Standing,
         nonce: Option<Challenge>,
     ) -> Result<Vec<u8>, Status> {
         let Standing::Live { deadline } = standing else { return Ok(Vec::new()) };
         let (index, stamp_ms) = (log_id.index, stamp.0);
-        self.prove(Decided { lease, index, stamp_ms, deadline_ms: deadline.0 }, nonce).await
+        self.prove(Decided { lease, named, index, stamp_ms, deadline_ms: deadline.0 }, nonce).await
     }
 }

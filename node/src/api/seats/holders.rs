@@ -21,6 +21,7 @@ pub(in crate::api) fn visible_holders(
     product: &ProductName,
     limit: usize,
 ) -> Option<v2::HoldersReply> {
+    let product = &caller.subject.pool(product);
     if caller.role == Role::Application
         && !ledger.may_list_holders(&caller.subject, requester, product)
     {

@@ -25,8 +25,18 @@ pub(super) struct Parsed {
     pub(super) count: u32,
     /// The count of each alternative.
     pub(super) alternatives: Vec<(ProductName, u32)>,
+    pub(super) first: Ids,
     /// The leases of the further products.
-    pub(super) more: Vec<LeaseId>,
+    pub(super) more: Vec<Ids>,
+}
+
+/// The ids of one lease. They differ in an account, so that its ids never meet another's.
+#[derive(Clone, Copy)]
+pub(super) struct Ids {
+    /// In the ledger.
+    pub(super) lease: LeaseId,
+    /// In the caller's requests, replies and proofs.
+    pub(super) named: LeaseId,
 }
 
 pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, No> {
@@ -40,7 +50,7 @@ pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, N
             request.hold_open_ms
         )));
     }
-    let acquire = Acquire {
+    let mut acquire = Acquire {
         lease: convert::lease(&first.lease)?,
         subject: origin.caller.subject.clone(),
         product: convert::product(&first.product)?,
@@ -51,10 +61,19 @@ pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, N
         wait_until: (request.wait_until_ms != 0).then_some(ClusterTime(request.wait_until_ms)),
     };
     let count = count(first.count)?;
-    let choices = alternatives(&acquire, &request)?;
+    let mut choices = alternatives(&acquire, &request)?;
     let alternatives = choices.iter().map(|item| (item.product.clone(), item.count)).collect();
-    let items = items(&acquire, more, lock.is_some())?;
-    let more = items.iter().map(|item| item.lease).collect();
+    let mut items = items(&acquire, more, lock.is_some())?;
+    let scope = |lease: &mut LeaseId| {
+        let named = *lease;
+        *lease = origin.caller.subject.scope(named);
+        Ids { lease: *lease, named }
+    };
+    let first = scope(&mut acquire.lease);
+    let more = items.iter_mut().map(|item| scope(&mut item.lease)).collect();
+    for choice in &mut choices {
+        scope(&mut choice.lease);
+    }
     if (1..1_000).contains(&request.borrow_ms) {
         return Err(invalid("borrow_ms is too short: borrow for at least a second"));
     }
@@ -72,7 +91,7 @@ pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, N
     ];
     let options = options.into_iter().flatten().collect();
     let hold_open = Duration::from_millis(request.hold_open_ms.into());
-    Ok(Parsed { acquire, options, hold_open, nonce, requester, count, alternatives, more })
+    Ok(Parsed { acquire, options, hold_open, nonce, requester, count, alternatives, first, more })
 }
 
 pub(super) fn challenge(nonce: &[u8], format: u32) -> Result<Option<Challenge>, No> {
@@ -133,8 +152,9 @@ pub(super) fn consume(origin: &Origin, request: v2::ConsumeRequest) -> Result<Co
     if request.units == 0 {
         return Err(invalid("units must be at least 1"));
     }
+    let id = LeaseId(u128::from_be_bytes(required("id", &request.id)?));
     Ok(Consume {
-        id: LeaseId(u128::from_be_bytes(required("id", &request.id)?)),
+        id: origin.caller.subject.scope(id),
         subject: origin.caller.subject.clone(),
         requester: origin.requester(request.requester)?,
         product: convert::product(&request.product)?,

@@ -9,7 +9,7 @@ use license::product::WallTime;
 use license::trust::VendorRoot;
 use nix::unistd::{AccessFlags, access};
 use pki::ContainerRefusal::{Expired, OtherCa};
-use pki::{Ca, CredentialError, Credentials, Pem};
+use pki::{Ca, CredentialError, Credentials, Pem, Shown};
 
 use super::{Config, ConfigError, FILE_BYTES_MAX, Pair};
 use crate::base::certificates::unix;
@@ -98,6 +98,23 @@ impl Config {
             credentials("tls.peer", &self.tls.peer)
         };
         client.zip(peer).ok_or(wrong)
+    }
+
+    /// Reads the pair of `[tls.public]`, and checks its dates if there is a `now`.
+    #[doc(hidden)]
+    pub fn check_public(
+        &self,
+        pair: &Pair,
+        now: Option<WallTime>,
+    ) -> Result<Shown, Vec<ConfigError>> {
+        let PairFiles { cert_key, cert, key, .. } = self.pair("tls.public", pair)?;
+        let names = [&pair.cert, &pair.key].map(|path| path.display().to_string());
+        pki::public_certificate(
+            Pem::new(&names[0], &cert),
+            Pem::new(&names[1], &key),
+            now.map(unix),
+        )
+        .map_err(|error| vec![self.wrong(&cert_key, shown(&pair.cert), error.to_string())])
     }
 
     /// What is in the key file that the container is sealed to, if one is named.

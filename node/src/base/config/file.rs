@@ -13,8 +13,8 @@ use license::product::{ActId, NodeId};
 use license::traits::Tolerance;
 
 use super::tables::{
-    ContainerTable, File, LimitsTable, ListenTable, LogTable, ProxyTable, StorageTable, TlsTable,
-    TrustTable,
+    ContainerTable, File, LimitsTable, ListenTable, LogTable, PairTable, ProxyTable, StorageTable,
+    TlsTable, TrustTable,
 };
 use super::{
     Config, ConfigError, ContainerSeal, Extras, Format, Level, Limits, Listen, Log, MemberConfig,
@@ -35,6 +35,7 @@ pub(super) fn parse(text: &str, file: &Path) -> Result<(Config, Extras), ConfigE
         backup_recipients: backup.recipients,
         backup_plan: backup.plan.map(|path| reader.path("backup.plan", path)).transpose()?,
         allow_tls12: read.tls.allow_tls12.unwrap_or(false),
+        public_certificate: reader.pair("tls.public", read.tls.public.clone())?,
         tpm: read.container.as_ref().and_then(|container| container.tpm),
         replaces: reader.replaces(&read)?,
         ..reader.extras(rate, read.trust.service_accounts.clone())?
@@ -212,18 +213,18 @@ impl Reader<'_> {
             cert: self.path("tls.cert", table.cert)?,
             key: self.path("tls.key", table.key)?,
         };
-        let peer = match table.peer {
-            Some(pair) => Pair {
-                cert: self.path("tls.peer.cert", pair.cert)?,
-                key: self.path("tls.peer.key", pair.key)?,
-            },
-            None => client.clone(),
-        };
+        let peer = self.pair("tls.peer", table.peer)?.unwrap_or_else(|| client.clone());
         let container = match table.container {
             Some(path) => self.path("tls.container", path)?,
             None => data.join("container.pem"),
         };
         Ok(Tls { ca: self.path("tls.ca", table.ca)?, client, peer, container })
+    }
+
+    fn pair(&self, name: &str, table: Option<PairTable>) -> Result<Option<Pair>, ConfigError> {
+        let Some(PairTable { cert, key }) = table else { return Ok(None) };
+        let cert = self.path(&format!("{name}.cert"), cert)?;
+        Ok(Some(Pair { cert, key: self.path(&format!("{name}.key"), key)? }))
     }
 
     fn proxies(&self, table: Option<ProxyTable>) -> Result<Vec<Network>, ConfigError> {
@@ -470,6 +471,8 @@ mod tests {
         let all = all.replace("\n# tpm = ", "\ntpm = ");
         let all = all.replace("\n# service_accounts = ", "\nservice_accounts = ");
         let all = all.replace("\n# plan = ", "\nplan = ");
+        let all = all.replace("\n# [tls.public]", "\n[tls.public]");
+        let all = all.replace("\n# cert = ", "\ncert = ").replace("\n# key = ", "\nkey = ");
         let file: File = toml::from_str(&all).expect("the example parses");
         parse(&all, Path::new("/etc/trine/node.toml")).expect("the whole example holds");
         let mut keys = Vec::new();

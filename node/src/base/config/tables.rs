@@ -58,9 +58,10 @@ pub(super) struct TlsTable {
     pub(super) container: Option<PathBuf>,
     pub(super) allow_tls12: Option<bool>,
     pub(super) peer: Option<PairTable>,
+    pub(super) public: Option<PairTable>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PairTable {
     pub(super) cert: PathBuf,

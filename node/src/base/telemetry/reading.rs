@@ -22,6 +22,8 @@ pub(crate) struct Reading {
     pub(crate) counts: Counts,
     pub(crate) pools: Vec<PoolReading>,
     pub(crate) licenses: Vec<LicenseReading>,
+    /// Including the licenses of accounts, which `licenses` mostly leaves out.
+    pub(crate) licenses_installed: u64,
     /// Device quotas, each with its product.
     pub(crate) devices: Vec<(String, Stock)>,
     pub(crate) ldap_groups_stale: u64,
@@ -124,7 +126,7 @@ impl Metrics {
         self.serving.clear();
         self.required.clear();
         self.remaining.clear();
-        self.licenses.set(figure(licenses.len() as u64));
+        self.licenses.set(figure(reading.licenses_installed));
         for license in first(licenses, LICENSES_MAX, LicenseReading::rank) {
             let label = License { license: license.license.clone() };
             self.shares_live.get_or_create(&label).set(figure(license.shares_live));
@@ -178,6 +180,7 @@ mod tests {
         let mut reading = Reading {
             pools: (0..6_000).map(pool).collect(),
             licenses: (0..6_000).map(license).collect(),
+            licenses_installed: 6_000,
             ..Reading::default()
         };
         reading.pools[5_999].held = 1;

@@ -2,7 +2,7 @@
 
 use ledger::Ledger;
 use ledger::command::LeaseId;
-use ledger::name::Name;
+use ledger::name::{Name, Subject};
 use ledger::seats::evidence::Evidence;
 use license::product::WallTime;
 use license::proof::{Checkout, Claim};
@@ -36,6 +36,7 @@ impl Facts<'_> {
         let (evidence, terms) = (self.ledger.evidence(lease)?, self.signing.license.terms());
         let earliest = self.wall.plus_millis(-EXPIRY_TOLERANCE_MILLIS);
         let holds = evidence.terms == terms
+            && evidence.subject.account() == terms.account()
             && evidence.end.is_none_or(|end| end > earliest)
             && (evidence.emergency_end.is_none() || terms.model().emergencies > 0);
         holds.then_some(evidence)
@@ -43,7 +44,7 @@ impl Facts<'_> {
 
     /// The seats to count for a claim, or `None` if the claim is not true.
     pub(super) fn confirm(&self, claim: &Claim) -> Option<Vec<Charge>> {
-        let (ledger, lease) = (self.ledger, LeaseId(u128::from_be_bytes(claim.lease)));
+        let (ledger, lease) = (self.ledger, lease_of(claim)?);
         let evidence = self.evidence(lease)?;
         let date = ledger.date_of(evidence.terms.license.firm)?;
         let charged: u64 = evidence.split.iter().map(|(_, seats)| u64::from(*seats)).sum();
@@ -73,6 +74,11 @@ impl Facts<'_> {
             limit: u64::from(terms.seats) + u64::from(model.overdraft),
         })
     }
+}
+
+/// The ledger's id of a claim's lease.
+pub(super) fn lease_of(claim: &Claim) -> Option<LeaseId> {
+    Some(Subject::parse(&claim.subject).ok()?.scope(LeaseId(u128::from_be_bytes(claim.lease))))
 }
 
 /// What a claim says of the seats of this lease.

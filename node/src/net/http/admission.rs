@@ -1,22 +1,46 @@
-//! Whether a connection's caller has been let in by anyone: the word a gate
-//! passes back to the connection that a request came over.
+//! What authorization tells the connection that a request came over: whether its caller was
+//! admitted, or the connection is one too many.
 
-use std::sync::Arc;
+use std::any::Any;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
-/// In the extensions of every request. Cloning shares the word.
+/// In the extensions of every request. Clones belong to the same connection.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Admission(Arc<Notify>);
+pub(crate) struct Admission(Arc<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    decided: Notify,
+    is_over_limit: AtomicBool,
+    claim: Mutex<Option<Box<dyn Any + Send>>>,
+}
 
 impl Admission {
     /// A call over this connection was let in.
     pub(crate) fn note(&self) {
-        self.0.notify_one();
+        self.0.decided.notify_one();
     }
 
-    /// Resolves once a call has been let in, before or after this.
-    pub(super) async fn noted(&self) {
-        self.0.notified().await;
+    /// Counts the connection against a limit, once, by keeping the result of `claim` until the
+    /// connection ends. Returns false if there is none; a new connection is then closed.
+    pub(crate) fn count<T: Any + Send>(&self, claim: impl FnOnce() -> Option<T>) -> bool {
+        let mut kept = self.0.claim.lock().unwrap_or_else(PoisonError::into_inner);
+        if kept.is_none() {
+            *kept = claim().map(|claim| Box::new(claim) as Box<dyn Any + Send>);
+        }
+        if kept.is_none() {
+            self.0.is_over_limit.store(true, Ordering::Relaxed);
+            self.0.decided.notify_one();
+        }
+        kept.is_some()
+    }
+
+    /// Waits for the first decision, and returns whether the connection may stay.
+    pub(super) async fn decided(&self) -> bool {
+        self.0.decided.notified().await;
+        !self.0.is_over_limit.load(Ordering::Relaxed)
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::base::certificates::{Certificates, unix};
 use crate::base::clock::Clock;
-use crate::base::config::{Config, FILE_BYTES_MAX};
+use crate::base::config::{Config, FILE_BYTES_MAX, Pair};
 use crate::base::renewals;
 use crate::base::telemetry::Metrics;
 
@@ -25,6 +25,7 @@ pub(super) struct Reload {
     pub(super) certificates: Certificates,
     pub(super) client: Shown,
     pub(super) peer: Shown,
+    pub(super) public: Option<(Pair, Shown)>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) metrics: Arc<Metrics>,
     /// Told when the files are to be judged at once.
@@ -88,8 +89,9 @@ impl Reload {
     fn digest(&self) -> [u8; 32] {
         let tls = &self.config.tls;
         let mut digest = Sha256::new_with_prefix(self.certificates.trust.version().to_be_bytes());
-        let pairs = [&tls.client, &tls.peer];
-        for path in [&tls.ca].into_iter().chain(pairs.iter().flat_map(|p| [&p.cert, &p.key])) {
+        let public = self.public.as_ref().map(|(files, _)| files);
+        let pairs = [&tls.client, &tls.peer].into_iter().chain(public);
+        for path in [&tls.ca].into_iter().chain(pairs.flat_map(|p| [&p.cert, &p.key])) {
             let file = input::read(path, FILE_BYTES_MAX)
                 .unwrap_or_else(|error| error.kind().to_string().into());
             digest.update(Sha256::digest(file));
@@ -101,21 +103,41 @@ impl Reload {
         digest.finalize().into()
     }
 
-    /// Takes the files if they hold, as a start would, and the cluster believes them.
+    /// A problem with the public certificate does not hold up the others, nor the reverse.
     fn judge(&self) {
+        let mut wrong = self.take_private();
+        wrong.extend(self.take_public());
+        if wrong.is_empty() {
+            self.certificates.refused.is_now(None);
+        } else {
+            self.refuse(wrong);
+        }
+    }
+
+    /// Returns what is wrong with the files.
+    fn take_public(&self) -> Vec<String> {
+        let Some((files, shown)) = &self.public else { return Vec::new() };
+        match self.config.check_public(files, Some(self.clock.wall())) {
+            Ok(new) if shown.replace_with(&new) => self.note_new("public", shown),
+            Ok(_) => {}
+            Err(wrong) => return wrong.iter().map(ToString::to_string).collect(),
+        }
+        Vec::new()
+    }
+
+    /// Takes the files if a start would, and the cluster trusts them. Returns what is wrong.
+    fn take_private(&self) -> Vec<String> {
         let trust = &self.certificates.trust;
         let now = unix(self.clock.wall());
         let (client, peer) = match self.config.check_certificates(None) {
             Ok(pairs) => pairs,
-            Err(wrong) => {
-                return self.refuse(wrong.iter().map(ToString::to_string).collect());
-            }
+            Err(wrong) => return wrong.iter().map(ToString::to_string).collect(),
         };
         if let Err(error) = peer.check_peer_name() {
-            return self.refuse(vec![error.to_string()]);
+            return vec![error.to_string()];
         }
         let believed = trust.cas();
-        let wrong: Vec<String> = [&client, &peer]
+        let mut wrong: Vec<String> = [&client, &peer]
             .into_iter()
             .filter_map(|pair| {
                 let holds = trust.in_date(now, |at| pair.check_by(&believed, at));
@@ -124,23 +146,24 @@ impl Reload {
             })
             .collect();
         if !wrong.is_empty() {
-            return self.refuse(wrong);
+            return wrong;
         }
-        self.certificates.refused.is_now(None);
         for (which, shown, pair) in [("client", &self.client, &client), ("peer", &self.peer, &peer)]
         {
             if shown.is(pair) {
                 continue;
             }
             match shown.show(pair) {
-                Ok(()) => {
-                    self.metrics.certificate_reloaded("taken");
-                    let fingerprint = pair.fingerprint();
-                    tracing::info!(which, %fingerprint, "a new certificate is in use");
-                }
-                Err(error) => self.refuse(vec![error.to_string()]),
+                Ok(()) => self.note_new(which, shown),
+                Err(error) => wrong.push(error.to_string()),
             }
         }
+        wrong
+    }
+
+    fn note_new(&self, which: &str, shown: &Shown) {
+        self.metrics.certificate_reloaded("taken");
+        tracing::info!(which, fingerprint = %shown.fingerprint(), "a new certificate is in use");
     }
 
     fn not_revoked(&self, pair: &Credentials) -> Result<(), String> {

@@ -8,16 +8,18 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import date, datetime, time, timedelta, timezone
 from multiprocessing.util import Finalize
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
 from . import _held, _native
 from ._errors import ClosedError, Error, InvalidError
-from ._types import Duration, FilePath, Item, OnLost, SeatInfo, SeatOptions, State
+from ._types import Duration, FilePath, Item, OnApproval, OnLost, SeatInfo, SeatOptions, State
 
 if TYPE_CHECKING:
     from typing_extensions import Buffer
 
 _Seat = TypeVar("_Seat", bound="BaseSeat")
+_Client = TypeVar("_Client", bound="BaseClient")
+_default_clients: dict[type, "BaseClient"] = {}
 
 
 class BaseClient:
@@ -105,6 +107,11 @@ class BaseClient:
         _held.remove_all(self)
 
 
+def default_client(kind: type[_Client]) -> _Client:
+    """The client of the module's `seat` and `seats`."""
+    return cast(_Client, _default_clients.get(kind) or _default_clients.setdefault(kind, kind()))
+
+
 class BaseLocal:
     def __init__(
         self,
@@ -113,7 +120,7 @@ class BaseLocal:
         portal_ca: FilePath | None = None,
         drive: FilePath | None = None,
     ) -> None:
-        """`portal` is the vendor's address. Only `activate` needs it, and saves it.
+        """`portal` is the vendor's address. `activate`, `sign_in` and `sign_out` need it.
 
         `portal_ca` is a PEM file that replaces the system's CAs. `drive` is the mount point of a
         removable drive to use instead of this machine.
@@ -121,6 +128,17 @@ class BaseLocal:
         given = {"portal": portal, "portal_ca": portal_ca, "drive": drive}
         options = [(name, os.fspath(value)) for name, value in given.items() if value is not None]
         self._local = _native.Local(options)
+
+    @staticmethod
+    def _approval_callback(given: OnApproval | None) -> OnApproval:
+        if not callable(given) or inspect.iscoroutinefunction(given):
+            raise TypeError("give a ticket, or a plain function as on_approval")
+        return given
+
+    @staticmethod
+    def _sign_in_changed() -> None:
+        """Makes the module's `seat` and `seats` read their settings again."""
+        _default_clients.clear()
 
 
 class BaseSeat:

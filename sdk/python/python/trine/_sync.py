@@ -2,15 +2,31 @@
 
 from __future__ import annotations
 
-import functools
 import io
 from typing import TYPE_CHECKING
 
 from . import _held
-from ._base import BaseClient, BaseLocal, BaseSeat, ProtectedFile, logging_failed_release
+from ._base import (
+    BaseClient,
+    BaseLocal,
+    BaseSeat,
+    ProtectedFile,
+    default_client,
+    logging_failed_release,
+)
 from ._blocking import wait, watch
 from ._errors import SeatLostError
-from ._types import Borrowed, Duration, FilePath, Holder, Item, LocalLicense, Product, SeatOptions
+from ._types import (
+    Borrowed,
+    Duration,
+    FilePath,
+    Holder,
+    Item,
+    LocalLicense,
+    OnApproval,
+    Product,
+    SeatOptions,
+)
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -20,12 +36,12 @@ def seat(
     product: str, *, count: int = 1, version: str | None = None, **options: Unpack[SeatOptions]
 ) -> Seat:
     """Acquires a seat with the settings in the environment. `SeatOptions` lists the options."""
-    return _default_client().seat(product, count=count, version=version, **options)
+    return default_client(Client).seat(product, count=count, version=version, **options)
 
 
 def seats(*products: str | Item, **options: Unpack[SeatOptions]) -> Seats:
     """Acquires up to 64 products, all or none, with the settings in the environment."""
-    return _default_client().seats(*products, **options)
+    return default_client(Client).seats(*products, **options)
 
 
 def held() -> Seats:
@@ -107,6 +123,13 @@ class Seat(BaseSeat):
         """Opens a file made by `trine vendor protect`. The stream cannot seek."""
         return io.BufferedReader(ProtectedFile(path, wait(self._seat.content_key())))
 
+    def call(self, function: str, data: bytes = b"", *, portal: str | None = None) -> bytes:
+        """Calls a function that the vendor keeps at its portal. Needs a pinned vendor root.
+
+        Without `portal`, TRINE_PORTAL or the stored sign-in names it.
+        """
+        return wait(self._seat.call(portal, function, data))
+
     def release(self) -> None:
         """Releases the seat. May be called again, and does nothing in a forked child."""
         wait(self._release())
@@ -143,7 +166,7 @@ class Seats(tuple[Seat, ...]):
 
 
 class Local(BaseLocal):
-    """Manages node-locked licenses. Seats come from `seat`, as always."""
+    """Manages node-locked licenses and sign-ins. Seats come from `seat`, as always."""
 
     def activate(self, ticket: str) -> list[LocalLicense]:
         """Redeems a ticket at the portal, and returns that vendor's licenses."""
@@ -173,5 +196,22 @@ class Local(BaseLocal):
         """Ends a license, and returns the receipt to send to the vendor."""
         return wait(self._local.deactivate_offline(product))
 
+    def sign_in(self, ticket: str | None = None, *, on_approval: OnApproval | None = None) -> None:
+        """Signs in to hosted seats with a ticket's code, or else in the browser.
 
-_default_client = functools.cache(Client)
+        `on_approval(url, code)` shows the user where to approve this device, and the call waits
+        for that. Clients that are created afterward use the sign-in, unless they have a server.
+        """
+        if ticket is None:
+            show = self._approval_callback(on_approval)
+            approval = wait(self._local.request_approval())
+            show(approval.url(), approval.code())
+            wait(approval.finish())
+        else:
+            wait(self._local.sign_in(ticket))
+        self._sign_in_changed()
+
+    def sign_out(self) -> None:
+        """Removes this device at the portal, and deletes its sign-in if there is one."""
+        wait(self._local.sign_out())
+        self._sign_in_changed()

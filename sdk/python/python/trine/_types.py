@@ -12,6 +12,7 @@ from ._errors import SeatLostError
 Duration: TypeAlias = float | timedelta
 FilePath: TypeAlias = str | PathLike[str]
 OnQueue: TypeAlias = Callable[[int, int], object]
+OnApproval: TypeAlias = Callable[[str, str], object]
 OnLost: TypeAlias = Callable[[SeatLostError], object]
 
 

@@ -147,14 +147,19 @@ impl Node {
     fn warn_of_certificates(&self, page: &mut Page, now: WallTime) {
         let id = self.id.map_or_else(|| self.address.clone(), |id| format!("node-{id}"));
         for one in &self.certificates {
-            if one.expires_at > now.plus_millis(EXPIRY_NOTICE_MILLIS) {
+            // ACME clients renew a public certificate about 30 days before its end.
+            let (notice, how) = match one.which.as_str() {
+                "public" => (EXPIRY_NOTICE_MILLIS / 2, "its CA"),
+                _ => (EXPIRY_NOTICE_MILLIS, "`trine pki renew`"),
+            };
+            if one.expires_at > now.plus_millis(notice) {
                 continue;
             }
             let is_over = one.expires_at < now;
             let (tone, verb) =
                 if is_over { (Tone::Bad, "expired") } else { (Tone::Warning, "expires") };
             let text = format!(
-                "{id}: its {} certificate {verb} at {}; renew it with `trine pki renew`",
+                "{id}: its {} certificate {verb} at {}; renew it with {how}",
                 one.which, one.expires
             );
             let text = page.tone(tone, &text);

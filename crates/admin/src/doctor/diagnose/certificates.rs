@@ -9,6 +9,8 @@ use super::super::observations::{Observations, name};
 const DAY_MILLIS: i64 = 24 * 60 * 60 * 1_000;
 /// Time enough to renew one in working hours.
 const WARNING_MILLIS: i64 = 30 * DAY_MILLIS;
+/// ACME clients renew a public certificate about 30 days before its end.
+const PUBLIC_WARNING_MILLIS: i64 = 14 * DAY_MILLIS;
 /// Nobody has renewed it.
 const ERROR_MILLIS: i64 = 3 * DAY_MILLIS;
 
@@ -31,11 +33,13 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
         }
         for certificate in &node.certificates {
             let left = certificate.expires_ms.saturating_sub(now.0);
-            if left > WARNING_MILLIS {
+            let is_public = certificate.which == "public";
+            if left > if is_public { PUBLIC_WARNING_MILLIS } else { WARNING_MILLIS } {
                 continue;
             }
             let which = match certificate.which.as_str() {
                 "ca" => "the cluster CA it trusts",
+                "public" => "its public certificate",
                 "peer" => "the certificate of its peer listener",
                 _ => "the certificate of its client listener",
             };
@@ -46,6 +50,7 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
             };
             let advice = match certificate.which.as_str() {
                 "ca" => "rotate the cluster CA (`trine trust`) before it expires",
+                "public" => "renew it with its CA; the node reloads the files of [tls.public]",
                 _ => {
                     "run `trine pki autorenew`, or renew it with `trine pki renew`; the node reloads it without a restart"
                 }

@@ -31,7 +31,8 @@ pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
         let current = validity.and_then(|validity| validity.current.as_ref());
         Some((&license.id, of_license(seen, status, license, current)?))
     });
-    let all = || seen.validity.iter();
+    // The dates of a hosted license are its customer's concern.
+    let all = || seen.validity.iter().filter(|it| crate::accounts::of(&it.product).is_none());
     let needed: BTreeSet<_> = all().filter(|it| it.required).map(|it| &it.product).collect();
     let early = all().filter(|it| !needed.contains(&it.product));
     summarize(

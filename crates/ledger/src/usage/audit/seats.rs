@@ -171,6 +171,10 @@ impl Seats {
                 }
                 known.units_used = *used;
             }
+            Detail::UnitsCarriedOver { license, used } => {
+                let known = &mut self.license_mut(license)?.detail;
+                known.units_used = known.units_used.max(*used);
+            }
             _ => {}
         }
         Ok(())

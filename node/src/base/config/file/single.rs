@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use super::{Reader, one_line};
 use crate::base::config::tables::{
-    ContainerTable, LimitsTable, LogTable, ProxyTable, StorageTable,
+    ContainerTable, LimitsTable, LogTable, PairTable, ProxyTable, StorageTable,
 };
 use crate::base::config::{
     Config, ConfigError, Extras, FILE_BYTES_MAX, Listen, MemberConfig, Pair, Tls,
@@ -51,6 +51,7 @@ struct Settings {
 #[serde(default, deny_unknown_fields)]
 struct TlsSettings {
     allow_tls12: bool,
+    public: Option<PairTable>,
 }
 
 #[derive(Default, Deserialize)]
@@ -83,6 +84,7 @@ impl SingleServer<'_> {
         let reader = Reader { file: &file };
         let extras = Extras {
             allow_tls12: tls.allow_tls12,
+            public_certificate: reader.pair("tls.public", tls.public)?,
             tpm: container.tpm,
             ..reader.extras(limits.handshakes_per_second, trust.service_accounts)?
         };

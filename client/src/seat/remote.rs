@@ -1,0 +1,116 @@
+//! Remote functions, which run at the vendor's portal for whoever proves a seat.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use license::proof::NEWEST_FORMAT;
+use trine_activation::{
+    FUNCTION_BYTES_MAX, File, FunctionCall, FunctionName, FunctionResult, printable,
+};
+use wire::v2::licensing_client::LicensingClient;
+use wire::{v1, v2};
+
+use super::{Loss, Seat, Standing, Ticket};
+use crate::core::origin;
+use crate::error::{CallError, Failure, Outcome, Reason};
+use crate::local::{Portal, blocking, failed, invalid};
+use crate::time::millis;
+
+const NAME_BYTES_MAX: usize = 256;
+
+/// The portal of a client's last call, whose connection the next call reuses.
+#[derive(Default)]
+pub(crate) struct LastPortal(Mutex<Option<(Option<Portal>, Arc<trine_activation::Portal>)>>);
+
+impl Seat {
+    /// Runs a function of this product's module at the vendor's portal, and returns its output.
+    /// Input and output have at most 1 MiB each. A [vendor root](crate::Options::vendor_root)
+    /// must be pinned. A function keeps no state, so a call can be repeated.
+    ///
+    /// Without `portal`, it uses the portal whose sign-in gave the seat, or else
+    /// `TRINE_PORTAL`. `TRINE_PORTAL_CA` names the CA of a portal that has none.
+    ///
+    /// # Errors
+    /// The seat cannot be proved now, the portal refuses or cannot be reached, or the
+    /// function fails ([`Reason::FunctionFailed`]).
+    pub async fn call(
+        &self,
+        portal: Option<&Portal>,
+        function: &str,
+        input: &[u8],
+    ) -> Result<Vec<u8>, CallError> {
+        if !(1..=NAME_BYTES_MAX).contains(&function.len()) || input.len() > FUNCTION_BYTES_MAX {
+            let limits = "a function's name has 1 to 256 bytes, and its input at most 1 MiB";
+            return Err(invalid(limits).into());
+        }
+        let proof = self.proof().ok_or_else(|| {
+            invalid("a remote function needs a proved seat; pin the vendor's root before acquiring")
+        })?;
+        let portal = self.portal(portal)?;
+
+        let (product, function) = (proof.terms().name.to_string(), function.to_owned());
+        let name = FunctionName { product, function };
+        let challenge = portal.challenge(&name).await.map_err(failed)?.challenge;
+        let FunctionName { product, function } = name;
+        let (input, proof) = (File(input.to_vec()), File(Vec::new()));
+        let mut call = FunctionCall { product, function, challenge, input, proof };
+        call.proof.0 = self.prove(call.nonce()).await?;
+        match portal.call_function(&call).await.map_err(failed)? {
+            FunctionResult::Output(File(output)) => Ok(output),
+            FunctionResult::Failure(why) => {
+                let message = printable(&format!("the function {} failed: {why}", call.function));
+                Err(Failure::new(Outcome::Refused, Reason::FunctionFailed, message).into())
+            }
+        }
+    }
+
+    fn portal(&self, given: Option<&Portal>) -> Result<Arc<trine_activation::Portal>, Failure> {
+        let mut last = self.core.last_portal.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, client)) = last.as_ref().filter(|it| it.0.as_ref() == given) {
+            return Ok(client.clone());
+        }
+        let client = match (given, self.core.home.as_ref().map(|home| home.portal())) {
+            // The sign-in also knows the portal's CA and the proxy.
+            (_, Some(home)) if given.is_none_or(|it| *it == Portal::new(&home.url)) => home,
+            _ => completed_from_env(given)?,
+        }
+        .client()?;
+        Ok(last.insert((given.cloned(), client.into())).1.clone())
+    }
+
+    /// Renews the lease with this nonce, and returns the proof. The portal verifies it.
+    async fn prove(&self, nonce: [u8; 32]) -> Result<Vec<u8>, CallError> {
+        if let Standing::Lost(Loss::Ended(failure) | Loss::Revoked(failure)) = self.standing() {
+            return Err(CallError::Refused(failure));
+        }
+        let local = self.state.borrow().local.clone();
+        if let Some(lease) = local {
+            let core = self.core.clone();
+            return Ok(blocking(move || lease.proof(&core, nonce)).await?);
+        }
+        let ask = |connection| async move {
+            let Ticket { lease, token } = self.ticket();
+            let hold_ended = !self.state.borrow().hold.is_safe(self.core.now());
+            let request = v1::RenewRequest { lease: lease.to_wire(), token, hold_ended };
+            let idle_ms = millis(self.activity.idle(self.core.now()));
+            let (nonce, proof_format) = (nonce.to_vec(), NEWEST_FORMAT);
+            let request = v2::RenewRequest { nonce, proof_format, idle_ms, ..request.into() };
+            LicensingClient::with_origin(connection, origin()).renew(request).await
+        };
+        let once =
+            |endpoint, within| async move { self.core.exchange(&endpoint, within, ask).await };
+        Ok(self.core.persist(self.core.patiently(), once).await?.into_inner().proof)
+    }
+}
+
+fn completed_from_env(given: Option<&Portal>) -> Result<Portal, Failure> {
+    let variable = |name| std::env::var(name).ok().filter(|it| !it.trim().is_empty());
+    let portal = given.cloned().or_else(|| Some(Portal::new(&variable("TRINE_PORTAL")?)));
+    let portal =
+        portal.ok_or_else(|| invalid("name the vendor's portal, set TRINE_PORTAL, or sign in"))?;
+    let Some(path) = variable("TRINE_PORTAL_CA").filter(|_| portal.ca.is_none()) else {
+        return Ok(portal);
+    };
+    let ca = input::read(path.as_ref(), 1 << 20)
+        .map_err(|why| invalid(format!("cannot read TRINE_PORTAL_CA, {path}: {why}")))?;
+    Ok(portal.ca(&input::to_pem(&ca)))
+}

@@ -1,0 +1,254 @@
+//! Signing in to a vendor's portal, for seats that the vendor hosts.
+//!
+//! A client made with [`Options::from_env`](crate::Options::from_env) uses the stored sign-in if
+//! no server is named. An application uses this module only for a sign-in dialog of its own:
+//!
+//! ```no_run
+//! use trine_client::sign_in::{Portal, Store};
+//!
+//! # async fn sign_in() -> Result<(), trine_client::CallError> {
+//! let pending = Store::from_env()?.begin(&Portal::new("https://portal.example.com")).await?;
+//! println!("Open {} and enter {}", pending.url, pending.user_code);
+//! println!("Signed in as {}", pending.wait().await?.user);
+//! # Ok(())
+//! # }
+//! ```
+
+mod home;
+mod store;
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use trine_activation::printable;
+use trine_activation::sign_in::{Account, SignInRequest, SignInStatus};
+
+pub(crate) use self::home::Home;
+pub(crate) use self::store::Record;
+pub use self::store::Store;
+use crate::error::{CallError, Failure, Outcome, Reason};
+pub use crate::local::Portal;
+use crate::local::{failed, invalid, refused, ticket_code};
+use crate::{Client, Options, offline};
+
+/// Added to the polling interval after each failure, as RFC 8628 does for `slow_down`.
+const SLOW_DOWN: Duration = Duration::from_secs(5);
+/// How long the portal may take to install a new token in the cluster.
+const INSTALLED_WITHIN: Duration = Duration::from_secs(30);
+
+/// This device's sign-in at one portal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SignIn {
+    /// The portal's address.
+    pub portal: String,
+    /// The user's email address. Empty after the code of a ticket that has no person.
+    pub user: String,
+    /// The customer whose licenses these are.
+    pub customer: String,
+    /// The name under which the portal lists this device.
+    pub device: String,
+    /// The products that this device could use when the portal was last asked.
+    pub products: Vec<String>,
+}
+
+/// A sign-in that waits for the user's approval in a browser.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct Pending {
+    /// The page to open, on any device.
+    pub url: String,
+    /// The code to enter there.
+    pub user_code: String,
+    /// How long the code was valid when it was issued.
+    pub expires_in: Duration,
+    store: Store,
+    portal: Portal,
+    client: Arc<trine_activation::Portal>,
+    token: String,
+    interval: Duration,
+    deadline: Instant,
+}
+
+impl Store {
+    /// Starts a sign-in. Show the address and the code, then [wait](Pending::wait).
+    ///
+    /// # Errors
+    /// The portal cannot be reached, or the store cannot be written.
+    pub async fn begin(&self, portal: &Portal) -> Result<Pending, CallError> {
+        Ok(self.start(portal, None).await?)
+    }
+
+    /// Signs in with a ticket's code, which adds that ticket's license to this device.
+    ///
+    /// # Errors
+    /// The portal refuses the code, or as for [`Pending::wait`].
+    pub async fn with_ticket(&self, portal: &Portal, code: &str) -> Result<SignIn, CallError> {
+        self.start(portal, Some(ticket_code(code)?)).await?.wait().await
+    }
+
+    /// The stored sign-ins, newest first. Asks nobody.
+    pub fn list(&self) -> Vec<SignIn> {
+        self.records().iter().map(SignIn::of).collect()
+    }
+
+    /// Asks the portal whether this device is still signed in, and stores its current products
+    /// and servers.
+    ///
+    /// # Errors
+    /// [`Reason::NoIdentity`] if it is not, or the portal cannot be reached.
+    pub async fn check(&self, portal: &str) -> Result<SignIn, CallError> {
+        let record = self.record(&address(portal)?).ok_or_else(|| signed_out(portal))?;
+        Ok(SignIn::of(&self.refreshed(record).await?))
+    }
+
+    /// Deletes the credential, and has the portal revoke it. Signing out twice is harmless.
+    ///
+    /// # Errors
+    /// The portal cannot be reached. The credential is deleted all the same.
+    pub async fn sign_out(&self, portal: &str) -> Result<(), CallError> {
+        let url = address(portal)?;
+        let record = self.record(&url);
+        self.remove(&url)?;
+        let Some(record) = record else { return Ok(()) };
+        let told =
+            async { self.portal(&record).client()?.sign_out(&record.token).await.map_err(failed) };
+        told.await.map_err(|mut failure| {
+            let cause = failure.message.split("; ").next().unwrap_or_default();
+            failure.message = format!(
+                "the credential is deleted, but {cause}; remove this device at {url}/devices"
+            );
+            failure.into()
+        })
+    }
+
+    async fn start(&self, portal: &Portal, ticket: Option<String>) -> Result<Pending, Failure> {
+        let portal =
+            Portal { url: address(&portal.url)?, proxy: self.proxy.clone(), ..portal.clone() };
+        let client = portal.client()?;
+        let request =
+            SignInRequest { name: self.device_name(), key: self.device_key(&portal.url)?, ticket };
+        let started = client.sign_in(&request).await.map_err(failed)?;
+        let expires_in = Duration::from_secs(started.expires_in.min(3_600).into());
+        Ok(Pending {
+            url: format!("{}/device", portal.url),
+            user_code: printable(&started.user_code),
+            expires_in,
+            store: self.clone(),
+            portal,
+            client: client.into(),
+            token: started.device_code,
+            interval: Duration::from_secs(started.interval.clamp(1, 60).into()),
+            deadline: Instant::now() + expires_in,
+        })
+    }
+
+    /// The record with what the portal says now.
+    async fn refreshed(&self, mut record: Record) -> Result<Record, Failure> {
+        let client = self.portal(&record).client()?;
+        match client.sign_in_status(&record.token).await.map_err(failed)? {
+            SignInStatus::SignedIn(account) if account != record.account => {
+                record.account = account;
+                record.validate()?;
+                // The user may have signed out, or in again, meanwhile.
+                if self.record(&record.portal).is_some_and(|stored| stored.token == record.token)
+                    && let Err(failure) = self.save(&record)
+                {
+                    tracing::warn!(%failure, "cannot store the account's new address");
+                }
+                Ok(record)
+            }
+            SignInStatus::SignedIn(_) | SignInStatus::Pending => Ok(record),
+            SignInStatus::Denied | SignInStatus::Unknown => Err(signed_out(&record.portal)),
+        }
+    }
+
+    fn portal(&self, record: &Record) -> Portal {
+        let (url, ca) = (record.portal.clone(), record.portal_ca.clone());
+        Portal { url, ca, proxy: self.proxy.clone() }
+    }
+}
+
+impl Pending {
+    /// Waits for the approval, stores the credential, and returns once the cluster accepts it.
+    /// It replaces an earlier sign-in at this portal. If the future is dropped, the call can be
+    /// repeated.
+    ///
+    /// # Errors
+    /// The user denies the request, the code expires, or the store cannot be written. If only
+    /// the cluster cannot be reached, the credential is stored all the same.
+    pub async fn wait(&self) -> Result<SignIn, CallError> {
+        let record = Record {
+            portal: self.portal.url.clone(),
+            portal_ca: self.portal.ca.clone(),
+            token: self.token.clone(),
+            account: self.approval().await?,
+            signed_in_ms: offline::now_ms(),
+        };
+        record.validate()?;
+        self.store.save(&record)?;
+        let sign_in = SignIn::of(&record);
+        let options = Options::signed_in(self.store.clone(), vec![record]);
+        let client = Client::connect(options.patience(INSTALLED_WITHIN)).await;
+        client.map_err(|error| invalid(error.to_string()))?.whoami().await.map_err(|error| {
+            let Failure { reason, message, .. } = error.failure();
+            let message = format!("the sign-in is stored, but cannot be used yet: {message}");
+            Failure::new(Outcome::NotDone, *reason, message)
+        })?;
+        Ok(sign_in)
+    }
+
+    async fn approval(&self) -> Result<Account, Failure> {
+        let expired = || refused(Reason::PortalRefused, "the code has expired; sign in again");
+        let mut interval = self.interval;
+        loop {
+            let is_last = Instant::now() >= self.deadline;
+            match self.client.sign_in_status(&self.token).await.map_err(failed) {
+                Ok(SignInStatus::SignedIn(account)) => return Ok(account),
+                Ok(SignInStatus::Denied) => {
+                    let message = "the sign-in was denied in the browser";
+                    return Err(refused(Reason::PortalRefused, message));
+                }
+                Ok(SignInStatus::Pending) if !is_last => {}
+                Ok(SignInStatus::Pending | SignInStatus::Unknown) => return Err(expired()),
+                Err(failure) if failure.reason == Reason::PortalUnavailable && !is_last => {
+                    interval += SLOW_DOWN;
+                }
+                Err(failure) => return Err(failure),
+            }
+            sleep(interval.min(self.deadline - Instant::now())).await;
+        }
+    }
+}
+
+impl fmt::Debug for Pending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pending").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+impl SignIn {
+    fn of(Record { portal, account, .. }: &Record) -> Self {
+        Self {
+            portal: portal.clone(),
+            user: printable(&account.user),
+            customer: printable(&account.customer),
+            device: printable(&account.device),
+            products: account.products.iter().map(|name| printable(name)).collect(),
+        }
+    }
+}
+
+/// The one spelling of a portal's address.
+fn address(portal: &str) -> Result<String, Failure> {
+    trine_activation::Portal::address(portal).map_err(failed)
+}
+
+fn signed_out(portal: &str) -> Failure {
+    let message = format!(
+        "this device was signed out or removed; sign in with `trine login --portal {portal}`"
+    );
+    Failure::new(Outcome::NotDone, Reason::NoIdentity, message)
+}

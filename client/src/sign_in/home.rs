@@ -1,0 +1,214 @@
+//! The cluster of a signed-in client, which changes when the vendor moves the account.
+//!
+//! The portal is asked only after the cluster has failed, so an outage of the portal goes
+//! unnoticed.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use pki::{Ca, Pem, ServerName, Trust};
+use rustls::ClientConfig;
+use rustls_platform_verifier::BuilderVerifierExt as _;
+use tokio::time::{Instant, timeout};
+use tokio_rustls::TlsConnector;
+
+use super::{Portal, Record, Store};
+use crate::connect::{Misconfigured, Proxy, Tls};
+use crate::endpoints::{Endpoint, Endpoints};
+use crate::error::{Failure, Outcome, Reason};
+use crate::identity::Bearer;
+use crate::options::{Options, OptionsError};
+use crate::proof;
+
+/// How long the cluster must fail before the portal is asked. A failover takes less.
+const OUTAGE_MIN: Duration = Duration::from_secs(2);
+/// The time between two questions while the portal says that the device is signed in.
+const ASK_EVERY: Duration = Duration::from_secs(2);
+/// The same during an outage, and after any other answer.
+const ASK_RARELY: Duration = Duration::from_secs(10);
+
+pub(crate) struct Home {
+    store: Store,
+    bearer: Arc<Bearer>,
+    pub(crate) endpoints: Arc<Mutex<Endpoints>>,
+    state: Mutex<State>,
+    /// The portal's last answer, and until when it is reused. Locked while the portal is asked.
+    answer: tokio::sync::Mutex<Option<(Result<(), Failure>, Instant)>>,
+}
+
+struct State {
+    record: Record,
+    /// Made at the first connection, because loading the system's CAs takes time and memory.
+    tls: Option<Arc<ClientConfig>>,
+    has_moved: bool,
+    /// When to ask the portal if the present outage lasts.
+    ask_at: Option<Instant>,
+}
+
+impl Options {
+    pub(crate) fn signed_in(store: Store, records: Vec<Record>) -> Self {
+        let late = || Err("restart the program to use the new sign-in".to_owned());
+        Self { sign_ins: Some((store, records)), ..Self::deferred(late) }
+    }
+
+    /// The options for each sign-in of a pinned vendor, or else for every sign-in. Never empty.
+    pub(crate) fn for_each_cluster(mut self) -> Result<Vec<Self>, OptionsError> {
+        let Some((store, mut records)) = self.sign_ins.take() else { return Ok(vec![self]) };
+        let is_pinned = |record: &Record| {
+            let root = proof::vendor_root(&record.account.vendor_root.0);
+            root.is_ok_and(|root| self.vendor_roots.iter().any(|pinned| pinned.key == root.key))
+        };
+        if records.iter().any(is_pinned) {
+            records.retain(is_pinned);
+        }
+        let options = |record: Record| {
+            let (endpoints, bearer) = (record.endpoints(), Arc::new(Bearer::fixed(&record.token)?));
+            let home = Arc::new(Home {
+                store: store.clone(),
+                bearer: Arc::clone(&bearer),
+                endpoints: Arc::new(Mutex::new(Endpoints::new(endpoints.clone()))),
+                state: Mutex::new(State { record, tls: None, has_moved: false, ask_at: None }),
+                answer: tokio::sync::Mutex::default(),
+            });
+            let connector = Arc::new(Tls::to_home(Arc::clone(&home))?);
+            Ok(Self { endpoints, bearer, connector, home: Some(home), ..self.clone() })
+        };
+        records.into_iter().map(options).collect()
+    }
+}
+
+impl Home {
+    pub(crate) fn portal(&self) -> Portal {
+        self.store.portal(&self.state().record)
+    }
+
+    pub(crate) fn lists(&self, product: &str) -> bool {
+        self.state().record.account.products.iter().any(|it| it.eq_ignore_ascii_case(product))
+    }
+
+    /// Whether this client has followed the account to other servers.
+    pub(crate) fn has_moved(&self) -> bool {
+        self.state().has_moved
+    }
+
+    /// Whom to trust at `endpoint`, under which name, and the proxy on the way.
+    pub(crate) fn route(
+        &self,
+        endpoint: &Endpoint,
+    ) -> io::Result<(TlsConnector, ServerName<'static>, Option<Proxy>)> {
+        let State { record, tls, .. } = &mut *self.state();
+        let ca = record.account.ca.as_deref();
+        let config = tls.clone().map_or_else(|| tls_config(ca), Ok);
+        let config = config.map_err(|why| io::Error::other(Misconfigured(why)))?;
+        *tls = Some(Arc::clone(&config));
+        let name = match ca {
+            Some(_) => pki::server_name(),
+            None => ServerName::try_from(endpoint.host().to_owned()).map_err(io::Error::other)?,
+        };
+        let proxy = self.store.proxy.clone().or_else(|| Proxy::of_environment(endpoint));
+        Ok((config.into(), name, proxy))
+    }
+
+    pub(crate) fn answered(&self) {
+        self.state().ask_at = None;
+    }
+
+    /// Looks for the account if `failure` suggests a move, so that the next try finds it.
+    /// Returns the failure as a signed-in user should read it, within `limit`.
+    pub(crate) async fn failed(self: &Arc<Self>, failure: Failure, limit: Duration) -> Failure {
+        let locate = || tokio::spawn(Arc::clone(self).locate());
+        if !matches!(failure.reason, Reason::NoIdentity | Reason::Untrusted) {
+            if failure.reason.is_outage() && failure.reason != Reason::Overloaded && self.is_due() {
+                // In the background, because the portal may be down too.
+                locate();
+            }
+            return failure;
+        }
+        let answer = timeout(limit, locate()).await.ok().and_then(Result::ok);
+        let (reason, message) = match (failure.reason, answer) {
+            (_, Some(Err(removed))) if removed.reason == Reason::NoIdentity => return removed,
+            (Reason::Untrusted, _) => {
+                let verdict = failure.message.split(" (check").next().unwrap_or_default();
+                let next = "exempt this server from any TLS inspection, or tell the vendor";
+                let is_certificate = verdict != failure.message;
+                let message = is_certificate.then(|| format!("{verdict}; {next}"));
+                (Reason::Untrusted, message.unwrap_or(failure.message))
+            }
+            // The portal is still installing the token, as it does in a move.
+            (_, Some(Ok(())) | None) => {
+                let message = "the vendor's cluster does not know this device now; try again in \
+                               a few minutes, then sign in again";
+                (Reason::Unreachable, message.to_owned())
+            }
+            (_, Some(Err(why))) => {
+                let message = "the vendor's cluster does not know this device, and";
+                (Reason::NoIdentity, format!("{message} {}", why.message))
+            }
+        };
+        Failure::new(Outcome::NotDone, reason, message)
+    }
+
+    fn is_due(&self) -> bool {
+        let (mut state, now) = (self.state(), Instant::now());
+        let is_due = *state.ask_at.get_or_insert(now + OUTAGE_MIN) <= now;
+        if is_due {
+            state.ask_at = Some(now + ASK_RARELY);
+        }
+        is_due
+    }
+
+    async fn locate(self: Arc<Self>) -> Result<(), Failure> {
+        let mut last = self.answer.lock().await;
+        // Another program may have found the account, or the user may have signed in again.
+        let known = self.state().record.clone();
+        let record = self.store.record(&known.portal).unwrap_or_else(|| known.clone());
+        if let Some((answer, until)) = &*last
+            && record.token == known.token
+            && Instant::now() < *until
+        {
+            return answer.clone();
+        }
+        self.adopt(record.clone());
+        let answer = self.store.refreshed(record).await.map(|record| self.adopt(record));
+        let lasts = if answer.is_ok() { ASK_EVERY } else { ASK_RARELY };
+        *last = Some((answer.clone(), Instant::now() + lasts));
+        answer
+    }
+
+    fn adopt(&self, record: Record) {
+        let mut state = self.state();
+        let (old, new) = (&state.record.account, &record.account);
+        if (&old.hosts, &old.ca) != (&new.hosts, &new.ca) {
+            tracing::info!(hosts = new.hosts, "the account has moved");
+            *self.endpoints.lock().unwrap_or_else(PoisonError::into_inner) =
+                Endpoints::new(record.endpoints());
+            (state.tls, state.has_moved) = (None, true);
+        }
+        self.bearer.replace(&record.token);
+        state.record = record;
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Trusts the cluster's CA, or else the system's.
+fn tls_config(ca: Option<&str>) -> Result<Arc<ClientConfig>, String> {
+    if let Some(ca) = ca {
+        let cas = Ca::parse_all(Pem::new("the cluster CA from the portal", ca.as_bytes()));
+        let config = cas.and_then(|cas| pki::client_config(&Trust::new(&cas)?, None));
+        return config.map_err(|error| error.to_string());
+    }
+    let builder =
+        ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+            .with_protocol_versions(&[&rustls::version::TLS13])
+            .and_then(|builder| builder.with_platform_verifier());
+    let builder = builder.map_err(|error| {
+        format!("cannot load the system's CAs: {error}; install the package ca-certificates")
+    })?;
+    let mut config = builder.with_no_client_auth();
+    config.alpn_protocols = vec![pki::ALPN.to_vec()];
+    Ok(Arc::new(config))
+}

@@ -1,0 +1,176 @@
+//! The directory of sign-ins: one JSON file for each portal, which only the user can read.
+
+use std::cmp::Reverse;
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use trine_activation::sign_in::Account;
+
+use super::address;
+use crate::connect::Proxy;
+use crate::endpoints::Endpoint;
+use crate::error::{CallError, Failure, Outcome, Reason};
+use crate::identity::Bearer;
+use crate::local::invalid;
+use crate::offline::{self, data_dir, path_in};
+use crate::random::{Random as _, Seeded};
+
+const RECORD_BYTES_MAX: u64 = 4 << 20;
+const NAME_CHARS_MAX: usize = 128;
+/// A random value that lets a portal recognize this device when it signs in again.
+const SECRET_FILE: &str = "device.secret";
+
+/// Where sign-ins are saved.
+#[derive(Debug, Clone)]
+pub struct Store {
+    dir: PathBuf,
+    machine: Option<String>,
+    pub(crate) proxy: Option<Proxy>,
+}
+
+/// Programs with different versions of this library share it, so a new field must be optional.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(super) portal: String,
+    pub(super) portal_ca: Option<String>,
+    pub(super) token: String,
+    pub(super) signed_in_ms: u64,
+    pub(super) account: Account,
+}
+
+impl Record {
+    pub(super) fn endpoints(&self) -> Vec<Endpoint> {
+        Endpoint::parse_list(&self.account.hosts).unwrap_or_default()
+    }
+
+    pub(super) fn validate(&self) -> Result<(), Failure> {
+        let is_remote = self.endpoints().first().is_some_and(|it| it.socket().is_none());
+        if is_remote && Bearer::fixed(&self.token).is_ok() {
+            return Ok(());
+        }
+        let message = format!("{} sent an invalid address or token; tell the vendor", self.portal);
+        Err(Failure::new(Outcome::NotDone, Reason::PortalUnavailable, message))
+    }
+}
+
+impl Store {
+    /// The store in `dir`, which the first sign-in creates.
+    pub fn at(dir: impl Into<PathBuf>) -> Self {
+        Self { dir: dir.into(), machine: None, proxy: None }
+    }
+
+    /// `TRINE_SIGN_IN_DIR`, or else `trine/sign-ins` in the user's data directory.
+    /// `TRINE_MACHINE` names the device, and `TRINE_PROXY` comes before `HTTPS_PROXY`.
+    ///
+    /// # Errors
+    /// The environment names no directory, or an invalid proxy.
+    pub fn from_env() -> Result<Self, CallError> {
+        let var = |name: &str| std::env::var(name).ok().filter(|it| !it.trim().is_empty());
+        let none = || invalid("there is no home directory for sign-ins; set TRINE_SIGN_IN_DIR");
+        let proxy = var("TRINE_PROXY").map(|url| Proxy::parse(&url)).transpose();
+        let proxy = proxy.map_err(|why| invalid(format!("TRINE_PROXY: {why}")))?;
+        Ok(Self { proxy, machine: var("TRINE_MACHINE"), ..Self::from_vars(var).ok_or_else(none)? })
+    }
+
+    fn from_vars(var: impl Fn(&str) -> Option<String>) -> Option<Self> {
+        let dir = path_in(&var, "TRINE_SIGN_IN_DIR");
+        dir.or_else(|| Some(data_dir(&var)?.join("sign-ins"))).map(Self::at)
+    }
+
+    /// The sign-ins that the variables select, newest first, unless there are none.
+    pub(crate) fn find(var: impl Fn(&str) -> Option<String>) -> Option<(Self, Vec<Record>)> {
+        let store = Self::from_vars(&var)?;
+        let records = match var("TRINE_PORTAL").filter(|it| !it.trim().is_empty()) {
+            Some(portal) => vec![store.record(&address(&portal).ok()?)?],
+            None => store.records(),
+        };
+        (!records.is_empty()).then_some((store, records))
+    }
+
+    /// The file and the servers of each sign-in that the variables select, newest first.
+    #[doc(hidden)]
+    pub fn selected(var: impl Fn(&str) -> Option<String>) -> Vec<(PathBuf, Vec<Endpoint>)> {
+        let Some((store, records)) = Self::find(var) else { return Vec::new() };
+        records.iter().map(|it| (store.path(&it.portal), it.endpoints())).collect()
+    }
+
+    pub(super) fn records(&self) -> Vec<Record> {
+        let paths = fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|it| it.path());
+        let paths = paths.filter(|path| path.extension().is_some_and(|it| it == "json"));
+        let mut records: Vec<Record> = paths.filter_map(|path| self.read(&path)).collect();
+        records.sort_by_key(|record| Reverse(record.signed_in_ms));
+        records
+    }
+
+    pub(super) fn record(&self, portal: &str) -> Option<Record> {
+        self.read(&self.path(portal))
+    }
+
+    /// A damaged file counts as no sign-in, and the next sign-in replaces it.
+    fn read(&self, path: &Path) -> Option<Record> {
+        let file = input::read(path, RECORD_BYTES_MAX).ok()?;
+        let record: Record = serde_json::from_slice(&input::to_utf8(&file)).ok()?;
+        (record.validate().is_ok() && self.path(&record.portal) == path).then_some(record)
+    }
+
+    pub(super) fn save(&self, record: &Record) -> Result<(), Failure> {
+        let file = serde_json::to_vec_pretty(record).expect("it is plain data");
+        self.write(&self.path(&record.portal), &file)
+    }
+
+    pub(super) fn remove(&self, portal: &str) -> Result<(), Failure> {
+        match fs::remove_file(self.path(portal)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(self.failed(&error)),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn device_name(&self) -> String {
+        let name = self.machine.clone().or_else(|| whoami::hostname().ok());
+        name.as_deref().unwrap_or("unnamed").chars().take(NAME_CHARS_MAX).collect()
+    }
+
+    /// Differs between portals, so that one cannot pose as this device at another, and between
+    /// machines that were cloned with their home directory.
+    pub(super) fn device_key(&self, portal: &str) -> Result<String, Failure> {
+        let path = self.dir.join(SECRET_FILE);
+        let secret = match input::read(&path, 64) {
+            Ok(secret) if !secret.is_empty() => secret,
+            _ => {
+                let random = Seeded::from_system().map_err(|error| self.failed(&error))?;
+                (0..4).flat_map(|_| random.bits().to_be_bytes()).collect()
+            }
+        };
+        // Always written, so that a read-only store fails before the user approves.
+        self.write(&path, &secret)?;
+        let machine = machine_uid::get().unwrap_or_default();
+        Ok(digest(&[&secret, machine.as_bytes(), portal.as_bytes()].concat()))
+    }
+
+    fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), Failure> {
+        let mut builder = DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        let written = builder.recursive(true).create(&self.dir);
+        written.and_then(|()| offline::replace(path, bytes, None)).map_err(|it| self.failed(&it))
+    }
+
+    fn path(&self, portal: &str) -> PathBuf {
+        self.dir.join(format!("{:.32}.json", digest(portal.as_bytes())))
+    }
+
+    fn failed(&self, error: &io::Error) -> Failure {
+        let message = format!(
+            "cannot write to {}: {error}; set TRINE_SIGN_IN_DIR to another directory",
+            self.dir.display()
+        );
+        Failure::new(Outcome::NotDone, Reason::LocalStore, message)
+    }
+}
+
+fn digest(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+}

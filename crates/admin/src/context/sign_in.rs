@@ -1,0 +1,44 @@
+//! Deciding whether a command uses the sign-in of `trine login`.
+
+use std::path::PathBuf;
+
+use trine_client::Endpoint;
+use trine_client::sign_in::Store;
+
+use super::{ContextFile, Credential, Environment, Purpose, Target};
+use crate::global::Global;
+
+impl Target {
+    /// Whether this is a sign-in. Its file then stands for both the CA and the token.
+    #[doc(hidden)]
+    pub fn is_sign_in(&self) -> bool {
+        !self.is_agent() && matches!(&self.credential, Credential::TokenFile(it) if *it == self.ca)
+    }
+}
+
+/// For a command that names no server. A default context comes first, unless `TRINE_PORTAL`
+/// names a sign-in.
+pub(super) fn find(
+    global: &Global,
+    context: &ContextFile,
+    purpose: Purpose,
+    environment: Environment<'_>,
+) -> Option<Target> {
+    let is_set = |name| environment(name).is_some();
+    let has_context = global.context.is_some()
+        || is_set("TRINE_CONTEXT")
+        || is_set("TRINE_CREDENTIALS")
+        || (!context.hosts.is_empty() && !is_set("TRINE_PORTAL"));
+    if has_context || purpose != Purpose::Application {
+        return None;
+    }
+    let (file, hosts) = sign_ins(environment).into_iter().next()?;
+    let credential = Credential::TokenFile(file.clone());
+    Some(Target { nodes: hosts.clone(), hosts, ca: file, credential, development: None })
+}
+
+/// The file and the servers of each sign-in that applies, newest first.
+#[doc(hidden)]
+pub fn sign_ins(environment: Environment<'_>) -> Vec<(PathBuf, Vec<Endpoint>)> {
+    Store::selected(|name| environment(name)?.into_string().ok())
+}

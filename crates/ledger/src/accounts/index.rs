@@ -1,0 +1,118 @@
+//! What each account holds of the tables that all share, and its share of their limits.
+//!
+//! An account may hold as many entries as remain free. One account therefore gets at most
+//! half of a table, and `n` accounts that flood it leave one part in `n + 1` to the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use license::account::AccountName;
+use license::product::LicenseId;
+
+use crate::command::{Bound, LeaseId, Refusal, RuleRefusal};
+use crate::ledger::Ledger;
+use crate::name::Subject;
+use crate::seats::requests::{Due, Request};
+use crate::time::ClusterTime;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Held {
+    /// Installed or removed, in order.
+    pub(crate) licenses: Vec<LicenseId>,
+    /// Live and waiting requests.
+    leases: u64,
+    /// Those and the remembered ones.
+    requests: u64,
+    /// Remembered unit consumptions, under their not-after.
+    pub(crate) consumptions: BTreeSet<(ClusterTime, LeaseId)>,
+}
+
+static NOTHING: Held =
+    Held { licenses: Vec::new(), leases: 0, requests: 0, consumptions: BTreeSet::new() };
+
+/// Every account that holds anything.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Accounts(pub(super) BTreeMap<AccountName, Held>);
+
+impl Accounts {
+    pub(crate) fn get(&self, account: &str) -> &Held {
+        self.0.get(account).unwrap_or(&NOTHING)
+    }
+
+    /// Does nothing without an account.
+    pub(crate) fn update(&mut self, account: Option<&str>, change: impl FnOnce(&mut Held)) {
+        let Some(account) = account else { return };
+        let held = match self.0.get_mut(account) {
+            Some(held) => held,
+            None => {
+                let Ok(name) = AccountName::parse(account) else { return };
+                self.0.entry(name).or_default()
+            }
+        };
+        change(held);
+        if *held == NOTHING {
+            self.0.remove(account);
+        }
+    }
+
+    /// Adds or removes a request: `sign` is 1 or -1.
+    pub(crate) fn count(&mut self, request: &Request, sign: i64) {
+        self.update(request.subject.account(), |held| {
+            held.requests = held.requests.saturating_add_signed(sign);
+            if let Due::Ends(_) = request.due() {
+                held.leases = held.leases.saturating_add_signed(sign);
+            }
+        });
+    }
+}
+
+impl Ledger {
+    /// Whether the subject's account may have one more request of this kind.
+    pub(crate) fn check_share(&self, subject: &Subject, what: Bound) -> Result<(), Refusal> {
+        let Some(account) = subject.account() else { return Ok(()) };
+        let held = self.index.accounts.get(account);
+        let (own, all) = match what {
+            Bound::Leases => (held.leases, self.index.ends.len() as u64),
+            _ => (held.requests, self.state.requests.len()),
+        };
+        if own + all < what.limit() {
+            Ok(())
+        } else {
+            Err(RuleRefusal::AccountFull { what }.into())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Batch, Cancel, Command, Outcome};
+    use crate::level::Level;
+    use crate::limits::REQUESTS_MAX;
+    use crate::time::Stamp;
+
+    /// Two million real requests would take minutes, so the account's count is set.
+    #[test]
+    fn a_flood_of_remembered_ids_is_refused_only_to_its_account() {
+        let mut ledger =
+            Ledger::restore(include_bytes!("../../tests/golden/snapshot-2.bin")).unwrap();
+        ledger.state.scalars.level = Level::THREE;
+        let almost = REQUESTS_MAX - ledger.state.requests.len() - 1;
+        ledger.index.accounts.update(Some("acme"), |held| held.requests = almost);
+
+        let cancel = |(id, subject)| {
+            Command::Cancel(Cancel {
+                lease: LeaseId(id),
+                subject: Subject::parse(subject).unwrap(),
+            })
+        };
+        let commands =
+            (900..).zip(["acct:acme/a", "acct:acme/b", "acct:beta/a", "app:a"]).map(cancel);
+        let stamp = Stamp { time: ledger.clock(), term: ledger.term(), withheld: false };
+        let batch = Batch { stamp, commands: commands.collect() };
+        let replies = ledger.apply(ledger.applied() + 1, stamp.term, &batch).replies;
+
+        let full = Outcome::Refused(RuleRefusal::AccountFull { what: Bound::Memories }.into());
+        let outcomes: Vec<_> = replies.into_iter().map(|reply| reply.outcome).collect();
+        assert_eq!(outcomes, [Outcome::Cancelled, full, Outcome::Cancelled, Outcome::Cancelled]);
+    }
+}

@@ -1,0 +1,129 @@
+//! Reading one account without visiting the others.
+
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use license::account::AccountName;
+use license::product::{LicenseId, LicenseSerial, ProductName};
+
+use crate::command::{AccountToken, LicenseUse};
+use crate::ledger::Ledger;
+use crate::name::Subject;
+use crate::seats::pool::Pool;
+use crate::time::ClusterTime;
+
+/// What an account has in this cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AccountView {
+    /// Its licenses, by id.
+    pub licenses: Vec<AccountLicense>,
+    /// Its bearer tokens.
+    pub tokens: u64,
+    /// Its live leases, including revoked ones.
+    pub leases: u64,
+    /// Its queued requests.
+    pub waiting: u64,
+    /// Its borrowed seats.
+    pub borrowed: u64,
+    /// The latest deadline of a lease that may still be in use.
+    pub held_until: Option<ClusterTime>,
+}
+
+/// A license of an account.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AccountLicense {
+    /// The license.
+    pub id: LicenseId,
+    /// Its newest revision, which may not have taken effect.
+    pub serial: LicenseSerial,
+    /// The product, without the account.
+    pub product: ProductName,
+    /// Whether it was removed.
+    pub removed: bool,
+    /// What it has used up.
+    pub used: LicenseUse,
+}
+
+#[doc(hidden)]
+impl Ledger {
+    /// One account; empty if it is unknown. Visits its leases and tokens.
+    pub fn account(&self, name: &AccountName) -> AccountView {
+        let license = |id: &LicenseId| {
+            let (terms, used) =
+                (self.known_license(*id)?.newest().license.terms(), self.state.used(*id));
+            Some(AccountLicense {
+                id: *id,
+                serial: terms.serial,
+                product: terms.name.clone(),
+                removed: self.state.licenses.get(id).is_none(),
+                used: LicenseUse {
+                    units: used.units,
+                    first_use: used.first,
+                    emergencies: used.emergencies,
+                },
+            })
+        };
+        let account = name.as_str();
+        let pools = || self.pools_in(Some(account), None).map(|(_, pool)| pool);
+        let leases = pools().flat_map(|pool| pool.leases.values());
+        let leases = leases.filter_map(|id| Some(self.state.lease(*id)?.0));
+        AccountView {
+            licenses: self
+                .index
+                .accounts
+                .get(account)
+                .licenses
+                .iter()
+                .filter_map(license)
+                .collect(),
+            tokens: self.access_in(account, None).count() as u64,
+            leases: pools().map(|pool| pool.leases.len() as u64).sum(),
+            waiting: pools().map(|pool| pool.queue.len() as u64).sum(),
+            borrowed: pools().map(|pool| pool.borrowed).sum(),
+            held_until: leases.filter(|it| it.lingering().is_none()).map(|it| it.deadline).max(),
+        }
+    }
+
+    /// The accounts above `after` that have, or have had, a license.
+    pub fn account_names<'a>(
+        &'a self,
+        after: Option<&AccountName>,
+    ) -> impl Iterator<Item = AccountName> + use<'a> {
+        let start = after.map_or(Unbounded, Excluded);
+        let accounts = self.index.accounts.0.range::<AccountName, _>((start, Unbounded));
+        accounts.filter(|(_, held)| !held.licenses.is_empty()).map(|(name, _)| name.clone())
+    }
+
+    /// The tokens of an account whose subjects are above `after`, in order.
+    pub fn account_tokens<'a>(
+        &'a self,
+        name: &AccountName,
+        after: Option<&Subject>,
+    ) -> impl Iterator<Item = AccountToken> + use<'a> {
+        self.access_in(name.as_str(), after).filter_map(|(_, access)| self.account_token(access))
+    }
+
+    /// The pools of an account, or those outside accounts, after the product `after`.
+    pub fn pools_of<'a>(
+        &'a self,
+        account: Option<&str>,
+        after: Option<&ProductName>,
+    ) -> impl Iterator<Item = &'a ProductName> + use<'a> {
+        self.pools_in(account, after).map(|(name, _)| name)
+    }
+
+    pub(crate) fn pools_in<'a>(
+        &'a self,
+        account: Option<&str>,
+        after: Option<&ProductName>,
+    ) -> impl Iterator<Item = (&'a ProductName, &'a Pool)> + use<'a> {
+        let lowest = ProductName::parse("0").expect("a valid name").in_account(account);
+        let start = after.map_or(Included(lowest.clone()), |it| Excluded(it.in_account(account)));
+        let is_outside = account.is_none();
+        // An account's pools are adjacent. Those outside accounts lie between them.
+        (self.index.pools.range((start, Unbounded)))
+            .take_while(move |(name, _)| is_outside || name.account() == lowest.account())
+            .filter(move |(name, _)| name.account().is_none() == is_outside)
+    }
+}

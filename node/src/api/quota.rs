@@ -1,0 +1,53 @@
+//! Limits how many calls or connections each caller or account has at once.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+#[derive(Debug)]
+pub(super) struct Quota {
+    /// Invariant: holds only names with a count above zero.
+    used: Mutex<BTreeMap<Arc<str>, usize>>,
+    most: usize,
+}
+
+/// One unit of a quota, until it is dropped.
+#[derive(Debug)]
+pub(super) struct Claim {
+    name: Arc<str>,
+    quota: Arc<Quota>,
+}
+
+impl Quota {
+    pub(super) fn new(most: usize) -> Arc<Self> {
+        Arc::new(Self { used: Mutex::default(), most: most.max(1) })
+    }
+
+    /// `None` if `name` has reached the limit.
+    pub(super) fn claim(self: &Arc<Self>, name: &str) -> Option<Claim> {
+        let name = Arc::<str>::from(name);
+        let mut used = self.used();
+        let count = used.entry(name.clone()).or_default();
+        if *count >= self.most {
+            return None;
+        }
+        *count += 1;
+        Some(Claim { name, quota: self.clone() })
+    }
+
+    /// Nothing panics under this lock.
+    fn used(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, usize>> {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        let mut used = self.quota.used();
+        if let Some(count) = used.get_mut(&self.name) {
+            *count -= 1;
+            if *count == 0 {
+                used.remove(&self.name);
+            }
+        }
+    }
+}

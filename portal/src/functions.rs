@@ -1,0 +1,146 @@
+//! Remote functions: runs a product's module for a caller who proves a seat.
+
+mod challenge;
+mod modules;
+mod runtime;
+mod scheduler;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::routing::post;
+use axum::{Json, Router};
+use license::proof::{ProofError, Verified, Verifier};
+use serde::Deserialize;
+use serde_json::json;
+use trine_activation::{
+    Challenge, FUNCTION_BYTES_MAX, File, FunctionCall, FunctionName, FunctionResult,
+};
+
+use self::modules::Stored;
+pub(crate) use self::modules::{MODULE_BYTES_MAX, Module, ModuleInput};
+use self::runtime::Program;
+use self::scheduler::Scheduler;
+use crate::api::read_json;
+use crate::db::Tx;
+use crate::domain::{Actor, Status};
+use crate::error::{Error, Result};
+use crate::portal::Portal;
+
+/// The input and the proof, in base64.
+const CALL_BYTES_MAX: usize = 2 << 20;
+const NAME_BYTES_MAX: usize = 4 << 10;
+const PROGRAMS_CACHED: usize = 32;
+
+/// What the calls of one process share.
+#[derive(Default)]
+pub(crate) struct Functions {
+    fuel: u64,
+    scheduler: Scheduler,
+    /// By the digest of their modules, oldest first.
+    programs: Mutex<Vec<(String, Arc<Program>)>>,
+}
+
+impl Functions {
+    pub(crate) fn new(fuel: u64) -> Self {
+        Self { fuel, ..Self::default() }
+    }
+}
+
+pub(crate) fn routes() -> Router<Portal> {
+    Router::new()
+        .route("/site/v1/functions/challenge", post(challenge))
+        .route("/site/v1/functions/call", post(call))
+}
+
+async fn challenge(State(portal): State<Portal>, body: Body) -> Result<Json<Challenge>> {
+    let FunctionName { product, function } = read_json(body, NAME_BYTES_MAX).await?;
+    let mut tx = portal.read(&Actor::portal()).await?;
+    let module = tx.module_with(&product, &function).await?;
+    Ok(Json(Challenge { challenge: challenge::new(&module.secret, tx.now) }))
+}
+
+async fn call(State(portal): State<Portal>, body: Body) -> Result<Json<FunctionResult>> {
+    let call: FunctionCall = read_json(body, CALL_BYTES_MAX).await?;
+    if call.input.0.len() > FUNCTION_BYTES_MAX {
+        return Err(Error::field("input", "Send at most 1 MiB."));
+    }
+    let mut tx = portal.read(&Actor::portal()).await?;
+    let module = tx.module_with(&call.product, &call.function).await?;
+    let ends = challenge::check(&module.secret, &call.challenge, tx.now)?;
+    let proof = tx.check_proof(&call).await?;
+    tx.require_unused(&call.challenge).await?;
+    let program = portal.functions.program(&mut tx, &module).await?;
+    drop(tx);
+
+    let terms = proof.terms();
+    let turn = portal.functions.scheduler.turn((terms.cluster, terms.license)).await?;
+    let mut tx = portal.write(&Actor::portal()).await?;
+    tx.use_challenge(&call.challenge, ends).await?;
+    tx.commit().await?;
+
+    let fuel = portal.functions.fuel;
+    let result = tokio::task::spawn_blocking(move || {
+        // Held until the function ends, even if its caller has gone.
+        let _turn = turn;
+        program.run(&call.function, &call.input.0, fuel).inspect_err(|why| {
+            tracing::warn!(call.product, call.function, why, "a remote function failed");
+        })
+    });
+    let result = result.await.map_err(Error::internal)?;
+    Ok(Json(result.map_or_else(FunctionResult::Failure, |it| FunctionResult::Output(File(it)))))
+}
+
+impl Functions {
+    async fn program(&self, tx: &mut Tx, module: &Stored) -> Result<Arc<Program>> {
+        let cache = || self.programs.lock().unwrap_or_else(PoisonError::into_inner);
+        let cached = cache().iter().find(|it| it.0 == module.sha256).map(|it| it.1.clone());
+        if let Some(program) = cached {
+            return Ok(program);
+        }
+        let content = tx.module_content(module.id).await?;
+        let program = tokio::task::block_in_place(|| Program::compile(&content));
+        let program = Arc::new(program.map_err(Error::internal)?);
+        let mut cache = cache();
+        if cache.len() >= PROGRAMS_CACHED {
+            cache.remove(0);
+        }
+        cache.push((module.sha256.clone(), program.clone()));
+        Ok(program)
+    }
+}
+
+impl Tx {
+    /// Verifies the proof, and that the license still serves by the portal's clock and records.
+    async fn check_proof(&mut self, call: &FunctionCall) -> Result<Verified> {
+        #[derive(Deserialize)]
+        struct Sold {
+            status: Status,
+            revoked: bool,
+        }
+        let refused = |why| Error::Forbidden(format!("The seat is not accepted: {why}."));
+        let proof = Verifier::new(self.vendor_roots().await?).verify(&call.proof.0);
+        let proof = proof.map_err(refused)?;
+        proof.covers(&call.product, None).map_err(refused)?;
+        if proof.claim().nonce != call.nonce() {
+            return Err(refused(ProofError::OtherRequest("call")));
+        }
+        let terms = proof.terms();
+        let sql = "SELECT t.status, r.revoked_flag FROM revisions r \
+            JOIN tickets t ON t.id = r.ticket_id WHERE r.cluster = $1 AND r.license = $2 \
+            ORDER BY r.id DESC LIMIT 1";
+        let args = json!([terms.cluster.to_string(), terms.license.to_string()]);
+        let checkout = &proof.claim().checkout;
+        let in_emergency = checkout.emergency && terms.model().emergencies > 0;
+        let ends = [terms.expiration.filter(|_| !in_emergency), checkout.end];
+        let state = match self.first(sql, args).await? {
+            Some(Sold { status: Status::Suspended, .. }) => "is suspended",
+            Some(Sold { status: Status::Revoked, .. }) => "is revoked",
+            Some(Sold { revoked: true, .. }) => "has ended on this server or machine",
+            _ if ends.into_iter().flatten().any(|end| end <= self.now) => "has expired",
+            _ => return Ok(proof),
+        };
+        Err(Error::Forbidden(format!("License {} {state}. Contact the vendor.", terms.license)))
+    }
+}

@@ -1,0 +1,164 @@
+//! A customer's account: its share of one hosted cluster.
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use utoipa::ToSchema;
+
+use crate::db::Tx;
+use crate::domain::{Filter, List, Select, Ticket, permit};
+use crate::error::{Error, Result};
+
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct Account {
+    pub id: i64,
+    pub customer_id: i64,
+    pub customer: String,
+    /// Its name on the cluster.
+    pub name: String,
+    pub cluster_id: Option<i64>,
+    pub cluster: Option<String>,
+    /// The cluster that it is moving to.
+    pub next_cluster_id: Option<i64>,
+    pub next_cluster: Option<String>,
+    /// active if its cluster has all changes; otherwise pending, moving or failed.
+    pub status: String,
+    /// Why it has failed, or what its move waits for. Only the vendor sees it.
+    pub message: Option<String>,
+    /// The last sync that succeeded.
+    pub synced_at: Option<String>,
+    #[serde(skip_serializing)]
+    pub(super) leaving: bool,
+    #[serde(skip_serializing)]
+    pub(super) cluster_gone: bool,
+    #[serde(skip_serializing)]
+    pub(super) version: i64,
+    #[serde(skip_serializing)]
+    pub(super) failures: u32,
+}
+
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AccountMove {
+    /// The account's present cluster cancels a move.
+    pub cluster_id: i64,
+    /// The present cluster is destroyed. If it still runs, the seats are doubled.
+    #[serde(default)]
+    pub cluster_gone: bool,
+}
+
+/// Where an account's applications connect.
+#[derive(Deserialize)]
+pub(crate) struct Location {
+    /// As in `TRINE_HOST`.
+    pub address: String,
+    /// PEM; `None` for a public certificate.
+    pub ca: Option<String>,
+}
+
+impl Tx {
+    fn select_accounts(&self) -> Select {
+        let sql = "SELECT t.*, (SELECT name FROM customers WHERE id = t.customer_id) AS customer, \
+            (SELECT name FROM clusters WHERE id = t.cluster_id) AS cluster, \
+            (SELECT name FROM clusters WHERE id = t.next_cluster_id) AS next_cluster, \
+            CASE WHEN failures > 0 THEN 'failed' WHEN next_cluster_id IS NOT NULL THEN 'moving' \
+            WHEN synced_version < version THEN 'pending' ELSE 'active' END AS status FROM accounts t";
+        Select::new(sql, &self.actor.visible_customers("t.customer_id"))
+    }
+
+    /// Messages name the vendor's servers.
+    fn redact(&self, account: Account) -> Account {
+        Account { message: account.message.filter(|_| self.actor.is_vendor()), ..account }
+    }
+
+    pub(crate) async fn accounts(&mut self, filter: &Filter) -> Result<List<Account>> {
+        self.actor.require_manager()?;
+        let names = "t.name || ' ' || (SELECT name FROM customers WHERE id = t.customer_id)";
+        let List { items, next } = self
+            .select_accounts()
+            .and("t.customer_id = ?", filter.customer_id)
+            .and("t.cluster_id = ?", filter.cluster_id)
+            .search(names, filter)
+            .page(self, filter)
+            .await?;
+        Ok(List { items: items.into_iter().map(|it| self.redact(it)).collect(), next })
+    }
+
+    pub(crate) async fn account(&mut self, id: i64) -> Result<Account> {
+        self.actor.require_manager()?;
+        let account = self.select_accounts().get(self, "account", id).await?;
+        Ok(self.redact(account))
+    }
+
+    /// The customer's account, if it has one and the actor may open it.
+    pub(crate) async fn account_of(&mut self, customer: i64) -> Result<Option<Account>> {
+        if !self.actor.is_manager() {
+            return Ok(None);
+        }
+        let filter = Filter { customer_id: Some(customer), ..Filter::default() };
+        Ok(self.accounts(&filter).await?.items.pop())
+    }
+
+    /// Empty unless the actor is of the vendor.
+    pub(crate) async fn failed_accounts(&mut self, filter: &Filter) -> Result<Vec<Account>> {
+        let select = self.select_accounts().and("1 = ?", i64::from(self.actor.is_vendor()));
+        Ok(select.and("failures > ?", 0).page(self, filter).await?.items)
+    }
+
+    /// `None` until the customer has an account on a cluster. It checks no rights.
+    pub(crate) async fn location(&mut self, customer: i64) -> Result<Option<Location>> {
+        let sql = "SELECT c.address, \
+                   CASE WHEN c.public_certificate_flag = 0 THEN c.ca END AS ca \
+                   FROM accounts a JOIN clusters c ON c.id = a.cluster_id WHERE a.customer_id = $1";
+        self.first(sql, json!([customer])).await
+    }
+
+    /// Has a hosted ticket installed or updated. A customer's first one opens the account.
+    pub(crate) async fn host_ticket(&mut self, ticket: &Ticket) -> Result<()> {
+        if ticket.terms.hosted.is_none() {
+            return Ok(());
+        }
+        let sql = "INSERT INTO accounts (customer_id, name, due_ms) VALUES ($1, $2, $3) \
+                   ON CONFLICT (customer_id) DO NOTHING";
+        let name = hex::encode(getrandom::u64().map_err(Error::internal)?.to_be_bytes());
+        self.execute(sql, json!([ticket.customer_id, name, self.now])).await?;
+        self.request_sync(ticket.customer_id).await
+    }
+
+    /// Syncs at once, and sends every device again.
+    pub(crate) async fn sync_account(&mut self, id: i64) -> Result<Account> {
+        let account = self.account(id).await?;
+        permit(self.actor.is_vendor(), "the vendor")?;
+        self.resend_devices(account.customer_id).await?;
+        self.audit("account.sync", id, json!({})).await?;
+        self.account(id).await
+    }
+
+    /// Starts, redirects or cancels a move.
+    pub(crate) async fn move_account(&mut self, id: i64, to: AccountMove) -> Result<Account> {
+        self.actor.require_admin()?;
+        let account = self.account(id).await?;
+        let target = self.cluster(to.cluster_id).await.map_err(|it| it.at("cluster_id"))?;
+        let stays = account.cluster_id == Some(target.id);
+        let refuse = |why| Err(Error::field("cluster_id", why));
+        if stays && (account.next_cluster_id.is_none() || to.cluster_gone) {
+            return refuse("The account is on this cluster. Choose another.");
+        }
+        let is_counted = stays || account.next_cluster_id == Some(target.id);
+        if !is_counted && target.accounts >= target.accounts_max {
+            return refuse("This cluster has no room. Raise its limit or choose another.");
+        }
+        let fields = match account.cluster_id {
+            None => json!({"cluster_id": target.id}),
+            // Once its removal has begun, the account must be installed again to stay.
+            Some(_) => json!({
+                "next_cluster_id": (!stays || account.leaving).then_some(target.id),
+                "cluster_gone": to.cluster_gone,
+            }),
+        };
+        self.update("accounts", id, fields).await?;
+        self.update("accounts", id, json!({"failures": 0, "message": null})).await?;
+        self.request_sync(account.customer_id).await?;
+        self.audit("account.move", id, json!(to)).await?;
+        self.account(id).await
+    }
+}

@@ -1,0 +1,76 @@
+//! Takes an account off its cluster. The next sync installs it on the new one.
+
+use serde_json::json;
+
+use super::Cluster;
+use super::queue::{Claim, Progress};
+use super::sync::licenses;
+use crate::domain::ActivationState;
+use crate::error::Result;
+
+impl Claim<'_> {
+    /// Ends only when no seat of the old cluster can be in use, so that none is doubled.
+    pub(super) async fn leave(&self, source: &Cluster, target: i64) -> Result<Progress> {
+        let account = &self.account;
+        if !account.cluster_gone {
+            let operator = self.portal.operator(source).await?;
+            if !account.leaving {
+                let target = self.read().await?.cluster(target).await?;
+                if target.is_pending() {
+                    return Ok(target.awaited());
+                }
+                self.portal.operator(&target).await?.status_without_licenses().await?;
+                let borrowed = operator.get_account(&account.name).await?.borrowed;
+                if borrowed > 0 {
+                    let why = format!("The move begins when no seat is borrowed. Now: {borrowed}.");
+                    return Ok(Progress::Waiting(why));
+                }
+                let mut tx = self.write().await?;
+                if tx.account(account.id).await?.next_cluster_id != Some(target.id) {
+                    return Ok(Progress::Done);
+                }
+                tx.update("accounts", account.id, json!({"leaving": true})).await?;
+                tx.commit().await?;
+            }
+            operator.remove_account(&account.name).await?;
+            let left = operator.get_account(&account.name).await?;
+            let mut tx = self.write().await?;
+            let cluster = source.cluster.as_deref().unwrap_or_default();
+            let known = tx.hosted_licenses(&account.name, cluster).await?;
+            tx.record_hosted_use(&known, &licenses(&left)).await?;
+            tx.commit().await?;
+            if left.held_for_ms > 0 && target != source.id {
+                let why = format!(
+                    "The old leases end within {} seconds. To serve the account sooner, move it \
+                     to its present cluster.",
+                    left.held_for_ms.div_ceil(1_000)
+                );
+                return Ok(Progress::Waiting(why));
+            }
+            // The cluster may be deleted next. Its check reports a failure.
+            let _ = self.portal.collect_usage(source.id).await;
+        }
+        let mut tx = self.write().await?;
+        let latest = tx.account(account.id).await?;
+        if (latest.next_cluster_id, latest.cluster_gone) != (Some(target), account.cluster_gone) {
+            return Ok(Progress::Done);
+        }
+        let end = if account.cluster_gone {
+            ActivationState::Freed
+        } else {
+            ActivationState::Deactivated
+        };
+        for mut site in tx.hosted_activations(&account.name).await? {
+            tx.end_activation(&mut site, end).await?;
+            let mut ticket = tx.ticket(site.ticket_id).await?;
+            tx.update_delivery(&mut ticket).await?;
+        }
+        let moved = json!({
+            "cluster_id": target, "next_cluster_id": null, "leaving": false, "cluster_gone": false,
+        });
+        tx.update("accounts", account.id, moved).await?;
+        tx.resend_devices(account.customer_id).await?;
+        tx.audit("account.leave", account.id, json!({"from": source.id, "to": target})).await?;
+        tx.commit().await.map(|()| Progress::Done)
+    }
+}

@@ -1,0 +1,105 @@
+//! The accounts of customers with hosted tickets: holders, usage and moves.
+
+use serde_json::{Value, json};
+
+use super::editor::{Editor, Field, Kind, menu};
+use super::view::{Labels, Table, View, facts};
+use super::visit::{Reply, Visit};
+use crate::domain::List;
+use crate::error::Error;
+use crate::hosting::Holders;
+use crate::reports::Filter;
+
+const USAGE_DAYS: i64 = 30;
+/// The list shows the first five.
+const FACTS: Labels = &[
+    ("Customer", "customer"),
+    ("Status", "status"),
+    ("Cluster", "cluster"),
+    ("Account", "name"),
+    ("Last sync", "synced_at"),
+    ("Moving to", "next_cluster"),
+];
+const HOLDERS: Labels = &[
+    ("User", "user"),
+    ("Device", "device"),
+    ("Product", "product"),
+    ("Seats", "seats"),
+    ("Since", "since"),
+    ("Borrowed", "borrowed"),
+];
+
+pub(super) async fn list(visit: Visit) -> Reply {
+    let accounts = visit.begin().await?.accounts(&visit.filter).await?;
+    let table = Table::new(&visit, accounts, &FACTS[..5], "/accounts/{id}");
+    View::list(&visit, "Hosted accounts", table).reply()
+}
+
+pub(super) async fn show(visit: Visit) -> Reply {
+    let (Visit { portal, actor, .. }, id) = (&visit, visit.id()?);
+    let account = visit.begin().await?.account(id).await?;
+    let mut view = View::new(&visit, &format!("Hosted seats of {}", account.customer));
+    view.notes.extend(account.message.clone());
+    view.copies
+        .push(("Users sign in with", format!("trine login --portal {}", visit.site.address())));
+    view.facts.push(("Account", facts(&account, FACTS[1..].iter().copied())));
+    match tokio::join!(portal.holders(actor, id, &visit.filter), portal.refresh_usage()).0 {
+        Ok(Holders { items, next }) => {
+            view =
+                view.table(Table::new(&visit, List { items, next }, HOLDERS, "").titled("Holders"));
+        }
+        Err(Error::Conflict(why)) => view.notes.push(why),
+        Err(error) => return Err(error.into()),
+    }
+    let mut tx = visit.begin().await?;
+    let from = Some(tx.today().plus(-USAGE_DAYS).to_string());
+    let mut selection = Filter { from, ..Filter::default() }.check()?;
+    selection.customer_id = Some(account.customer_id);
+    let usage = List { items: tx.usage(&selection).await?.objects().collect(), next: None };
+    let columns = &[
+        ("Product", "product"),
+        ("Leases", "leases"),
+        ("Most seats at once", "peak_seats"),
+        ("Seat seconds", "seat_seconds"),
+        ("Units", "units"),
+    ];
+    let own = |path| format!("{path}?customer_id={}", account.customer_id);
+    view.table(Table::new(&visit, usage, columns, "").titled("Usage in the last 30 days"))
+        .action(true, "Devices", &own("/devices"))
+        .action(actor.is_vendor(), "Sync", &format!("/accounts/{id}/sync"))
+        .action(actor.is_admin(), "Move", &format!("/accounts/{id}/move"))
+        .reply()
+}
+
+pub(super) async fn sync(visit: Visit) -> Reply {
+    crate::domain::permit(visit.actor.is_vendor(), "the vendor")?;
+    let (mut tx, id) = (visit.begin().await?, visit.id()?);
+    let (account, back) = (tx.account(id).await?, format!("/accounts/{id}"));
+    let mut editor = Editor::new(&visit, &format!("Sync {}", account.customer), &back);
+    editor.explanation = "Sends the account's licenses and devices to its cluster again.".into();
+    editor.button = "Sync";
+    editor.input::<Value>()?;
+    tx.sync_account(id).await?;
+    visit.commit(tx, &back, "Started the sync.").await
+}
+
+pub(super) async fn start_move(visit: Visit) -> Reply {
+    visit.actor.require_admin()?;
+    let (mut tx, id) = (visit.begin().await?, visit.id()?);
+    let (account, back) = (tx.account(id).await?, format!("/accounts/{id}"));
+    let mut editor = Editor::new(&visit, &format!("Move {}", account.customer), &back);
+    (editor.button, editor.destructive) = ("Move", true);
+    editor.explanation = "Its seats are unavailable until the old leases have ended, which takes up \
+                          to five minutes. Users stay signed in. The present cluster cancels a move."
+        .into();
+    editor.initial = json!({"cluster_id": account.next_cluster_id});
+    let gone = Field::new(Kind::Flag, "cluster_gone", "The present cluster is destroyed");
+    let fields = vec![
+        Field::row("cluster_id", "New cluster", &tx.clusters(&menu(None)).await?),
+        gone.hint("If it still runs, the seats are doubled"),
+    ];
+    editor.add("", fields);
+    let input = editor.input()?;
+    editor.check(tx.move_account(id, input).await)?;
+    visit.commit(tx, &back, "Saved the move.").await
+}

@@ -1,0 +1,42 @@
+using System.Runtime.CompilerServices;
+
+namespace Trine;
+
+/// <summary>Rejects arguments that C cannot represent. The library checks the rest.</summary>
+internal static class Arguments
+{
+    public static string Text(string value, [CallerArgumentExpression(nameof(value))] string? name = null)
+    {
+        ArgumentNullException.ThrowIfNull(value, name);
+        return value.Contains('\0')
+            ? throw new ArgumentException("The value must not contain a NUL character.", name)
+            : value;
+    }
+
+    public static string? TextOrNull(string? value, [CallerArgumentExpression(nameof(value))] string? name = null) =>
+        value is null ? null : Text(value, name);
+
+    public static int Unsigned(int value, [CallerArgumentExpression(nameof(value))] string? name = null)
+    {
+        ArgumentOutOfRangeException.ThrowIfNegative(value, name);
+        return value;
+    }
+
+    public static ulong Millis(TimeSpan value, [CallerArgumentExpression(nameof(value))] string? name = null)
+    {
+        ArgumentOutOfRangeException.ThrowIfLessThan(value, TimeSpan.Zero, name);
+        return (ulong)value.TotalMilliseconds;
+    }
+
+    /// <summary>Passes each setting that is not null to a C setter.</summary>
+    public static void Set(Func<string, string, int> setter, params ReadOnlySpan<(string, string?)> settings)
+    {
+        foreach (var (name, value) in settings)
+        {
+            if (value is not null)
+            {
+                TrineException.Check(setter(name, Text(value, name)));
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+using System.Runtime.ExceptionServices;
+using System.Runtime.InteropServices;
+
+namespace Trine;
+
+/// <summary>A blocking C call that a token cancels.</summary>
+internal sealed class Call
+{
+    /// <summary>The innermost call of this thread. C runs callbacks only on the calling thread.</summary>
+    [ThreadStatic]
+    private static Call? t_current;
+
+    private readonly nint _cancel = Lib.trine_cancel_new();
+    private ExceptionDispatchInfo? _callbackFailure;
+
+    public IProgress<QueuePosition>? Queue { get; set; }
+
+    public Action<Approval>? Approve { get; set; }
+
+    public static Task RunAsync(Func<int> function, CancellationToken token) =>
+        GetAsync(_ => TrineException.Check(function()), token);
+
+    // Being async makes the task canceled, not faulted, after an OperationCanceledException.
+    public static async Task<T> GetAsync<T>(Func<Call, T> body, CancellationToken token) =>
+        await Workers.Run(() => Get(body, token)).ConfigureAwait(false);
+
+    public static T Get<T>(Func<Call, T> body, CancellationToken token)
+    {
+        token.ThrowIfCancellationRequested();
+        var (outer, call) = (t_current, new Call());
+        try
+        {
+            Attach(call);
+            // Disposing waits for a running trigger, so that it cannot race with the free below.
+            using var registration = token.Register(() => Lib.trine_cancel_trigger(call._cancel));
+            return body(call);
+        }
+        catch (ObjectDisposedException closed) when (call._callbackFailure is not null || token.IsCancellationRequested)
+        {
+            call._callbackFailure?.Throw();
+            throw new OperationCanceledException("The call was canceled.", closed.InnerException, token);
+        }
+        finally
+        {
+            Attach(outer);
+            Lib.trine_cancel_free(call._cancel);
+        }
+    }
+
+    [UnmanagedCallersOnly]
+    public static void OnQueue(int position, int length, nint context) =>
+        Report(call => call.Queue!.Report(new(position, length)));
+
+    [UnmanagedCallersOnly]
+    public static void OnApproval(nint url, nint code, nint context) =>
+        Report(call => call.Approve!(new(Fields.String(url), Fields.String(code))));
+
+    /// <summary>An exception must not unwind through C. It cancels the call, which then throws it.</summary>
+    private static void Report(Action<Call> callback)
+    {
+        var call = t_current!;
+        try
+        {
+            callback(call);
+        }
+        catch (Exception failure)
+        {
+            call._callbackFailure = ExceptionDispatchInfo.Capture(failure);
+            Lib.trine_cancel_trigger(call._cancel);
+        }
+    }
+
+    private static void Attach(Call? call)
+    {
+        t_current = call;
+        Lib.trine_cancel_attach(call?._cancel ?? 0);
+    }
+}

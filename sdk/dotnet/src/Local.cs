@@ -1,0 +1,109 @@
+using static Trine.Arguments;
+using static Trine.TrineException;
+
+namespace Trine;
+
+/// <summary>Where the user approves a sign-in.</summary>
+/// <param name="Url">The page to open.</param>
+/// <param name="Code">The code to show, for the user to compare or type.</param>
+public sealed record Approval(string Url, string Code);
+
+/// <summary>
+/// Manages this machine's sign-in and node-locked licenses. Seats come from a <see cref="TrineClient"/>,
+/// as always.
+/// </summary>
+/// <param name="Portal">The vendor's URL, for activating and for signing in and out.</param>
+public sealed record Local(string? Portal = null)
+{
+    /// <summary>A PEM file that replaces the system's CAs.</summary>
+    public string? PortalCa { get; init; }
+
+    /// <summary>The mount point of a removable drive to use instead of this machine.</summary>
+    public string? Drive { get; init; }
+
+    /// <summary>Signs in with a ticket. Clients created afterwards need no other configuration.</summary>
+    public unsafe Task SignInAsync(string ticket, CancellationToken cancellationToken = default) =>
+        RunAsync(local => Lib.trine_local_sign_in(local, Text(ticket), null, 0), cancellationToken);
+
+    /// <summary>
+    /// Signs in through the browser, and waits until the user has approved. The callback runs on a
+    /// background thread, and must return without waiting for the user.
+    /// </summary>
+    public unsafe Task SignInAsync(Action<Approval> show, CancellationToken cancellationToken = default) =>
+        GetAsync((local, call) =>
+        {
+            call.Approve = show ?? throw new ArgumentNullException(nameof(show));
+            return Check(Lib.trine_local_sign_in(local, null, &Call.OnApproval, 0));
+        }, cancellationToken);
+
+    /// <inheritdoc cref="SignInAsync(Action{Approval}, CancellationToken)"/>
+    public Task SignInAsync(Func<Approval, Task> show, CancellationToken cancellationToken = default)
+    {
+        // Without this overload, an async lambda would be async void, whose exception ends the process.
+        ArgumentNullException.ThrowIfNull(show);
+        return SignInAsync(approval => show(approval).GetAwaiter().GetResult(), cancellationToken);
+    }
+
+    /// <summary>Ends the stored sign-in at the portal.</summary>
+    public Task SignOutAsync(CancellationToken cancellationToken = default) =>
+        RunAsync(Lib.trine_local_sign_out, cancellationToken);
+
+    /// <summary>Redeems a ticket, installs its licenses, and saves the portal's address.</summary>
+    public Task ActivateAsync(string ticket, CancellationToken cancellationToken = default) =>
+        RunAsync(local => Lib.trine_local_activate(local, Text(ticket)), cancellationToken);
+
+    /// <summary>Lists the installed licenses by product, valid or not.</summary>
+    public Task<IReadOnlyList<LocalLicense>> GetLicensesAsync(CancellationToken cancellationToken = default) =>
+        GetAsync((local, _) =>
+        {
+            Check(Lib.trine_local_status(local, out var list));
+            return Fields.List(list, Lib.trine_local_licenses_get, LocalLicense.Read, Lib.trine_local_licenses_free);
+        }, cancellationToken);
+
+    /// <summary>Fetches renewals and revocations from the vendor of one product, or from all.</summary>
+    public Task SyncAsync(string? product = null, CancellationToken cancellationToken = default) =>
+        RunAsync(local => Lib.trine_local_sync(local, TextOrNull(product)), cancellationToken);
+
+    /// <summary>Ends a license that is not in use, and frees its activation for another machine.</summary>
+    public Task DeactivateAsync(string product, CancellationToken cancellationToken = default) =>
+        RunAsync(local => Lib.trine_local_deactivate(local, Text(product)), cancellationToken);
+
+    /// <summary>Returns the request to send to the vendor from a machine without a network.</summary>
+    public Task<byte[]> RequestAsync(ReadOnlyMemory<byte> vendorRoot, CancellationToken cancellationToken = default) =>
+        GetAsync((local, _) =>
+        {
+            Check(Lib.trine_local_request(local, vendorRoot.Span, vendorRoot.Length, out var request));
+            return Fields.TakeBytes(request);
+        }, cancellationToken);
+
+    /// <summary>Installs the vendor's answer to a request.</summary>
+    public Task InstallAsync(ReadOnlyMemory<byte> answer, CancellationToken cancellationToken = default) =>
+        RunAsync(local => Lib.trine_local_install(local, answer.Span, answer.Length), cancellationToken);
+
+    /// <summary>Ends a license that is not in use, and returns the receipt to send to the vendor.</summary>
+    public Task<byte[]> DeactivateOfflineAsync(string product, CancellationToken cancellationToken = default) =>
+        GetAsync((local, _) =>
+        {
+            Check(Lib.trine_local_deactivate_offline(local, Text(product), out var receipt));
+            return Fields.TakeBytes(receipt);
+        }, cancellationToken);
+
+    private Task<int> RunAsync(Func<nint, int> function, CancellationToken token) =>
+        GetAsync((local, _) => Check(function(local)), token);
+
+    private Task<T> GetAsync<T>(Func<nint, Call, T> body, CancellationToken token) => Call.GetAsync(call =>
+    {
+        var local = Lib.trine_local_new();
+        try
+        {
+            Set(
+                (name, value) => Lib.trine_local_set(local, name, value),
+                ("portal", Portal), ("portal_ca", PortalCa), ("drive", Drive));
+            return body(local, call);
+        }
+        finally
+        {
+            Lib.trine_local_free(local);
+        }
+    }, token);
+}

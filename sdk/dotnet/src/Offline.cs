@@ -1,0 +1,24 @@
+using static Trine.Arguments;
+using static Trine.TrineException;
+
+namespace Trine;
+
+/// <summary>Checks that need no client and no network.</summary>
+public static class Offline
+{
+    /// <summary>Verifies this machine's borrowed seat.</summary>
+    public static Borrowed CheckBorrowed(string product, ReadOnlySpan<byte> vendorRoot)
+    {
+        Check(Lib.trine_borrowed_check(Text(product), vendorRoot, vendorRoot.Length, out var borrowed));
+        return Fields.Struct(borrowed, Borrowed.Read, Lib.trine_borrowed_free);
+    }
+
+    /// <summary>Verifies that a seat was once granted. It does not show that it is still held.</summary>
+    public static Proof VerifyProof(
+        ReadOnlySpan<byte> proof, ReadOnlySpan<byte> vendorRoot, string product, string? version = null)
+    {
+        Check(Lib.trine_proof_verify(
+            proof, proof.Length, vendorRoot, vendorRoot.Length, Text(product), TextOrNull(version), out var verified));
+        return Fields.Struct(verified, Proof.Read, Lib.trine_proof_free);
+    }
+}

@@ -1,0 +1,23 @@
+using System.Collections.ObjectModel;
+
+namespace Trine;
+
+/// <summary>One seat for each requested product, in order.</summary>
+public sealed class SeatCollection : ReadOnlyCollection<Seat>, IDisposable, IAsyncDisposable
+{
+    internal SeatCollection(Seat[] seats) : base(seats)
+    {
+    }
+
+    /// <summary>Disposes all of them.</summary>
+    public void Dispose()
+    {
+        foreach (var seat in this)
+        {
+            seat.Dispose();
+        }
+    }
+
+    /// <inheritdoc cref="Dispose"/>
+    public ValueTask DisposeAsync() => new(Workers.Run(Dispose));
+}

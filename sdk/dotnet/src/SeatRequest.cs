@@ -1,0 +1,114 @@
+using static Trine.Arguments;
+using static Trine.TrineException;
+
+namespace Trine;
+
+/// <summary>Seats of one product.</summary>
+/// <param name="Product">The product name.</param>
+/// <param name="Count">The number of seats.</param>
+/// <param name="Version">MAJOR or MAJOR.MINOR, checked against the license's version limit.</param>
+public sealed record Item(string Product, int Count = 1, string? Version = null);
+
+/// <summary>A place in the queue.</summary>
+/// <param name="Position">The position, counted from 1.</param>
+/// <param name="Length">The number of waiting requests.</param>
+public readonly record struct QueuePosition(int Position, int Length);
+
+/// <summary>A reusable request for seats.</summary>
+/// <param name="Product">The first product.</param>
+/// <param name="Count">Its number of seats.</param>
+/// <param name="Version">MAJOR or MAJOR.MINOR, checked against the license's version limit.</param>
+public sealed record SeatRequest(string Product, int Count = 1, string? Version = null)
+{
+    /// <summary>More products, up to 64 in all, for <see cref="TrineClient.AcquireAllAsync"/>.</summary>
+    public IReadOnlyList<Item> Also { get; init; } = [];
+
+    /// <summary>Up to 7 products to take instead, in order of preference.</summary>
+    public IReadOnlyList<Item> Alternatives { get; init; } = [];
+
+    /// <summary>How long to queue: under 24 h.</summary>
+    public TimeSpan Wait { get; init; }
+
+    /// <summary>How long a seat stays taken after a crash: 1 s to 24 h, 30 s by default.</summary>
+    public TimeSpan? Ttl { get; init; }
+
+    /// <summary>Whether a seat whose lease has ended queues for a new one instead of being lost.</summary>
+    public bool Reacquire { get; init; }
+
+    /// <summary>The label that operators see: up to 128 bytes.</summary>
+    public string? Holder { get; init; }
+
+    /// <summary>The claimed user, in place of the client's.</summary>
+    public string? User { get; init; }
+
+    /// <summary>The claimed machine, in place of the client's.</summary>
+    public string? Machine { get; init; }
+
+    /// <summary>What the use is charged to, in place of the client's project.</summary>
+    public string? Project { get; init; }
+
+    /// <summary>This build's release date, which the license's maintenance period must cover.</summary>
+    public DateOnly? ReleaseDate { get; init; }
+
+    /// <summary>Receives each new queue position.</summary>
+    public IProgress<QueuePosition>? Progress { get; init; }
+
+    /// <summary>Requests one seat of a product, without waiting.</summary>
+    public static implicit operator SeatRequest(string product) => new(product);
+
+    /// <summary>Builds the C request and passes it to a function.</summary>
+    internal int Send(Call call, Func<nint, int> function)
+    {
+        var request = Lib.trine_request_new(Text(Product));
+        try
+        {
+            Fill(request, call);
+            return Check(function(request));
+        }
+        finally
+        {
+            Lib.trine_request_free(request);
+        }
+    }
+
+    private unsafe void Fill(nint request, Call call)
+    {
+        void Set(Func<nint, string, int> setter, string name, string? value) =>
+            Check(value is null ? 0 : setter(request, Text(value, name)));
+
+        void Add(Func<nint, string, int, string?, int> adder, string name, IReadOnlyList<Item> items)
+        {
+            ArgumentNullException.ThrowIfNull(items, name);
+            foreach (var item in items)
+            {
+                ArgumentNullException.ThrowIfNull(item, name);
+                Check(adder(request, Text(item.Product), Unsigned(item.Count), TextOrNull(item.Version)));
+            }
+        }
+
+        Check(Lib.trine_request_set_count(request, Unsigned(Count)));
+        Check(Lib.trine_request_set_wait_ms(request, Millis(Wait)));
+        Check(Lib.trine_request_set_reacquire(request, Reacquire));
+        Add(Lib.trine_request_add_product, nameof(Also), Also);
+        Add(Lib.trine_request_add_alternative, nameof(Alternatives), Alternatives);
+        Set(Lib.trine_request_set_version, nameof(Version), Version);
+        Set(Lib.trine_request_set_holder, nameof(Holder), Holder);
+        Set(Lib.trine_request_set_user, nameof(User), User);
+        Set(Lib.trine_request_set_machine, nameof(Machine), Machine);
+        Set(Lib.trine_request_set_project, nameof(Project), Project);
+        if (Ttl is { } ttl)
+        {
+            Check(Lib.trine_request_set_ttl_ms(request, Millis(ttl, nameof(Ttl))));
+        }
+        if (ReleaseDate is { } date)
+        {
+            var midnight = new DateTimeOffset(date, TimeOnly.MinValue, TimeSpan.Zero);
+            Check(Lib.trine_request_set_release_date(request, midnight.ToUnixTimeSeconds()));
+        }
+        if (Progress is not null)
+        {
+            call.Queue = Progress;
+            Check(Lib.trine_request_on_queue(request, &Call.OnQueue, 0));
+        }
+    }
+}

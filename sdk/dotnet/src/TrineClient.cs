@@ -1,0 +1,103 @@
+using static Trine.Arguments;
+using static Trine.TrineException;
+
+namespace Trine;
+
+/// <summary>A thread-safe client of one cluster. A native thread renews its seats.</summary>
+/// <remarks>A call that had finished when its token was canceled still returns its result.</remarks>
+public sealed class TrineClient : IDisposable, IAsyncDisposable
+{
+    private readonly Handle _handle;
+
+    /// <summary>Reads the credentials and starts the client. It connects on first use.</summary>
+    public TrineClient(TrineOptions? options = null)
+    {
+        _handle = (options ?? new()).NewClient();
+        Registry.Add(this);
+    }
+
+    /// <summary>The library's version.</summary>
+    public static string Version => Fields.String(Lib.trine_version());
+
+    /// <summary>Acquires the request's one product. Canceling leaves the queue.</summary>
+    public Task<Seat> AcquireAsync(SeatRequest request, CancellationToken cancellationToken = default) =>
+        Call.GetAsync(call => AcquireOne(request, call), cancellationToken);
+
+    /// <summary>Like <see cref="AcquireAsync"/>, but blocks the calling thread.</summary>
+    public Seat Acquire(SeatRequest request, CancellationToken cancellationToken = default) =>
+        Call.Get(call => AcquireOne(request, call), cancellationToken);
+
+    /// <summary>Acquires all of the request's products or none.</summary>
+    public Task<SeatCollection> AcquireAllAsync(SeatRequest request, CancellationToken cancellationToken = default) =>
+        Call.GetAsync(call => new SeatCollection(AcquireAll(request, call)), cancellationToken);
+
+    /// <summary>
+    /// Consumes pay-per-use units exactly once, and returns the number left. Repeating a call with the
+    /// same id within 24 h consumes nothing more.
+    /// </summary>
+    public Task<long> ConsumeAsync(
+        string product, long units, string? id = null, CancellationToken cancellationToken = default) =>
+        Call.GetAsync(_ =>
+        {
+            ArgumentOutOfRangeException.ThrowIfNegative(units);
+            Check(id is null
+                ? Lib.trine_client_consume(_handle, Text(product), units, out var left)
+                : Lib.trine_client_consume_with_id(_handle, Text(product), units, Text(id), out left));
+            return left;
+        }, cancellationToken);
+
+    /// <summary>Lists the licensed products by name.</summary>
+    public Task<IReadOnlyList<Product>> GetProductsAsync(CancellationToken cancellationToken = default) =>
+        Call.GetAsync(_ =>
+        {
+            Check(Lib.trine_client_products(_handle, out var list));
+            return Fields.List(list, Lib.trine_products_get, Product.Read, Lib.trine_products_free);
+        }, cancellationToken);
+
+    /// <summary>Lists up to 1,000 leases of a product, oldest first, if the site policy allows it.</summary>
+    public Task<IReadOnlyList<Holder>> GetHoldersAsync(string product, CancellationToken cancellationToken = default) =>
+        Call.GetAsync(_ =>
+        {
+            Check(Lib.trine_client_holders(_handle, Text(product), out var list));
+            return Fields.List(list, Lib.trine_holders_get, Holder.Read, Lib.trine_holders_free);
+        }, cancellationToken);
+
+    /// <summary>Borrows the request's one product for offline use on this machine. Does not queue.</summary>
+    public Task BorrowAsync(SeatRequest request, TimeSpan period, CancellationToken cancellationToken = default) =>
+        Call.GetAsync(call =>
+        {
+            ArgumentNullException.ThrowIfNull(request);
+            return request.Send(call, it => Lib.trine_client_borrow(_handle, it, Millis(period)));
+        }, cancellationToken);
+
+    /// <summary>Makes this machine's borrow last at least the period from now.</summary>
+    public Task ExtendBorrowedAsync(string product, TimeSpan period, CancellationToken cancellationToken = default) =>
+        Call.RunAsync(
+            () => Lib.trine_client_extend_borrowed(_handle, Text(product), Millis(period)), cancellationToken);
+
+    /// <summary>Returns a borrowed seat early.</summary>
+    public Task ReturnBorrowedAsync(string product, CancellationToken cancellationToken = default) =>
+        Call.RunAsync(() => Lib.trine_client_return_borrowed(_handle, Text(product)), cancellationToken);
+
+    /// <summary>Ends all calls and releases all seats. Takes up to 5 s if the cluster is unreachable.</summary>
+    public void Dispose()
+    {
+        Lib.trine_client_close(_handle);
+        Registry.Remove(this);
+    }
+
+    /// <inheritdoc cref="Dispose"/>
+    public ValueTask DisposeAsync() => new(Workers.Run(Dispose));
+
+    private Seat AcquireOne(SeatRequest request, Call call) => request is { Also.Count: > 0 }
+        ? throw new ArgumentException("The request has several products; use AcquireAllAsync.", nameof(request))
+        : AcquireAll(request, call)[0];
+
+    private Seat[] AcquireAll(SeatRequest request, Call call)
+    {
+        ArgumentNullException.ThrowIfNull(request);
+        var seats = new nint[1 + (request.Also?.Count ?? 0)];
+        request.Send(call, it => Lib.trine_client_acquire_all(_handle, it, seats, seats.Length));
+        return Array.ConvertAll(seats, seat => new Seat(this, seat));
+    }
+}

@@ -1,0 +1,3 @@
+module trine.example/trine
+
+go 1.24

@@ -1,0 +1,127 @@
+package trine;
+
+import com.sun.jna.Pointer;
+import java.lang.ref.Reference;
+import java.nio.channels.AsynchronousCloseException;
+import java.nio.channels.spi.AbstractInterruptibleChannel;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.function.Function;
+import java.util.function.IntSupplier;
+
+/**
+ * A blocking C call that an interrupt cancels. It is a channel because that is the JDK's way to
+ * learn of an interrupt while the thread is in native code.
+ */
+final class Call extends AbstractInterruptibleChannel {
+  // Thread.isVirtual needs Java 21.
+  private final boolean virtual =
+      Thread.currentThread().getClass().getName().endsWith("VirtualThread");
+  private final List<Object> callbacks = new ArrayList<>();
+  private Pointer cancel = Lib.trine_cancel_new();
+  private Throwable callbackFailure;
+
+  private Call() {}
+
+  static void run(IntSupplier function) {
+    get(
+        call -> {
+          TrineException.check(function.getAsInt());
+          return null;
+        });
+  }
+
+  static <T> T get(Function<Call, T> body) {
+    var call = new Call();
+    try {
+      call.begin();
+      return call.virtual ? call.onPlatformThread(body) : call.attached(body);
+    } catch (IllegalStateException closed) {
+      if (call.callbackFailure != null) {
+        throw unchecked(call.callbackFailure);
+      }
+      throw call.isOpen() ? closed : canceled(closed.getCause());
+    } finally {
+      call.finish();
+    }
+  }
+
+  /** Keeps a JNA callback from being collected during the call. */
+  <T> T keep(T callback) {
+    callbacks.add(callback);
+    return callback;
+  }
+
+  /** Runs the application's listener inside the call. Its exception ends the call. */
+  void report(Runnable listener) {
+    try {
+      listener.run();
+    } catch (Throwable failure) {
+      callbackFailure = failure;
+      implCloseChannel();
+    }
+    // The listener may have used a channel or made a call of its own, which undoes both of these.
+    if (!virtual) {
+      begin();
+    }
+    Lib.trine_cancel_attach(cancel);
+  }
+
+  @Override
+  protected synchronized void implCloseChannel() {
+    if (cancel != null) {
+      Lib.trine_cancel_trigger(cancel);
+    }
+  }
+
+  private <T> T attached(Function<Call, T> body) {
+    Lib.trine_cancel_attach(cancel);
+    try {
+      return body.apply(this);
+    } finally {
+      Lib.trine_cancel_attach(null);
+    }
+  }
+
+  /**
+   * Waiting in C would occupy a carrier thread, which the holders of seats need to release them.
+   */
+  private <T> T onPlatformThread(Function<Call, T> body) {
+    try {
+      return CompletableFuture.supplyAsync(() -> attached(body), Trine.THREADS).join();
+    } catch (CompletionException failure) {
+      throw unchecked(failure.getCause());
+    }
+  }
+
+  private void finish() {
+    try {
+      end(true);
+    } catch (AsynchronousCloseException interrupted) {
+      // The library has reported the cancellation, or the call finished first.
+    }
+    synchronized (this) {
+      Lib.trine_cancel_free(cancel);
+      cancel = null;
+    }
+    Reference.reachabilityFence(callbacks);
+  }
+
+  private static CancellationException canceled(Throwable cause) {
+    var canceled = new CancellationException("the call was interrupted");
+    canceled.initCause(cause);
+    return canceled;
+  }
+
+  private static RuntimeException unchecked(Throwable failure) {
+    if (failure instanceof Error error) {
+      throw error;
+    }
+    return failure instanceof RuntimeException exception
+        ? exception
+        : new RuntimeException(failure);
+  }
+}

@@ -1,0 +1,161 @@
+package trine;
+
+import static java.util.Objects.requireNonNull;
+import static trine.Arguments.text;
+import static trine.TrineException.check;
+
+import com.sun.jna.Pointer;
+import java.nio.file.Path;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.function.BiFunction;
+import java.util.function.ToIntBiFunction;
+import java.util.function.ToIntFunction;
+
+/**
+ * Manages this machine's sign-in and node-locked licenses. Seats come from a {@link TrineClient},
+ * as always. It is immutable, and each {@code with} method returns a changed copy.
+ */
+public final class Local {
+  private final Map<String, byte[]> settings;
+
+  /** Shows the user where to approve a sign-in. An exception ends the sign-in. */
+  @FunctionalInterface
+  public interface ApprovalListener {
+    /** Shows the page and the code, and returns without waiting for the user. */
+    void show(String url, String code);
+  }
+
+  /** Uses this machine, and the portals that earlier calls saved. */
+  public Local() {
+    this(Map.of());
+  }
+
+  private Local(Map<String, byte[]> settings) {
+    this.settings = settings;
+  }
+
+  /** Sets the vendor's URL, for {@link #activate} and for signing in and out. */
+  public Local withPortal(String url) {
+    return with("portal", url);
+  }
+
+  /** Sets a PEM file that replaces the system's CAs. */
+  public Local withPortalCa(Path file) {
+    return with("portal_ca", file.toString());
+  }
+
+  /** Sets a removable drive to use instead of this machine. */
+  public Local withDrive(Path mountPoint) {
+    return with("drive", mountPoint.toString());
+  }
+
+  /** Signs in with a ticket. Clients built afterwards need no other configuration. */
+  public void signIn(String ticket) {
+    run(local -> Lib.trine_local_sign_in(local, text("ticket", ticket), null, null));
+  }
+
+  /** Signs in through the browser, and waits until the user has approved. */
+  public void signIn(ApprovalListener listener) {
+    requireNonNull(listener, "listener");
+    get(
+        (local, call) -> {
+          Lib.ApprovalCallback callback =
+              (url, code, context) ->
+                  call.report(() -> listener.show(Fields.string(url), Fields.string(code)));
+          check(Lib.trine_local_sign_in(local, null, call.keep(callback), null));
+          return null;
+        });
+  }
+
+  /** Ends the stored sign-in at the portal. */
+  public void signOut() {
+    run(Lib::trine_local_sign_out);
+  }
+
+  /** Redeems a ticket, installs its licenses, and saves the portal's address. */
+  public void activate(String ticket) {
+    run(local -> Lib.trine_local_activate(local, text("ticket", ticket)));
+  }
+
+  /** Lists the installed licenses by product, valid or not. */
+  public List<LocalLicense> licenses() {
+    return get(
+        (local, call) ->
+            Fields.list(
+                out -> Lib.trine_local_status(local, out),
+                Lib::trine_local_licenses_get,
+                LocalLicense::read,
+                Lib::trine_local_licenses_free));
+  }
+
+  /** Fetches renewals and revocations from all vendors. */
+  public void sync() {
+    run(local -> Lib.trine_local_sync(local, null));
+  }
+
+  /** Fetches renewals and revocations from the vendor of one product. */
+  public void sync(String product) {
+    run(local -> Lib.trine_local_sync(local, text("product", product)));
+  }
+
+  /** Ends a license that is not in use, and frees its activation for another machine. */
+  public void deactivate(String product) {
+    run(local -> Lib.trine_local_deactivate(local, text("product", product)));
+  }
+
+  /** Returns the request to send to the vendor from a machine without a network. */
+  public byte[] request(byte[] vendorRoot) {
+    requireNonNull(vendorRoot, "vendorRoot");
+    return bytes(
+        (local, out) -> Lib.trine_local_request(local, vendorRoot, vendorRoot.length, out));
+  }
+
+  /** Installs the vendor's answer to a request. */
+  public void install(byte[] answer) {
+    requireNonNull(answer, "answer");
+    run(local -> Lib.trine_local_install(local, answer, answer.length));
+  }
+
+  /** Ends a license that is not in use, and returns the receipt to send to the vendor. */
+  public byte[] deactivateOffline(String product) {
+    return bytes(
+        (local, out) -> Lib.trine_local_deactivate_offline(local, text("product", product), out));
+  }
+
+  private Local with(String name, String value) {
+    var changed = new HashMap<>(settings);
+    changed.put(name, text(name, value));
+    return new Local(changed);
+  }
+
+  private void run(ToIntFunction<Pointer> function) {
+    get(
+        (local, call) -> {
+          check(function.applyAsInt(local));
+          return null;
+        });
+  }
+
+  private byte[] bytes(ToIntBiFunction<Pointer, long[]> function) {
+    return get(
+        (local, call) ->
+            Fields.struct(
+                out -> function.applyAsInt(local, out), Fields::bytes, Lib::trine_bytes_free));
+  }
+
+  private <T> T get(BiFunction<Pointer, Call, T> body) {
+    return Call.get(
+        call -> {
+          Pointer local = Lib.trine_local_new();
+          try {
+            settings.forEach(
+                (name, value) -> check(Lib.trine_local_set(local, text("name", name), value)));
+            return body.apply(local, call);
+          } finally {
+            Lib.trine_local_free(local);
+          }
+        });
+  }
+}

@@ -1,0 +1,51 @@
+package trine;
+
+import java.time.Instant;
+import java.util.Optional;
+import java.util.OptionalLong;
+
+/**
+ * A node-locked license, for display.
+ *
+ * @param product the product, in lower case; empty for a damaged file
+ * @param license the license id
+ * @param vendor the vendor's name
+ * @param reason why it does not serve, such as CONTACT_OVERDUE; empty if it does
+ * @param problem the same for people
+ * @param unitsLeft pay-per-use units left; 0 without a counter
+ * @param ends the end date; empty for never
+ * @param contactDue when it stops serving without a sync; empty for never
+ * @param seats how many instances may run at once; empty for unlimited
+ * @param seatsUsed how many run now
+ * @param trial whether the license is a trial
+ * @param onDrive whether it is bound to a drive instead of this machine
+ */
+public record LocalLicense(
+    String product,
+    String license,
+    String vendor,
+    Optional<String> reason,
+    Optional<String> problem,
+    long unitsLeft,
+    Optional<Instant> ends,
+    Optional<Instant> contactDue,
+    OptionalLong seats,
+    int seatsUsed,
+    boolean trial,
+    boolean onDrive) {
+  static LocalLicense read(Fields f) {
+    return new LocalLicense(
+        f.text(),
+        f.text(),
+        f.text(),
+        f.optionalText(),
+        f.optionalText(),
+        f.int64(),
+        f.time(),
+        f.time(),
+        Fields.limit(f.uint32(), 0xffff_ffffL),
+        f.int32(),
+        f.bool(),
+        f.bool());
+  }
+}

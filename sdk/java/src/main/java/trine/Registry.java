@@ -1,0 +1,56 @@
+package trine;
+
+import java.util.Collections;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.WeakHashMap;
+import java.util.concurrent.CompletableFuture;
+
+/** Keeps held seats from being collected, and releases them when the JVM exits. */
+final class Registry {
+  private static final Set<TrineClient> OPEN = Collections.newSetFromMap(new WeakHashMap<>());
+  private static final Set<Seat> HELD = new HashSet<>();
+
+  static {
+    try {
+      Runtime.getRuntime().addShutdownHook(new Thread(Registry::closeAll, "trine-exit"));
+    } catch (IllegalStateException exiting) {
+      // The first client was made in a shutdown hook. Seats that it leaves end with their TTL.
+    }
+  }
+
+  private Registry() {}
+
+  static synchronized void add(TrineClient client) {
+    OPEN.add(client);
+  }
+
+  static synchronized void add(Seat seat) {
+    if (OPEN.contains(seat.client)) {
+      HELD.add(seat);
+    }
+  }
+
+  static synchronized void remove(TrineClient client) {
+    OPEN.remove(client);
+    HELD.removeIf(seat -> seat.client == client);
+  }
+
+  static synchronized void remove(Seat seat) {
+    HELD.remove(seat);
+  }
+
+  /** Closes in parallel, because each client waits up to 5 s for an unreachable cluster. */
+  private static void closeAll() {
+    List<TrineClient> clients;
+    synchronized (Registry.class) {
+      clients = List.copyOf(OPEN);
+    }
+    clients.stream()
+        .filter(client -> client.closeAtExit)
+        .map(client -> CompletableFuture.runAsync(client::close, Trine.THREADS))
+        .toList()
+        .forEach(CompletableFuture::join);
+  }
+}

@@ -1,0 +1,153 @@
+package trine;
+
+import static java.util.Objects.requireNonNull;
+import static trine.Arguments.millis;
+import static trine.Arguments.text;
+import static trine.Arguments.textOrNull;
+import static trine.Arguments.unsigned;
+import static trine.TrineException.check;
+
+import com.sun.jna.Pointer;
+import java.time.Duration;
+import java.time.LocalDate;
+import java.time.ZoneOffset;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.function.ToIntBiFunction;
+import java.util.function.ToIntFunction;
+
+/** An immutable request for seats. Each method returns a changed copy. */
+public final class SeatRequest {
+  final int products;
+  private final byte[] first;
+  private final List<ToIntBiFunction<Pointer, Call>> setters;
+
+  /** Receives queue positions on the acquiring thread. An exception ends the request. */
+  @FunctionalInterface
+  public interface QueueListener {
+    /** Reports a new position, counted from 1. */
+    void queued(int position, int length);
+  }
+
+  private SeatRequest(byte[] first, int products, List<ToIntBiFunction<Pointer, Call>> setters) {
+    this.first = first;
+    this.products = products;
+    this.setters = setters;
+  }
+
+  /** Requests one seat of a product. */
+  public static SeatRequest of(String product) {
+    return new SeatRequest(text("product", product), 1, List.of());
+  }
+
+  /** Adds one seat of another product. A request has up to 64 products. */
+  public SeatRequest and(String product) {
+    return and(product, 1, null);
+  }
+
+  /** Adds seats of another product. {@code version} may be null. */
+  public SeatRequest and(String product, int count, String version) {
+    byte[] name = text("product", product);
+    byte[] release = textOrNull("version", version);
+    unsigned("count", count);
+    return add(1, (it, call) -> Lib.trine_request_add_product(it, name, count, release));
+  }
+
+  /** Adds a product to take if none before it is free, up to 7. */
+  public SeatRequest or(String product) {
+    return or(product, 1, null);
+  }
+
+  /** Adds an alternative of several seats. {@code version} may be null. */
+  public SeatRequest or(String product, int count, String version) {
+    byte[] name = text("product", product);
+    byte[] release = textOrNull("version", version);
+    unsigned("count", count);
+    return add(0, (it, call) -> Lib.trine_request_add_alternative(it, name, count, release));
+  }
+
+  /** Sets the number of seats of the first product. */
+  public SeatRequest withCount(int count) {
+    unsigned("count", count);
+    return with(Lib::trine_request_set_count, count);
+  }
+
+  /** Sets the version of the first product: MAJOR or MAJOR.MINOR. */
+  public SeatRequest withVersion(String version) {
+    return with(Lib::trine_request_set_version, text("version", version));
+  }
+
+  /** Sets how long to queue: under 24 h, zero by default. */
+  public SeatRequest withWait(Duration wait) {
+    return with(Lib::trine_request_set_wait_ms, millis("wait", wait));
+  }
+
+  /** Sets how long a seat stays taken after a crash: 1 s to 24 h, 30 s by default. */
+  public SeatRequest withTtl(Duration ttl) {
+    return with(Lib::trine_request_set_ttl_ms, millis("ttl", ttl));
+  }
+
+  /** Sets whether a seat whose lease has ended queues for a new one instead of being lost. */
+  public SeatRequest withReacquire(boolean reacquire) {
+    return with(Lib::trine_request_set_reacquire, (byte) (reacquire ? 1 : 0));
+  }
+
+  /** Sets the label that operators see: up to 128 bytes. */
+  public SeatRequest withHolder(String holder) {
+    return with(Lib::trine_request_set_holder, text("holder", holder));
+  }
+
+  /** Sets the claimed user, in place of the client's. */
+  public SeatRequest withUser(String user) {
+    return with(Lib::trine_request_set_user, text("user", user));
+  }
+
+  /** Sets the claimed machine, in place of the client's. */
+  public SeatRequest withMachine(String machine) {
+    return with(Lib::trine_request_set_machine, text("machine", machine));
+  }
+
+  /** Sets the project that the use is charged to, in place of the client's. */
+  public SeatRequest withProject(String project) {
+    return with(Lib::trine_request_set_project, text("project", project));
+  }
+
+  /** Sets this build's release date, which the license's maintenance period must cover. */
+  public SeatRequest withReleaseDate(LocalDate date) {
+    return with(
+        Lib::trine_request_set_release_date, date.atStartOfDay().toEpochSecond(ZoneOffset.UTC));
+  }
+
+  /** Reports each new queue position. */
+  public SeatRequest withQueueListener(QueueListener listener) {
+    requireNonNull(listener, "listener");
+    return add(
+        0,
+        (it, call) -> {
+          Lib.QueueCallback callback =
+              (position, length, context) -> call.report(() -> listener.queued(position, length));
+          return Lib.trine_request_on_queue(it, call.keep(callback), null);
+        });
+  }
+
+  /** Builds the C request and passes it to {@code function}. */
+  void send(Call call, ToIntFunction<Pointer> function) {
+    Pointer request = Lib.trine_request_new(first);
+    try {
+      setters.forEach(setter -> check(setter.applyAsInt(request, call)));
+      check(function.applyAsInt(request));
+    } finally {
+      Lib.trine_request_free(request);
+    }
+  }
+
+  private <T> SeatRequest with(ToIntBiFunction<Pointer, T> setter, T value) {
+    return add(0, (it, call) -> setter.applyAsInt(it, value));
+  }
+
+  private SeatRequest add(int newProducts, ToIntBiFunction<Pointer, Call> setter) {
+    var all = new ArrayList<>(setters);
+    all.add(setter);
+    return new SeatRequest(first, products + newProducts, all);
+  }
+}

@@ -1,0 +1,29 @@
+package trine;
+
+import java.util.AbstractList;
+import java.util.List;
+
+/** One seat for each requested product, in order. */
+public final class Seats extends AbstractList<Seat> implements AutoCloseable {
+  private final List<Seat> seats;
+
+  Seats(List<Seat> seats) {
+    this.seats = seats;
+  }
+
+  @Override
+  public Seat get(int index) {
+    return seats.get(index);
+  }
+
+  @Override
+  public int size() {
+    return seats.size();
+  }
+
+  /** Closes all of them. */
+  @Override
+  public void close() {
+    seats.forEach(Seat::close);
+  }
+}

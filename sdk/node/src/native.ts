@@ -1,0 +1,105 @@
+// Loads the addon, and turns its background calls into promises.
+
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { errorOf, type Failure, TrineError, warn } from './errors.js';
+
+/** An object in the library. It is freed after garbage collection or `dispose`. */
+export type Handle = { readonly handle: unique symbol };
+
+/** addon/operations.c lists the operations and their parameters. */
+export type Argument = Handle | string | number | Uint8Array | undefined;
+type Outcome = Failure | { value?: unknown };
+type Listener = (id: number, outcomeOrProgress: Outcome | string, progress: string) => void;
+
+interface Session {
+  run(operation: string, args: Argument[]): Outcome;
+  /** Returns the argument of `cancel`, or nothing if no thread can be started. */
+  start(operation: string, args: Argument[], id: number): Handle | undefined;
+  dispose(handle: Handle): void;
+  keepAlive(keep: boolean): void;
+  shutDown(): void;
+}
+
+export interface Control {
+  signal?: AbortSignal | undefined;
+  /** If it throws or rejects, the call ends with that error. */
+  onProgress?: ((first: string, second: string) => unknown) | undefined;
+  /** Lets the process exit while the call is running. */
+  unref?: boolean;
+}
+
+interface Running {
+  resolve(outcome: Outcome): void;
+  progress(first: string, second: string): void;
+}
+
+const running = new Map<number, Running>();
+let lastId = 0;
+let awaited = 0;
+
+const session = loadAddon().open((id, event, second) => {
+  const call = running.get(id);
+  if (typeof event === 'string') call?.progress(event, second);
+  else call?.resolve(event);
+});
+// `process.exit()` skips the addon's cleanup hook, and `worker.terminate()` skips this event.
+process.on('exit', session.shutDown);
+
+export const dispose = session.dispose;
+
+/** Runs an operation that does not block. */
+export function run<T = void>(operation: string, ...args: Argument[]): T {
+  return resultOf(session.run(operation, args));
+}
+
+/** Runs an operation on a thread of its own. */
+export async function start<T = void>(
+  operation: string,
+  args: Argument[],
+  { signal, onProgress, unref }: Control = {},
+): Promise<T> {
+  signal?.throwIfAborted();
+  const id = ++lastId;
+  const cancel = session.start(operation, args, id);
+  if (!cancel) throw new TrineError('the system cannot start a thread', 'internal', 'INTERNAL');
+  const abort = () => run('cancel', cancel);
+  const thrown: unknown[] = [];
+  const progress = async (first: string, second: string) => {
+    try {
+      await onProgress?.(first, second);
+    } catch (error) {
+      if (!running.has(id)) return warn('a callback failed', error);
+      thrown.push(error);
+      abort();
+    }
+  };
+  const ended = new Promise<Outcome>((resolve) => running.set(id, { resolve, progress }));
+  signal?.addEventListener('abort', abort);
+  if (!unref && awaited++ === 0) session.keepAlive(true);
+
+  const outcome = await ended;
+  if (!unref && --awaited === 0) session.keepAlive(false);
+  signal?.removeEventListener('abort', abort);
+  running.delete(id);
+  dispose(cancel);
+  if ('reason' in outcome && outcome.reason === 'CANCELED') {
+    if (thrown.length > 0) throw thrown[0];
+    signal?.throwIfAborted();
+  }
+  for (const error of thrown) warn('a callback failed', error);
+  return resultOf(outcome);
+}
+
+function resultOf<T>(outcome: Outcome): T {
+  if ('status' in outcome) throw errorOf(outcome);
+  return outcome.value as T;
+}
+
+function loadAddon(): { open(listener: Listener): Session } {
+  const platform = `${process.platform}-${process.arch}`;
+  const path = join(__dirname, `../native/${platform}.node`);
+  if (existsSync(path)) return require(path);
+  const remedy = 'use a package that was built for this platform, and do not bundle it';
+  throw new TrineError(`${path} is missing; ${remedy}`, 'config', 'CONFIG');
+}

@@ -1,0 +1,227 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.io.UncheckedIOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import trine.Local;
+import trine.Seat;
+import trine.SeatRequest;
+import trine.Seats;
+import trine.Trine;
+import trine.TrineClient;
+import trine.TrineException;
+
+/** The conformance program for Java: one command on each line of input, one reply for each. */
+public final class Main {
+  private static final PrintStream OUT = new PrintStream(System.out, true, UTF_8);
+  private static final Local LOCAL = new Local();
+  private static volatile TrineClient client;
+  private static volatile Seats seats;
+
+  private Main() {}
+
+  /** Returns at the end of the input without closing anything. */
+  public static void main(String[] args) throws IOException {
+    var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    CompletableFuture<List<?>> running = new CompletableFuture<>();
+    for (String line; (line = input.readLine()) != null; ) {
+      String[] words = line.split("\t", -1);
+      switch (words[0]) {
+        case "cancel" -> running.cancel(true);
+        case "ping" -> print("pong", List.of());
+        default -> {
+          running = Trine.async(() -> run(words));
+          running.whenComplete(Main::reply);
+        }
+      }
+    }
+  }
+
+  private static List<?> run(String[] words) {
+    try {
+      return switch (words[0]) {
+        case "acquire" -> acquire(words);
+        case "info" -> {
+          var info = seat().info();
+          yield List.of(
+              info.product(),
+              info.count(),
+              info.token(),
+              Integer.toUnsignedLong(info.featureMap()),
+              info.featureText(),
+              info.borrowed() ? 1 : 0);
+        }
+        case "verify" ->
+            List.of(Trine.verifyProof(seat().info().proof(), read(words[1]), words[2]).token());
+        case "call" -> {
+          String portal = words.length > 3 ? words[3] : null;
+          yield List.of(new String(seat().call(words[1], words[2].getBytes(UTF_8), portal), UTF_8));
+        }
+        case "consume" ->
+            List.of(
+                words.length > 3
+                    ? client.consume(words[1], Long.parseLong(words[2]), words[3])
+                    : client.consume(words[1], Long.parseLong(words[2])));
+        case "products" ->
+            client.products().stream()
+                .map(it -> it.name() + "=" + Long.toUnsignedString(it.seatsTotal().orElse(-1)))
+                .toList();
+        case "holders" -> client.holders(words[1]).stream().map(it -> it.user()).toList();
+        case "borrowed" -> List.of(Trine.checkBorrowed(words[2], read(words[1])).count());
+        case "licenses" -> LOCAL.licenses().stream().map(it -> it.product()).toList();
+        case "bench" -> bench(words[1], Integer.parseInt(words[2]));
+        default -> {
+          perform(words);
+          yield List.of();
+        }
+      };
+    } catch (IOException failure) {
+      throw new UncheckedIOException(failure);
+    }
+  }
+
+  private static void perform(String[] words) throws IOException {
+    switch (words[0]) {
+      case "client" -> connect(words);
+      case "close" -> client.close();
+      case "check" -> seat().check();
+      case "wait-usable" -> seat().waitUsable();
+      case "activity" -> seat().reportActivity();
+      case "release" -> seats.forEach(Seat::release);
+      case "forget" -> {
+        client = null;
+        seats = null;
+        System.gc();
+      }
+      case "open" -> {
+        try (var stream = seat().open(Path.of(words[1]))) {
+          Files.copy(stream, Path.of(words[2]), StandardCopyOption.REPLACE_EXISTING);
+        }
+      }
+      case "borrow" -> client.borrow(words[1], millis(words[2]));
+      case "extend" -> client.extendBorrowed(words[1], millis(words[2]));
+      case "return" -> client.returnBorrowed(words[1]);
+      case "activate" -> LOCAL.withPortal(words[1]).activate(words[2]);
+      case "sync" -> LOCAL.sync();
+      case "deactivate" -> LOCAL.deactivate(words[1]);
+      case "request" -> Files.write(Path.of(words[2]), LOCAL.request(read(words[1])));
+      case "install" -> LOCAL.install(read(words[1]));
+      case "receipt" -> Files.write(Path.of(words[2]), LOCAL.deactivateOffline(words[1]));
+      case "sign-in" -> {
+        if (words.length > 2) {
+          LOCAL.withPortal(words[1]).signIn(words[2]);
+        } else {
+          LOCAL.withPortal(words[1]).signIn((url, code) -> print("approve", List.of(url, code)));
+        }
+      }
+      case "sign-out" -> LOCAL.withPortal(words[1]).signOut();
+      default -> throw new UnsupportedOperationException(words[0]);
+    }
+  }
+
+  private static void connect(String[] words) throws IOException {
+    var builder = TrineClient.builder();
+    for (String[] option : options(words, 1)) {
+      switch (option[0]) {
+        case "root" -> builder.vendorRoot(read(option[1]));
+        case "timeout" -> builder.timeout(millis(option[1]));
+        case "user" -> builder.user(option[1]);
+        default -> throw new UnsupportedOperationException(option[0]);
+      }
+    }
+    client = builder.build();
+  }
+
+  private static List<?> acquire(String[] words) {
+    String[] products = words[1].split(",", -1);
+    var request =
+        SeatRequest.of(products[0])
+            .withQueueListener((position, length) -> print("queued", List.of(position, length)));
+    for (int i = 1; i < products.length; i++) {
+      request = request.and(products[i]);
+    }
+    for (String[] option : options(words, 2)) {
+      request = with(request, option[0], option[1]);
+    }
+    seats = client.acquireAll(request);
+    seat().onLost(loss -> print("lost", List.of(loss.reason())));
+    return seats.stream().map(seat -> seat.info().product()).toList();
+  }
+
+  private static SeatRequest with(SeatRequest request, String name, String value) {
+    return switch (name) {
+      case "wait" -> request.withWait(millis(value));
+      case "ttl" -> request.withTtl(millis(value));
+      case "count" -> request.withCount(Integer.parseInt(value));
+      case "version" -> request.withVersion(value);
+      case "or" -> request.or(value);
+      case "reacquire" -> request.withReacquire(true);
+      default -> throw new UnsupportedOperationException(name);
+    };
+  }
+
+  private static List<?> bench(String product, int rounds) {
+    var micros = new ArrayList<Long>();
+    while (micros.size() < rounds) {
+      long start = System.nanoTime();
+      Seat seat = client.acquire(product);
+      micros.add((System.nanoTime() - start) / 1000);
+      seat.release();
+    }
+    return micros;
+  }
+
+  private static void reply(List<?> fields, Throwable failure) {
+    if (failure == null) {
+      print("ok", fields);
+    } else {
+      print("error", List.of(reason(failure), String.valueOf(failure).replace('\n', ' ')));
+    }
+  }
+
+  private static String reason(Throwable failure) {
+    if (failure instanceof IllegalArgumentException) {
+      return "INVALID";
+    }
+    // This includes CancellationException.
+    if (failure instanceof IllegalStateException) {
+      return "CANCELED";
+    }
+    if (failure instanceof TrineException error) {
+      return error.reason();
+    }
+    return failure.getCause() == null ? "UNEXPECTED" : reason(failure.getCause());
+  }
+
+  private static void print(String first, List<?> fields) {
+    var line = new StringBuilder(first);
+    fields.forEach(field -> line.append('\t').append(field));
+    OUT.print(line.append('\n'));
+  }
+
+  private static List<String[]> options(String[] words, int first) {
+    return Arrays.stream(words).skip(first).map(word -> word.split("=", 2)).toList();
+  }
+
+  private static Seat seat() {
+    return seats.get(0);
+  }
+
+  private static Duration millis(String text) {
+    return Duration.ofMillis(Long.parseLong(text));
+  }
+
+  private static byte[] read(String file) throws IOException {
+    return Files.readAllBytes(Path.of(file));
+  }
+}
