@@ -55,6 +55,7 @@ mod webhooks;
 
 pub(crate) use self::{
     activations::*, actor::*, audit::*, branding::*, calendar::*, catalog::*, changes::*,
-    credentials::*, customers::*, devices::*, sign_in::*, groups::*, keys::*, lifecycle::*, mail::*, messages::*,
-    overview::*, query::*, sales::*, subscriptions::*, terms::*, tickets::*, users::*, webhooks::*,
+    credentials::*, customers::*, devices::*, groups::*, keys::*, lifecycle::*, mail::*,
+    messages::*, overview::*, query::*, sales::*, sign_in::*, subscriptions::*, terms::*,
+    tickets::*, users::*, webhooks::*,
 };

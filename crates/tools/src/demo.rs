@@ -19,7 +19,7 @@ use trine_client::{AcquireError, Seat};
 use wire::v1;
 
 use self::crowd::{Crowd, now};
-use self::record::Heard;
+use self::record::{Asked, Heard};
 use self::verdict::{Failover, Fill, Outage, Proofs, Report, Shares};
 
 /// Demonstrate failover, quorum loss and share loss on a local cluster
@@ -268,9 +268,8 @@ impl Story<'_> {
         self.cluster.kill(follower).await?;
         self.say(format_args!("{follower} was killed too: one node of three, no quorum"));
         tokio::time::sleep(UNKNOWN_WITHIN * 2).await;
-        let asked_until = now();
         askers.shutdown().await;
-        let outage = outage(&crowd, killed, asked_until);
+        let outage = outage(&crowd.record.attempts(0..crowd.len()), killed);
         self.say(format_args!(
             "{} requests in flight had an unknown outcome; {} later ones were refused: no quorum",
             outage.unknown, outage.refused_later
@@ -368,27 +367,42 @@ impl Story<'_> {
 }
 
 /// What requests heard when the quorum went, in flight and later.
-fn outage(crowd: &Crowd, killed: Moment, asked_until: Moment) -> Outage {
-    let attempts = crowd.record.attempts(0..crowd.len());
+fn outage(attempts: &[Asked], killed: Moment) -> Outage {
     let mut outage = Outage::default();
-    for asked in &attempts {
-        let answered = asked.answer.map(|(at, _)| at);
-        let is_in_flight =
-            answered.is_none_or(|at| at > killed) && asked.sent <= killed + UNKNOWN_WITHIN;
-        match (is_in_flight, asked.answer) {
-            (true, Some((at, Heard::Unknown))) => {
+    for asked in attempts {
+        let Some((at, heard)) = asked.answer.filter(|(at, _)| *at > killed) else { continue };
+        match (asked.sent <= killed + UNKNOWN_WITHIN, heard) {
+            // No node's response: a last retry gets only the rest of its client's time.
+            (_, Heard::Silence) => outage.silent += 1,
+            (true, Heard::Unknown) => {
                 outage.unknown += 1;
                 outage.unknown_max_ms = outage.unknown_max_ms.max(at.since(asked.sent).as_millis());
             }
-            (true, Some((_, Heard::Silence))) => outage.silent += 1,
             // Answered on time after all, or refused.
             (true, _) => {}
-            // Still being answered when the demo stopped asking.
-            (false, None) if asked_until.since(asked.sent) < UNKNOWN_WITHIN => {}
-            (false, Some((_, Heard::NotDone))) if asked.sent > killed => outage.refused_later += 1,
-            (false, _) if asked.sent > killed => outage.undecided_later += 1,
-            (false, _) => {}
+            (false, Heard::NotDone) => outage.refused_later += 1,
+            (false, _) => outage.undecided_later += 1,
         }
     }
     outage
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_response_of_a_node_counts_against_the_quorum_promise() {
+        let killed = now();
+        let sent = killed + UNKNOWN_WITHIN * 2;
+        let later = |heard| {
+            let outage = outage(&[Asked { client: 0, sent, answer: Some((sent, heard)) }], killed);
+            (outage.silent, outage.refused_later, outage.undecided_later)
+        };
+        assert_eq!(later(Heard::Silence), (1, 0, 0));
+        assert_eq!(later(Heard::NotDone), (0, 1, 0));
+        for heard in [Heard::Done, Heard::Refused, Heard::Unknown] {
+            assert_eq!(later(heard), (0, 0, 1));
+        }
+    }
 }

@@ -147,9 +147,10 @@ impl Cell {
         let text = field_text(field, record);
         let class = match (field, text.as_str()) {
             ("status" | "delivery" | "state", "active" | "confirmed" | "delivered") => "badge good",
-            ("status" | "delivery" | "state", "canceled" | "issued" | "leaving" | "moving" | "pending") => {
-                "badge warn"
-            }
+            (
+                "status" | "delivery" | "state",
+                "canceled" | "issued" | "leaving" | "moving" | "pending",
+            ) => "badge warn",
             ("status", "revoked" | "suspended" | "failed") => "badge bad",
             (_, "") => "",
             ("status" | "delivery" | "state" | "role", _) => "badge",

@@ -286,7 +286,7 @@ def test_replies_match_the_openapi_document(tmp_path, postgres):
         command += ["-H", f"Authorization: Bearer {portal.api.key}"]
         command += ["--exclude-operation-id", "delete_key", "--phases", "fuzzing", "-n", "3"]
         # The portal must never call an address that was generated.
-        for operation in ("create_webhook", "replace_webhook"):
+        for operation in ("create_webhook", "replace_webhook", "create_cluster", "replace_cluster"):
             command += ["--exclude-operation-id", operation]
         command += ["--generation-deterministic", "--suppress-health-check", "all"]
         subprocess.run(command, cwd=tmp_path, check=True, timeout=300)

@@ -27,7 +27,7 @@ pub(super) enum Heard {
     Refused,
     NotDone,
     Unknown,
-    /// Nobody said anything within the client's own limit.
+    /// Nobody said anything within the client's own limit, or the connection ended first.
     Silence,
 }
 
@@ -160,8 +160,10 @@ impl Observer for Ear {
             Err(failure) => match failure.outcome {
                 Outcome::Refused => Heard::Refused,
                 Outcome::NotDone => Heard::NotDone,
-                Outcome::Unknown if failure.reason == Reason::NoAnswer => Heard::Silence,
-                Outcome::Unknown => Heard::Unknown,
+                Outcome::Unknown => match failure.reason {
+                    Reason::NoAnswer | Reason::ConnectionLost => Heard::Silence,
+                    _ => Heard::Unknown,
+                },
             },
         };
         let mut seen = lock(&self.seen);

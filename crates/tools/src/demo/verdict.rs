@@ -60,7 +60,7 @@ pub(super) struct Fill {
 pub(super) struct Outage {
     /// Requests in flight that ended as unknown.
     pub(super) unknown: usize,
-    /// Requests in flight that nobody answered within the client's own limit.
+    /// Requests that nobody answered within the client's own limit.
     pub(super) silent: usize,
     /// The longest of those that ended as unknown.
     pub(super) unknown_max_ms: u128,
@@ -161,12 +161,12 @@ impl Report {
             Row {
                 promise: "nothing is granted without a quorum",
                 seen: format!(
-                    "in flight {} unknown (longest {} ms), {} timed out; later {} refused, {} other responses",
+                    "in flight {} unknown (longest {} ms); later {} refused, {} other responses; {} timed out",
                     outage.unknown,
                     outage.unknown_max_ms,
-                    outage.silent,
                     outage.refused_later,
-                    outage.undecided_later
+                    outage.undecided_later,
+                    outage.silent
                 ),
                 holds: outage.unknown > 0
                     && outage.refused_later > 0
