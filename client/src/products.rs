@@ -21,9 +21,11 @@ pub(crate) async fn list(core: &Core, name: &str) -> Result<Vec<Product>, CallEr
     let mut products = store.run(Store::products).await;
     products.retain(|product, _| name.is_empty() || product.eq_ignore_ascii_case(name));
     let serves = |product: &Product| product.state == "serving";
+    // The program did not ask for a sign-in's cluster, which may be another vendor's.
+    let is_optional = |error: &CallError| error.reason().is_outage() || core.home.is_some();
     if core.has_server && (name.is_empty() || !products.values().any(serves)) {
         let listed = match of_server(core, name).await {
-            Err(error) if error.reason().is_outage() && products.values().any(serves) => Vec::new(),
+            Err(error) if is_optional(&error) && products.values().any(serves) => Vec::new(),
             listed => listed?,
         };
         for product in listed {

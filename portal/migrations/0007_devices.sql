@@ -8,6 +8,8 @@ CREATE TABLE devices (
     user_id BIGINT REFERENCES users,
     -- Whether the user approved it in a browser, which gives it all of the user's tickets.
     approved_flag BIGINT NOT NULL,
+    -- With device_tickets.added_ms, it orders the devices of a personal license.
+    approved_ms BIGINT NOT NULL DEFAULT 0,
     name TEXT NOT NULL,
     address TEXT NOT NULL,
     key_digest TEXT NOT NULL,
@@ -26,6 +28,7 @@ CREATE TABLE device_tickets (
     id BIGSERIAL PRIMARY KEY,
     device_id BIGINT NOT NULL REFERENCES devices,
     ticket_id BIGINT NOT NULL REFERENCES tickets,
+    added_ms BIGINT NOT NULL,
     UNIQUE (ticket_id, device_id)
 );
 CREATE INDEX device_tickets_by_device ON device_tickets (device_id);
@@ -34,6 +37,8 @@ CREATE INDEX device_tickets_by_device ON device_tickets (device_id);
 CREATE TABLE sign_in_requests (
     id BIGSERIAL PRIMARY KEY,
     user_code TEXT NOT NULL UNIQUE,
+    -- The IPv4 address, or the /64 of the IPv6 address.
+    network TEXT NOT NULL,
     name TEXT NOT NULL,
     address TEXT NOT NULL,
     key_digest TEXT NOT NULL,
@@ -41,5 +46,5 @@ CREATE TABLE sign_in_requests (
     denied_flag BIGINT NOT NULL,
     expires_at TEXT NOT NULL
 );
-CREATE INDEX sign_in_requests_by_address ON sign_in_requests (address);
+CREATE INDEX sign_in_requests_by_network ON sign_in_requests (network);
 CREATE INDEX sign_in_requests_by_expiry ON sign_in_requests (expires_at);

@@ -68,6 +68,14 @@ impl Client {
         }
         Self(client)
     }
+
+    /// An IPv6 host can use any address of its /64.
+    pub(crate) fn network(self) -> IpAddr {
+        match self.0 {
+            IpAddr::V4(_) => self.0,
+            IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        }
+    }
 }
 
 /// Some proxies, such as Azure Application Gateway, add the client's port.
@@ -79,13 +87,9 @@ fn address(hop: &str) -> Option<IpAddr> {
     })
 }
 
-/// An IPv6 host can use any address of its /64.
 impl Hash for Client {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        match self.0 {
-            IpAddr::V4(address) => address.hash(state),
-            IpAddr::V6(address) => address.segments()[..4].hash(state),
-        }
+        self.network().hash(state);
     }
 }
 

@@ -96,6 +96,11 @@ func (s *Seat) watch(onLost func(*Seat, error)) {
 			return
 		}
 		err = s.WaitUsable(ctx)
+		// The seat may have ended for another reason while onLost was running.
+		var end *Error
+		if errors.As(err, &end) && end.kind == ErrSeatLost && end.Reason != loss.Reason {
+			err = nil
+		}
 	}
 	// A seat that cannot be watched counts as lost.
 	if errors.Is(err, ErrInternal) {

@@ -19,7 +19,7 @@ use crate::endpoints::{Endpoint, Endpoints};
 use crate::error::{Failure, Outcome, Reason};
 use crate::identity::Bearer;
 use crate::options::{Options, OptionsError};
-use crate::proof;
+use crate::{local, proof};
 
 /// How long the cluster must fail before the portal is asked. A failover takes less.
 const OUTAGE_MIN: Duration = Duration::from_secs(2);
@@ -61,6 +61,12 @@ impl Options {
         };
         if records.iter().any(is_pinned) {
             records.retain(is_pinned);
+        } else if !self.vendor_roots.is_empty()
+            && self.local.as_ref().is_some_and(local::Store::has_licenses)
+        {
+            // A node-locked application has nothing to do with other vendors' clusters.
+            let Self { connector, .. } = Self::without_server();
+            return Ok(vec![Self { has_server: false, connector, ..self }]);
         }
         let options = |record: Record| {
             let (endpoints, bearer) = (record.endpoints(), Arc::new(Bearer::fixed(&record.token)?));

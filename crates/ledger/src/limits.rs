@@ -211,3 +211,7 @@ pub(crate) const ACCOUNT_QUEUE_MAX: u32 = 1_000;
 pub const ACCOUNT_TTL_MILLIS: u64 = 5 * 60 * 1_000;
 /// Different denials of an account that are told apart in a minute, whatever others do.
 pub(crate) const ACCOUNT_DENIALS_MIN: u64 = 16;
+/// Consumption ids that an account may always have, whatever others do.
+pub(crate) const ACCOUNT_CONSUMPTIONS_MIN: usize = 10_000;
+/// Devices that borrow one user's seat, once one of them has been removed.
+pub(crate) const ACCOUNT_BORROWING_DEVICES_MAX: usize = 3;

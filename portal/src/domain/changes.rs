@@ -86,6 +86,7 @@ impl Tx {
         let detail = json!({"before": before.customer_id, "customer_id": customer.id});
         self.audit("ticket.transfer", id, detail).await?;
         let after = self.ticket(id).await?;
+        self.end_access_by_code(&before).await?;
         self.host_ticket(&before).await?;
         self.host_ticket(&after).await?;
         self.book_difference(LineKind::Transfer, &before, &after, Refill::default()).await?;

@@ -80,7 +80,7 @@ impl Tx {
         self.first(&sql, json!([digest])).await
     }
 
-    /// The ids of the devices that may use a ticket while it is valid, oldest first.
+    /// The ids of the devices that may use a ticket while it is valid, in the order they got it.
     pub(crate) async fn ticket_devices(&mut self, ticket: &Ticket) -> Result<Vec<i64>> {
         let mut devices = self.entitled_devices(ticket, "TRUE").await?;
         if ticket.terms.hosted == Some(Hosted::Personal) {
@@ -104,9 +104,10 @@ impl Tx {
         };
         let valid = format!("d.customer_id = $2 AND d.removed_at IS NULL AND {condition}");
         let sql = format!(
-            "SELECT d.id AS id FROM devices d WHERE {valid} AND d.approved_flag = 1 AND {users} \
-             UNION SELECT d.id FROM device_tickets s JOIN devices d ON d.id = s.device_id \
-             WHERE {valid} AND s.ticket_id = $1 ORDER BY 1"
+            "SELECT id FROM (SELECT d.id AS id, d.approved_ms AS since FROM devices d \
+             WHERE {valid} AND d.approved_flag = 1 AND {users} \
+             UNION SELECT d.id, s.added_ms FROM device_tickets s JOIN devices d ON d.id = s.device_id \
+             WHERE {valid} AND s.ticket_id = $1) AS entitled GROUP BY id ORDER BY MIN(since), id"
         );
         let rows: Vec<Row> = self.all(&sql, json!([ticket.id, ticket.customer_id])).await?;
         Ok(rows.into_iter().map(|row| row.id).collect())
@@ -166,15 +167,24 @@ impl Tx {
         if ticket.terms.hosted.is_none() || before == (to.user_id, to.group_id) {
             return Ok(());
         }
-        self.execute("DELETE FROM device_tickets WHERE ticket_id = $1", json!([ticket.id])).await?;
-        let idle = "t.customer_id = $1 AND t.approved_flag = 0 \
-                    AND NOT EXISTS (SELECT 1 FROM device_tickets WHERE device_id = t.id)";
-        self.end_devices(idle, json!([ticket.customer_id])).await?;
-        // The previous owners know the code.
-        if before != (None, None) {
+        // The previous owners and users know the code.
+        if self.end_access_by_code(ticket).await? || before != (None, None) {
             self.replace_code(ticket.id).await?;
         }
         Ok(())
+    }
+
+    /// Takes a ticket from the devices that showed its code, and returns whether there were any.
+    pub(super) async fn end_access_by_code(&mut self, ticket: &Ticket) -> Result<bool> {
+        let rows = "FROM device_tickets WHERE ticket_id = $1";
+        if self.number(&format!("SELECT COUNT(*) {rows}"), json!([ticket.id])).await? == Some(0) {
+            return Ok(false);
+        }
+        self.execute(&format!("DELETE {rows}"), json!([ticket.id])).await?;
+        let idle = "t.customer_id = $1 AND t.approved_flag = 0 \
+                    AND NOT EXISTS (SELECT 1 FROM device_tickets WHERE device_id = t.id)";
+        self.end_devices(idle, json!([ticket.customer_id])).await?;
+        Ok(true)
     }
 
     async fn end_devices(&mut self, condition: &str, args: Value) -> Result<()> {

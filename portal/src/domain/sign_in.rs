@@ -56,7 +56,7 @@ impl Portal {
         let mut tx = self.write(&device_actor(client)).await?;
         let user_code = match ticket {
             Some(id) => tx.sign_in_with_ticket(id, &applicant).await.map(|()| String::new())?,
-            None => tx.add_sign_in_request(&applicant).await?,
+            None => tx.add_sign_in_request(client, &applicant).await?,
         };
         tx.commit().await?;
         let (expires_in, interval) = (EXPIRES_IN_SECONDS, INTERVAL_SECONDS);
@@ -127,14 +127,18 @@ impl Portal {
 }
 
 impl Tx {
-    async fn add_sign_in_request(&mut self, applicant: &Applicant) -> Result<String> {
+    async fn add_sign_in_request(
+        &mut self,
+        client: Client,
+        applicant: &Applicant,
+    ) -> Result<String> {
         // The oldest give way, because refusing new ones would let a flood stop all sign-ins.
         let sql = "DELETE FROM sign_in_requests WHERE expires_at <= $1 \
                    OR id <= (SELECT MAX(id) FROM sign_in_requests) - $2";
         self.execute(sql, json!([show_date(self.now), REQUESTS_MAX.1 - 1])).await?;
         let sql = "SELECT COUNT(*) FROM sign_in_requests";
-        let by_address = format!("{sql} WHERE address = $1");
-        if self.number(&by_address, json!([applicant.address])).await? >= Some(REQUESTS_MAX.0) {
+        let (network, by_network) = (client.network(), format!("{sql} WHERE network = $1"));
+        if self.number(&by_network, json!([network])).await? >= Some(REQUESTS_MAX.0) {
             return Err(Error::RateLimited { seconds: EXPIRES_IN_SECONDS.into() });
         }
         let mut code = new_code()?;
@@ -144,7 +148,7 @@ impl Tx {
         let expires = WallTime(self.now.0 + i64::from(EXPIRES_IN_SECONDS) * 1_000);
         let mut row = json!(applicant);
         (row["user_code"], row["denied"]) = (json!(code), json!(false));
-        row["expires_at"] = show_date(expires).into();
+        (row["network"], row["expires_at"]) = (json!(network), show_date(expires).into());
         self.insert("sign_in_requests", row).await?;
         Ok(code)
     }
@@ -207,7 +211,11 @@ impl Tx {
         let mut row = json!(applicant);
         row["signed_in_at"] = show_date(self.now).into();
         row["user_id"] = json!(user.or(known.as_ref().and_then(|it| it.user_id)));
-        row["approved"] = json!(ticket.is_none() || known.as_ref().is_some_and(|it| it.approved));
+        let was_approved = known.as_ref().is_some_and(|it| it.approved);
+        row["approved"] = json!(ticket.is_none() || was_approved);
+        if !was_approved {
+            row["approved_ms"] = json!(self.now.0);
+        }
         let id = match known {
             Some(known) => self.update("devices", known.id, row).await.map(|()| known.id)?,
             None => {
@@ -217,9 +225,9 @@ impl Tx {
             }
         };
         if let Some(ticket) = ticket {
-            let sql = "INSERT INTO device_tickets (device_id, ticket_id) VALUES ($1, $2) \
+            let sql = "INSERT INTO device_tickets (device_id, ticket_id, added_ms) VALUES ($1, $2, $3) \
                        ON CONFLICT (ticket_id, device_id) DO NOTHING";
-            self.execute(sql, json!([id, ticket])).await?;
+            self.execute(sql, json!([id, ticket, self.now.0])).await?;
         }
         let device = self.device(id).await?;
         self.require_license(&device, ticket).await?;

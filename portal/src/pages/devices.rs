@@ -108,7 +108,10 @@ pub(super) async fn remove_user(visit: Visit) -> Reply {
     visit.actor.require_manager()?;
     let (mut tx, id) = (visit.begin().await?, visit.id()?);
     let title = format!("Remove {}?", tx.user(id).await?.email);
-    let effect = format!("This disables the user, and removes all of their devices. {EFFECT}");
+    let effect = format!(
+        "This disables the user, and removes all of their devices. {EFFECT} If they know the code \
+         of a ticket that has no person, also replace that code and remove the devices that used it."
+    );
     Editor::new(&visit, &title, "/devices").confirm("Remove", &effect)?;
     tx.remove_user(id).await?;
     visit.commit(tx, "/devices", "Removed the user.").await

@@ -162,7 +162,7 @@ def test_codes_can_be_denied_expire_and_cannot_be_guessed(hosting):
     for fields in ({"name": "a\nb"}, {"name": "a" * 5_000}, {"key": "short"}, {"ticket": "NONE"}):
         assert request(hosting, **fields).status_code == 422, fields
     assert "belongs to a group" in request(hosting, ticket=sale.ticket["code"]).text
-    replies = [request(hosting, address="192.0.2.252").status_code for _ in range(101)]
+    replies = [request(hosting, address=f"2001:db8::{n}").status_code for n in range(101)]
     assert replies == [200] * 100 + [429] and request(hosting).ok
 
 
@@ -191,6 +191,19 @@ def test_a_personal_license_has_three_devices_and_a_code_gives_one_ticket(hostin
     assert status(hosting, others[1]) == {"status": "unknown"}
     assert not request(hosting, ticket=code).ok
     eventually(lambda: refusal(device, sale) == "POLICY_DENIED")
+
+
+def test_an_older_device_evicts_none_and_a_used_code_ends_with_an_assignment(hosting):
+    sale = hosting.sell("personal", assigned=False)
+    other, code = hosting.sell(customer=sale.customer, assigned=False), sale.ticket["code"]
+    older = Device(hosting).sign_in(other)
+    assert all(request(hosting, ticket=code).ok for _ in range(3))
+    refused = older.run("login", "--portal", hosting.url, "--ticket", code, code=3)
+    assert "three devices" in refused.stderr
+
+    owner = hosting.api.user("customer-user", customer_id=sale.customer["id"])
+    hosting.api.put(f"tickets/{sale.ticket['id']}/assignment", user_id=owner["id"])
+    assert not request(hosting, ticket=code).ok
 
 
 def test_an_administrator_ends_the_access_of_a_device_or_a_user(hosting):

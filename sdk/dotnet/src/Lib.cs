@@ -1,5 +1,7 @@
 using System.Runtime.InteropServices;
 
+[assembly: DefaultDllImportSearchPaths(DllImportSearchPath.AssemblyDirectory | DllImportSearchPath.SafeDirectories)]
+
 namespace Trine;
 
 /// <summary>The functions of trine.h. Strings must pass <see cref="Arguments.Text"/> first.</summary>

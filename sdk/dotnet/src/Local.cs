@@ -41,7 +41,7 @@ public sealed record Local(string? Portal = null)
     {
         // Without this overload, an async lambda would be async void, whose exception ends the process.
         ArgumentNullException.ThrowIfNull(show);
-        return SignInAsync(approval => show(approval).GetAwaiter().GetResult(), cancellationToken);
+        return SignInAsync(approval => show(approval).WaitAsync(cancellationToken).GetAwaiter().GetResult(), cancellationToken);
     }
 
     /// <summary>Ends the stored sign-in at the portal.</summary>

@@ -94,7 +94,7 @@ public sealed class Seat : IDisposable, IAsyncDisposable
                 {
                     Trace.TraceError($"Trine: a loss callback failed: {failure}");
                 }
-                if (Lib.trine_seat_wait_usable(_handle, ulong.MaxValue) != 0)
+                if (Lib.trine_seat_wait_usable(_handle, ulong.MaxValue) != 0 && WaitLost().Reason == loss.Reason)
                 {
                     return;
                 }

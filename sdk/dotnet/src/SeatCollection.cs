@@ -9,14 +9,8 @@ public sealed class SeatCollection : ReadOnlyCollection<Seat>, IDisposable, IAsy
     {
     }
 
-    /// <summary>Disposes all of them.</summary>
-    public void Dispose()
-    {
-        foreach (var seat in this)
-        {
-            seat.Dispose();
-        }
-    }
+    /// <summary>Disposes all of them at the same time.</summary>
+    public void Dispose() => Task.WaitAll([.. this.Select(seat => Workers.Run(seat.Dispose))]);
 
     /// <inheritdoc cref="Dispose"/>
     public ValueTask DisposeAsync() => new(Workers.Run(Dispose));

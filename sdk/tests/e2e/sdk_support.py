@@ -94,11 +94,11 @@ def license_suite(cluster):
     )
 
 
-def answer_single(cluster, request):
+def answer_single(cluster, request, vendor=None):
     """Issues a node-locked license of `single`, with 10 units."""
     answer = request.with_name("answer")
     cluster.run(
-        *("vendor", "issue", "--dir", cluster.dir / "vendor", "--product", "single"),
+        *("vendor", "issue", "--dir", vendor or cluster.dir / "vendor", "--product", "single"),
         *("--hosting", "machine", "--feature-map", 5, "--units", 10),
         *("--request", request, "-o", answer),
     )

@@ -344,6 +344,18 @@ def test_a_ticket_signs_in_until_the_sign_out(cluster, hosting, personal, start,
         app("client")
 
 
+def test_a_node_locked_program_ignores_another_vendors_sign_in(
+    cluster, hosting, personal, forged, start, tmp_path
+):
+    app, root = start(PROGRAMS[0], cluster.bare_env), cluster.home / "other/vendor.root"
+    app("request", root, tmp_path / "request")
+    app("install", sdk.answer_single(cluster, tmp_path / "request", root.parent))
+    app("sign-in", hosting.url, personal.ticket["code"])
+    app("client", root=root)
+    assert [it.split("=")[0] for it in app("products")] == ["single"]
+    app("sign-out", hosting.url)
+
+
 def test_a_browser_approves_a_sign_in(cluster, hosting, start):
     sale, browser = hosting.sell(seats=len(PROGRAMS)), http()
     link = hosting.url + hosting.api.post(f"users/{sale.user['id']}/invitation")["path"]

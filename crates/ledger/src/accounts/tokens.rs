@@ -9,9 +9,12 @@ use serde::{Deserialize, Serialize};
 use crate::command::{AccountToken, Bound, Refusal, Revoke, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{
-    ACCOUNT_LICENSES_MAX, ACCOUNT_TOKENS_AT_ONCE, ACCOUNT_TOKENS_MAX, ALL_ACCOUNT_TOKENS_MAX,
+    ACCOUNT_BORROWING_DEVICES_MAX, ACCOUNT_LICENSES_MAX, ACCOUNT_TOKENS_AT_ONCE,
+    ACCOUNT_TOKENS_MAX, ALL_ACCOUNT_TOKENS_MAX,
 };
 use crate::name::Subject;
+use crate::seats::checkout::Demand;
+use crate::seats::pool::Pool;
 use crate::state::Bearer;
 
 /// What the `bearers` table does not say about a token of an account.
@@ -30,6 +33,34 @@ impl Ledger {
             return Ok(());
         }
         Err(RuleRefusal::NotAssigned { product: terms.name.clone() }.into())
+    }
+
+    /// A removed device keeps what it borrowed. Without this check, a user whose devices share
+    /// one seat could borrow it on any number of them, by removing each in turn.
+    pub(crate) fn check_borrowing_devices(
+        &self,
+        pool: &Pool,
+        terms: &Terms,
+        demand: Demand<'_>,
+    ) -> Result<(), Refusal> {
+        if terms.account().is_none() || demand.checkout().borrow_ms.is_none() {
+            return Ok(());
+        }
+        let (mut devices, mut has_removed) = (BTreeSet::new(), false);
+        for (lease, subject) in pool.pinned.keys().filter_map(|(_, id)| self.state.lease(*id)) {
+            let is_same_user = lease.wanted.checkout().requester.user == demand.requester().user;
+            if lease.is_borrowed() && lease.charged == terms.license && is_same_user {
+                has_removed |= lease.revoked.is_some();
+                devices.insert(subject);
+            }
+        }
+        devices.remove(demand.subject);
+        let is_shared = self.cost_on(pool, terms.license, demand) == 0;
+        if is_shared && has_removed && devices.len() >= ACCOUNT_BORROWING_DEVICES_MAX {
+            let capacity = self.seats_of(terms.license).limit();
+            return Err(Refusal::NoSeatFree { product: terms.name.clone(), capacity });
+        }
+        Ok(())
     }
 
     pub(crate) fn may_use(&self, subject: &Subject, license: LicenseId) -> bool {

@@ -7,7 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Bound, Consume, LeaseId, Refusal, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
-use crate::limits::{CONSUMPTION_MEMORY_MILLIS, CONSUMPTIONS_MAX, FORGETS_PER_ENTRY};
+use crate::limits::{
+    ACCOUNT_CONSUMPTIONS_MIN, CONSUMPTION_MEMORY_MILLIS, CONSUMPTIONS_MAX, FORGETS_PER_ENTRY,
+};
 use crate::name::Subject;
 use crate::seats::placement::keep_most_useful;
 use crate::seats::requests::BodyDigest;
@@ -145,6 +147,7 @@ impl Ledger {
     /// An account that has its share of the table drops an id of its own.
     fn make_room_for_consumption(&mut self, subject: &Subject) -> Result<(), Refusal> {
         if let Some(own) = subject.account().map(|it| &self.index.accounts.get(it).consumptions)
+            && own.len() >= ACCOUNT_CONSUMPTIONS_MIN
             && own.len() as u64 + self.state.tagged.consumptions.len() >= CONSUMPTIONS_MAX
             && let Some(&(not_after, id)) = own.first()
         {

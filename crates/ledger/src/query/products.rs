@@ -127,7 +127,7 @@ impl Ledger {
             display_name: best.terms.display_name(),
             service: best.service,
             total: room.capacity,
-            used: room.taken,
+            used: pool.taken(),
             free: room
                 .capacity
                 .map(|total| total.saturating_sub(room.taken).saturating_sub(held_back)),

@@ -97,6 +97,10 @@ impl Ledger {
         let (reclaimed, mut ahead) = (pool.reclaiming - lease.reclaiming_seats(), 0);
         pool.queue.iter().take(WAITERS_MAX).filter(|it| covered.covers(it.version)).any(|waiter| {
             let (ruling, count) = (waiter.ruling.as_deref().unwrap_or(&NO_RULE), waiter.count);
+            let may_use = |id| waiter.restricted.as_ref().is_none_or(|it| self.may_use(it, id));
+            if !lease.parts().any(|(id, _)| may_use(id)) {
+                return false;
+            }
             let exceeded = |ruling| pool.quotas.exceeded(ruling, &Sharing::Alone, count);
             if let Some(maximum) = exceeded(ruling) {
                 return reclaimed < count.into()
@@ -109,6 +113,9 @@ impl Ledger {
             let reserved =
                 pool.quotas.reserved_against(ruling, &Sharing::Alone, count, count.into());
             let free = if vacancy.is_some_and(|it| it.covers(waiter.version)) { free } else { 0 };
+            let barred = pool.licenses.iter().filter(|id| !may_use(**id) && self.is_current(**id));
+            let free =
+                barred.fold(free, |free, id| free.saturating_sub(self.room_on(pool, *id).free()));
             ahead + reserved > free.saturating_add(reclaimed)
         })
     }

@@ -61,7 +61,7 @@ impl Ledger {
     ) -> Result<Placement, Refusal> {
         let shares = |id| pool.charges.get(&id).is_shared_with(&self.sharing(id, demand));
         let mut room = self.room(pool);
-        room.taken -= u64::from(leaves.is_some_and(shares));
+        room.taken = room.taken.saturating_sub(leaves.is_some_and(shares).into());
         let product = || demand.wanted.product.bare();
         let is_preferred =
             |id: &LicenseId| shares(*id) || self.is_named(*id, &demand.checkout().requester);
@@ -199,6 +199,7 @@ impl Ledger {
         self.check_covers(terms, demand.wanted)?;
         self.serves(id, terms)?;
         self.check_model(terms, demand)?;
+        self.check_borrowing_devices(pool, terms, demand)?;
         let Sharing::Exclusive(station) = self.sharing(id, demand) else { return Ok(()) };
         if pool
             .charges

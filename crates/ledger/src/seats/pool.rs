@@ -295,9 +295,17 @@ impl Ledger {
         })
     }
 
-    /// The seats of the licenses that serve, and all that are taken.
+    /// The seats of the licenses that serve, and all that are taken. An account's licenses may
+    /// belong to different people, so there the leases of an ended or shrunk one count against
+    /// no other.
     pub(crate) fn room(&self, pool: &Pool) -> Room {
-        self.seats_where(pool, |id| self.service(id) == Service::Serving).less(pool.taken())
+        let serves = |id| self.service(id) == Service::Serving;
+        let room = self.seats_where(pool, serves);
+        if pool.licenses.first().and_then(|id| self.terms(*id)?.account()).is_none() {
+            return room.less(pool.taken());
+        }
+        let each = pool.licenses.iter().filter(|id| serves(**id)).map(|id| self.room_on(pool, *id));
+        room.less(each.map(|own| own.taken.min(own.limit())).sum())
     }
 
     /// The seats of some of a pool's licenses, with none taken.

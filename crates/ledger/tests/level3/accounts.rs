@@ -2,8 +2,8 @@
 
 use ledger::command::{
     AccountChange, AccountCommand, AccountToken, AcquireOption, Batch, Bound, Cancel, Command,
-    Consume, IssueToken, Item, LeaseId, LicenseUse, Outcome, Refusal, Renew, RevokeToken,
-    RuleRefusal,
+    Consume, IssueToken, Item, LeaseId, LicenseUse, Outcome, Refusal, Renew, RenewIdle,
+    RevokeToken, RuleRefusal,
 };
 use ledger::level::Level;
 use ledger::limits::{ACCOUNT_TOKENS_AT_ONCE, ACCOUNT_TOKENS_MAX, ACCOUNT_TTL_MILLIS};
@@ -15,7 +15,7 @@ use ledger::view::{AccountView, Filter, NameFilter};
 use license::model::Model;
 use license::package::PackageRefusal;
 use license::product::{LicenseId, ProductName, TmrId, WallTime};
-use license::terms::Terms;
+use license::terms::{Counting, Terms};
 
 use crate::cluster::{Answer, Cluster};
 use crate::requests::{Ask, DAY, ask, cad, first, product, short};
@@ -313,6 +313,51 @@ fn a_freed_seat_goes_to_the_first_waiter_that_may_use_it() {
     cluster.apply(Command::Cancel(Cancel { lease: LeaseId(2), subject: subject(BOB) })).unwrap();
     assert_eq!(cluster.seated(), [1, 4]);
     assert!(cluster.ledger.is_waiting(LeaseId(3)));
+}
+
+#[test]
+fn a_colleagues_ended_license_takes_no_seat_of_another() {
+    let mut cluster = Cluster::selling([hosted("acme", 1, 1, |_| {})]);
+    let bobs = cluster.sell(hosted("acme", 2, 1, |model| model.borrow_max_ms = Some(DAY)));
+    cluster.apply(set("acme", [token(ANN, Some(&[1])), token(BOB, Some(&[2]))])).unwrap();
+    cluster.ask_as(BOB, ask(1, "").borrow(DAY)).unwrap();
+    cluster.remove(&bobs).unwrap();
+    assert_eq!(short(cluster.ask_as(ANN, ask(2, ""))), "ok");
+    assert_eq!(short(cluster.ask_as(ANN, ask(3, ""))), "no_seat_free");
+}
+
+#[test]
+fn an_idle_seat_is_reclaimed_only_for_a_waiter_that_may_use_it() {
+    let mut cluster = Cluster::selling([1, 2, 3].map(|tmr| hosted("acme", tmr, 1, |_| {})));
+    cluster.set_rules([for_everyone(Effect::Idle { timeout_ms: 60_000, if_waiting: true })]);
+    cluster.apply(set("acme", [token(ANN, Some(&[1])), token(BOB, Some(&[2]))])).unwrap();
+    for (id, who) in (1..).zip([ANN, BOB, BOB]) {
+        cluster.ask_as(who, ask(id, "").wait()).unwrap();
+    }
+    cluster.pass(61_000);
+    let answers = [(1, ANN), (2, BOB)].map(|(id, who)| {
+        let (lease, subject) = (LeaseId(id), subject(who));
+        let token = cluster.ledger.grant(lease).unwrap().0.token;
+        let renew = Renew { lease, subject, token, hold_ended: false };
+        short(cluster.apply(Command::RenewIdle(RenewIdle { renew, idle_ms: 61_000 })))
+    });
+    assert_eq!(answers, ["ok", "seat_idle"], "license 3 is free, but not for the waiter");
+}
+
+#[test]
+fn removing_devices_does_not_multiply_a_borrowed_personal_seat() {
+    let terms = hosted("acme", 1, 1, |model| {
+        (model.station, model.borrow_max_ms) = (Some(license::model::Station::User), Some(DAY));
+    });
+    let mut cluster = Cluster::selling([Terms { counting: Counting::PerStation, ..terms }]);
+    let mut borrow_on = |number: u128, after_ms| {
+        let device = format!("acct:acme/ann/d{number}");
+        cluster.pass(after_ms);
+        cluster.apply(set("acme", [token(&device, None)])).unwrap();
+        short(cluster.ask_as(&device, ask(number, "ann@pc").borrow(DAY)))
+    };
+    assert_eq!([1, 2, 3, 4].map(|it| borrow_on(it, 0)), ["ok", "ok", "ok", "no_seat_free"]);
+    assert_eq!(borrow_on(5, 2 * DAY), "ok");
 }
 
 #[test]

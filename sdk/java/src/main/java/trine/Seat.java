@@ -103,7 +103,8 @@ public final class Seat implements AutoCloseable {
             }
             // An interrupt status that the listener left would end the next wait.
             Thread.interrupted();
-            if (Lib.trine_seat_wait_usable(handle, Arguments.UNLIMITED) != 0) {
+            if (Lib.trine_seat_wait_usable(handle, Arguments.UNLIMITED) != 0
+                && waitLost().reason().equals(loss.reason())) {
               return;
             }
           }

@@ -2,6 +2,7 @@ package trine;
 
 import java.util.AbstractList;
 import java.util.List;
+import java.util.concurrent.CompletableFuture;
 
 /** One seat for each requested product, in order. */
 public final class Seats extends AbstractList<Seat> implements AutoCloseable {
@@ -24,6 +25,10 @@ public final class Seats extends AbstractList<Seat> implements AutoCloseable {
   /** Closes all of them. */
   @Override
   public void close() {
-    seats.forEach(Seat::close);
+    // At the same time, because each may wait for an unreachable cluster.
+    seats.stream()
+        .map(seat -> CompletableFuture.runAsync(seat::close, Trine.THREADS))
+        .toList()
+        .forEach(CompletableFuture::join);
   }
 }
