@@ -74,6 +74,8 @@ class Hosting:
         """Starts and registers one with room for an account. Returns it and its record."""
         home = stack.enter_context(tempfile.TemporaryDirectory(prefix="trine-"))
         cluster = Cluster(Path(home), stack)
+        # Every development cluster has a vendor of its own, with the same firm code.
+        cluster.run("trust", "rotate", self.cluster.vendor_root, code=None)
         return cluster, self.register(cluster, accounts_max=1)
 
     def awaited(self, path, status="active"):

@@ -39,8 +39,8 @@ internal static class HostChecks
 
     private static async Task CopiesEveryStruct(TrineClient client, byte[] root)
     {
-        var request = new SeatRequest("suite", 3, "3") { ReleaseDate = new(2020, 1, 1) };
-        var late = request with { ReleaseDate = new(2020, 1, 3) };
+        var request = new SeatRequest("suite", 3, "3") { ReleaseDate = new(2019, 12, 31) };
+        var late = request with { ReleaseDate = new(2020, 1, 1) };
         Expect((await Fails<TrineException>(() => client.AcquireAsync(late))).Kind, ErrorKind.Refused);
         await using var seat = await client.AcquireAsync(request);
         var info = seat.Info;

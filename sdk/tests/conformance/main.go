@@ -23,7 +23,9 @@ var (
 
 func main() {
 	cancel := func() {}
-	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
+	lines := bufio.NewScanner(os.Stdin)
+	lines.Buffer(nil, 1<<20)
+	for lines.Scan() {
 		switch words := strings.Split(lines.Text(), "\t"); words[0] {
 		case "cancel":
 			cancel()

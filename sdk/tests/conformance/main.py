@@ -18,6 +18,7 @@ import trine
 
 api = trine.aio if sys.argv[1:] == ["asyncio"] else trine
 client = seats = running = None
+started = threading.Semaphore(0)
 
 
 def say(*fields):
@@ -140,6 +141,7 @@ async def time_acquire(product):
 
 async def reply(line):
     try:
+        started.release()
         say("ok", *await run(line.split("\t")))
     except (KeyboardInterrupt, asyncio.CancelledError):
         say("error", "CANCELED", "interrupted")
@@ -165,6 +167,9 @@ def read_commands():
             _thread.interrupt_main()
         else:
             loop.call_soon_threadsafe(handle, line.removesuffix("\n"))
+            # Ctrl-C must not arrive before the command runs.
+            if api is trine:
+                started.acquire()
     loop.call_soon_threadsafe(loop.stop)
 
 

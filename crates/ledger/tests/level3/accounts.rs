@@ -331,10 +331,10 @@ fn an_idle_seat_is_reclaimed_only_for_a_waiter_that_may_use_it() {
     let mut cluster = Cluster::selling([1, 2, 3].map(|tmr| hosted("acme", tmr, 1, |_| {})));
     cluster.set_rules([for_everyone(Effect::Idle { timeout_ms: 60_000, if_waiting: true })]);
     cluster.apply(set("acme", [token(ANN, Some(&[1])), token(BOB, Some(&[2]))])).unwrap();
-    for (id, who) in (1..).zip([ANN, BOB, BOB]) {
-        cluster.ask_as(who, ask(id, "").wait()).unwrap();
-    }
+    cluster.ask_as(ANN, ask(1, "")).unwrap();
+    cluster.ask_as(BOB, ask(2, "")).unwrap();
     cluster.pass(61_000);
+    assert_eq!(short(cluster.ask_as(BOB, ask(3, "").wait())), "queued");
     let answers = [(1, ANN), (2, BOB)].map(|(id, who)| {
         let (lease, subject) = (LeaseId(id), subject(who));
         let token = cluster.ledger.grant(lease).unwrap().0.token;

@@ -198,7 +198,8 @@ impl Seats {
         let is_overdraft = detail.is_some_and(|detail| detail.flags.overdraft);
         let limit =
             if is_overdraft { self.sum(&seat.product, LicenseUse::limit) } else { licensed };
-        if let Some(licensed) = limit
+        // In an account each license counts alone, which `charge` has checked.
+        if let Some(licensed) = limit.filter(|_| seat.product.account().is_none())
             && taken > before
             && taken > licensed
         {

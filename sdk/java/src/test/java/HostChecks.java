@@ -76,8 +76,8 @@ public final class HostChecks {
 
   private static void copiesEveryStruct(TrineClient client, byte[] root) {
     var request =
-        SeatRequest.of("suite").withVersion("3").withReleaseDate(LocalDate.of(2020, 1, 1));
-    var late = request.withReleaseDate(LocalDate.of(2020, 1, 3));
+        SeatRequest.of("suite").withVersion("3").withReleaseDate(LocalDate.of(2019, 12, 31));
+    var late = request.withReleaseDate(LocalDate.of(2020, 1, 1));
     expect(
         fails(TrineException.class, () -> client.acquire(late)).kind(),
         TrineException.Kind.REFUSED);
