@@ -9,7 +9,8 @@ use crate::domain::ActivationState;
 use crate::error::Result;
 
 impl Claim<'_> {
-    /// Ends only when no seat of the old cluster can be in use, so that none is doubled.
+    /// Waits for borrowed seats, but not for other leases: their holders take new ones at the
+    /// target, and would lose their seats if the old leases had to end first.
     pub(super) async fn leave(&self, source: &Cluster, target: i64) -> Result<Progress> {
         let account = &self.account;
         if !account.cluster_gone {
@@ -39,9 +40,9 @@ impl Claim<'_> {
             let known = tx.hosted_licenses(&account.name, cluster).await?;
             tx.record_hosted_use(&known, &licenses(&left)).await?;
             tx.commit().await?;
-            if left.held_for_ms > 0 && target != source.id {
+            if left.borrowed > 0 && target != source.id {
                 let why = format!(
-                    "The old leases end within {} seconds. To serve the account sooner, move it \
+                    "A borrowed seat ends within {} seconds. To serve the account sooner, move it \
                      to its present cluster.",
                     left.held_for_ms.div_ceil(1_000)
                 );

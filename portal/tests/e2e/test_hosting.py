@@ -265,17 +265,22 @@ def test_accounts_go_where_there_is_room_and_can_move(hosting, cluster, tmp_path
         api.put(f"clusters/{record['id']}", name=record["name"], address=record["address"])
         api.put(f"clusters/{home['id']}", **settings)
 
-        # A borrowed seat keeps the move from beginning, and a lease keeps it from ending.
+        # A borrowed seat keeps the move from beginning. A running program keeps its seat.
         account = f"accounts/{sale.account['id']}"
         device.run("borrow", sale.product, "--for", "1h")
         hosting.move(sale, record)
         eventually(lambda: "borrowed" in (api.get(account)["message"] or ""))
         assert hosting.move(sale, home)["next_cluster_id"] is None
         device.run("return", sale.product)
-        device.run("acquire", sale.product, "--ttl", "4s")
+        seat = [sale.product, "--vendor-root", cluster.vendor_root, "--ttl", "45s"]
+        program = ["sh", "-c", "echo running; exec cat"]
+        job = cluster.start("run", *seat, "--", *program, env=device.env, stdin=subprocess.PIPE)
+        assert job.stdout.readline() == "running\n"
         hosting.move(sale, record)
         eventually(lambda: api.get(account)["cluster_id"] == record["id"])
-        assert not cluster.json("seats", "--account", sale.account["name"])["seats"]
+        eventually(lambda: second.json("seats", "--account", sale.account["name"])["seats"])
+        job.stdin.close()
+        assert job.wait(60) == 0
         eventually(lambda: consume(device, sale, 30))
         assert not consume(device, sale, 11) and device.try_seat(sale)
         assert hosting.shown(sale, second)["seats"] == 1
