@@ -108,6 +108,8 @@ fn typed_in_tests() -> Vec<String> {
                 if path.extension().is_some_and(|ending| ending == "py") {
                     // This fixture passes its arguments to `trine vendor issue`.
                     text = text.replace("cluster.license(", "[\"vendor\",\"issue\",");
+                    // This one passes them to `trine up`.
+                    text = text.replace("Cluster(home,stack,", "[\"up\",");
                     // Python tests pass the words as arguments, not as an array.
                     text = text.replace("(\"", "[\"").replace("[\"--json\",", "[");
                     // There, `demo` is the product.

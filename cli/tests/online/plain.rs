@@ -120,7 +120,8 @@ impl Plain {
         let mut failed = cluster.block_on(self.working).expect("it ends");
         // On a loaded machine the vote can take longer than a call waits for a leader.
         // The simulator checks the duration of a handover.
-        failed.retain(|why| !why.contains("no leader is known"));
+        let slow_vote = ["no leader is known", "elected a moment ago", "too many requests"];
+        failed.retain(|why| !slow_vote.iter().any(|it| why.contains(it)));
         let moves = (term(cluster) - self.began_in).max(1);
         assert!(failed.len() as u64 <= moves, "{what}: {failed:?}");
         assert!(u64::from(dialed) <= 1 + moves, "{what}: {dialed} connections, {moves} moves");

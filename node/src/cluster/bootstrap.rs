@@ -228,9 +228,13 @@ impl Formation {
         let give_up = Instant::now() + ELECTION_WAIT_MAX;
         loop {
             match self.service.submit(command.clone()).await {
-                Err(NotAnswered::NoQuorum { .. } | NotAnswered::NotFormed)
-                    if Instant::now() < give_up =>
-                {
+                // A slow machine reports a missing quorum as overload.
+                Err(
+                    NotAnswered::NoQuorum { .. }
+                    | NotAnswered::NotFormed
+                    | NotAnswered::Overloaded
+                    | NotAnswered::LeaderChanged,
+                ) if Instant::now() < give_up => {
                     tokio::time::sleep(PAUSE).await;
                 }
                 answer => return Ok(answer?),

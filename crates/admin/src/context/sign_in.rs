@@ -12,7 +12,8 @@ impl Target {
     /// Whether this is a sign-in. Its file then stands for both the CA and the token.
     #[doc(hidden)]
     pub fn is_sign_in(&self) -> bool {
-        !self.is_agent() && matches!(&self.credential, Credential::TokenFile(it) if *it == self.ca)
+        let is_both = matches!(&self.credential, Credential::TokenFile(it) if *it == self.ca);
+        is_both && !self.is_agent() && self.ca.extension().is_some_and(|it| it == "json")
     }
 }
 
