@@ -278,6 +278,7 @@ def test_accounts_go_where_there_is_room_and_can_move(hosting, cluster, tmp_path
         assert job.stdout.readline() == "running\n"
         hosting.move(sale, record)
         eventually(lambda: api.get(account)["cluster_id"] == record["id"])
+        hosting.synced(sale)
         eventually(lambda: second.json("seats", "--account", sale.account["name"])["seats"])
         job.stdin.close()
         assert job.wait(60) == 0
