@@ -1,6 +1,8 @@
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.BufferedReader;
+import java.io.FileDescriptor;
+import java.io.FileInputStream;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
@@ -32,7 +34,15 @@ public final class Main {
 
   /** Returns at the end of the input without closing anything. */
   public static void main(String[] args) throws IOException {
-    var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    // System.in asks how much is available, which Wine cannot tell for a Unix pipe.
+    var stdin =
+        new FileInputStream(FileDescriptor.in) {
+          @Override
+          public int available() {
+            return 0;
+          }
+        };
+    var input = new BufferedReader(new InputStreamReader(stdin, UTF_8));
     CompletableFuture<List<?>> running = new CompletableFuture<>();
     for (String line; (line = input.readLine()) != null; ) {
       String[] words = line.split("\t", -1);
