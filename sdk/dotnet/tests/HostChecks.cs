@@ -51,7 +51,7 @@ internal static class HostChecks
         Expect((product.Version, product.SeatsUsed, product.UnitsLeft, product.Trial), ("3.1", 3, 10, true));
         await using var single = await client.AcquireAsync(new("single") { Holder = "job", Machine = "pc" });
         var holder = (await client.GetHoldersAsync("single")).Single();
-        Expect((holder.User, holder.Machine, holder.Label, holder.Count), ("zoë 😀", "pc", "job", 1));
+        Expect((holder.User, holder.Machine, holder.Label, holder.Count), ("Zoë 😀", "pc", "job", 1));
     }
 
     private static async Task EndsQueuedRequests(TrineClient client)

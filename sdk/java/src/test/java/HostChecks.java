@@ -100,7 +100,7 @@ public final class HostChecks {
     }
     try (var seat = client.acquire(SeatRequest.of("single").withHolder("job").withMachine("pc"))) {
       var holder = client.holders(seat.info().product()).get(0);
-      expect(holder.user() + holder.machine() + holder.label() + holder.count(), "zoë 😀pcjob1");
+      expect(holder.user() + holder.machine() + holder.label() + holder.count(), "Zoë 😀pcjob1");
     }
   }
 
