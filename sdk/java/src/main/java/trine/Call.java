@@ -11,15 +11,14 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.function.Function;
 import java.util.function.IntSupplier;
+import java.util.function.Supplier;
 
 /**
  * A blocking C call that an interrupt cancels. It is a channel because that is the JDK's way to
  * learn of an interrupt while the thread is in native code.
  */
 final class Call extends AbstractInterruptibleChannel {
-  // Thread.isVirtual needs Java 21.
-  private final boolean virtual =
-      Thread.currentThread().getClass().getName().endsWith("VirtualThread");
+  private final boolean virtual = isVirtual();
   private final List<Object> callbacks = new ArrayList<>();
   private Pointer cancel = Lib.trine_cancel_new();
   private Throwable callbackFailure;
@@ -38,7 +37,7 @@ final class Call extends AbstractInterruptibleChannel {
     var call = new Call();
     try {
       call.begin();
-      return call.virtual ? call.onPlatformThread(body) : call.attached(body);
+      return onPlatformThread(() -> call.attached(body));
     } catch (IllegalStateException closed) {
       if (call.callbackFailure != null) {
         throw unchecked(call.callbackFailure);
@@ -47,6 +46,15 @@ final class Call extends AbstractInterruptibleChannel {
     } finally {
       call.finish();
     }
+  }
+
+  /** Runs a blocking C call that must finish, whatever the interrupt status. */
+  static void runUninterruptibly(Runnable body) {
+    onPlatformThread(
+        () -> {
+          body.run();
+          return null;
+        });
   }
 
   /** Keeps a JNA callback from being collected during the call. */
@@ -89,12 +97,20 @@ final class Call extends AbstractInterruptibleChannel {
   /**
    * Waiting in C would occupy a carrier thread, which the holders of seats need to release them.
    */
-  private <T> T onPlatformThread(Function<Call, T> body) {
+  private static <T> T onPlatformThread(Supplier<T> body) {
+    if (!isVirtual()) {
+      return body.get();
+    }
     try {
-      return CompletableFuture.supplyAsync(() -> attached(body), Trine.THREADS).join();
+      return CompletableFuture.supplyAsync(body, Trine.THREADS).join();
     } catch (CompletionException failure) {
       throw unchecked(failure.getCause());
     }
+  }
+
+  /** Thread.isVirtual needs Java 21. */
+  private static boolean isVirtual() {
+    return Thread.currentThread().getClass().getName().endsWith("VirtualThread");
   }
 
   private void finish() {

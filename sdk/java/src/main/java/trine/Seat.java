@@ -146,7 +146,7 @@ public final class Seat implements AutoCloseable {
   /** Releases the seat, and throws if that fails. It then ends with its TTL. May be repeated. */
   public void release() {
     try {
-      TrineException.check(Lib.trine_seat_release(handle));
+      Call.runUninterruptibly(() -> TrineException.check(Lib.trine_seat_release(handle)));
     } finally {
       Registry.remove(this);
     }

@@ -144,7 +144,7 @@ public final class TrineClient implements AutoCloseable {
   /** Ends all calls and releases all seats. Takes up to 5 s if the cluster is unreachable. */
   @Override
   public void close() {
-    Lib.trine_client_close(handle);
+    Call.runUninterruptibly(() -> Lib.trine_client_close(handle));
     Registry.remove(this);
   }
 
