@@ -20,10 +20,17 @@ linux=$(realpath -m "${TRINE_LINUX:-$packages/c}")
 windows=${TRINE_WINDOWS:+$(realpath -m "$TRINE_WINDOWS")}
 
 [ "${TRINE_LINUX:-}" ] || "$sdk/c/install" --prefix "$linux" >&2
-for library in "$linux/lib/libtrine.so" ${windows:+"$windows/bin/trine.dll"}; do
-  if [ ! -f "$library" ]; then
-    echo "$library is missing: name a prefix of sdk/c/install in TRINE_LINUX or TRINE_WINDOWS" >&2
+sbom=share/doc/libtrine/libtrine.cdx.json
+for file in "$linux"/{lib/libtrine.so,"$sbom"} ${windows:+"$windows/bin/trine.dll" "$windows/$sbom"}; do
+  if [ ! -f "$file" ]; then
+    echo "$file is missing: name a prefix of sdk/c/install in TRINE_LINUX or TRINE_WINDOWS" >&2
     exit 1
   fi
 done
 mkdir -p "$out"
+
+# Copies the bill of materials of each native library.
+add_sboms() { # DIRECTORY
+  install -D -m 644 "$linux/$sbom" "$1/libtrine-linux.cdx.json"
+  [ -z "$windows" ] || install -m 644 "$windows/$sbom" "$1/libtrine-windows.cdx.json"
+}

@@ -15,7 +15,8 @@ RUN .ci/rocksdb
 COPY . .
 RUN ROCKSDB_LIB_DIR=$(.ci/rocksdb) ROCKSDB_STATIC=1 \
     cargo build --release --locked --features rocksdb -p trine \
- && strip target/release/trine
+ && strip target/release/trine \
+ && deploy/sbom trine --features rocksdb >trine.cdx.json
 
 FROM debian:bookworm-slim
 RUN apt-get update \
@@ -24,6 +25,7 @@ RUN apt-get update \
  && useradd --system --uid 65532 --home-dir /var/lib/trine --create-home trine \
  && install -d -o trine -g trine -m 0700 /var/lib/trine/node
 COPY --from=build /trine/target/release/trine /usr/bin/trine
+COPY --from=build /trine/trine.cdx.json /usr/share/doc/trine/
 # A number, so that Kubernetes can see that it is not root.
 USER 65532:65532
 EXPOSE 22450 22451 22452

@@ -28,6 +28,7 @@ man -l "$prefix/share/man/man1/trine-cluster-status.1.gz" | grep -A1 EXAMPLES | 
 source "$prefix/share/bash-completion/completions/trine"
 complete -p trine
 setpriv --reuid trine trine --version
+grep pkg:generic/mimalloc@ "$prefix/share/doc/trine/trine.cdx.json"
 """
 
 
@@ -95,7 +96,8 @@ def test_the_portal_has_a_package_of_its_own(install):
     install(
         ["deb", "--portal"],
         """
-        dpkg --no-triggers -i trine-portal_*.deb
+        dpkg --path-include='*' --no-triggers -i trine-portal_*.deb
+        grep pkg:generic/sqlite@ /usr/share/doc/trine-portal/trine-portal.cdx.json
         systemd-analyze verify /usr/lib/systemd/system/trine-portal.service
         setpriv --reuid trine-portal trine-portal --version
         test ! -e /usr/lib/systemd/system/trine-node.service
