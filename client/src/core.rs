@@ -55,6 +55,8 @@ pub(crate) struct Core {
     /// Present if the client is signed in.
     pub(crate) home: Option<Arc<Home>>,
     pub(crate) has_server: bool,
+    /// The proxy of the options, which remote functions use too.
+    pub(crate) proxy: Option<crate::connect::Proxy>,
     pub(crate) last_portal: crate::seat::remote::LastPortal,
     /// How long a seat call waits for the reply to a liveness probe.
     probe_limit: Option<Duration>,
@@ -98,6 +100,7 @@ impl Core {
             borrowed: options.borrowed,
             local: options.local,
             has_server: options.has_server,
+            proxy: options.proxy,
             last_portal: Default::default(),
             clock: options.clock,
             patience: options.patience,
@@ -183,6 +186,20 @@ impl Core {
             self.send(self.proofs.as_ref(), call, &endpoint, Lane::Short, within).await
         })
         .await
+    }
+
+    /// Makes a unary gRPC call, with the retries of [`Self::persist`].
+    pub(crate) async fn call<T, F>(
+        &self,
+        patience: Patience,
+        call: impl Fn(Connection) -> F,
+    ) -> Result<T, CallError>
+    where
+        F: Future<Output = Result<tonic::Response<T>, Status>>,
+    {
+        let call = &call;
+        let once = |endpoint, within| async move { self.exchange(&endpoint, within, call).await };
+        Ok(self.persist(patience, once).await?.into_inner())
     }
 
     /// Tries `once` at one endpoint after another, with pauses, until it gives

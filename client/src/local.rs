@@ -29,7 +29,7 @@ mod units;
 
 pub(crate) use self::lease::{Granted, Lease};
 pub use self::portal::Portal;
-pub(crate) use self::portal::{failed, ticket_code};
+pub(crate) use self::portal::{failed, proxy_from_env, ticket_code};
 pub use self::status::License;
 pub use self::store::Store;
 use crate::error::{Failure, Outcome, Reason};

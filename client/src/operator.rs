@@ -3,6 +3,16 @@
 //! Answered by the leader; others name it and are followed there. What a
 //! single node says of itself is asked [`at`](Operator::at) that node.
 
+/// Sends a request over the client that `$service` makes of a connection. An [`Operator`] sends
+/// it to the leader, with retries; an [`AtNode`] sends it once.
+macro_rules! call {
+    ($asker:ident, $service:ident.$method:ident($request:expr)) => {{
+        let request = &$request;
+        let once = |connection| async move { $service(connection).$method(request.clone()).await };
+        $asker.ask(once).await
+    }};
+}
+
 mod accounts;
 mod backup;
 mod credentials;
@@ -47,8 +57,6 @@ pub struct AtNode {
     endpoint: Endpoint,
 }
 
-type Cluster = ClusterClient<Connection>;
-
 impl Operator {
     pub(crate) fn new(core: Arc<Core>) -> Self {
         Self { core, person: None, only: String::new(), account: String::new() }
@@ -79,7 +87,7 @@ impl Operator {
         check: bool,
     ) -> Result<v1::UpgradeReply, CallError> {
         let request = v1::UpgradeRequest { check, level: level.unwrap_or_default().into() };
-        self.ask(|mut cluster| async move { cluster.upgrade(request).await }).await
+        call!(self, cluster.upgrade(request))
     }
 
     /// Has node `to` lead, or the voter that answers and holds the most of the log.
@@ -95,8 +103,10 @@ impl Operator {
         let patience = self.core.patiently();
         // Asked again, the node that leads now would hand over in its turn.
         let patience = if to.is_none() { patience.without_repeats() } else { patience };
-        self.ask_with(patience, |mut cluster| async move { cluster.transfer_leader(request).await })
-            .await
+        self.ask_with(patience, |connection| async move {
+            cluster(connection).transfer_leader(request).await
+        })
+        .await
     }
 
     /// Who holds and who awaits seats of `product`, or of all products.
@@ -104,13 +114,8 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn seats(&self, product: Option<&str>) -> Result<v1::SeatsReply, CallError> {
-        let request =
-            v1::SeatsRequest { product: product.unwrap_or_default().to_ascii_lowercase() };
-        self.ask(|mut cluster| {
-            let request = request.clone();
-            async move { cluster.seats(request).await }
-        })
-        .await
+        let product = product.unwrap_or_default().to_ascii_lowercase();
+        call!(self, cluster.seats(v1::SeatsRequest { product }))
     }
 
     /// Ends the renewal of a seat, named by its token.
@@ -118,8 +123,7 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn revoke(&self, seat: u64) -> Result<v1::RevokeReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.revoke(v1::RevokeRequest { seat }).await })
-            .await
+        call!(self, cluster.revoke(v1::RevokeRequest { seat }))
     }
 
     /// The cluster's request for a license, to send to the vendor.
@@ -127,10 +131,7 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn request_license(&self) -> Result<v1::RequestLicenseReply, CallError> {
-        self.ask(|mut cluster| async move {
-            cluster.request_license(v1::RequestLicenseRequest {}).await
-        })
-        .await
+        call!(self, cluster.request_license(v1::RequestLicenseRequest {}))
     }
 
     /// Installs or updates a license package. Installing it twice is harmless.
@@ -141,11 +142,7 @@ impl Operator {
         &self,
         package: Vec<u8>,
     ) -> Result<v1::InstallLicenseReply, CallError> {
-        self.ask(|mut cluster| {
-            let request = v1::InstallLicenseRequest { package: package.clone() };
-            async move { cluster.install_license(request).await }
-        })
-        .await
+        call!(self, cluster.install_license(v1::InstallLicenseRequest { package }))
     }
 
     /// The installed licenses.
@@ -153,10 +150,7 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn list_licenses(&self) -> Result<v1::ListLicensesReply, CallError> {
-        self.ask(
-            |mut cluster| async move { cluster.list_licenses(v1::ListLicensesRequest {}).await },
-        )
-        .await
+        call!(self, cluster.list_licenses(v1::ListLicensesRequest {}))
     }
 
     /// Takes one node's share of a license (FIRM:PRODUCT:TMR) out of service.
@@ -169,11 +163,7 @@ impl Operator {
         node: u64,
     ) -> Result<v1::WithdrawShareReply, CallError> {
         let request = v1::WithdrawShareRequest { license: license.to_owned(), node };
-        self.ask(|mut cluster| {
-            let request = request.clone();
-            async move { cluster.withdraw_share(request).await }
-        })
-        .await
+        call!(self, cluster.withdraw_share(request))
     }
 
     /// Takes the next step in replacing a member by a new node, or back with
@@ -185,11 +175,7 @@ impl Operator {
         &self,
         request: v1::ReplaceNodeRequest,
     ) -> Result<v1::ReplaceNodeReply, CallError> {
-        self.ask(|mut cluster| {
-            let request = request.clone();
-            async move { cluster.replace_node(request).await }
-        })
-        .await
+        call!(self, cluster.replace_node(request))
     }
 
     /// Orders the lost share of a license (FIRM:PRODUCT:TMR) to be made again
@@ -198,12 +184,7 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn repair_license(&self, license: &str) -> Result<v1::RepairLicenseReply, CallError> {
-        let request = v1::RepairLicenseRequest { license: license.to_owned() };
-        self.ask(|mut cluster| {
-            let request = request.clone();
-            async move { cluster.repair_license(request).await }
-        })
-        .await
+        call!(self, cluster.repair_license(v1::RepairLicenseRequest { license: license.into() }))
     }
 
     /// Lets an application in by bearer token. The secret is in the reply only.
@@ -220,9 +201,9 @@ impl Operator {
         let lifetime_ms = crate::time::millis(lifetime);
         let request = v1::IssueTokenRequest { subject: subject.to_owned(), lifetime_ms };
         let patience = self.core.patiently().without_repeats();
-        self.ask_with(patience, |mut cluster| {
+        self.ask_with(patience, |connection| {
             let request = request.clone();
-            async move { cluster.issue_token(request).await }
+            async move { cluster(connection).issue_token(request).await }
         })
         .await
     }
@@ -232,12 +213,7 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn revoke_token(&self, subject: &str) -> Result<v1::RevokeTokenReply, CallError> {
-        let request = v1::RevokeTokenRequest { subject: subject.to_owned() };
-        self.ask(|mut cluster| {
-            let request = request.clone();
-            async move { cluster.revoke_token(request).await }
-        })
-        .await
+        call!(self, cluster.revoke_token(v1::RevokeTokenRequest { subject: subject.into() }))
     }
 
     /// The tokens in force, without their secrets.
@@ -245,8 +221,7 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn list_tokens(&self) -> Result<v1::ListTokensReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.list_tokens(v1::ListTokensRequest {}).await })
-            .await
+        call!(self, cluster.list_tokens(v1::ListTokensRequest {}))
     }
 
     /// Installs a vendor's clock reset. One that has counted is refused the second
@@ -255,9 +230,9 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn reset_clock(&self, reset: Vec<u8>) -> Result<v1::ResetClockReply, CallError> {
-        self.ask_with(self.core.patiently().without_repeats(), |mut cluster| {
+        self.ask_with(self.core.patiently().without_repeats(), |connection| {
             let request = v1::ResetClockRequest { reset: reset.clone() };
-            async move { cluster.reset_clock(request).await }
+            async move { cluster(connection).reset_clock(request).await }
         })
         .await
     }
@@ -271,11 +246,7 @@ impl Operator {
         &self,
         certificate: Vec<u8>,
     ) -> Result<v1::RevokeCertificateReply, CallError> {
-        self.ask(|mut cluster| {
-            let request = v1::RevokeCertificateRequest { certificate: certificate.clone() };
-            async move { cluster.revoke_certificate(request).await }
-        })
-        .await
+        call!(self, cluster.revoke_certificate(v1::RevokeCertificateRequest { certificate }))
     }
 
     /// The certificates that are shut out.
@@ -283,8 +254,7 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn list_revoked(&self) -> Result<v1::ListRevokedReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.list_revoked(v1::ListRevokedRequest {}).await })
-            .await
+        call!(self, cluster.list_revoked(v1::ListRevokedRequest {}))
     }
 
     /// Pages of the usage history, as the leader has them.
@@ -295,7 +265,7 @@ impl Operator {
         &self,
         request: v1::UsagePagesRequest,
     ) -> Result<v1::UsagePagesReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.usage_pages(request).await }).await
+        call!(self, cluster.usage_pages(request))
     }
 
     /// Says how much history is kept; what is `None` stays as it is.
@@ -307,8 +277,7 @@ impl Operator {
         days: Option<u32>,
         mebibytes: Option<u32>,
     ) -> Result<v1::SetUsageRetentionReply, CallError> {
-        let request = v1::SetUsageRetentionRequest { days, mebibytes };
-        self.ask(|mut cluster| async move { cluster.set_usage_retention(request).await }).await
+        call!(self, cluster.set_usage_retention(v1::SetUsageRetentionRequest { days, mebibytes }))
     }
 
     /// The ledger as it is now, as a backup that nobody has encrypted yet.
@@ -316,7 +285,7 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn backup(&self) -> Result<Streaming<v1::BackupChunk>, CallError> {
-        self.ask(|mut cluster| async move { cluster.backup(v1::BackupRequest {}).await }).await
+        call!(self, cluster.backup(v1::BackupRequest {}))
     }
 
     /// Hands over one part of a backup that is being restored.
@@ -324,12 +293,7 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn restore_part(&self, part: v1::RestorePartRequest) -> Result<(), CallError> {
-        self.ask(|mut cluster| {
-            let part = part.clone();
-            async move { cluster.restore_part(part).await }
-        })
-        .await
-        .map(drop)
+        call!(self, cluster.restore_part(part)).map(drop)
     }
 
     /// Puts a backup in force whose parts were handed over. Asking again is harmless.
@@ -340,12 +304,7 @@ impl Operator {
         &self,
         backup: [u8; 32],
     ) -> Result<v1::FinishRestoreReply, CallError> {
-        let request = v1::FinishRestoreRequest { backup: backup.to_vec() };
-        self.ask(|mut cluster| {
-            let request = request.clone();
-            async move { cluster.finish_restore(request).await }
-        })
-        .await
+        call!(self, cluster.finish_restore(v1::FinishRestoreRequest { backup: backup.to_vec() }))
     }
 
     /// Whom the cluster trusts: vendors, and its own CAs.
@@ -353,8 +312,7 @@ impl Operator {
     /// # Errors
     /// No answer within the client's patience, or not allowed.
     pub async fn list_trust(&self) -> Result<v1::ListTrustReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.list_trust(v1::ListTrustRequest {}).await })
-            .await
+        call!(self, cluster.list_trust(v1::ListTrustRequest {}))
     }
 
     /// Trusts a vendor (its root file) or another CA of the cluster (PEM).
@@ -363,11 +321,7 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn add_trust(&self, file: Vec<u8>) -> Result<v1::AddTrustReply, CallError> {
-        self.ask(|mut cluster| {
-            let request = v1::AddTrustRequest { file: file.clone() };
-            async move { cluster.add_trust(request).await }
-        })
-        .await
+        call!(self, cluster.add_trust(v1::AddTrustRequest { file }))
     }
 
     /// Trusts one no more: `vendor` or `ca`, by its digest in hexadecimal.
@@ -381,11 +335,7 @@ impl Operator {
         digest: &str,
     ) -> Result<v1::RemoveTrustReply, CallError> {
         let request = v1::RemoveTrustRequest { kind: kind.to_owned(), digest: digest.to_owned() };
-        self.ask(|mut cluster| {
-            let request = request.clone();
-            async move { cluster.remove_trust(request).await }
-        })
-        .await
+        call!(self, cluster.remove_trust(request))
     }
 
     /// All pages of a listing, for the selected account and name.
@@ -396,7 +346,7 @@ impl Operator {
         paging::all(&self.only, |page| ask(Page { account: self.account.clone(), ..page })).await
     }
 
-    async fn ask<T, F>(&self, call: impl Fn(Cluster) -> F) -> Result<T, CallError>
+    async fn ask<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, CallError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
@@ -406,33 +356,13 @@ impl Operator {
     async fn ask_with<T, F>(
         &self,
         patience: Patience,
-        call: impl Fn(Cluster) -> F,
-    ) -> Result<T, CallError>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        self.ask_over(patience, |connection| call(cluster(connection))).await
-    }
-
-    async fn ask_over<T, F>(
-        &self,
-        patience: Patience,
         call: impl Fn(Connection) -> F,
     ) -> Result<T, CallError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let call = &call;
         self.core
-            .persist(patience, |endpoint, within| async move {
-                self.core
-                    .exchange(&endpoint, within, |connection| async move {
-                        call(connection.acting_for(self.person.clone()))
-                            .await
-                            .map(Response::into_inner)
-                    })
-                    .await
-            })
+            .call(patience, |connection| call(connection.acting_for(self.person.clone())))
             .await
     }
 }
@@ -443,7 +373,7 @@ impl AtNode {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn init(&self) -> Result<v1::InitReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.init(v1::InitRequest {}).await }).await
+        call!(self, cluster.init(v1::InitRequest {}))
     }
 
     /// Begins to restore a backup, or goes on with it. Asking again is harmless.
@@ -454,7 +384,7 @@ impl AtNode {
         &self,
         request: v1::BeginRestoreRequest,
     ) -> Result<v1::BeginRestoreReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.begin_restore(request).await }).await
+        call!(self, cluster.begin_restore(request))
     }
 
     /// The node as it sees itself; works without a quorum.
@@ -462,7 +392,7 @@ impl AtNode {
     /// # Errors
     /// No answer, or not allowed.
     pub async fn node_status(&self) -> Result<v1::NodeStatusReply, CallError> {
-        self.node_status_with(v1::NodeStatusRequest { checkup: false }).await
+        call!(self, cluster.node_status(v1::NodeStatusRequest { checkup: false }))
     }
 
     /// The same with its clock, its disk and whom it reaches, for a doctor.
@@ -470,14 +400,7 @@ impl AtNode {
     /// # Errors
     /// No answer, or not allowed.
     pub async fn checkup(&self) -> Result<v1::NodeStatusReply, CallError> {
-        self.node_status_with(v1::NodeStatusRequest { checkup: true }).await
-    }
-
-    async fn node_status_with(
-        &self,
-        request: v1::NodeStatusRequest,
-    ) -> Result<v1::NodeStatusReply, CallError> {
-        self.ask(|mut cluster| async move { cluster.node_status(request).await }).await
+        call!(self, cluster.node_status(v1::NodeStatusRequest { checkup: true }))
     }
 
     /// Pages of the usage history as this node has them; `own` is set.
@@ -488,24 +411,19 @@ impl AtNode {
         &self,
         request: v1::UsagePagesRequest,
     ) -> Result<v1::UsagePagesReply, CallError> {
-        let request = v1::UsagePagesRequest { own: true, ..request };
-        self.ask(|mut cluster| async move { cluster.usage_pages(request).await }).await
+        call!(self, cluster.usage_pages(v1::UsagePagesRequest { own: true, ..request }))
     }
 
     /// One try at this one node.
-    async fn ask<T, F>(&self, call: impl FnOnce(Cluster) -> F) -> Result<T, CallError>
+    async fn ask<T, F>(&self, call: impl FnOnce(Connection) -> F) -> Result<T, CallError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let within = self.core.answer_within;
-        let reply = self.core.exchange(&self.endpoint, within, |connection| async move {
-            call(cluster(connection)).await.map(Response::into_inner)
-        });
-        Ok(reply.await?)
+        Ok(self.core.exchange(&self.endpoint, self.core.answer_within, call).await?.into_inner())
     }
 }
 
-fn cluster(connection: Connection) -> Cluster {
+fn cluster(connection: Connection) -> ClusterClient<Connection> {
     ClusterClient::with_origin(connection, origin())
         .max_decoding_message_size(REPLY_BYTES_MAX)
         .max_encoding_message_size(REPLY_BYTES_MAX)

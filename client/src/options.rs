@@ -79,6 +79,7 @@ pub struct Options {
     pub(crate) sign_ins: Option<(sign_in::Store, Vec<sign_in::Record>)>,
     pub(crate) home: Option<Arc<sign_in::Home>>,
     pub(crate) has_server: bool,
+    pub(crate) proxy: Option<Proxy>,
     pub(crate) sessions: bool,
     pub(crate) vendor_roots: Vec<VendorRoot>,
     pub(crate) release_secret: Option<ReleaseSecret>,
@@ -168,6 +169,7 @@ impl Options {
             sign_ins: None,
             home: None,
             has_server: true,
+            proxy: None,
             sessions: true,
             vendor_roots: Vec::new(),
             release_secret: None,
@@ -289,10 +291,10 @@ impl Options {
         if let Some((store, _)) = &mut self.sign_ins {
             store.proxy = Some(proxy.clone());
         }
-        let connector = self.connector.through(proxy);
+        let connector = self.connector.through(proxy.clone());
         let connector =
             connector.ok_or_else(|| unusable_proxy("a custom connector cannot use one"))?;
-        Ok(Self { connector, ..self })
+        Ok(Self { connector, proxy: Some(proxy), ..self })
     }
 
     fn connection_from_vars(var: impl Fn(&str) -> Option<String>) -> Result<Self, OptionsError> {

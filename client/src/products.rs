@@ -1,6 +1,5 @@
 //! The lists of licensed products and of their holders.
 
-use tonic::Response;
 use wire::v2::catalog_client::CatalogClient;
 use wire::v2::{
     HoldersReply, HoldersRequest, Page, Product, ProductsReply, ProductsRequest, Requester,
@@ -56,25 +55,19 @@ pub(crate) async fn holders(
     }
     let requester = requester.or_else(|| Some(core.requester.clone()));
     let request = &HoldersRequest { product, requester };
-    core.persist(core.patiently(), |endpoint, within| async move {
-        core.exchange(&endpoint, within, |connection| async move {
-            let mut catalog = CatalogClient::with_origin(connection, origin());
-            catalog.holders(request.clone()).await.map(Response::into_inner)
-        })
-        .await
+    core.call(core.patiently(), |connection| async move {
+        let mut catalog = CatalogClient::with_origin(connection, origin());
+        catalog.holders(request.clone()).await
     })
     .await
 }
 
 pub(crate) async fn page(core: &Core, page: Page) -> Result<ProductsReply, CallError> {
     let request = &ProductsRequest { page: Some(page) };
-    core.persist(core.patiently(), |endpoint, within| async move {
-        core.exchange(&endpoint, within, |connection| async move {
-            let mut catalog = CatalogClient::with_origin(connection, origin())
-                .max_decoding_message_size(REPLY_BYTES_MAX);
-            catalog.products(request.clone()).await.map(Response::into_inner)
-        })
-        .await
+    core.call(core.patiently(), |connection| async move {
+        let mut catalog = CatalogClient::with_origin(connection, origin())
+            .max_decoding_message_size(REPLY_BYTES_MAX);
+        catalog.products(request.clone()).await
     })
     .await
 }

@@ -442,6 +442,5 @@ pub(crate) async fn content_key(
     let ask = |connection| async move {
         LicensingClient::with_origin(connection, origin()).content_key(request()).await
     };
-    let once = |endpoint, within| async move { core.exchange(&endpoint, within, ask).await };
-    Ok(core.persist(core.patiently(), once).await?.into_inner())
+    core.call(core.patiently(), ask).await
 }

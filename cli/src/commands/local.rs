@@ -207,8 +207,7 @@ impl Output {
     ) -> Result<(), Failure> {
         let existing = Existing::forced(self.force);
         files::must_be_new(what, path, existing)?;
-        let beside = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-        tempfile::tempfile_in(beside.unwrap_or(Path::new(".")))
+        tempfile::tempfile_in(files::parent(path))
             .map_err(|error| Failure::writing(what, path, &error))?;
         let file = files::armored_if(self.armor, &make().map_err(failed)?);
         files::write(what, path, &file, Access::Shared, existing)

@@ -54,6 +54,13 @@ def test_an_error_names_the_proxy_and_hides_the_password(cluster, proxy):
         assert expected in message and "hunter2" not in message, message
 
 
+def test_a_portal_is_reached_through_the_proxy_without_a_sign_in(cluster, proxy):
+    url, portal = f"http://ann:se.cret@{proxy}", ("--portal", f"https://127.0.0.1:{free_port()}")
+    call = ("call", "demo", "reverse", "--vendor-root", cluster.vendor_root)
+    for command in (call, ("local", "activate", "TICKET")):
+        assert "check TRINE_PROXY" in run(cluster, url, *command, *portal, code=4).stderr
+
+
 def test_the_usual_proxy_variables_are_ignored(cluster):
     url = f"http://127.0.0.1:{free_port()}"
     names = ["https_proxy", "HTTPS_PROXY", "http_proxy", "ALL_PROXY"]

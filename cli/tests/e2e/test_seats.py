@@ -107,7 +107,7 @@ def test_only_those_whom_the_policy_allows_see_the_holders(cluster):
     ("fields", "words"),
     [
         ({"project": "a\nb"}, "project"),
-        ({"alternatives": [{"product": "pro"}]}, "named twice"),
+        ({"alternatives": [{"product": "pro"}]}, "remove the repeated alternative"),
         ({"alternatives": [{"product": f"p{n}"} for n in range(8)]}, "at most 7"),
         ({"alternatives": [{"product": "lite"}], "more": [{"product": "cad"}]}, "several"),
     ],

@@ -289,6 +289,7 @@ def test_the_first_free_alternative_is_granted_proved_and_charged(cluster):
     assert "Brücke" in charged and "tunnel" in charged
     for invalid in (["demo", "--or", "basic"], ["--or", "pro"], ["--project", "a\tb"]):
         cluster.run("acquire", "pro", *invalid, code=2)
+    assert "remove the repeated" in cluster.run("acquire", "pro", "--or", "pro", code=2).stderr
 
 
 def test_rest_grants_an_alternative(cluster, api):
@@ -301,6 +302,8 @@ def test_rest_grants_an_alternative(cluster, api):
     assert api(422, "POST", "leases", wish | {"also": [{"product": "demo"}]})["field"] == (
         "alternatives"
     )
+    repeated = wish | {"alternatives": [{"product": "pro"}]}
+    assert "remove the repeated" in api(422, "POST", "leases", repeated)["detail"]
     assert "dam" in cluster.run("usage", "--by", "project", "--csv").stdout
     release(cluster, pro)
 

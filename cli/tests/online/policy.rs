@@ -152,6 +152,9 @@ fn an_import_needs_no_cluster_and_overwrites_nothing_unasked() {
     let notes =
         |format| user.json(&["policy", "import", "rlm.opt", "--format", format])["notes"].take();
     assert_eq!((notes("rlm").get(0), &notes("flexnet")[0]["line"]), (None, &1.into()));
+    let warnings =
+        String::from_utf8(user.run(&["policy", "import", "rlm.opt"]).stderr).expect("text");
+    assert!(warnings.contains("ignores the case") && !warnings.contains("FlexNet"), "{warnings}");
     user.refused(2, &["policy", "import", "a.opt", "-o", "a.opt", "--force"]);
     assert_eq!(user.json(&["policy", "check", "p.toml", "--offline"])["rules"], 1);
     let bob = user.page(&["policy", "explain", "cad", "--user", "bob", "--file", "p.toml"]);

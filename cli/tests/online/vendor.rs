@@ -188,6 +188,8 @@ fn the_vendor_is_asked_to_compare_the_fingerprints() {
     yes.until("[y/N]");
     yes.types("y\n");
     yes.until("Passphrase:");
+    // Echo is turned off just after the prompt is written.
+    std::thread::sleep(std::time::Duration::from_secs(1));
     yes.types("a vendor's secret\n");
     assert_eq!(yes.ends(), 0, "{}", yes.seen);
     assert!(!yes.seen.contains("a vendor's secret"), "it was shown: {}", yes.seen);

@@ -183,7 +183,10 @@ pub(super) fn validate(request: &SeatRequest, with_proofs: bool) -> Result<(), I
     for (position, seats::Item { product, count, version, .. }) in items().enumerate() {
         validate_product(product)?;
         if position == PRODUCTS_MAX || items().take(position).any(|it| it.product == *product) {
-            let rule = "name at most 64 products, each once; use a count for more seats";
+            let rule = match request.alternatives.is_empty() {
+                true => "name at most 64 products, each once; use a count for more seats",
+                false => "an alternative must be another product; remove the repeated one",
+            };
             return Err(InvalidRequest::new("product", product, rule));
         }
         if *count == 0 {

@@ -23,7 +23,7 @@ const CA_BYTES_MAX: usize = 1 << 20;
 pub struct Portal {
     pub(crate) url: String,
     pub(crate) ca: Option<String>,
-    /// Replaces `HTTPS_PROXY`.
+    /// Replaces `TRINE_PROXY`, which replaces `HTTPS_PROXY`.
     #[serde(skip)]
     pub(crate) proxy: Option<Proxy>,
 }
@@ -45,7 +45,8 @@ impl Portal {
         {
             return Err(invalid("a portal's address has at most 2,048 bytes, and its CA 1 MiB"));
         }
-        let proxy = self.proxy.as_ref().map(Proxy::url_and_authorization);
+        let proxy = self.proxy.clone().map_or_else(proxy_from_env, |proxy| Ok(Some(proxy)))?;
+        let proxy = proxy.as_ref().map(Proxy::url_and_authorization);
         trine_activation::Portal::through(&self.url, self.ca.as_deref(), proxy).map_err(failed)
     }
 }
@@ -207,6 +208,13 @@ pub(crate) fn ticket_code(typed: &str) -> Result<String, Failure> {
 async fn root_of(portal: &trine_activation::Portal) -> Result<VendorRoot, Failure> {
     let root = proof::vendor_root(&portal.vendor_root().await.map_err(failed)?);
     root.map_err(|why| failed(portal.invalid_reply(why)))
+}
+
+pub(crate) fn proxy_from_env() -> Result<Option<Proxy>, Failure> {
+    let url = std::env::var("TRINE_PROXY").ok().filter(|it| !it.trim().is_empty());
+    url.map(|url| Proxy::parse(&url))
+        .transpose()
+        .map_err(|why| invalid(format!("TRINE_PROXY: {why}")))
 }
 
 fn no_portal() -> Failure {

@@ -1,6 +1,6 @@
 //! The calls of `trine.v2.Accounts`. Repeating any of them is harmless.
 
-use wire::v2::{self, AccountToken, accounts_client::AccountsClient};
+use wire::v2::{self, AccountToken, Page, accounts_client::AccountsClient};
 
 use super::{Operator, REPLY_BYTES_MAX};
 use crate::connection::Connection;
@@ -22,33 +22,25 @@ impl Operator {
 
     /// The accounts that have had a license, by name.
     pub async fn list_accounts(&self) -> Result<Vec<v2::Account>, CallError> {
-        let pages = paging::all("", |page| {
-            self.ask_over(self.core.patiently(), move |connection| {
-                let request = v2::ListAccountsRequest { cursor: page.cursor.clone() };
-                async move { service(connection).list_accounts(request).await }
-            })
-        });
-        Ok(pages.await?.accounts)
+        let page = |Page { cursor, .. }| async move {
+            call!(self, service.list_accounts(v2::ListAccountsRequest { cursor }))
+        };
+        Ok(paging::all("", page).await?.accounts)
     }
 
     /// One account; it is empty if the cluster does not know the name.
     pub async fn get_account(&self, account: &str) -> Result<v2::Account, CallError> {
-        let reply = self.ask_over(self.core.patiently(), |connection| async move {
-            service(connection).get_account(v2::GetAccountRequest { account: account.into() }).await
-        });
-        Ok(reply.await?.account.unwrap_or_default())
+        let request = v2::GetAccountRequest { account: account.into() };
+        Ok(call!(self, service.get_account(request))?.account.unwrap_or_default())
     }
 
     /// All tokens of an account, by subject.
     pub async fn list_account_tokens(&self, account: &str) -> Result<Vec<AccountToken>, CallError> {
-        let pages = paging::all("", |page| {
-            self.ask_over(self.core.patiently(), move |connection| {
-                let (account, cursor) = (account.to_owned(), page.cursor.clone());
-                let request = v2::ListAccountTokensRequest { account, cursor };
-                async move { service(connection).list_account_tokens(request).await }
-            })
-        });
-        Ok(pages.await?.tokens)
+        let page = |Page { cursor, .. }| async move {
+            let request = v2::ListAccountTokensRequest { account: account.into(), cursor };
+            call!(self, service.list_account_tokens(request))
+        };
+        Ok(paging::all("", page).await?.tokens)
     }
 
     /// Makes `tokens` the account's only tokens. A long list takes several calls, so after an
@@ -58,11 +50,8 @@ impl Operator {
         account: &str,
         tokens: Vec<AccountToken>,
     ) -> Result<(), CallError> {
-        for request in &parts(account, tokens) {
-            self.ask_over(self.core.patiently(), |connection| async move {
-                service(connection).set_account_tokens(request.clone()).await
-            })
-            .await?;
+        for request in parts(account, tokens) {
+            call!(self, service.set_account_tokens(request))?;
         }
         Ok(())
     }
@@ -74,23 +63,15 @@ impl Operator {
         license: &str,
         used: v2::LicenseUse,
     ) -> Result<(), CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let (account, license) = (account.to_owned(), license.to_owned());
-            let request = v2::CarryOverUseRequest { account, license, used: Some(used) };
-            service(connection).carry_over_use(request).await
-        })
-        .await
-        .map(drop)
+        let (account, license) = (account.to_owned(), license.to_owned());
+        let request = v2::CarryOverUseRequest { account, license, used: Some(used) };
+        call!(self, service.carry_over_use(request)).map(drop)
     }
 
     /// Removes an account's tokens and licenses, and revokes its seats.
     pub async fn remove_account(&self, account: &str) -> Result<(), CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let request = v2::RemoveAccountRequest { account: account.into() };
-            service(connection).remove_account(request).await
-        })
-        .await
-        .map(drop)
+        let request = v2::RemoveAccountRequest { account: account.into() };
+        call!(self, service.remove_account(request)).map(drop)
     }
 
     /// The products of the selected account, or of the whole cluster.

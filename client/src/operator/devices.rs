@@ -7,20 +7,9 @@ use license::key::PublicKey;
 use wire::v2::{self, device_admin_client::DeviceAdminClient, devices_client::DevicesClient};
 
 use super::{Operator, REPLY_BYTES_MAX};
+use crate::connection::Connection;
 use crate::core::origin;
 use crate::error::{CallError, Failure, Outcome, Reason};
-
-/// Sends a request to the leader, with retries.
-macro_rules! call {
-    ($operator:ident, $client:ident::$method:ident, $request:expr) => {{
-        let request = &$request;
-        let attempt = |connection| async move {
-            let client = $client::with_origin(connection, origin());
-            client.max_decoding_message_size(REPLY_BYTES_MAX).$method(request.clone()).await
-        };
-        $operator.ask_over($operator.core.patiently(), attempt).await
-    }};
-}
 
 impl Operator {
     /// Licenses 1 to 256 devices, all or none. A known id gets the same license at no cost.
@@ -50,17 +39,15 @@ impl Operator {
     ) -> Result<v2::IssueDevicesReply, CallError> {
         let request = &v2::DevicesRequest { product: product.into(), development, ids: texts(ids) };
         let attempt = |connection| async move {
-            let mut client = DevicesClient::with_origin(connection, origin())
-                .max_decoding_message_size(REPLY_BYTES_MAX);
             unsettled.fetch_add(1, Ordering::Relaxed);
-            let reply = client.issue_devices(request.clone()).await;
+            let reply = devices(connection).issue_devices(request.clone()).await;
             let failure = reply.as_ref().err().map(Failure::from_status);
             if failure.is_none_or(|failure| failure.outcome != Outcome::Unknown) {
                 unsettled.fetch_sub(1, Ordering::Relaxed);
             }
             reply
         };
-        let reply = self.ask_over(self.core.patiently(), attempt).await?;
+        let reply = self.ask(attempt).await?;
         if reply.licenses.len() != ids.len() {
             return Err(bad_answer("the reply does not have one license for each device"));
         }
@@ -78,7 +65,7 @@ impl Operator {
         ids: &[DeviceId],
     ) -> Result<v2::CheckDevicesReply, CallError> {
         let request = v2::DevicesRequest { product: product.into(), development, ids: texts(ids) };
-        call!(self, DevicesClient::check_devices, request)
+        call!(self, devices.check_devices(request))
     }
 
     /// The device quotas of one product, or all that the caller may use.
@@ -90,7 +77,7 @@ impl Operator {
         product: Option<&str>,
     ) -> Result<Vec<v2::DeviceQuota>, CallError> {
         let request = v2::ListDeviceQuotasRequest { product: product.unwrap_or_default().into() };
-        Ok(call!(self, DevicesClient::list_device_quotas, request)?.quotas)
+        Ok(call!(self, devices.list_device_quotas(request))?.quotas)
     }
 
     /// One page of a license's devices, oldest first.
@@ -101,7 +88,7 @@ impl Operator {
         &self,
         request: &v2::ListDevicesRequest,
     ) -> Result<Vec<v2::Device>, CallError> {
-        Ok(call!(self, DeviceAdminClient::list_devices, *request)?.devices)
+        Ok(call!(self, admin.list_devices(*request))?.devices)
     }
 
     /// Adds 1 to 256 devices to a product's deny list, or removes them.
@@ -116,7 +103,7 @@ impl Operator {
     ) -> Result<(), CallError> {
         let request =
             v2::DenyDevicesRequest { product: product.into(), ids: texts(ids), remove: !denied };
-        call!(self, DeviceAdminClient::deny_devices, request).map(drop)
+        call!(self, admin.deny_devices(request)).map(drop)
     }
 
     /// A product's deny list.
@@ -125,7 +112,7 @@ impl Operator {
     /// No answer before the retry deadline, no such quota, or not allowed.
     pub async fn denied_devices(&self, product: &str) -> Result<Vec<DeviceId>, CallError> {
         let request = v2::ListDeniedDevicesRequest { product: product.into() };
-        let reply = call!(self, DevicesClient::list_denied_devices, request)?;
+        let reply = call!(self, devices.list_denied_devices(request))?;
         reply.ids.iter().map(|id| DeviceId::parse(id).map_err(bad_answer)).collect()
     }
 
@@ -141,7 +128,7 @@ impl Operator {
     ) -> Result<(), CallError> {
         let request =
             v2::AllowLineRequest { product: product.into(), line: line.into(), remove: !allowed };
-        call!(self, DeviceAdminClient::allow_line, request).map(drop)
+        call!(self, admin.allow_line(request)).map(drop)
     }
 
     /// Debits devices to an offline station. Store the key first: each key is debited once.
@@ -163,7 +150,7 @@ impl Operator {
             key: key.to_bytes().into(),
             count: count.into(),
         };
-        let reply = call!(self, DevicesClient::draw_devices, request)?;
+        let reply = call!(self, devices.draw_devices(request))?;
         Delegation::decode(&reply.delegation).map_err(bad_answer)
     }
 
@@ -206,7 +193,7 @@ impl Operator {
             if close && is_last {
                 request.close_signature = key.close(used).to_bytes().into();
             }
-            let reply = call!(self, DevicesClient::reconcile_devices, request)?;
+            let reply = call!(self, devices.reconcile_devices(request))?;
             if is_last {
                 return Ok(reply);
             }
@@ -220,8 +207,16 @@ impl Operator {
     /// There is no such report, or two nodes do not sign.
     pub async fn device_report(&self, license: &str, number: u32) -> Result<Vec<u8>, CallError> {
         let request = v2::SignDeviceReportRequest { license: license.into(), number };
-        Ok(call!(self, DeviceAdminClient::sign_device_report, request)?.report)
+        Ok(call!(self, admin.sign_device_report(request))?.report)
     }
+}
+
+fn devices(connection: Connection) -> DevicesClient<Connection> {
+    DevicesClient::with_origin(connection, origin()).max_decoding_message_size(REPLY_BYTES_MAX)
+}
+
+fn admin(connection: Connection) -> DeviceAdminClient<Connection> {
+    DeviceAdminClient::with_origin(connection, origin()).max_decoding_message_size(REPLY_BYTES_MAX)
 }
 
 fn texts(ids: &[DeviceId]) -> Vec<String> {

@@ -1,9 +1,9 @@
 //! The calls of `trine.v2.Enrollment`.
 
-use tonic::Response;
 use wire::v2::{self, enrollment_client::EnrollmentClient};
 
 use super::AtNode;
+use crate::connection::Connection;
 use crate::core::origin;
 use crate::error::CallError;
 
@@ -14,11 +14,7 @@ impl AtNode {
     /// # Errors
     /// No answer, or not allowed.
     pub async fn enrollment(&self) -> Result<v2::GetEnrollmentReply, CallError> {
-        let call = |connection| async move {
-            let mut node = EnrollmentClient::with_origin(connection, origin());
-            node.get_enrollment(v2::GetEnrollmentRequest {}).await.map(Response::into_inner)
-        };
-        Ok(self.core.exchange(&self.endpoint, self.core.answer_within, call).await?)
+        call!(self, service.get_enrollment(v2::GetEnrollmentRequest {}))
     }
 
     /// Stores the certificate chain (PEM) of the node's container. Repeating it is harmless.
@@ -26,10 +22,10 @@ impl AtNode {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn install_enrollment(&self, chain: String) -> Result<(), CallError> {
-        let call = |connection| async move {
-            let mut node = EnrollmentClient::with_origin(connection, origin());
-            node.install_enrollment(v2::InstallEnrollmentRequest { chain }).await.map(drop)
-        };
-        Ok(self.core.exchange(&self.endpoint, self.core.answer_within, call).await?)
+        call!(self, service.install_enrollment(v2::InstallEnrollmentRequest { chain })).map(drop)
     }
+}
+
+fn service(connection: Connection) -> EnrollmentClient<Connection> {
+    EnrollmentClient::with_origin(connection, origin())
 }

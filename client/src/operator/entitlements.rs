@@ -16,10 +16,7 @@ impl Operator {
         &self,
         request: &v2::ListSeatsRequest,
     ) -> Result<v2::ListHoldersReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            service(connection).list_holders(self.in_account(request)).await
-        })
-        .await
+        call!(self, service.list_holders(self.in_account(request)))
     }
 
     /// One page of queued requests.
@@ -30,10 +27,7 @@ impl Operator {
         &self,
         request: &v2::ListSeatsRequest,
     ) -> Result<v2::ListWaitersReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            service(connection).list_waiters(self.in_account(request)).await
-        })
-        .await
+        call!(self, service.list_waiters(self.in_account(request)))
     }
 
     /// The terms in force of every license, and how much of each is used.
@@ -41,13 +35,8 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_terms(&self) -> Result<v2::ListTermsReply, CallError> {
-        self.pages(|page| {
-            self.ask_over(self.core.patiently(), move |connection| {
-                let request = v2::ListTermsRequest { page: Some(page.clone()) };
-                async move { service(connection).list_terms(request).await }
-            })
-        })
-        .await
+        let request = |page| v2::ListTermsRequest { page: Some(page) };
+        self.pages(|page| async move { call!(self, service.list_terms(request(page))) }).await
     }
 
     /// Starts emergency mode for a license (FIRM:PRODUCT:TMR). Does nothing while it is on.
@@ -58,11 +47,7 @@ impl Operator {
         &self,
         license: &str,
     ) -> Result<v2::StartEmergencyReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let request = v2::StartEmergencyRequest { license: license.into() };
-            service(connection).start_emergency(request).await
-        })
-        .await
+        call!(self, service.start_emergency(v2::StartEmergencyRequest { license: license.into() }))
     }
 
     /// Assigns a user to a named-user license. Repeating it is harmless.
@@ -70,12 +55,8 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn add_named_user(&self, license: &str, user: &str) -> Result<(), CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let request = v2::NamedUserRequest { license: license.into(), user: user.into() };
-            service(connection).add_named_user(request).await
-        })
-        .await
-        .map(drop)
+        let request = v2::NamedUserRequest { license: license.into(), user: user.into() };
+        call!(self, service.add_named_user(request)).map(drop)
     }
 
     /// Removes a named user and that user's devices. Repeating it is harmless.
@@ -83,12 +64,8 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn remove_named_user(&self, license: &str, user: &str) -> Result<(), CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let request = v2::NamedUserRequest { license: license.into(), user: user.into() };
-            service(connection).remove_named_user(request).await
-        })
-        .await
-        .map(drop)
+        let request = v2::NamedUserRequest { license: license.into(), user: user.into() };
+        call!(self, service.remove_named_user(request)).map(drop)
     }
 
     /// All named users of a license, by name.
@@ -98,11 +75,8 @@ impl Operator {
     pub async fn list_named_users(&self, license: &str) -> Result<Vec<v2::NamedUser>, CallError> {
         let (mut users, mut cursor) = (Vec::new(), String::new());
         loop {
-            let request = &v2::ListNamedUsersRequest { license: license.into(), cursor };
-            let ask = |connection| async move {
-                service(connection).list_named_users(request.clone()).await
-            };
-            let page = self.ask_over(self.core.patiently(), ask).await?;
+            let request = v2::ListNamedUsersRequest { license: license.into(), cursor };
+            let page = call!(self, service.list_named_users(request))?;
             users.extend(page.users);
             if page.next.is_empty() {
                 return Ok(users);

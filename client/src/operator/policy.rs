@@ -13,10 +13,7 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn get_policy(&self) -> Result<v2::GetPolicyReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            service(connection).get_policy(v2::GetPolicyRequest {}).await
-        })
-        .await
+        call!(self, service.get_policy(v2::GetPolicyRequest {}))
     }
 
     /// Replaces the site policy with this TOML file. LDAP groups keep their users.
@@ -43,12 +40,9 @@ impl Operator {
         expected_revision: u64,
         directory: &[v2::DirectoryGroup],
     ) -> Result<v2::ApplyPolicyReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let (source, directory) = (source.to_owned(), directory.to_vec());
-            let request = v2::ApplyPolicyRequest { source, expected_revision, directory };
-            service(connection).apply_policy(request).await
-        })
-        .await
+        let (source, directory) = (source.to_owned(), directory.to_vec());
+        let request = v2::ApplyPolicyRequest { source, expected_revision, directory };
+        call!(self, service.apply_policy(request))
     }
 
     /// The reservations of a product, or of all if `product` is empty.
@@ -59,11 +53,8 @@ impl Operator {
         &self,
         product: &str,
     ) -> Result<Vec<v2::Reservation>, CallError> {
-        let reply = self.ask_over(self.core.patiently(), |connection| async move {
-            let request = v2::ListReservationsRequest { product: product.to_owned() };
-            service(connection).list_reservations(request).await
-        });
-        Ok(reply.await?.reservations)
+        let request = v2::ListReservationsRequest { product: product.to_owned() };
+        Ok(call!(self, service.list_reservations(request))?.reservations)
     }
 }
 

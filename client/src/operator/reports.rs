@@ -5,6 +5,7 @@ use tonic::metadata::BinaryMetadataValue;
 use wire::v2::{self, reports_client::ReportsClient};
 
 use super::Operator;
+use crate::connection::Connection;
 use crate::core::origin;
 use crate::error::CallError;
 
@@ -26,11 +27,7 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_changes(&self, limit: u32) -> Result<v2::ListChangesReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let request = v2::ListChangesRequest { limit };
-            ReportsClient::with_origin(connection, origin()).list_changes(request).await
-        })
-        .await
+        call!(self, service.list_changes(v2::ListChangesRequest { limit }))
     }
 
     /// Asks for a signed report. Repeat the call with the reply's `job` until it has one.
@@ -41,9 +38,10 @@ impl Operator {
         &self,
         request: &v2::SignReportRequest,
     ) -> Result<v2::SignReportReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            ReportsClient::with_origin(connection, origin()).sign_report(request.clone()).await
-        })
-        .await
+        call!(self, service.sign_report(*request))
     }
+}
+
+fn service(connection: Connection) -> ReportsClient<Connection> {
+    ReportsClient::with_origin(connection, origin())
 }

@@ -3,7 +3,7 @@
 use wire::v1;
 use wire::v2::{self, cluster_client::ClusterClient};
 
-use super::Operator;
+use super::{Operator, cluster as v1_cluster};
 use crate::connection::Connection;
 use crate::core::origin;
 use crate::error::{CallError, Reason};
@@ -26,12 +26,10 @@ impl Operator {
     }
 
     async fn status_page(&self, page: Option<v2::Page>) -> Result<v2::StatusReply, CallError> {
-        let request = &v2::StatusRequest { page };
-        let ask = |connection| async move { cluster(connection).status(request.clone()).await };
-        match self.ask_over(self.core.patiently(), ask).await {
+        match call!(self, cluster.status(v2::StatusRequest { page })) {
             Err(error) if error.reason() == Reason::UnknownCall => {
-                let old = self.ask(|mut old| async move { old.status(v1::StatusRequest {}).await });
-                Ok(v2::StatusReply { status: Some(old.await?), next: String::new() })
+                let old = call!(self, v1_cluster.status(v1::StatusRequest {}))?;
+                Ok(v2::StatusReply { status: Some(old), next: String::new() })
             }
             reply => reply,
         }
@@ -42,13 +40,9 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_license_roots(&self) -> Result<v2::ListLicenseRootsReply, CallError> {
-        self.pages(|page| {
-            self.ask_over(self.core.patiently(), move |connection| {
-                let request = v2::ListLicenseRootsRequest { page: Some(page.clone()) };
-                async move { cluster(connection).list_license_roots(request).await }
-            })
-        })
-        .await
+        let request = |page| v2::ListLicenseRootsRequest { page: Some(page) };
+        self.pages(|page| async move { call!(self, cluster.list_license_roots(request(page))) })
+            .await
     }
 
     /// When each installed license ends, and its pending update.
@@ -56,13 +50,8 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_validity(&self) -> Result<v2::ListValidityReply, CallError> {
-        self.pages(|page| {
-            self.ask_over(self.core.patiently(), move |connection| {
-                let request = v2::ListValidityRequest { page: Some(page.clone()) };
-                async move { cluster(connection).list_validity(request).await }
-            })
-        })
-        .await
+        let request = |page| v2::ListValidityRequest { page: Some(page) };
+        self.pages(|page| async move { call!(self, cluster.list_validity(request(page))) }).await
     }
 
     /// Takes a license (FIRM:PRODUCT:TMR) out of service. Removing it twice is harmless.
@@ -70,11 +59,7 @@ impl Operator {
     /// # Errors
     /// Refused, not done, or not known.
     pub async fn remove_license(&self, license: &str) -> Result<v2::RemoveLicenseReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let request = v2::RemoveLicenseRequest { license: license.to_owned() };
-            cluster(connection).remove_license(request).await
-        })
-        .await
+        call!(self, cluster.remove_license(v2::RemoveLicenseRequest { license: license.into() }))
     }
 
     /// Lets the trusted root `new` (its digest) sign for the firms of the root `old` (its
@@ -87,11 +72,8 @@ impl Operator {
         old: &str,
         new: &str,
     ) -> Result<v2::RotateRootReply, CallError> {
-        self.ask_over(self.core.patiently(), |connection| async move {
-            let (old_root, new_root) = (old.to_owned(), new.to_owned());
-            cluster(connection).rotate_root(v2::RotateRootRequest { old_root, new_root }).await
-        })
-        .await
+        let (old_root, new_root) = (old.to_owned(), new.to_owned());
+        call!(self, cluster.rotate_root(v2::RotateRootRequest { old_root, new_root }))
     }
 }
 

@@ -71,7 +71,7 @@ impl Seat {
         let client = match (given, self.core.home.as_ref().map(|home| home.portal())) {
             // The sign-in also knows the portal's CA and the proxy.
             (_, Some(home)) if given.is_none_or(|it| *it == Portal::new(&home.url)) => home,
-            _ => completed_from_env(given)?,
+            _ => Portal { proxy: self.core.proxy.clone(), ..completed_from_env(given)? },
         }
         .client()?;
         Ok(last.insert((given.cloned(), client.into())).1.clone())
@@ -96,9 +96,7 @@ impl Seat {
             let request = v2::RenewRequest { nonce, proof_format, idle_ms, ..request.into() };
             LicensingClient::with_origin(connection, origin()).renew(request).await
         };
-        let once =
-            |endpoint, within| async move { self.core.exchange(&endpoint, within, ask).await };
-        Ok(self.core.persist(self.core.patiently(), once).await?.into_inner().proof)
+        Ok(self.core.call(self.core.patiently(), ask).await?.proof)
     }
 }
 

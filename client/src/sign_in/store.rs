@@ -70,8 +70,7 @@ impl Store {
     pub fn from_env() -> Result<Self, CallError> {
         let var = |name: &str| std::env::var(name).ok().filter(|it| !it.trim().is_empty());
         let none = || invalid("there is no home directory for sign-ins; set TRINE_SIGN_IN_DIR");
-        let proxy = var("TRINE_PROXY").map(|url| Proxy::parse(&url)).transpose();
-        let proxy = proxy.map_err(|why| invalid(format!("TRINE_PROXY: {why}")))?;
+        let proxy = crate::local::proxy_from_env()?;
         Ok(Self { proxy, machine: var("TRINE_MACHINE"), ..Self::from_vars(var).ok_or_else(none)? })
     }
 

@@ -144,8 +144,7 @@ pub fn validity(days: u32, world: &World) -> Validity {
 
 /// The current time, as certificates count it.
 pub fn unix_time(world: &World) -> UnixTime {
-    let millis = u64::try_from(world.wall_time().0).unwrap_or(0);
-    UnixTime::since_unix_epoch(Duration::from_millis(millis))
+    enrollment::unix(world.wall_time())
 }
 
 /// Writes `STEM.pem` and `STEM.key` into `dir`.

@@ -3,11 +3,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use reqwest::{Client, header, redirect};
 
 /// Longest answer that is read, in bytes.
-const ANSWER_BYTES_MAX: u64 = 8 << 20;
+const ANSWER_BYTES_MAX: usize = 8 << 20;
 
 /// What a health listener said.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,29 +41,45 @@ pub fn metric(page: &str, name: &str) -> Option<f64> {
 }
 
 async fn ask(address: SocketAddr, path: &str) -> Option<Answer> {
-    let mut stream = TcpStream::connect(address).await.ok()?;
-    let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.ok()?;
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await.ok()?;
-    parse(&String::from_utf8_lossy(&answer))
-}
-
-fn parse(answer: &str) -> Option<Answer> {
-    let (head, body) = answer.split_once("\r\n\r\n")?;
-    let status = head.strip_prefix("HTTP/1.1 ")?.split(' ').next()?.parse().ok()?;
-    Some(Answer { status, body: body.to_owned() })
+    // reqwest uses the process's default provider. An error means that there is one.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let client = Client::builder().no_proxy().redirect(redirect::Policy::none()).tls_certs_only([]);
+    // A URL cannot hold the scope of a link-local address.
+    let client = client.resolve("localhost", address).build().ok()?;
+    let request =
+        client.get(format!("http://localhost{path}")).header(header::HOST, address.to_string());
+    let (mut reply, mut body) = (request.send().await.ok()?, Vec::new());
+    while body.len() < ANSWER_BYTES_MAX
+        && let Some(chunk) = reply.chunk().await.ok()?
+    {
+        body.extend_from_slice(&chunk);
+    }
+    body.truncate(ANSWER_BYTES_MAX);
+    Some(Answer { status: reply.status().as_u16(), body: String::from_utf8_lossy(&body).into() })
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
     use super::*;
 
-    #[test]
-    fn an_answer_is_its_status_and_its_body() {
-        let answer = parse("HTTP/1.1 503 Service Unavailable\r\na: b\r\n\r\nno quorum");
-        assert_eq!(answer, Some(Answer { status: 503, body: "no quorum".to_owned() }));
-        assert_eq!(parse("SSH-2.0-OpenSSH\r\n"), None);
+    async fn answer_to(reply: &str) -> Option<Answer> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 512]).await.unwrap() > 0);
+            stream.write_all(reply.as_bytes()).await.unwrap();
+        };
+        tokio::join!(get(listener.local_addr().unwrap().port(), "/readyz"), serve).0
+    }
+
+    #[tokio::test]
+    async fn an_answer_is_its_status_and_its_body_and_is_never_followed() {
+        let answer = answer_to("HTTP/1.1 307 Moved\r\nlocation: /\r\n\r\nno quorum").await;
+        assert_eq!(answer, Some(Answer { status: 307, body: "no quorum".to_owned() }));
+        assert_eq!(answer_to("SSH-2.0-OpenSSH\r\n").await, None);
     }
 
     #[test]

@@ -107,6 +107,12 @@ pub fn read_raw(what: &str, path: &Path, bytes_max: u64) -> Result<Vec<u8>, Fail
     input::read(path, bytes_max).map_err(|error| Failure::reading(what, path, &error))
 }
 
+/// The directory that holds `path`, which is `.` for a bare name.
+#[doc(hidden)]
+pub fn parent(path: &Path) -> &Path {
+    path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
 /// What to write for a binary Trine file: its text form if `armor` is set.
 pub fn armored_if(armor: bool, binary: &[u8]) -> Vec<u8> {
     if armor { input::to_armor(binary).into_bytes() } else { binary.to_vec() }

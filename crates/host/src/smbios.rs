@@ -19,9 +19,8 @@ pub(crate) fn boards(mut table: &[u8]) -> Vec<Trait> {
                 rest[..end].split(|byte| *byte == 0).nth(usize::from(*number).checked_sub(1)?);
             Some(String::from_utf8_lossy(text?).into_owned())
         };
-        let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let (label, text) = match kind {
-            SYSTEM => ("system id", fields.get(8..24).map(hex)),
+            SYSTEM => ("system id", fields.get(8..24).map(hex::encode)),
             BASEBOARD => ("board serial", fields.get(7).and_then(string)),
             _ => ("", None),
         };

@@ -7,7 +7,7 @@ use crate::codec::{self, DecodeError, FileKind};
 use crate::container::{Container, ContainerIdentity};
 use crate::enrollment::{EnrollmentRefusal, EnrollmentRequest};
 use crate::hostseal::SealedContainer;
-use crate::key::{self, hex};
+use crate::key;
 use crate::package::{Package, PackageRefusal};
 use crate::product::WallTime;
 use crate::request::{ClusterRequest, ContainerRequest, RequestRefusal};
@@ -206,7 +206,7 @@ pub fn inspect(file: &[u8]) -> Result<Inspection, DecodeError> {
             .unwrap_or_else(|reason| Contents::Unreadable { file_kind: kind, reason });
         (Some(version), contents)
     };
-    let sha256 = hex(&Sha256::digest(file));
+    let sha256 = hex::encode(Sha256::digest(file));
     Ok(Inspection { length: file.len() as u64, sha256, version, contents })
 }
 
@@ -323,8 +323,8 @@ fn request_contents(request: &ContainerRequest) -> RequestContents {
         node: request.node().0,
         cluster: request.cluster().to_string(),
         container: container_contents(request.identity()),
-        boot: hex(request.boot()),
-        chain: request.chain().iter().map(|der| hex(&Sha256::digest(der))).collect(),
+        boot: hex::encode(request.boot()),
+        chain: request.chain().iter().map(|der| hex::encode(Sha256::digest(der))).collect(),
     }
 }
 

@@ -201,7 +201,7 @@ pub(crate) struct Bytes<const N: usize>(pub(crate) [u8; N]);
 
 impl<const N: usize> fmt::Debug for Bytes<N> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&hex(&self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -209,7 +209,7 @@ impl<const N: usize> Serialize for Bytes<N> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         use serde::ser::SerializeTuple;
         if serializer.is_human_readable() {
-            return serializer.serialize_str(&hex(&self.0));
+            return serializer.serialize_str(&hex::encode(self.0));
         }
         let mut tuple = serializer.serialize_tuple(N)?;
         for byte in &self.0 {
@@ -247,25 +247,16 @@ impl<'de, const N: usize> de::Visitor<'de> for BytesVisitor<N> {
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Bytes<N>, E> {
         let mut bytes = [0; N];
-        let pairs = text.as_bytes().chunks_exact(2);
-        if text.len() != 2 * N || !text.is_ascii() {
+        if text.len() != 2 * N {
             return Err(E::invalid_length(text.len() / 2, &self));
         }
-        for (byte, pair) in bytes.iter_mut().zip(pairs) {
-            let digits = std::str::from_utf8(pair).map_err(E::custom)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(E::custom)?;
-        }
+        hex::decode_to_slice(text, &mut bytes).map_err(E::custom)?;
         Ok(Bytes(bytes))
     }
 }
 
-/// Lowercase hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// The first 16 bytes of a digest in groups of four digits, for people to compare aloud.
 pub fn fingerprint(digest: &[u8; 32]) -> String {
-    let groups: Vec<String> = digest[..16].chunks(2).map(hex).collect();
+    let groups: Vec<String> = digest[..16].chunks(2).map(hex::encode).collect();
     groups.join("-")
 }

@@ -273,17 +273,14 @@ pub struct ClusterId(pub [u8; 16]);
 impl ClusterId {
     /// Parses the 32 hexadecimal digits that [`fmt::Display`] writes.
     pub fn parse(text: &str) -> Result<Self, InvalidName> {
-        let digits = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        match u128::from_str_radix(text, 16) {
-            Ok(bits) if digits => Ok(Self(bits.to_be_bytes())),
-            _ => Err(InvalidName::new("cluster id", text, "write its 32 hexadecimal digits")),
-        }
+        let invalid = |_| InvalidName::new("cluster id", text, "write its 32 hexadecimal digits");
+        hex::FromHex::from_hex(text).map(Self).map_err(invalid)
     }
 }
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 

@@ -215,6 +215,5 @@ fn names(
 
 /// As people compare digests: the first 16 bytes, in groups of four digits.
 fn fingerprint(digest: &[u8; 32]) -> String {
-    let group = |pair: &[u8]| pair.iter().map(|byte| format!("{byte:02x}")).collect();
-    digest[..16].chunks(2).map(group).collect::<Vec<String>>().join("-")
+    digest[..16].chunks(2).map(hex::encode).collect::<Vec<_>>().join("-")
 }

@@ -25,15 +25,11 @@ const URI_PREFIX: &str = "urn:trine:renewal:";
 /// The fingerprint and the lifetime in seconds of the certificate that this one renews.
 pub(crate) fn original(certificate: &X509Certificate<'_>) -> Option<(Fingerprint, u64)> {
     let names = certificate.subject_alternative_name().ok()??;
-    let (hex, seconds) = names.value.general_names.iter().find_map(|name| match name {
+    let (digest, seconds) = names.value.general_names.iter().find_map(|name| match name {
         GeneralName::URI(uri) => uri.strip_prefix(URI_PREFIX)?.split_once(':'),
         _ => None,
     })?;
-    let mut digest = [0; 32];
-    for (at, byte) in digest.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(hex.get(2 * at..2 * at + 2)?, 16).ok()?;
-    }
-    Some((Fingerprint(digest), seconds.parse().ok()?))
+    Some((Fingerprint(hex::FromHex::from_hex(digest).ok()?), seconds.parse().ok()?))
 }
 
 impl Summary {

@@ -3,9 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 
+use admin::connection::Connection;
 use common::failure::Failure;
 use license::product::WallTime;
 use serde::{Deserialize, Serialize};
+use trine_client::Endpoint;
 
 use crate::directory::PlanDir;
 
@@ -87,6 +89,25 @@ pub struct PlannedNode {
     pub peer: SocketAddr,
     /// For balancers.
     pub health: SocketAddr,
+}
+
+impl PlannedNode {
+    /// Where it serves clients.
+    pub fn endpoint(&self) -> Endpoint {
+        crate::spec::endpoint(self.client)
+    }
+
+    /// Checks that this node runs at its address, and in no cluster other than `cluster`.
+    pub async fn check(&self, connection: &Connection, cluster: &str) -> Result<(), Failure> {
+        let found = connection.operator().at(self.endpoint()).node_status().await;
+        let found = found.map_err(|error| connection.unread(&error))?;
+        if found.id != self.id || (found.formed && found.cluster_id != cluster) {
+            let message = format!("{} is not node-{} of this plan", self.client, self.id);
+            return Err(Failure::refused("OTHER_CLUSTER", message)
+                .next("install that node's bundle there, with an empty data directory"));
+        }
+        Ok(())
+    }
 }
 
 impl PlanDir<'_> {

@@ -10,7 +10,7 @@ use crate::directory::{PlanDir, Planned};
 use crate::follow::Live;
 use crate::growth::PlannedNode;
 use crate::history::{Joining, Retired};
-use crate::spec::{Host, Port, endpoint};
+use crate::spec::{Host, Port};
 
 /// A replacement that fits the plan and the cluster's members.
 #[non_exhaustive]
@@ -120,15 +120,8 @@ impl Replacement<'_> {
         expected: &[String],
         now: WallTime,
     ) -> Result<String, Failure> {
-        let (connection, host) = (&live.connection, endpoint(self.node.client));
-        let found = connection.operator().at(host.clone()).node_status().await;
-        let found = found.map_err(|error| connection.unread(&error))?;
-        if found.id != self.node.id || (found.formed && found.cluster_id != live.status.cluster_id)
-        {
-            let message = format!("{host} is not node-{} of this plan", self.node.id);
-            return Err(Failure::refused("OTHER_CLUSTER", message)
-                .next("install that node's bundle there, with an empty data directory"));
-        }
+        let (connection, host) = (&live.connection, self.node.endpoint());
+        self.node.check(connection, &live.status.cluster_id).await?;
         let enroller = enroll::open_enroller(&self.plan.pki(), now)?;
         let confirmed = !expected.is_empty();
         let node =

@@ -1,7 +1,6 @@
 //! A plan's part in a restore: checking it against the backup, and the bundles with containers.
 
 use std::fs::File;
-use std::path::Path;
 
 use common::failure::Failure;
 use ledger::charter::Charter;
@@ -41,8 +40,7 @@ impl PlanDir<'_> {
             ))
             .next("name a new directory with --dir"));
         }
-        let parent = self.0.parent().filter(|it| !it.as_os_str().is_empty());
-        let draft = tempfile::tempdir_in(parent.unwrap_or(Path::new(".")))
+        let draft = tempfile::tempdir_in(common::files::parent(self.0))
             .map_err(|error| Failure::writing("directory", self.0, &error))?;
         let inner = draft.path().join("plan");
         PlanDir(&inner).unpack(copy, decrypt)?;

@@ -226,7 +226,10 @@ fn items(
     for (at, item) in others.into_iter().enumerate() {
         let item = item.validate(&format!("{field}[{at}]."))?;
         if items.iter().any(|earlier| earlier.product == item.product) {
-            let rule = "name each product once, and use `count` for several seats";
+            let rule = match field {
+                "also" => "name each product once, and use `count` for several seats",
+                _ => "an alternative must be another product; remove the repeated one",
+            };
             let problem = Problem::invalid(&format!("{field}[{at}].product"), rule);
             return Err(problem.with_status(StatusCode::UNPROCESSABLE_ENTITY));
         }

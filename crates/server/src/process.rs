@@ -97,11 +97,6 @@ pub struct LogStyle<'a> {
 
 /// Sends the process's logs to stderr from now on.
 pub fn log_to_stderr(style: LogStyle<'_>) -> Result<(), Failure> {
-    log_with(style, "")
-}
-
-/// Like [`log_to_stderr`], with more filter directives below the trace level.
-pub(crate) fn log_with(style: LogStyle<'_>, more: &str) -> Result<(), Failure> {
     // Below trace, libraries are heard only when something is wrong: their
     // info is about themselves, not about seats.
     // openraft warns of every failed message; the node logs each outage once instead.
@@ -109,7 +104,7 @@ pub(crate) fn log_with(style: LogStyle<'_>, more: &str) -> Result<(), Failure> {
     let directives = match style.level {
         "trace" => "trace".to_owned(),
         level => format!(
-            "warn,openraft={raft},agent={level},balancer={level},node={level},server={level},trine_cli={level},trine_device={level},web={level}{more}"
+            "warn,openraft={raft},agent={level},balancer={level},node={level},server={level},trine_cli={level},trine_device={level},web={level}"
         ),
     };
     let filter = EnvFilter::try_new(&directives)

@@ -38,6 +38,7 @@ use wire::v1::cluster_server;
 use wire::v2::Page;
 
 use super::listing::Listing;
+use super::seats::envelope;
 use super::{Answers, convert, error};
 use crate::base::certificates::Certificates;
 use crate::cluster::bootstrap::Formation;
@@ -184,10 +185,6 @@ fn require_formed(ledger: &Ledger) -> Result<(), GenesisRefusal> {
         (None, Some(_)) => Err(GenesisRefusal::Restoring),
         (None, None) => Err(GenesisRefusal::NotFormed),
     }
-}
-
-fn envelope(reply: &Reply) -> Option<v1::Envelope> {
-    Some(convert::envelope(reply.log_id, reply.stamp))
 }
 
 #[tonic::async_trait]
@@ -510,7 +507,7 @@ impl cluster_server::Cluster for Cluster {
         let by = self.operator(&request)?;
         let revoke = certificates::read(&request.get_ref().certificate, by.clone())
             .map_err(|problem| self.invalid(problem))?;
-        let (fingerprint, subject) = (convert::hex(&revoke.fingerprint), revoke.subject.clone());
+        let (fingerprint, subject) = (hex::encode(revoke.fingerprint), revoke.subject.clone());
         let reply = self.command(Command::RevokeCertificate(revoke.clone())).await?;
         tracing::info!(%by, %subject, %fingerprint, "certificate revoked");
         let revoked = Some(show::revoked(certificates::seen(revoke)));
@@ -585,6 +582,6 @@ impl Cluster {
     fn new_secret(&self) -> String {
         let mut bytes = [0; 32];
         self.formation.entropy.fill(&mut bytes);
-        format!("trine_{}", convert::hex(&bytes))
+        format!("trine_{}", hex::encode(bytes))
     }
 }

@@ -87,16 +87,6 @@ pub(super) fn as_of(as_of: AsOf) -> Option<v1::Envelope> {
     Some(envelope(as_of.log_id, as_of.stamp))
 }
 
-/// Bytes as people compare them.
-pub(super) fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
 /// The caller's own id of a request. The ledger knows it by [`Subject::scope`].
 pub(super) fn lease(bytes: &[u8]) -> Result<LeaseId, No> {
     match <[u8; LEASE_BYTES]>::try_from(bytes) {

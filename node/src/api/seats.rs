@@ -168,7 +168,7 @@ impl Seats {
     }
 }
 
-fn envelope(reply: &Reply) -> Option<v1::Envelope> {
+pub(super) fn envelope(reply: &Reply) -> Option<v1::Envelope> {
     Some(convert::envelope(reply.log_id, reply.stamp))
 }
 

@@ -130,7 +130,7 @@ mod tests {
     fn messages_have_the_bytes_they_always_had() {
         let mut told = String::new();
         for (name, packed) in messages() {
-            let hex: String = packed.body.iter().map(|byte| format!("{byte:02x}")).collect();
+            let hex = hex::encode(&packed.body);
             writeln!(told, "{name}: {hex}").expect("text");
         }
         let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))

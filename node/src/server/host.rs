@@ -401,13 +401,7 @@ fn setup(config: &Config, ca: &Ca, vendor_roots: Vec<VendorRoot>) -> Setup {
 /// Which boot of the machine this is, as its kernel says; zeros where it does not.
 fn boot_id() -> [u8; 16] {
     let text = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-    let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let mut boot = [0; 16];
-    for (byte, pair) in boot.iter_mut().zip(digits.chunks_exact(2)) {
-        let pair = std::str::from_utf8(pair).unwrap_or_default();
-        *byte = u8::from_str_radix(pair, 16).unwrap_or_default();
-    }
-    boot
+    hex::FromHex::from_hex(text.trim().replace('-', "")).unwrap_or_default()
 }
 
 fn bind(key: &'static str, address: std::net::SocketAddr) -> Result<LateListener, HostError> {

@@ -145,8 +145,7 @@ impl Growing<'_> {
     }
 
     fn endpoints(&self) -> Vec<Endpoint> {
-        let addresses = self.plan.nodes.iter().map(|node| node.client);
-        addresses.map(|it| Endpoint::new(it.ip().to_string(), it.port())).collect()
+        self.plan.nodes.iter().map(plan::PlannedNode::endpoint).collect()
     }
 
     /// A license that serves on two shares would stop halfway.
@@ -169,15 +168,8 @@ impl Growing<'_> {
     /// Checks that the planned nodes answer, and certifies their containers.
     async fn enroll(&self) -> Result<(), Failure> {
         let connection = Connection::to(self.target.clone()).await?;
-        for (planned, endpoint) in self.plan.nodes.iter().zip(self.endpoints()) {
-            let node = connection.operator().at(endpoint).node_status().await;
-            let node = node.map_err(|error| connection.unread(&error))?;
-            if node.id != planned.id || (node.formed && node.cluster_id != self.plan.origin.cluster)
-            {
-                let message = format!("{} is not node-{} of this plan", planned.client, planned.id);
-                return Err(Failure::refused("OTHER_CLUSTER", message)
-                    .next("install that node's bundle there, with an empty data directory"));
-            }
+        for node in &self.plan.nodes {
+            node.check(&connection, &self.plan.origin.cluster).await?;
         }
         let forming = Forming {
             target: Target { nodes: self.endpoints(), ..self.target.clone() },

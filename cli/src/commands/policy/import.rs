@@ -104,8 +104,7 @@ impl Import {
         for note in &notes {
             call.console.progress(format_args!("{}: {note}", note.file));
         }
-        call.console
-            .progress("Unlike FlexNet, the policy always ignores the case of user and host names.");
+        call.console.progress("The policy always ignores the case of user and host names.");
         if policy.level() > Level::TWO {
             call.console.progress("The policy needs feature level 3.");
         }

@@ -1,17 +1,13 @@
 //! Deciding whether a command talks to a local `trine agent`.
 
-use std::io::{self, Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use common::failure::Failure;
 use trine_client::Endpoint;
 
 use super::{ContextFile, Credential, Environment, Purpose, Target, hosts};
 use crate::global::Global;
-
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::{connection, health};
 
 impl Target {
     /// Whether this is a local agent, which needs no CA or credential. Both paths are empty.
@@ -63,13 +59,11 @@ fn is_listed(host: &Endpoint, context: &ContextFile) -> bool {
 }
 
 fn answers_as_agent(host: &Endpoint) -> bool {
-    let probe = |address: SocketAddr| -> io::Result<bool> {
-        let mut stream = TcpStream::connect_timeout(&address, PROBE_TIMEOUT)?;
-        stream.set_read_timeout(Some(PROBE_TIMEOUT))?;
-        stream.write_all(b"GET /healthz HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
-        let mut reply = Vec::new();
-        stream.take(512).read_to_end(&mut reply)?;
-        Ok(reply.ends_with(b"trine agent\n"))
+    let probe = |ip| {
+        let asked = health::get_at((ip, host.port()).into(), "/healthz");
+        Some(connection::runtime().ok()?.block_on(asked)?.body == "trine agent\n")
     };
-    host.loopback().into_iter().any(|ip| probe((ip, host.port()).into()).unwrap_or(false))
+    let probe_all = || host.loopback().into_iter().any(|ip| probe(ip) == Some(true));
+    // The caller may be inside a runtime, where another cannot run.
+    std::thread::scope(|scope| scope.spawn(probe_all).join().unwrap_or(false))
 }

@@ -8,7 +8,7 @@ use ledger::command::{LogId, Token};
 use ledger::name::Subject;
 use ledger::time::ClusterTime;
 use ledger::usage::audit::{Charged, Ends};
-use license::product::{ClusterId, FirmCode, LicenseId, ProductCode, ProductName, TmrId, WallTime};
+use license::product::{ClusterId, LicenseId, ProductName, WallTime};
 use trine_client::{CallError, Endpoint};
 use wire::v1;
 
@@ -142,14 +142,14 @@ fn told(reply: &v1::UsagePagesReply) -> Option<Told> {
     for seat in &reply.seats {
         let charged = Charged {
             product: ProductName::parse_pool(&seat.product).ok()?,
-            license: license_id(&seat.license)?,
+            license: LicenseId::parse(&seat.license).ok()?,
             subject: Subject::parse(&seat.subject).ok()?,
         };
         live.insert(Token(seat.seat), charged);
         since.insert(Token(seat.seat), ClusterTime(seat.since_ms));
     }
     let ends = Ends {
-        cluster: cluster_id(&reach.cluster_id)?,
+        cluster: ClusterId::parse(&reach.cluster_id).ok()?,
         log_id: LogId { epoch: as_of.epoch, index: as_of.index, position: as_of.position },
         time: ClusterTime(as_of.stamp_ms),
         first: reach.kept,
@@ -160,15 +160,4 @@ fn told(reply: &v1::UsagePagesReply) -> Option<Told> {
     };
     let dated = reply.first_page..reply.until_page;
     Some(Told { ends, dated, since, retention: Some((reach.days, reach.mebibytes)) })
-}
-
-fn license_id(text: &str) -> Option<LicenseId> {
-    let mut numbers = text.split(':').map(str::parse::<u32>);
-    let mut next = || numbers.next()?.ok();
-    let (firm, product, tmr) = (next()?, next()?, next()?);
-    Some(LicenseId { firm: FirmCode(firm), product: ProductCode(product), tmr: TmrId(tmr) })
-}
-
-fn cluster_id(text: &str) -> Option<ClusterId> {
-    u128::from_str_radix(text, 16).ok().map(|number| ClusterId(number.to_be_bytes()))
 }

@@ -41,8 +41,7 @@ pub(crate) fn drive(dir: &Path) -> io::Result<Option<(&'static str, Vec<u8>)>> {
     if status != 0 {
         return Err(io::Error::last_os_error());
     }
-    let uuid: String = reply[4..].iter().map(|byte| format!("{byte:02x}")).collect();
-    Ok(identifier(&uuid).map(|uuid| ("volume id", uuid)))
+    Ok(identifier(&hex::encode(&reply[4..])).map(|uuid| ("volume id", uuid)))
 }
 
 /// The mount points of local volumes. Network mounts, which can hang, are not among them.

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use super::short_hash;
 use crate::codec;
 use crate::hosting::{Hosting, Used};
-use crate::key::{self, Bytes};
+use crate::key::Bytes;
 use crate::product::{LicenseId, LicenseSerial};
 use crate::traits::{self, LABEL_MAX, SHOWN_MAX, TraitKind, Traits};
 use crate::trust::{FirmCertificate, VendorRoot};
@@ -125,7 +125,7 @@ impl MachineId {
 
     /// The hashes in hexadecimal, for an index. Two ids of one machine share at least one.
     pub fn hashes(&self) -> Vec<String> {
-        self.traits.iter().map(|it| it.1).chain(self.tpm).map(|hash| key::hex(&hash.0)).collect()
+        self.traits.iter().map(|it| it.1).chain(self.tpm).map(|hash| hex::encode(hash.0)).collect()
     }
 
     fn threshold(&self) -> u16 {

@@ -101,7 +101,7 @@ fn inspecting_a_container_does_not_show_its_secret() {
     let world = World::new(7);
     let file = world.containers[0].encode();
     let json = serde_json::to_string(&inspect(&file).expect("a Trine file")).expect("written");
-    assert!(!json.contains(&crate::key::hex(&file[9..41])));
+    assert!(!json.contains(&hex::encode(&file[9..41])));
     assert!(json.contains(&world.containers[0].identity().serial().to_string()));
 }
 

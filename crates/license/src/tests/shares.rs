@@ -332,6 +332,6 @@ fn secrets_are_not_printed() {
     assert_eq!(printed, format!("Share(6000010:201:1 serial 3 in {})", share.container()));
     let printed = format!("{:?} {:?} {:?}", world.containers[0], world.vendor, world.root);
     let secret = world.containers[0].encode();
-    let secret = crate::key::hex(&secret[9..41]);
+    let secret = hex::encode(&secret[9..41]);
     assert!(!printed.contains(&secret));
 }

@@ -1,145 +1,65 @@
 //! The drill's report as one HTML page, with a picture of every scenario's
 //! worst repeat. Nothing in it is fetched from elsewhere.
 
-use std::fmt::{self, Write as _};
+use askama::Template;
 
-use super::played::NotPlayed;
-use super::record::Mark;
+use super::record::{Mark, Spread};
 use super::report::{COLUMNS, Judged, Repeat, Report};
 
+/// The size of one strip of a chart. The template's `viewBox` has room for two.
 const WIDTH: f64 = 1_000.0;
 const HEIGHT: f64 = 60.0;
 
-const STYLE: &str = "
-body{font:15px/1.45 system-ui,sans-serif;margin:2rem auto;max-width:66rem;padding:0 1rem;color:#1c2126;background:#fff}
-table{border-collapse:collapse;width:100%;font-variant-numeric:tabular-nums}
-th,td{text-align:right;padding:.25rem .6rem;border-bottom:1px solid #d8dde2}
-th:first-child,td:first-child{text-align:left}
-.kept{color:#1a7f37}.broken{color:#b3261e;font-weight:600}
-svg{width:100%;height:auto;display:block;margin:.4rem 0}
-.grants{fill:#2f6fde}.renewals{fill:#9bb8ea}.mark{stroke:#b3261e;stroke-dasharray:3 3}
-text{font:11px system-ui,sans-serif;fill:#56606a}
-h2{margin:2rem 0 .2rem;font-size:1.05rem}p{margin:.2rem 0}ol{margin:.3rem 0;padding-left:1.4rem;color:#56606a}
-@media(prefers-color-scheme:dark){body{background:#15181b;color:#e4e7ea}th,td{border-color:#343a40}text,ol{fill:#a3adb6;color:#a3adb6}}
-";
+#[derive(Template)]
+#[template(path = "drill.html")]
+struct Page<'a> {
+    report: &'a Report,
+}
 
 /// The page.
 pub(super) fn render(report: &Report) -> String {
-    let mut page = String::new();
-    // Writing to a string cannot fail.
-    let _ = write(&mut page, report);
-    page
+    Page { report }.to_string()
 }
 
-fn write(page: &mut String, report: &Report) -> fmt::Result {
-    let Report { installation, engine, repeats, seconds, .. } = report;
-    let version = escape(report.version.lines().next().unwrap_or_default());
-    let (installation, engine) = (escape(installation), escape(engine));
-    writeln!(
-        page,
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" \
-         content=\"width=device-width\"><title>Trine drill: {installation}</title><style>{STYLE}</style>\
-         <h1>Trine drill: {installation}</h1><p>Trine {version}; {engine}; {repeats} repeats; {seconds} s. \
-         Gaps in milliseconds: median / p99 / worst of the repeats.</p>"
-    )?;
-    writeln!(page, "<table><tr><th>{}</tr>", COLUMNS.join("<th>"))?;
-    for outcome in &report.scenarios {
-        row(page, outcome)?;
+impl Judged {
+    fn spreads(&self) -> [Spread; 3] {
+        [self.grant_gap_ms, self.renewal_gap_ms, self.slowest_ms]
     }
-    writeln!(page, "</table>")?;
-    for NotPlayed { scenario, why } in &report.not_played {
-        writeln!(page, "<p>{scenario}: not run: {}</p>", escape(why))?;
+
+    fn worst(&self) -> Option<&Repeat> {
+        self.repeats.iter().max_by_key(|repeat| repeat.felt.grant_gap_ms)
     }
-    match &report.history_broken {
-        None => writeln!(
-            page,
-            "<p>The usage history was verified: seats in use never exceeded the licensed count.</p>"
-        )?,
-        Some(why) => writeln!(page, "<p class=\"broken\">{}</p>", escape(why))?,
-    }
-    writeln!(
-        page,
-        "<p>The charts show each scenario's worst repeat: <svg viewBox=\"0 0 10 10\" \
-         style=\"display:inline;width:.7em\"><rect class=\"grants\" width=\"10\" \
-         height=\"10\"/></svg> new grants and <svg viewBox=\"0 0 10 10\" \
-         style=\"display:inline;width:.7em\"><rect class=\"renewals\" width=\"10\" \
-         height=\"10\"/></svg> renewals over time.</p>"
-    )?;
-    for outcome in &report.scenarios {
-        picture(page, outcome)?;
-    }
-    writeln!(page, "</html>")
 }
 
-fn row(page: &mut String, outcome: &Judged) -> fmt::Result {
-    let (class, verdict) =
-        if outcome.broken.is_empty() { ("kept", "kept") } else { ("broken", "BROKEN") };
-    write!(page, "<tr><td>{}", outcome.scenario)?;
-    for spread in [outcome.grant_gap_ms, outcome.renewal_gap_ms, outcome.slowest_ms] {
-        write!(page, "<td>{} / {} / {}", spread.p50, spread.p99, spread.max)?;
-    }
-    writeln!(
-        page,
-        "<td>{}<td>{}<td>{}<td>{}<td>{}<td class=\"{class}\">{verdict}</tr>",
-        outcome.calls, outcome.failed, outcome.unknown, outcome.lost, outcome.doubled
-    )
-}
-
-fn picture(page: &mut String, outcome: &Judged) -> fmt::Result {
-    writeln!(page, "<h2>{}</h2>", outcome.scenario)?;
-    for broken in &outcome.broken {
-        writeln!(page, "<p class=\"broken\">{}</p>", escape(broken))?;
-    }
-    let Some(worst) = outcome.repeats.iter().max_by_key(|repeat| repeat.felt.grant_gap_ms) else {
-        return Ok(());
-    };
-    plot(page, worst)?;
-    writeln!(page, "<ol>")?;
-    for Mark { at_ms, what } in &worst.marks {
-        writeln!(page, "<li>{:.3} s: {}", *at_ms as f64 / 1_000.0, escape(what))?;
-    }
-    writeln!(page, "</ol>")
-}
-
-fn plot(page: &mut String, repeat: &Repeat) -> fmt::Result {
-    let span = repeat.span_ms.max(1) as f64;
-    let at = |ms: u64| ms as f64 / span * WIDTH;
-    let most = repeat.grants.iter().chain(&repeat.renewals).copied().max().unwrap_or(0).max(1);
-    let height = 2.0 * HEIGHT + 24.0;
-    writeln!(page, "<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\">")?;
-    let strips = [("grants", &repeat.grants, 0.0), ("renewals", &repeat.renewals, HEIGHT + 4.0)];
-    for (class, pulse, top) in strips {
-        let width = (at(repeat.step_ms) - 0.3).max(0.3);
-        for (place, count) in pulse.iter().enumerate().filter(|(_, count)| **count > 0) {
-            let tall = f64::from(*count) / f64::from(most) * HEIGHT;
-            let (x, y) = (at(place as u64 * repeat.step_ms), top + HEIGHT - tall);
-            writeln!(
-                page,
-                "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{tall:.1}\"/>"
-            )?;
+impl Repeat {
+    /// The class, x, y, width and height of each bar.
+    fn bars(&self) -> Vec<(&'static str, [f64; 4])> {
+        let most = self.grants.iter().chain(&self.renewals).copied().max().unwrap_or(0).max(1);
+        let (width, mut bars) = ((self.x(self.step_ms) - 0.3).max(0.3), Vec::new());
+        let strips =
+            [("grants", &self.grants, HEIGHT), ("renewals", &self.renewals, 2.0 * HEIGHT + 4.0)];
+        for (class, counts, bottom) in strips {
+            for (step, count) in (0..).zip(counts).filter(|(_, count)| **count > 0) {
+                let height = f64::from(*count) / f64::from(most) * HEIGHT;
+                bars.push((class, [self.x(step * self.step_ms), bottom - height, width, height]));
+            }
         }
+        bars
     }
-    for (number, mark) in repeat.marks.iter().enumerate() {
-        let x = at(mark.at_ms).min(WIDTH);
-        writeln!(
-            page,
-            "<line class=\"mark\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"0\" y2=\"{:.1}\"/>\
-             <text x=\"{x:.1}\" y=\"{:.1}\">{}</text>",
-            height - 14.0,
-            height - 2.0,
-            number + 1
-        )?;
-    }
-    writeln!(page, "</svg>")
-}
 
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+    fn x_of(&self, mark: &Mark) -> f64 {
+        self.x(mark.at_ms).min(WIDTH)
+    }
+
+    fn x(&self, ms: u64) -> f64 {
+        ms as f64 / self.span_ms.max(1) as f64 * WIDTH
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::record::{Felt, Spread};
+    use super::super::played::NotPlayed;
+    use super::super::record::Felt;
     use super::*;
 
     #[test]
@@ -170,10 +90,12 @@ mod tests {
             seconds: 1,
         };
         let page = render(&report);
-        assert!(page.contains("&lt;worst&gt;") && !page.contains("mild"));
-        assert!(page.contains("a &lt;b&gt; &amp; c") && page.contains("1 / 2 / 3"));
-        assert!(page.contains("clock-off: not run: no &lt;cc&gt;"));
+        assert!(page.contains("&#60;worst&#62;") && !page.contains("mild"));
+        assert!(page.contains("a &#60;b&#62; &#38; c") && page.contains("1 / 2 / 3"));
+        assert!(page.contains("clock-off: not run: no &#60;cc&#62;"));
         assert_eq!(page.matches("<rect class=\"grants\" x").count(), 1);
+        assert!(page.contains(r#"x="0.0" y="0.0" width="499.7" height="60.0""#));
+        assert!(page.contains(r#"x1="100.0""#) && page.contains("<li>0.010 s: "));
         assert!(!page.contains("http"), "the page fetches nothing");
     }
 }

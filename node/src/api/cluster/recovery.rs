@@ -11,7 +11,7 @@ use tonic::{Request, Response, Status};
 use wire::v2;
 use wire::v2::backups_server::{Backups, BackupsServer};
 
-use super::{Cluster, convert, error};
+use super::{Cluster, error};
 use crate::store::recovery::Recovery;
 
 /// Room for the longest page of the history.
@@ -43,7 +43,7 @@ impl Backups for Cluster {
         request: Request<v2::RecordBackupRequest>,
     ) -> Result<Response<v2::RecordBackupReply>, Status> {
         let by = self.operator(&request)?;
-        let detail = format!("sha256 {}", convert::hex(&self.digest(&request.get_ref().sha256)?));
+        let detail = format!("sha256 {}", hex::encode(self.digest(&request.get_ref().sha256)?));
         if self.read(Ledger::level).await?.1 >= Level::TWO {
             let person = crate::api::changes::person(request.metadata());
             let action = Action { by, person, action: BACKUP_ACTION.to_owned(), detail };

@@ -11,7 +11,6 @@ use license::product::{LicenseId, NodeId};
 use license::terms::Counting;
 use wire::v1;
 
-use crate::api::convert::hex;
 use crate::base::certificates::InUse;
 use crate::net::identity::token_name;
 use crate::peer::handshake::origin::Origin;
@@ -43,7 +42,7 @@ pub(super) fn status(ledger: &Ledger, own: &NodeStatus, roster: &Roster) -> v1::
         level: ledger.level().number().into(),
         nodes,
         licenses: Vec::new(),
-        state_hash: hex(&ledger.hash()),
+        state_hash: hex::encode(ledger.hash()),
         counts: Some(v1::Counts {
             granted: counters.granted,
             released: counters.released,
@@ -135,7 +134,7 @@ pub(super) fn node_status(ledger: &Ledger, own: &NodeStatus) -> v1::NodeStatusRe
         last_log_index: own.last_log_index,
         applied_index: own.applied_index,
         cluster_time_ms: ledger.clock().0,
-        state_hash: hex(&ledger.hash()),
+        state_hash: hex::encode(ledger.hash()),
         cluster_id: cluster_id(ledger),
         container: String::new(),
         formed: ledger.charter().is_some() && own.role != RaftRole::Down,
@@ -281,7 +280,7 @@ pub(super) fn token(token: BearerView) -> v1::list_tokens_reply::Token {
 /// One revoked certificate.
 pub(super) fn revoked(revoked: RevokedView) -> v1::RevokedCertificate {
     v1::RevokedCertificate {
-        fingerprint: hex(&revoked.fingerprint),
+        fingerprint: hex::encode(revoked.fingerprint),
         subject: revoked.subject.to_string(),
         expires_ms: revoked.expires.0,
         revoked_by: revoked.by.to_string(),

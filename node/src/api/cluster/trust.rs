@@ -9,7 +9,6 @@ use license::trust::VendorRoot;
 use pki::{Ca, Pem};
 use wire::v1;
 
-use crate::api::convert::hex;
 use crate::base::certificates::wall;
 use crate::raft::service::Service;
 
@@ -40,8 +39,10 @@ const CA: &str = "ca";
 /// The name of an anchor for the log: kind and digest.
 pub(super) fn named(anchor: &Anchor) -> (&'static str, String) {
     match anchor {
-        Anchor::Vendor(root) => (VENDOR, hex(&root.key.digest())),
-        Anchor::ClusterCa(certificate) => (CA, hex(&ledger::charter::ca_digest(certificate))),
+        Anchor::Vendor(root) => (VENDOR, hex::encode(root.key.digest())),
+        Anchor::ClusterCa(certificate) => {
+            (CA, hex::encode(ledger::charter::ca_digest(certificate)))
+        }
     }
 }
 
@@ -60,7 +61,7 @@ pub(super) fn list(
         .peek(|ledger| (ledger.charter().map(|it| it.vendor_roots.clone()), ledger.cluster_cas()));
     let vendor = |root: VendorRoot| v1::TrustAnchor {
         kind: VENDOR.to_owned(),
-        digest: hex(&root.key.digest()),
+        digest: hex::encode(root.key.digest()),
         licenses: by_root.remove(&root.key.digest()).unwrap_or_default(),
         name: root.name,
         ..v1::TrustAnchor::default()
@@ -72,7 +73,7 @@ fn ca(ca: CaView) -> v1::TrustAnchor {
     let certificate = Ca::of_der(ca.certificate);
     v1::TrustAnchor {
         kind: CA.to_owned(),
-        digest: hex(&ca.digest),
+        digest: hex::encode(ca.digest),
         name: certificate.name().unwrap_or_default(),
         nodes: ca.nodes.iter().map(|node| node.0).collect(),
         expires_ms: certificate.expires().map(|expires| wall(expires).0),
@@ -81,14 +82,7 @@ fn ca(ca: CaView) -> v1::TrustAnchor {
 }
 
 pub(super) fn unhex(text: &str) -> Option<[u8; 32]> {
-    let mut bytes = [0; 32];
-    if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    Some(bytes)
+    hex::FromHex::from_hex(text).ok()
 }
 
 #[cfg(test)]

@@ -63,7 +63,7 @@ pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, N
     let count = count(first.count)?;
     let mut choices = alternatives(&acquire, &request)?;
     let alternatives = choices.iter().map(|item| (item.product.clone(), item.count)).collect();
-    let mut items = items(&acquire, more, lock.is_some())?;
+    let mut items = items(&acquire, more, lock.is_some(), "use a count instead")?;
     let scope = |lease: &mut LeaseId| {
         let named = *lease;
         *lease = origin.caller.subject.scope(named);
@@ -116,10 +116,15 @@ fn alternatives(first: &Acquire, request: &SeatRequest) -> Result<Vec<Item>, No>
             "an alternative uses the request's lease and release_lock; omit its own",
         ));
     }
-    items(first, listed, false)
+    items(first, listed, false, "remove the repeated alternative")
 }
 
-fn items(first: &Acquire, more: &[v2::Item], is_locked: bool) -> Result<Vec<Item>, No> {
+fn items(
+    first: &Acquire,
+    more: &[v2::Item],
+    is_locked: bool,
+    if_repeated: &str,
+) -> Result<Vec<Item>, No> {
     if more.len() >= PRODUCTS_MAX {
         return Err(invalid(format!("more: a request may name at most {PRODUCTS_MAX} products")));
     }
@@ -127,7 +132,7 @@ fn items(first: &Acquire, more: &[v2::Item], is_locked: bool) -> Result<Vec<Item
     let parse = |item: &v2::Item| {
         let product = convert::product(&item.product)?;
         if product == first.product || !products.insert(product.clone()) {
-            return Err(invalid(format!("product {product} is named twice; use a count instead")));
+            return Err(invalid(format!("product {product} is named twice; {if_repeated}")));
         }
         let lease = if item.lease.is_empty() {
             LeaseId(item_lease(first.lease.0, product.as_str()))

@@ -74,8 +74,7 @@ impl Unfinished {
         files::must_be_new("backup", whole, existing)?;
         fs::rename(&self.part, whole).map_err(unwritten)?;
         self.is_kept = true;
-        let directory = whole.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let directory = File::open(directory.unwrap_or(Path::new(".")));
+        let directory = File::open(files::parent(whole));
         directory.and_then(|directory| directory.sync_all()).map_err(unwritten)
     }
 }
