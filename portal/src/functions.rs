@@ -26,7 +26,7 @@ use crate::api::read_json;
 use crate::db::Tx;
 use crate::domain::{Actor, Status};
 use crate::error::{Error, Result};
-use crate::portal::Portal;
+use crate::portal::{Client, Portal};
 
 /// The input and the proof, in base64.
 const CALL_BYTES_MAX: usize = 2 << 20;
@@ -61,7 +61,11 @@ async fn challenge(State(portal): State<Portal>, body: Body) -> Result<Json<Chal
     Ok(Json(Challenge { challenge: challenge::new(&module.secret, tx.now) }))
 }
 
-async fn call(State(portal): State<Portal>, body: Body) -> Result<Json<FunctionResult>> {
+async fn call(
+    State(portal): State<Portal>,
+    client: Client,
+    body: Body,
+) -> Result<Json<FunctionResult>> {
     let call: FunctionCall = read_json(body, CALL_BYTES_MAX).await?;
     if call.input.0.len() > FUNCTION_BYTES_MAX {
         return Err(Error::field("input", "Send at most 1 MiB."));
@@ -69,8 +73,12 @@ async fn call(State(portal): State<Portal>, body: Body) -> Result<Json<FunctionR
     let mut tx = portal.read(&Actor::portal()).await?;
     let module = tx.module_with(&call.product, &call.function).await?;
     let ends = challenge::check(&module.secret, &call.challenge, tx.now)?;
-    let proof = tx.check_proof(&call).await?;
     tx.require_unused(&call.challenge).await?;
+    // Anyone can send a proof. An ended license does not count: others may share its address.
+    let sender = ("proof", client);
+    portal.guesses.check(sender)?;
+    let proof = tx.verify_proof(&call).await.inspect_err(|_| portal.guesses.fail(sender))?;
+    tx.require_serving(&proof).await?;
     let program = portal.functions.program(&mut tx, &module).await?;
     drop(tx);
 
@@ -112,19 +120,23 @@ impl Functions {
 }
 
 impl Tx {
-    /// Verifies the proof, and that the license still serves by the portal's clock and records.
-    async fn check_proof(&mut self, call: &FunctionCall) -> Result<Verified> {
-        #[derive(Deserialize)]
-        struct Sold {
-            status: Status,
-            revoked: bool,
-        }
+    async fn verify_proof(&mut self, call: &FunctionCall) -> Result<Verified> {
         let refused = |why| Error::Forbidden(format!("The seat is not accepted: {why}."));
         let proof = Verifier::new(self.vendor_roots().await?).verify(&call.proof.0);
         let proof = proof.map_err(refused)?;
         proof.covers(&call.product, None).map_err(refused)?;
         if proof.claim().nonce != call.nonce() {
             return Err(refused(ProofError::OtherRequest("call")));
+        }
+        Ok(proof)
+    }
+
+    /// Checks that the license still serves by the portal's clock and records.
+    async fn require_serving(&mut self, proof: &Verified) -> Result<()> {
+        #[derive(Deserialize)]
+        struct Sold {
+            status: Status,
+            revoked: bool,
         }
         let terms = proof.terms();
         let sql = "SELECT t.status, r.revoked_flag FROM revisions r \
@@ -139,7 +151,7 @@ impl Tx {
             Some(Sold { status: Status::Revoked, .. }) => "is revoked",
             Some(Sold { revoked: true, .. }) => "has ended on this server or machine",
             _ if ends.into_iter().flatten().any(|end| end <= self.now) => "has expired",
-            _ => return Ok(proof),
+            _ => return Ok(()),
         };
         Err(Error::Forbidden(format!("License {} {state}. Contact the vendor.", terms.license)))
     }

@@ -40,7 +40,7 @@ pub(crate) struct Portal {
     /// `None` without a mail server.
     pub mailer: Option<Arc<Mailer>>,
     pub proxies: Arc<[IpNet]>,
-    /// Unknown ticket codes.
+    /// Unknown ticket codes and sign-in codes, and invalid proofs.
     pub guesses: Arc<Limiter>,
     /// Wrong passwords.
     pub logins: Arc<Limiter>,

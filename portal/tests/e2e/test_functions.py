@@ -57,9 +57,9 @@ class Site:
         done = self.cluster.run(*command, *flags, input=data, text=False, code=code, **options)
         return json.loads(done.stderr.splitlines()[-1])["error"] if code else done.stdout
 
-    def post(self, route, body):
+    def post(self, route, body, **options):
         url = f"{self.portal.url}/site/v1/functions/{route}"
-        return requests.post(url, json=body, timeout=60)
+        return requests.post(url, json=body, timeout=60, **options)
 
     def prepare(self, product, function, data, seat_of=None):
         """The body of a call, made over REST as the manual describes it."""
@@ -136,6 +136,14 @@ def test_a_proof_serves_one_call_once_also_after_a_restart(site):
     site.upload("other", module())
     call = site.prepare("other", "reverse", b"", seat_of="demo")
     assert "another product" in site.post("call", call).text
+
+
+def test_invalid_proofs_are_limited_by_address(site):
+    call, sender = site.prepare("demo", "reverse", b"ab"), {"X-Forwarded-For": "192.0.2.1"}
+    invalid = call | {"proof": encode(b"proof")}
+    replies = [site.post("call", invalid, headers=sender).status_code for _ in range(12)]
+    assert (replies[:10], replies[-1]) == ([403] * 10, 429)
+    assert site.post("call", call).ok
 
 
 def test_the_portals_clock_ends_challenges_and_licenses(site):
