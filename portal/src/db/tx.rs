@@ -71,6 +71,16 @@ impl Tx {
         Ok(self.all(sql, args).await?.into_iter().next())
     }
 
+    /// The first column of each row.
+    pub(crate) async fn column<T: DeserializeOwned>(
+        &mut self,
+        sql: &str,
+        args: Value,
+    ) -> Result<Vec<T>> {
+        let read = |row| serde_json::from_value(cell(row, 0)?).map_err(Error::internal);
+        self.fetch(sql, args).await?.iter().map(read).collect()
+    }
+
     /// The first column of the first row.
     pub(crate) async fn number(&mut self, sql: &str, args: Value) -> Result<Option<i64>> {
         Ok(self.fetch(sql, args).await?.first().map_or(Ok(None), |row| row.try_get(0))?)

@@ -1,5 +1,7 @@
 //! Binds a ticket to a cluster or a single server.
 
+use common::dates::parse_date;
+use license::hosting::Used;
 use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
@@ -39,11 +41,29 @@ impl Tx {
             self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
             let spent = self.spent_elsewhere(ticket, site.id).await?;
             self.update("activations", site.id, json!({"spent_before": spent})).await?;
+            self.continue_trial(ticket, site.id).await?;
         } else if site.state == ActivationState::Leaving && reactivate {
             self.update("activations", site.id, active).await?;
             self.audit("ticket.withdraw_move", ticket.id, json!({"cluster": cluster})).await?;
         }
         self.activation(site.id).await
+    }
+
+    /// After a move, a trial counts from the first activation, because clusters report no first use.
+    async fn continue_trial(&mut self, ticket: &Ticket, site: i64) -> Result<()> {
+        let sql = "SELECT activated_at FROM activations WHERE ticket_id = $1 ORDER BY id";
+        let dates: Vec<String> = self.column(sql, json!([ticket.id])).await?;
+        let ([first, _, ..], Some(_)) = (&dates[..], ticket.terms.trial_days) else {
+            return Ok(());
+        };
+        let used = Used::new(0, Some(parse_date(first).map_err(Error::internal)?));
+        let used = json!({"used": {cluster_spelling(&ticket.product): used}});
+        self.update("activations", site, used).await?;
+        if ticket.due_at(&self.activation(site).await?)?.iter().any(|it| it.has_ended(self.now)) {
+            let why = "This ticket's trial has ended. Ask the vendor to extend it.";
+            return Err(Error::Conflict(why.into()));
+        }
+        Ok(())
     }
 
     /// The ticket's present or earlier activation on a cluster, or else a new one.

@@ -38,13 +38,23 @@ impl Ticket {
         if site.state != ActivationState::Active || self.is_stopped() {
             return Ok(Vec::new());
         }
-        let ((sold, mut model), spent) = (self.sold()?, site.spent_before);
+        let ((mut sold, mut model), spent) = (self.sold()?, site.spent_before);
         let rest = |total: u64, spent: Option<u64>| total.saturating_sub(spent.unwrap_or(0)).max(1);
         model.units = model.units.map(|total| rest(total, spent.units));
         if let Some(quota) = &mut model.devices {
             quota.total = rest(quota.total.into(), spent.devices) as u32;
         }
         model.emergencies = model.emergencies.saturating_sub(spent.emergencies.unwrap_or(0));
+        // A cluster cannot be told when a trial began, so a moved trial gets an expiration.
+        if model.trial
+            && !site.kind.is_local()
+            && site.account.is_none()
+            && let Some(used) = site.used.get(&cluster_spelling(&self.product))
+            && let Some((start, period)) = used.first_use.zip(model.usage_period_ms)
+        {
+            let end = start.max(sold.activation_ms.unwrap_or(start)).plus_millis(period as i64);
+            sold.expiration_ms = Some(end.min(sold.expiration_ms.unwrap_or(end)));
+        }
         let (name, code) = (self.product.clone(), self.product_code);
         let mut all = vec![Due { name, code, sold, model, placement: self.terms.placement() }];
         for part in &self.includes {

@@ -6,7 +6,7 @@ from copy import copy
 from pathlib import Path
 
 import pytest
-from test_activation import Site, encoded
+from test_activation import Site, day, encoded
 
 from conftest import Cluster
 
@@ -114,6 +114,17 @@ def test_a_destroyed_cluster_passes_on_only_the_units_that_are_left(old, new):
         ticket["customer"]: 300,
         heir["name"]: 700,
     }
+
+
+def test_a_move_does_not_restart_a_trial(old, new):
+    api, ticket, began = old.api, old.sell(terms={"trial_days": 10}), f"{day(-20)}T00:00:00Z"
+    assert not old.shown(ticket)["expiration"]
+    (site,) = api.get(f"tickets/{ticket['id']}/activations")["items"]
+    old.portal.sql(f"UPDATE activations SET activated_at = '{began}' WHERE id = {site['id']}")
+    api.post(f"activations/{site['id']}/free")
+    assert "trial has ended" in new.activate(ticket, code=3)["message"]
+    old.change(ticket, trial_days=30)
+    assert new.shown(new.activate(ticket))["expiration"].startswith(day(10))
 
 
 def test_a_client_without_bundles_gets_a_suite_license_by_license(old):
