@@ -31,6 +31,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0006_hosting.sql"),
     include_str!("../migrations/0007_devices.sql"),
     include_str!("../migrations/0008_functions.sql"),
+    include_str!("../migrations/0009_sent_epoch.sql"),
 ];
 
 /// Allows for the largest report.

@@ -220,8 +220,7 @@ impl Tx {
 
     /// The ticket's products as clusters spell them, and those that the site has yet to give up.
     async fn products_at(&mut self, ticket: &Ticket, site: &Activation) -> Result<Vec<String>> {
-        let names = [&ticket.product].into_iter().chain(ticket.includes.iter().map(|it| &it.name));
-        let mut products: Vec<_> = names.map(|name| cluster_spelling(name)).collect();
+        let mut products: Vec<_> = ticket.products().map(|name| cluster_spelling(name)).collect();
         let latest = self.latest_revisions(site).await?;
         let has_own = latest.iter().any(|it| products.contains(&it.product));
         for last in latest {

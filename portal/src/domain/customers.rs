@@ -1,7 +1,7 @@
 //! Customers and resellers.
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use utoipa::ToSchema;
 
 use super::{Filter, LineKind, List, NameInput, Named, Refill, Select, Ticket, permit};
@@ -99,8 +99,8 @@ impl Tx {
             self.execute(sql, json!([id, self.today()])).await?;
             let sql = "SELECT id FROM tickets WHERE customer_id = $1 \
                        AND status NOT IN ('expired', 'revoked') ORDER BY id";
-            for row in self.all::<Value>(sql, json!([id])).await? {
-                let ticket = self.ticket(row["id"].as_i64().unwrap_or_default()).await?;
+            for ticket in self.column(sql, json!([id])).await? {
+                let ticket = self.ticket(ticket).await?;
                 let (reseller_id, reseller) = (before.reseller_id, before.reseller.clone());
                 let old = Ticket { reseller_id, reseller, ..ticket.clone() };
                 self.book_difference(LineKind::Transfer, &old, &ticket, Refill::default()).await?;

@@ -37,12 +37,9 @@ pub(crate) struct Device {
     #[serde(skip_serializing)]
     pub sent_hash: Option<String>,
     #[serde(skip_serializing)]
+    pub sent_epoch: Option<u64>,
+    #[serde(skip_serializing)]
     pub removed_at: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Row {
-    id: i64,
 }
 
 impl Tx {
@@ -109,8 +106,7 @@ impl Tx {
              UNION SELECT d.id, s.added_ms FROM device_tickets s JOIN devices d ON d.id = s.device_id \
              WHERE {valid} AND s.ticket_id = $1) AS entitled GROUP BY id ORDER BY MIN(since), id"
         );
-        let rows: Vec<Row> = self.all(&sql, json!([ticket.id, ticket.customer_id])).await?;
-        Ok(rows.into_iter().map(|row| row.id).collect())
+        self.column(&sql, json!([ticket.id, ticket.customer_id])).await
     }
 
     /// The valid tickets that a device may use, and those that have too many devices for it.
@@ -120,7 +116,7 @@ impl Tx {
                    AND (user_id IS NULL OR user_id = $2) ORDER BY id";
         let args = json!([device.customer_id, device.user_id.unwrap_or(0)]);
         let (mut usable, mut full) = (Vec::new(), Vec::new());
-        for Row { id } in self.all::<Row>(sql, args).await? {
+        for id in self.column(sql, args).await? {
             let (ticket, only) = (self.ticket(id).await?, format!("d.id = {}", device.id));
             if !ticket.is_valid() || self.entitled_devices(&ticket, &only).await?.is_empty() {
                 continue;
@@ -195,7 +191,7 @@ impl Tx {
         Ok(())
     }
 
-    pub(super) async fn end_device(&mut self, device: &Device) -> Result<()> {
+    pub(crate) async fn end_device(&mut self, device: &Device) -> Result<()> {
         self.update("devices", device.id, json!({"removed_at": show_date(self.now)})).await?;
         self.audit("device.remove", device.id, json!(device)).await?;
         self.request_sync(device.customer_id).await

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use utoipa::ToSchema;
 
 use super::{
@@ -211,8 +211,7 @@ impl Tx {
             ending_tickets(today, days.1),
             days.1,
         );
-        let rows: Vec<Value> = self.all(&sql, json!([])).await?;
-        Ok(rows.iter().filter_map(|row| row["id"].as_i64()).collect())
+        self.column(&sql, json!([])).await
     }
 
     async fn give_expiry_notice(&mut self, id: i64, days: i64) -> Result<()> {
@@ -248,8 +247,7 @@ impl Tx {
              AND m.group_id = t.group_id AND (m.admin_flag = 1 OR t.admins_only_flag = 0))) \
              ORDER BY u.role, u.id LIMIT {RECIPIENTS_MAX}"
         );
-        let rows: Vec<Value> = self.all(&sql, json!([ticket.id])).await?;
-        Ok(rows.iter().filter_map(|row| row["email"].as_str().map(String::from)).collect())
+        self.column(&sql, json!([ticket.id])).await
     }
 
     async fn queue_about(

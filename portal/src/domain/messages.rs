@@ -140,9 +140,8 @@ impl Tx {
         let now = json!([self.after(0)]);
         let sql = "SELECT id FROM webhooks w WHERE disabled_flag = 0 AND \
                    (SELECT MIN(due_at) FROM messages WHERE webhook_id = w.id) <= $1";
-        let webhooks: Vec<Value> = self.all(sql, now.clone()).await?;
-        let ids = webhooks.iter().filter_map(|row| row["id"].as_i64());
-        let mut due: Vec<_> = ids.map(Destination::Webhook).collect();
+        let webhooks = self.column(sql, now.clone()).await?;
+        let mut due: Vec<_> = webhooks.into_iter().map(Destination::Webhook).collect();
         let sql = "SELECT id FROM messages WHERE webhook_id IS NULL AND due_at <= $1 LIMIT 1";
         if self.mailer.is_some() && self.number(sql, now).await?.is_some() {
             due.push(Destination::Mail);

@@ -1,7 +1,8 @@
 //! Signing in a device: by approval in a browser (RFC 8628), or with a ticket's code.
 
+use std::collections::BTreeSet;
+
 use common::dates::show_date;
-use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use trine_activation::File;
@@ -145,10 +146,10 @@ impl Tx {
         while self.number(&format!("{sql} WHERE user_code = $1"), json!([code])).await? > Some(0) {
             code = new_code()?;
         }
-        let expires = WallTime(self.now.0 + i64::from(EXPIRES_IN_SECONDS) * 1_000);
         let mut row = json!(applicant);
         (row["user_code"], row["denied"]) = (json!(code), json!(false));
-        (row["network"], row["expires_at"]) = (json!(network), show_date(expires).into());
+        row["network"] = json!(network);
+        row["expires_at"] = self.after(EXPIRES_IN_SECONDS.into()).into();
         self.insert("sign_in_requests", row).await?;
         Ok(code)
     }
@@ -273,12 +274,8 @@ impl Tx {
 
     async fn device_products(&mut self, device: &Device) -> Result<Vec<String>> {
         let [usable, _] = self.device_tickets(device).await?;
-        let included = usable.iter().flat_map(|it| &it.includes).map(|it| &it.name);
-        let names = usable.iter().map(|it| &it.product).chain(included);
-        let mut names: Vec<_> = names.map(|name| name.to_ascii_lowercase()).collect();
-        names.sort();
-        names.dedup();
-        Ok(names)
+        let names = usable.iter().flat_map(Ticket::products).map(|name| name.to_ascii_lowercase());
+        Ok(BTreeSet::from_iter(names).into_iter().collect())
     }
 }
 

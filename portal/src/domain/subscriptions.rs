@@ -4,7 +4,7 @@
 
 use license::product::WallTime;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use utoipa::ToSchema;
 
 use super::{Actor, Booking, Day, Filter, LineKind, List, Right, Schedule, Select, Status, Ticket};
@@ -108,9 +108,9 @@ impl Tx {
     /// Renews or expires up to 100 tickets, and returns their number.
     pub(crate) async fn advance_due_tickets(&mut self) -> Result<usize> {
         let sql = "SELECT id FROM tickets WHERE due_on <= $1 ORDER BY due_on LIMIT 100";
-        let due: Vec<Value> = self.all(sql, json!([self.today()])).await?;
-        for row in &due {
-            self.current_ticket(row["id"].as_i64().unwrap_or_default()).await?;
+        let due = self.column(sql, json!([self.today()])).await?;
+        for id in &due {
+            self.current_ticket(*id).await?;
         }
         Ok(due.len())
     }

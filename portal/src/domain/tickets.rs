@@ -114,6 +114,11 @@ impl Ticket {
         Ok((sold, model))
     }
 
+    /// Its own product and those that it includes, in the vendor's spelling.
+    pub(crate) fn products(&self) -> impl Iterator<Item = &String> {
+        [&self.product].into_iter().chain(self.includes.iter().map(|it| &it.name))
+    }
+
     /// Whether it may be activated.
     pub(crate) fn is_valid(&self) -> bool {
         matches!(self.status, Status::Active | Status::Canceled)

@@ -103,12 +103,7 @@ impl Tx {
     }
 
     pub(super) async fn module_content(&mut self, id: i64) -> Result<Vec<u8>> {
-        #[derive(Deserialize)]
-        struct Row {
-            content: File,
-        }
-        let row: Option<Row> =
-            self.first("SELECT content FROM modules WHERE id = $1", json!([id])).await?;
-        Ok(row.ok_or(Error::NotFound("module"))?.content.0)
+        let sql = "SELECT content FROM modules WHERE id = $1";
+        Ok(self.column::<File>(sql, json!([id])).await?.pop().ok_or(Error::NotFound("module"))?.0)
     }
 }

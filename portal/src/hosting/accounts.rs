@@ -124,7 +124,7 @@ impl Tx {
         self.request_sync(ticket.customer_id).await
     }
 
-    /// Syncs at once, and sends every device again.
+    /// Syncs at once, and overwrites the tokens of its devices.
     pub(crate) async fn sync_account(&mut self, id: i64) -> Result<Account> {
         let account = self.account(id).await?;
         permit(self.actor.is_vendor(), "the vendor")?;

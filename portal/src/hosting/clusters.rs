@@ -4,7 +4,7 @@ use common::dates::show_date;
 use license::product::WallTime;
 use pki::{Credentials, Role, UnixTime};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use trine_activation::File;
 use trine_client::Endpoint;
 use trine_client::credentials::CredentialsFile;
@@ -108,9 +108,7 @@ impl Tx {
     }
 
     pub(super) async fn cluster_ids(&mut self, condition: &str) -> Result<Vec<i64>> {
-        let sql = format!("SELECT id FROM clusters WHERE {condition}");
-        let rows: Vec<Value> = self.all(&sql, json!([])).await?;
-        Ok(rows.iter().filter_map(|row| row["id"].as_i64()).collect())
+        self.column(&format!("SELECT id FROM clusters WHERE {condition}"), json!([])).await
     }
 
     /// The working cluster with the most room.

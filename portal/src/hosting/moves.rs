@@ -1,6 +1,7 @@
 //! Takes an account off its cluster. The next sync installs it on the new one.
 
 use serde_json::json;
+use wire::v2::AccountLicense;
 
 use super::Cluster;
 use super::queue::{Claim, Progress};
@@ -26,6 +27,8 @@ impl Claim<'_> {
                     let why = format!("The move begins when no seat is borrowed. Now: {borrowed}.");
                     return Ok(Progress::Waiting(why));
                 }
+                // The installation may have failed before this step, and the tokens go next.
+                self.end_missing_devices(&operator, false).await?;
                 let mut tx = self.write().await?;
                 if tx.account(account.id).await?.next_cluster_id != Some(target.id) {
                     return Ok(Progress::Done);
@@ -51,6 +54,7 @@ impl Claim<'_> {
             // The cluster may be deleted next. Its check reports a failure.
             let _ = self.portal.collect_usage(source.id).await;
         }
+        self.adopt_removals_at(target).await?;
         let mut tx = self.write().await?;
         let latest = tx.account(account.id).await?;
         if (latest.next_cluster_id, latest.cluster_gone) != (Some(target), account.cluster_gone) {
@@ -70,8 +74,26 @@ impl Claim<'_> {
             "cluster_id": target, "next_cluster_id": null, "leaving": false, "cluster_gone": false,
         });
         tx.update("accounts", account.id, moved).await?;
-        tx.resend_devices(account.customer_id).await?;
+        tx.mark_devices_unsent(account.customer_id).await?;
         tx.audit("account.leave", account.id, json!({"from": source.id, "to": target})).await?;
         tx.commit().await.map(|()| Progress::Done)
+    }
+
+    /// If the target has a revision that the portal does not know, a restored portal is repeating
+    /// a move. Only the target then knows which devices were removed since.
+    async fn adopt_removals_at(&self, target: i64) -> Result<()> {
+        let (name, mut tx) = (&self.account.name, self.read().await?);
+        let target = tx.cluster(target).await?;
+        let known = tx.hosted_licenses(name, target.cluster.as_deref().unwrap_or_default()).await?;
+        drop(tx);
+        let operator = self.portal.operator(&target).await?;
+        let installed = operator.get_account(name).await?.licenses;
+        let is_known = |own: &AccountLicense| {
+            known.iter().any(|it| it.license == own.license && it.serial >= own.serial)
+        };
+        if installed.iter().all(is_known) {
+            return Ok(());
+        }
+        self.end_missing_devices(&operator, true).await
     }
 }

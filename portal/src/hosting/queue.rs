@@ -88,7 +88,7 @@ impl Claim<'_> {
         let (mut tx, account) = (self.portal.write(&Actor::portal()).await?, &self.account);
         if !self.is_held(&mut tx).await? {
             // This process may have sent older tokens after the other one sent newer ones.
-            tx.resend_devices(account.customer_id).await?;
+            tx.mark_devices_unsent(account.customer_id).await?;
             return tx.commit().await;
         }
         let (delay, mut fields) = match outcome {
@@ -136,8 +136,7 @@ impl Tx {
     pub(super) async fn clusters_with_due_accounts(&mut self) -> Result<Vec<i64>> {
         let sql = "SELECT DISTINCT COALESCE(cluster_id, 0) AS id FROM accounts \
                    WHERE due_ms <= $1 AND claimed_until_ms <= $1";
-        let rows: Vec<Value> = self.all(sql, json!([self.now])).await?;
-        Ok(rows.iter().filter_map(|row| row["id"].as_i64()).collect())
+        self.column(sql, json!([self.now])).await
     }
 
     /// The latest request comes first, so that a removal does not wait for a whole cluster.

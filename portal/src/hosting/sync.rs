@@ -31,9 +31,15 @@ impl Claim<'_> {
             true => Ok(()),
             false => self.install(&cluster).await,
         };
-        match account.next_cluster_id {
-            Some(target) => self.leave(&cluster, target).await,
-            None => installed.map(|()| Progress::Done),
+        let Some(target) = account.next_cluster_id else {
+            return installed.map(|()| Progress::Done);
+        };
+        // A failed installation does not hold up the move, which may be its remedy.
+        match (self.leave(&cluster, target).await?, installed) {
+            (Progress::Waiting(why), Err(error)) => {
+                Err(Error::Conflict(format!("{why} {}", describe(error))))
+            }
+            (progress, _) => Ok(progress),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Gives an account's cluster one token for each signed-in device.
 //!
 //! The cluster may know more than a restored portal. So a token changes only if its device has
-//! changed since the portal last sent it, and unknown tokens and licenses stay.
+//! changed since the portal last sent it, and unknown tokens and licenses stay. A token that the
+//! cluster took and no longer has was removed, unless the cluster has been restored since.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,8 +46,9 @@ impl Claim<'_> {
                 }
             }
         }
-        let (devices, disabled) =
-            (tx.all_devices(customer).await?, tx.disabled_users(customer).await?);
+        let devices = tx.all_devices(customer).await?;
+        let sql = "SELECT email FROM users WHERE customer_id = $1 AND disabled_flag = 1";
+        let disabled = BTreeSet::<String>::from_iter(tx.column(sql, json!([customer])).await?);
         let expires_ms = tx.now.0 + LIFETIME_MS;
         drop(tx);
 
@@ -60,7 +62,7 @@ impl Claim<'_> {
                 None => wanted.push(token.clone()),
             }
         }
-        let mut sent = Vec::new();
+        let (mut sent, mut any_missing) = (Vec::new(), false);
         for device in devices.iter().filter(|it| it.removed_at.is_none()) {
             let mut own = AccountToken {
                 subject: subject(&account, device)?,
@@ -72,11 +74,13 @@ impl Claim<'_> {
             let state = json!([cluster.id, cluster.epoch, own.subject, own.digest, own.licenses]);
             let hash = web::secret::hash(&state.to_string());
             let there = by_device.get(device.uid.as_str()).copied();
-            if device.sent_hash.as_ref() != Some(&hash) {
+            if there.is_none() && device.sent_epoch == Some(cluster.epoch) {
+                any_missing = true;
+            } else if device.sent_hash.as_ref() != Some(&hash) {
                 let unknown = there.into_iter().flat_map(|it| &it.licenses);
                 own.licenses.extend(unknown.filter(|it| !known.contains(it.as_str())).cloned());
                 wanted.push(own);
-                sent.push((device.id, hash));
+                sent.push((device.id, json!({"sent_hash": hash, "sent_epoch": cluster.epoch})));
             } else if let Some(there) = there {
                 let is_old = there.expires_ms < expires_ms - EXTEND_AFTER_MS;
                 let expires_ms = if is_old { expires_ms } else { there.expires_ms };
@@ -86,17 +90,50 @@ impl Claim<'_> {
         wanted.sort_by(|one, other| one.subject.cmp(&other.subject));
         if wanted != present {
             // If the outcome stays unknown, the next sync must not trust an earlier hash.
-            self.store_hashes(sent.iter().map(|(id, _)| (*id, None)).collect()).await?;
+            let unknown = sent.iter().map(|(id, _)| (*id, json!({"sent_hash": null})));
+            self.update_devices(unknown.collect()).await?;
             operator.set_account_tokens(name, wanted).await?;
         }
-        self.store_hashes(sent.into_iter().map(|(id, hash)| (id, Some(hash))).collect()).await
+        self.update_devices(sent).await?;
+        if any_missing {
+            self.end_missing_devices(operator, false).await?;
+        }
+        Ok(())
     }
 
-    async fn store_hashes(&self, hashes: Vec<(i64, Option<String>)>) -> Result<()> {
-        for chunk in hashes.chunks(500) {
+    /// Removes the devices whose tokens a cluster took and no longer has.
+    ///
+    /// With `after_lost_move`, it is the cluster to which the account moved after the portal's
+    /// backup. That one got all devices of the previous cluster.
+    pub(super) async fn end_missing_devices(
+        &self,
+        operator: &Operator,
+        after_lost_move: bool,
+    ) -> Result<()> {
+        let tokens = operator.list_account_tokens(&self.account.name).await?;
+        // A restore or a move also takes tokens away. Ask after the list, so that neither is missed.
+        let epoch = operator.status_without_licenses().await?.as_of.map(|it| it.epoch);
+        if operator.get_account(&self.account.name).await?.licenses.iter().all(|it| it.removed) {
+            return Ok(());
+        }
+        let uids: BTreeSet<_> =
+            tokens.iter().filter_map(|it| it.subject.rsplit('/').next()).collect();
+        let mut tx = self.write().await?;
+        for device in tx.all_devices(self.account.customer_id).await? {
+            let was_there =
+                device.sent_epoch.is_some_and(|sent| after_lost_move || Some(sent) == epoch);
+            if was_there && device.removed_at.is_none() && !uids.contains(device.uid.as_str()) {
+                tx.end_device(&device).await?;
+            }
+        }
+        tx.commit().await
+    }
+
+    async fn update_devices(&self, changes: Vec<(i64, Value)>) -> Result<()> {
+        for chunk in changes.chunks(500) {
             let mut tx = self.write().await?;
-            for (device, hash) in chunk {
-                tx.update("devices", *device, json!({"sent_hash": hash})).await?;
+            for (device, fields) in chunk {
+                tx.update("devices", *device, fields.clone()).await?;
             }
             tx.commit().await?;
         }
@@ -113,16 +150,17 @@ fn subject(account: &AccountName, device: &Device) -> Result<String> {
 }
 
 impl Tx {
-    /// Has the next sync overwrite the tokens of all devices that the portal knows.
+    /// Has the next sync overwrite the tokens that the cluster has for the portal's devices.
     pub(super) async fn resend_devices(&mut self, customer: i64) -> Result<()> {
         let sql = "UPDATE devices SET sent_hash = NULL WHERE customer_id = $1";
         self.execute(sql, json!([customer])).await?;
         self.request_sync(customer).await
     }
 
-    async fn disabled_users(&mut self, customer: i64) -> Result<BTreeSet<String>> {
-        let sql = "SELECT email FROM users WHERE customer_id = $1 AND disabled_flag = 1";
-        let rows: Vec<Value> = self.all(sql, json!([customer])).await?;
-        Ok(rows.iter().filter_map(|row| Some(row["email"].as_str()?.to_owned())).collect())
+    /// Like [`Self::resend_devices`], and also adds the tokens that the cluster lacks.
+    pub(super) async fn mark_devices_unsent(&mut self, customer: i64) -> Result<()> {
+        let sql = "UPDATE devices SET sent_epoch = NULL WHERE customer_id = $1";
+        self.execute(sql, json!([customer])).await?;
+        self.resend_devices(customer).await
     }
 }

@@ -8,7 +8,7 @@ use license::product::WallTime;
 use license::report::{Body, Statement, Usage};
 use license::request::ClusterRequest;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use trine_activation::File;
 
 use super::upload::figures;
@@ -83,8 +83,8 @@ impl Tx {
         let sql = r#"SELECT id FROM tickets WHERE customer_id = $1 AND cluster IS NULL
             AND terms_json LIKE '%"hosted":%' ORDER BY id"#;
         let cluster = request.cluster().to_string();
-        for row in self.all::<Value>(sql, json!([customer])).await? {
-            let ticket = self.current_ticket(row["id"].as_i64().unwrap_or_default()).await?;
+        for id in self.column(sql, json!([customer])).await? {
+            let ticket = self.current_ticket(id).await?;
             if !ticket.is_valid() || ticket.terms.hosted.is_none() {
                 continue;
             }

@@ -93,9 +93,7 @@ pub(super) async fn suspend(visit: Visit) -> Reply {
 
 pub(super) async fn reinstate(visit: Visit) -> Reply {
     let (mut tx, ticket, mut editor) = open(&visit, "Reinstate").await?;
-    editor.button = "Reinstate";
-    editor.explanation = "The license serves again from the site's next sync.".into();
-    editor.input::<Value>()?;
+    editor.ask("Reinstate", "The license serves again from the site's next sync.")?;
     tx.reinstate_ticket(ticket.id).await?;
     visit.commit(tx, &path(&ticket), "Reinstated the ticket.").await
 }

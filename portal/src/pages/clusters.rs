@@ -1,6 +1,6 @@
 //! The clusters for hosted tickets.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use trine_activation::File;
 
 use super::access::settings_tabs;
@@ -78,9 +78,7 @@ pub(super) async fn sync(visit: Visit) -> Reply {
     let (mut tx, id) = (visit.begin().await?, visit.id()?);
     let (title, back) = (format!("Sync {}", tx.cluster(id).await?.name), format!("/clusters/{id}"));
     let mut editor = Editor::new(&visit, &title, &back);
-    editor.explanation = "Checks the cluster and all its accounts again.".into();
-    editor.button = "Sync";
-    editor.input::<Value>()?;
+    editor.ask("Sync", "Checks the cluster and all its accounts again.")?;
     tx.sync_cluster(id).await?;
     visit.commit(tx, &back, "Started the sync.").await
 }

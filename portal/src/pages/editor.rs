@@ -173,10 +173,15 @@ impl<'a> Editor<'a> {
         }
     }
 
-    /// Returns only once the visitor has confirmed a destructive action.
-    pub(super) fn confirm(mut self, button: &'static str, effect: &str) -> Result<(), EarlyReply> {
-        (self.button, self.explanation, self.destructive) = (button, effect.into(), true);
+    /// Returns only once the visitor has pressed the button.
+    pub(super) fn ask(&mut self, button: &'static str, effect: &str) -> Result<(), EarlyReply> {
+        (self.button, self.explanation) = (button, effect.into());
         self.input::<Value>().map(drop)
+    }
+
+    /// Like [`Self::ask`], for a destructive action.
+    pub(super) fn confirm(self, button: &'static str, effect: &str) -> Result<(), EarlyReply> {
+        Self { destructive: true, ..self }.ask(button, effect)
     }
 
     /// Adds a group of fields. One with a title is folded while all its fields are empty.

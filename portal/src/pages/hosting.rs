@@ -1,6 +1,6 @@
 //! The accounts of customers with hosted tickets: holders, usage and moves.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::editor::{Editor, Field, Kind, menu};
 use super::view::{Labels, Table, View, facts};
@@ -76,9 +76,7 @@ pub(super) async fn sync(visit: Visit) -> Reply {
     let (mut tx, id) = (visit.begin().await?, visit.id()?);
     let (account, back) = (tx.account(id).await?, format!("/accounts/{id}"));
     let mut editor = Editor::new(&visit, &format!("Sync {}", account.customer), &back);
-    editor.explanation = "Sends the account's licenses and devices to its cluster again.".into();
-    editor.button = "Sync";
-    editor.input::<Value>()?;
+    editor.ask("Sync", "Sends the account's licenses and devices to its cluster again.")?;
     tx.sync_account(id).await?;
     visit.commit(tx, &back, "Started the sync.").await
 }
@@ -89,9 +87,10 @@ pub(super) async fn start_move(visit: Visit) -> Reply {
     let (account, back) = (tx.account(id).await?, format!("/accounts/{id}"));
     let mut editor = Editor::new(&visit, &format!("Move {}", account.customer), &back);
     (editor.button, editor.destructive) = ("Move", true);
-    editor.explanation = "Its seats are unavailable until the old leases have ended, which takes up \
-                          to five minutes. Users stay signed in. The present cluster cancels a move."
-        .into();
+    editor.explanation =
+        "The move begins when no seat is borrowed, and usually takes seconds. Users \
+                          stay signed in. The present cluster cancels a move."
+            .into();
     editor.initial = json!({"cluster_id": account.next_cluster_id});
     let gone = Field::new(Kind::Flag, "cluster_gone", "The present cluster is destroyed");
     let fields = vec![

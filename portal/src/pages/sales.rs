@@ -1,6 +1,6 @@
 //! The forms that create and change a ticket.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::editor::{Editor, Field, Kind, menu};
 use super::view::{Table, View};
@@ -124,9 +124,7 @@ pub(super) async fn cancel(visit: Visit) -> Reply {
 
 pub(super) async fn resume(visit: Visit) -> Reply {
     let (mut tx, ticket, mut editor) = open(&visit, "Resume").await?;
-    editor.button = "Resume subscription";
-    editor.explanation = "It renews again until it is canceled.".into();
-    editor.input::<Value>()?;
+    editor.ask("Resume subscription", "It renews again until it is canceled.")?;
     tx.resume_ticket(ticket.id).await?;
     visit.commit(tx, &path(&ticket), "Resumed the subscription.").await
 }

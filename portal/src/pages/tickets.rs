@@ -92,8 +92,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
         view.notes.push(steps.into());
     }
     let mut sale = with_end(&ticket);
-    let products = [&ticket.product].into_iter().chain(ticket.includes.iter().map(|it| &it.name));
-    sale["products"] = json!(Vec::from_iter(products));
+    sale["products"] = json!(Vec::from_iter(ticket.products()));
     if ticket.terms.renew_on_payment == Some(true) {
         sale["paid_through"] = json!(ticket.ends_on);
     }

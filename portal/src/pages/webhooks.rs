@@ -1,6 +1,6 @@
 //! Webhooks and the outbox.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::access::settings_tabs;
 use super::editor::{Editor, Field, Kind};
@@ -87,9 +87,7 @@ pub(super) async fn replay(visit: Visit) -> Reply {
     let (mut tx, id) = (visit.begin().await?, visit.id()?);
     let (webhook, back) = (tx.webhook(id).await?, format!("/webhooks/{id}"));
     let mut editor = Editor::new(&visit, "Replay events", &back);
-    editor.explanation = format!("Sends all events that have not arrived at {}.", webhook.url);
-    editor.button = "Replay";
-    editor.input::<Value>()?;
+    editor.ask("Replay", &format!("Sends all events that have not arrived at {}.", webhook.url))?;
     let queued = tx.replay_webhook(id).await?.queued;
     visit.commit(tx, &back, &format!("Events queued: {queued}.")).await
 }
@@ -126,9 +124,7 @@ pub(super) async fn replay_message(visit: Visit) -> Reply {
     let (mut tx, id) = (visit.begin().await?, visit.id()?);
     let (message, back) = (tx.message(id).await?, format!("/messages/{id}"));
     let mut editor = Editor::new(&visit, "Send again", &back);
-    editor.explanation = format!("{}, to {}", message.title, message.recipient);
-    editor.button = "Send again";
-    editor.input::<Value>()?;
+    editor.ask("Send again", &format!("{}, to {}", message.title, message.recipient))?;
     editor.check(tx.replay_message(id).await)?;
     visit.commit(tx, &back, "Queued the message.").await
 }

@@ -5,6 +5,7 @@ A test file gets the fixture with `pytest_plugins = ["portal_fixtures", "hosting
 
 import base64
 import json
+import shutil
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
@@ -122,6 +123,20 @@ class Hosting:
         flags = ["--account", sale.account["name"]]
         licenses = (cluster or self.cluster).json("license", "list", *flags)["licenses"]
         return next(it for it in licenses if it["product"].endswith(sale.product))
+
+    def remove_device(self, sale, name):
+        (record,) = self.api.get("devices", q=name, customer_id=sale.customer["id"])["items"]
+        self.api.call("DELETE", f"devices/{record['id']}")
+
+    def device_names(self, sale):
+        devices = self.api.get("devices", customer_id=sale.customer["id"])["items"]
+        return sorted(it["name"] for it in devices)
+
+    def restore(self, backup):
+        """Leaves the portal stopped."""
+        self.portal.stop()
+        shutil.rmtree(self.portal.dir)
+        self.portal.run("restore", backup)
 
     def move(self, sale, cluster, expect=None, **fields):
         """Starts a move to the cluster with this record."""

@@ -2,7 +2,6 @@
 
 import base64
 import json
-import shutil
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -197,12 +196,13 @@ def test_bad_input_and_the_operator_key(hosting, cluster, tmp_path):
 def test_a_stopped_or_restored_portal_stops_no_application(hosting, tmp_path):
     portal, api = hosting.portal, hosting.api
     sale = hosting.sell(assigned=False, seats=1)
-    early, removed = (Device(hosting, name).sign_in(sale) for name in ("early", "removed"))
+    names = ("early", "removed", "unsent", "older")
+    early, removed, unsent, older = (Device(hosting, name).sign_in(sale) for name in names)
     hosting.synced(sale)
     portal.run("backup", tmp_path / "backup")
 
-    (record,) = api.get("devices", q="removed", customer_id=sale.customer["id"])["items"]
-    api.call("DELETE", f"devices/{record['id']}")
+    for name in names[1:]:
+        hosting.remove_device(sale, name)
     change(api, sale, seats=20)
     added = hosting.sell(customer=sale.customer, assigned=False)
     early.sign_in(added)
@@ -215,13 +215,26 @@ def test_a_stopped_or_restored_portal_stops_no_application(hosting, tmp_path):
 
     portal.stop()
     check()
-    shutil.rmtree(portal.dir)
-    portal.run("restore", tmp_path / "backup")
+    hosting.restore(tmp_path / "backup")
+    # As if the cluster had never got the one device, and had lost the other in its own restore.
+    for name, epoch in [("unsent", "NULL"), ("older", "sent_epoch + 1")]:
+        portal.sql(f"UPDATE devices SET sent_hash = '', sent_epoch = {epoch} WHERE name = '{name}'")
     portal.start()
     api.post(f"clusters/{hosting.registered['id']}/sync")
     hosting.synced(sale)
     assert api.get(f"tickets/{sale.ticket['id']}")["terms"]["seats"] == 1
     check()
+    eventually(lambda: unsent.try_seat(sale) and older.try_seat(sale))
+    assert hosting.device_names(sale) == ["early", "older", "unsent"]
+
+    # Sending every device again does not bring the removed one back, even as the first sync.
+    hosting.restore(tmp_path / "backup")
+    portal.start()
+    api.post(f"accounts/{sale.account['id']}/sync")
+    hosting.synced(sale)
+    eventually(lambda: older.try_seat(sale) and late.try_seat(sale))
+    assert not removed.try_seat(sale)
+    assert "signed-out" in removed.run("login", "--status", code=5).stdout
 
     change(api, sale, seats=21)
     eventually(lambda: hosting.shown(sale)["seats"] == 21)
@@ -251,7 +264,7 @@ def test_accounts_go_where_there_is_room_and_can_move(hosting, cluster, tmp_path
     api, home = hosting.api, hosting.registered
     settings = {"name": home["name"], "address": home["address"]}
     sale = hosting.sell(assigned=False, seats=1, units=100, borrow="1h")
-    device = Device(hosting).sign_in(sale)
+    device, removed = (Device(hosting, name).sign_in(sale) for name in ("laptop", "removed"))
     assert consume(device, sale, 60)
     api.put(f"clusters/{home['id']}", accounts_max=0, **settings)
     waiting = hosting.offer("personal")
@@ -270,12 +283,20 @@ def test_accounts_go_where_there_is_room_and_can_move(hosting, cluster, tmp_path
         device.run("borrow", sale.product, "--for", "1h")
         hosting.move(sale, record)
         eventually(lambda: "borrowed" in (api.get(account)["message"] or ""))
+        # A license that cannot be installed shows meanwhile, and does not stop the move.
+        broken = hosting.offer(customer=sale.customer, assigned=False)
+        listed = ["license", "list", "--account", sale.account["name"]]
+        eventually(lambda: broken.product in cluster.run(*listed).stdout)
+        cluster.run("license", "remove", hosting.shown(broken)["license"], "--yes")
+        message = hosting.synced(sale, "failed")["message"]
+        assert "borrowed" in message and "removed or revoked" in message
         assert hosting.move(sale, home)["next_cluster_id"] is None
         device.run("return", sale.product)
         seat = [sale.product, "--vendor-root", cluster.vendor_root, "--ttl", "45s"]
         program = ["sh", "-c", "echo running; exec cat"]
         job = cluster.start("run", *seat, "--", *program, env=device.env, stdin=subprocess.PIPE)
         assert job.stdout.readline() == "running\n"
+        hosting.portal.run("backup", tmp_path / "backup")
         hosting.move(sale, record)
         eventually(lambda: api.get(account)["cluster_id"] == record["id"])
         hosting.synced(sale)
@@ -286,8 +307,19 @@ def test_accounts_go_where_there_is_room_and_can_move(hosting, cluster, tmp_path
         assert not consume(device, sale, 11) and device.try_seat(sale)
         assert hosting.shown(sale, second)["seats"] == 1
         eventually(lambda: usage(api, sale)["units"] == 90)
-        api.post(f"{account}/sync")
+
+        # A restored portal repeats the move, and learns of a later removal from the new cluster.
+        eventually(lambda: removed.try_seat(sale))
+        hosting.remove_device(sale, "removed")
         hosting.synced(sale)
+        hosting.restore(tmp_path / "backup")
+        hosting.portal.start()
+        api.post(f"{account}/sync")
+        hosting.synced(sale, "failed")
+        hosting.move(sale, record)
+        assert hosting.synced(sale)["cluster_id"] == record["id"]
+        assert hosting.device_names(sale) == ["laptop"] and not removed.try_seat(sale)
+        eventually(lambda: device.try_seat(sale))
 
     # The second cluster is lost.
     api.call("DELETE", f"clusters/{record['id']}", 409)
