@@ -287,7 +287,7 @@ def test_accounts_go_where_there_is_room_and_can_move(hosting, cluster, tmp_path
         broken = hosting.offer(customer=sale.customer, assigned=False)
         listed = ["license", "list", "--account", sale.account["name"]]
         eventually(lambda: broken.product in cluster.run(*listed).stdout)
-        cluster.run("license", "remove", hosting.shown(broken)["license"], "--yes")
+        cluster.run("license", "remove", hosting.shown(broken)["id"], "--yes")
         message = hosting.synced(sale, "failed")["message"]
         assert "borrowed" in message and "removed or revoked" in message
         assert hosting.move(sale, home)["next_cluster_id"] is None
