@@ -282,14 +282,16 @@ impl Ledger {
         if self.index != Index::of(&self.state) {
             return Err("the index is not that of the state");
         }
+        self.state.check_ranges()?;
         self.check_counts()
     }
 
     /// What must hold of a state whose hash and index are its own.
     fn check_counts(&self) -> Result<(), &'static str> {
         let counters = &self.state.scalars.counters;
-        let ended = counters.released + counters.expired + counters.revoked;
-        if counters.granted != ended + self.index.seats.len() as u64 {
+        let ended = [counters.released, counters.expired, counters.revoked].into_iter();
+        // It wraps as in released builds, which must accept the same backups.
+        if counters.granted != ended.fold(self.index.seats.len() as u64, u64::wrapping_add) {
             return Err("S2: seats are not conserved");
         }
         let last = self.index.seats.last_key_value();

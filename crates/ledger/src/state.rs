@@ -265,6 +265,26 @@ impl State {
         refusals.chain(counted).fold(self.tagged.level(), Level::max)
     }
 
+    /// Checks that no counter is about to overflow, which only an edited backup can cause.
+    pub(crate) fn check_ranges(&self) -> Result<(), &'static str> {
+        let (Scalars { counters, history, last_token, last_ticket, .. }, tagged) =
+            (&self.scalars, &self.tagged);
+        let Counters { granted, released, expired, revoked, renewed, queued, refused } = counters;
+        let mut all =
+            [last_token, last_ticket, granted, released, expired, revoked, renewed, queued]
+                .into_iter()
+                .chain(refused.values())
+                .chain([&history.pages, &history.records, &history.bytes])
+                .chain(tagged.actions.iter().map(|(number, _)| number))
+                .chain(tagged.policy.iter().map(|(_, stored)| &stored.revision));
+        let is_beyond =
+            |(page, part): (&u64, &Part)| *page > history.pages || part.bytes > history.bytes;
+        if all.any(|count| *count > u64::MAX / 8) || self.history_parts.iter().any(is_beyond) {
+            return Err("a counter is out of range");
+        }
+        Ok(())
+    }
+
     /// The hash of everything, from the kept sums.
     pub(crate) fn hash(&self) -> [u8; 32] {
         self.hash_of(self.sums(), &self.tagged.sums())

@@ -108,6 +108,32 @@ fn a_header_of_another_ledger_is_refused() {
 }
 
 #[test]
+fn an_edited_backup_is_refused_if_a_counter_would_overflow() {
+    let mut world = World::new(3);
+    let snapshot = cluster(&mut world, 2).snapshot();
+    let (state, mut refused) = (&snapshot[..snapshot.len() - 64], 0);
+    let maximum = postcard::to_stdvec(&u64::MAX).unwrap();
+    // The counters are small, and come before the licenses or after the leases.
+    for start in (0..700).chain(state.len() - 100..state.len()) {
+        let Some(last) = (start..state.len()).take(2).find(|at| state[*at] < 0x80) else {
+            continue;
+        };
+        let edited = [&state[..start], &maximum, &state[last + 1..]].concat();
+        let restored = ledger::codec::seal_snapshot(&edited).and_then(|it| Ledger::restore(&it));
+        let Ok(restored) = restored else { continue };
+        match Backup::decode(file(&restored)) {
+            Ok(Backup { mut ledger, .. }) => {
+                assert!(ledger.history().kept <= ledger.history().pages);
+                let stamp = Stamp { time: ClusterTime(100_000_000), ..STAMP };
+                ledger.apply(301, 1, &Batch { stamp, commands: vec![] });
+            }
+            Err(error) => refused += usize::from(error.to_string().contains("out of range")),
+        }
+    }
+    assert!(refused >= 8, "only {refused} counters were edited");
+}
+
+#[test]
 fn nothing_is_backed_up_before_the_cluster_is_formed() {
     assert_eq!(header(&Ledger::new(), ISSUED), None);
 }

@@ -182,6 +182,7 @@ impl Backup {
         if of_it.as_ref() != Some(&header) {
             return Err(BACKUP.damaged("its header belongs to another ledger".to_owned()));
         }
+        ledger.state.check_ranges().map_err(|detail| BACKUP.damaged(detail.to_owned()))?;
         ledger.state.verify_licenses().map_err(|detail| BACKUP.damaged(detail))?;
         Ok(Self { header, ledger, snapshot })
     }

@@ -271,14 +271,27 @@ pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<State, CodecError> {
         return Err(SNAPSHOT.damaged("its checksum does not match".to_owned()));
     }
     let (file, hash) = summed.split_last_chunk::<32>().ok_or_else(cut_short)?;
-    let (declared, body) = SNAPSHOT.level(file)?;
-    let (mut state, rest) = SNAPSHOT.take::<State>(body)?;
-    state.tagged = Tagged::decode(rest).map_err(|detail| SNAPSHOT.damaged(detail))?;
-    SNAPSHOT.check_level(declared, state.scalars.level)?;
+    let state = decode_state(file)?;
     if state.hash() != *hash {
         return Err(SNAPSHOT.damaged("its state does not match its recorded hash".to_owned()));
     }
     Ok(state)
+}
+
+/// Reads a snapshot that ends before its hash and checksum.
+fn decode_state(file: &[u8]) -> Result<State, CodecError> {
+    let (declared, body) = SNAPSHOT.level(file)?;
+    let (mut state, rest) = SNAPSHOT.take::<State>(body)?;
+    state.tagged = Tagged::decode(rest).map_err(|detail| SNAPSHOT.damaged(detail))?;
+    SNAPSHOT.check_level(declared, state.scalars.level)?;
+    Ok(state)
+}
+
+/// Appends the hash and checksum that an edited snapshot needs to be read.
+#[doc(hidden)]
+pub fn seal_snapshot(file: &[u8]) -> Result<Vec<u8>, CodecError> {
+    let summed = [file, &decode_state(file)?.hash()].concat();
+    Ok([&summed[..], &Sha256::digest(&summed)].concat())
 }
 
 /// Reads the start of a snapshot, up to its licenses. Checks neither checksum nor hash.

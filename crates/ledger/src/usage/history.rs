@@ -29,10 +29,10 @@ use crate::view::Service;
 /// Where the chain stands.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct History {
-    pages: u64,
-    records: u64,
+    pub(crate) pages: u64,
+    pub(crate) records: u64,
     /// Bytes of all pages, those no longer kept too.
-    bytes: u64,
+    pub(crate) bytes: u64,
     head: [u8; 32],
     /// The latest date that any page has.
     date_max: Option<WallTime>,
@@ -56,7 +56,7 @@ pub(crate) struct Part {
     /// The time of the last page before it.
     last: ClusterTime,
     /// Bytes of all pages before it.
-    bytes: u64,
+    pub(crate) bytes: u64,
     /// The latest date of any page before it.
     date_max: Option<WallTime>,
     /// The date when it began.
