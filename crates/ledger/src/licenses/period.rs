@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Refusal, Requester, RuleRefusal, StartEmergency};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::licenses::named::Removals;
 use crate::state::State;
 use crate::time::wall::moved_on;
@@ -42,7 +43,9 @@ impl State {
     /// `None` before the first use.
     pub(crate) fn usage_period_end(&self, terms: &Terms) -> Option<WallTime> {
         let first = self.tagged.used.get(&terms.license)?.first?;
-        Some(moved_on(first, terms.model().usage_period_ms?))
+        let end = moved_on(first, terms.model().usage_period_ms?);
+        // At the highest date it would end as it starts, and the index would miss that.
+        (end > first || self.scalars.level < Level::THREE).then_some(end)
     }
 
     /// The expiration or the end of the usage period, but not before emergency mode ends.

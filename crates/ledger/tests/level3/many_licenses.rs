@@ -7,7 +7,7 @@ use ledger::command::{
 use ledger::level::Level;
 use ledger::time::{ClusterTime, Stamp};
 use ledger::view::Service;
-use license::product::{LicenseId, NodeId, ProductName};
+use license::product::{LicenseId, NodeId, ProductName, WallTime};
 use license::terms::Terms;
 
 use crate::cluster::{Cluster, request};
@@ -226,4 +226,12 @@ fn each_license_starts_and_ends_at_its_own_date() {
         [1, 2, 3].map(|node| cluster.world.beat(node, ISSUED.plus_millis(9_000_000), (0, [0; 32])));
     apply_all(&mut cluster, jump.to_vec());
     assert_eq!(service(&cluster, &licenses[1]), over);
+}
+
+#[test]
+fn a_usage_period_that_starts_at_the_highest_date_leaves_the_index_right() {
+    let trial = crate::requests::cad(1, 2, |model| model.usage_period_ms = Some(60_000));
+    let mut cluster = Cluster::selling([Terms { issued: WallTime(i64::MAX), ..trial }]);
+    cluster.acquire(1).unwrap();
+    assert_eq!(cluster.ledger.check(), Ok(()));
 }
