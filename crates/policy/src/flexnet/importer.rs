@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use common::text::parse_product;
+use ledger::policy::NAME_BYTES_MAX;
 use license::product::{FirmCode, ProductName, Version};
 
 use super::keywords::{Kind, detect, is_keyword, is_license_id, kind};
@@ -196,7 +197,12 @@ impl Importer {
             while self.shared.contains_key(&heading(&free)) {
                 free += if of == "USER" { "-users" } else { "-hosts" };
             }
-            free
+            if free.len() <= NAME_BYTES_MAX {
+                return free;
+            }
+            let start = &free[..free.floor_char_boundary(NAME_BYTES_MAX - 16)];
+            let mut numbered = (self.tables.len()..).map(|number| format!("{start}-{number}"));
+            numbered.find(|it| !self.shared.contains_key(&heading(it))).unwrap_or_default()
         });
         let head = heading(name);
         let table = self.shared_table(head);

@@ -208,3 +208,15 @@ fn includeall_closes_every_product() {
 fn a_license_file_is_refused() {
     assert!(flexnet::import(b"SERVER host ANY 27000\nVENDOR cad\n").is_err());
 }
+
+#[test]
+fn a_group_name_is_shortened_if_its_label_or_suffix_does_not_fit() {
+    let name = "ä".repeat(64);
+    let text = format!("GROUP {name} ann\nHOST_GROUP {name} ws1\nINCLUDE cad GROUP {name}\n");
+    let source = flexnet::Source { name: "a.opt", bytes: text.as_bytes(), ..Default::default() };
+    for files in 1..=2 {
+        let imported = flexnet::import_all(&vec![source; files]).unwrap().policy;
+        assert_eq!(imported.groups.len(), 2 * files);
+        crate::check(&crate::compile(&imported.source), "cad", &["ann pc"], &["bob ws1"]);
+    }
+}
