@@ -10,7 +10,7 @@ use nix::unistd::User;
 use serde::{Deserialize, Serialize};
 use wire::v2::Requester;
 
-use crate::{lock, uptime_ms};
+use crate::{Uptime, lock};
 
 /// How long a login name is cached, because a lookup may query a directory server.
 const NAME_CACHE_MS: u64 = 60_000;
@@ -73,7 +73,7 @@ impl LoginNames {
     /// The name, or `uid-N` for a user without an account, as is common in containers.
     /// If the lookup fails, the last known name.
     pub(crate) async fn get(&self, uid: u32) -> Option<String> {
-        let now = uptime_ms();
+        let now = Uptime::SYSTEM.millis();
         let is_fresh = |at: u64| now < at + NAME_CACHE_MS;
         let cached = match lock(&self.0).get(&uid).cloned() {
             Some((name, at)) if is_fresh(at) => return Some(name),

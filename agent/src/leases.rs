@@ -23,7 +23,7 @@ pub(crate) use self::record::{Lifetime, Request};
 use self::table::Table;
 use crate::caller::Owner;
 use crate::error::no_such_lease;
-use crate::{Config, lock, millis, uptime_ms};
+use crate::{Config, Uptime, lock, millis};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 const DAY_MS: i64 = 86_400_000;
@@ -35,6 +35,7 @@ pub(crate) struct Leases {
     pub(crate) machine: String,
     follows_host_name: bool,
     wall: fn() -> SystemTime,
+    uptime: Uptime,
     idle_timeout_ms: u64,
     table: Mutex<Table>,
     /// Serializes the requests with one idempotency key.
@@ -72,6 +73,7 @@ impl Leases {
         client: Client,
         config: &Config,
         wall: fn() -> SystemTime,
+        uptime: Uptime,
     ) -> Result<Arc<Self>, common::failure::Failure> {
         let boot = procfs::sys::kernel::random::boot_id().map_err(|error| {
             common::failure::Failure::failed(format!("cannot read the boot id: {error}"))
@@ -83,8 +85,9 @@ impl Leases {
             machine: config.machine.clone().or_else(|| whoami::hostname().ok()).unwrap_or_default(),
             follows_host_name: config.machine.is_none(),
             wall,
+            uptime,
             idle_timeout_ms: millis(config.idle_timeout),
-            table: Mutex::new(Table::new(journal, records)),
+            table: Mutex::new(Table::new(journal, records, uptime)),
             busy_keys: Mutex::default(),
             in_outage: AtomicBool::new(false),
             warned: Mutex::default(),
@@ -109,7 +112,7 @@ impl Leases {
     pub(crate) async fn sweep(self: Arc<Self>) {
         loop {
             tokio::time::sleep(SWEEP_INTERVAL).await;
-            self.table().sweep(uptime_ms());
+            self.table().sweep(self.uptime.millis());
             lock(&self.busy_keys).retain(|_, turn| turn.strong_count() > 0);
         }
     }
@@ -179,7 +182,7 @@ impl Leases {
 
     /// Whether some lease may still be used although the cluster is unavailable.
     pub(crate) fn tolerates_outage(&self) -> bool {
-        let (now, table) = (uptime_ms(), self.table());
+        let (now, table) = (self.uptime.millis(), self.table());
         let mut leases = table.records().values().filter_map(|record| record.lease.as_ref());
         leases.any(|lease| lease.tolerated_ms(now) > 0)
     }
@@ -221,7 +224,7 @@ impl Leases {
         nonce: Option<Challenge>,
         hold_ended: bool,
     ) -> Result<Held, Failure> {
-        let began = uptime_ms();
+        let began = self.uptime.millis();
         let lease = self.lease(id)?;
         let renewal = self.renew_grant(id, nonce, hold_ended);
         // The answer must arrive before the holder's time runs out.
@@ -259,12 +262,13 @@ impl Leases {
     ) -> Result<Held, Failure> {
         let (grant, idle_ms) =
             self.table().lease(id).and_then(|lease| Ok((lease.live()?.clone(), lease.idle_ms)))?;
-        let (renewed_id, hold_ended) = (grant.id, hold_ended || uptime_ms() >= grant.deadline);
+        let (renewed_id, hold_ended) =
+            (grant.id, hold_ended || self.uptime.millis() >= grant.deadline);
         let answer = self.send_renew(grant, nonce, hold_ended, idle_ms).await;
 
         let mut table = self.table();
         let lease = table.lease(id)?;
-        let (token, is_replaceable) = (lease.token, lease.is_replaceable());
+        let (token, is_replaceable) = (lease.token, lease.is_replaceable(self.uptime.millis()));
         let mut end = None;
         // The keeper may have replaced the grant meanwhile.
         if let Some(grant) = lease.grant.as_mut().filter(|grant| grant.id == renewed_id) {

@@ -109,7 +109,7 @@ impl Agent {
 
         let Connection { client, target } =
             Connection::configured(cluster, |options| options.patience(PATIENCE)).await?;
-        let leases = Leases::open(client.clone(), &config, wall)?;
+        let leases = Leases::open(client.clone(), &config, wall, Uptime::SYSTEM)?;
         let ctrlx = ctrlx::Manager::open(&config, &target, Arc::clone(&leases)).await?;
         let tls = ctrlx.device.acceptor(config.tls.as_ref())?;
         let routes = routes::build(&leases, ctrlx);
@@ -134,6 +134,25 @@ impl Agent {
     }
 }
 
+/// The REST API of an agent whose client, clocks and listener are the caller's, as in the
+/// simulator. Its leases are kept until the runtime ends.
+///
+/// # Errors
+/// The state directory cannot be used.
+#[doc(hidden)]
+pub fn rest_routes(
+    client: Client,
+    config: &Config,
+    wall: fn() -> SystemTime,
+    uptime: fn() -> Moment,
+) -> Result<axum::Router, Failure> {
+    let leases = Leases::open(client, config, wall, Uptime(uptime))?;
+    leases.resume();
+    tokio::spawn(Arc::clone(&leases).sweep());
+    let caller = caller::Caller::anonymous(caller::Owner::Loopback);
+    Ok(rest::router(rest_api::RestApi(leases)).layer(axum::Extension(caller)))
+}
+
 async fn log_identity(client: Client) {
     match client.whoami().await {
         Ok(reply) => tracing::info!(identity = reply.subject, "connected to the cluster"),
@@ -145,13 +164,20 @@ fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Milliseconds since boot, including suspend. Comparable across restarts of the agent.
-fn uptime_ms() -> u64 {
-    millis(now().0)
-}
+/// The time since boot, including suspend. Comparable across restarts of the agent.
+#[derive(Clone, Copy)]
+struct Uptime(fn() -> Moment);
 
-fn now() -> Moment {
-    BootClock.now()
+impl Uptime {
+    const SYSTEM: Self = Self(|| BootClock.now());
+
+    fn now(self) -> Moment {
+        self.0()
+    }
+
+    fn millis(self) -> u64 {
+        millis(self.now().0)
+    }
 }
 
 fn millis(duration: Duration) -> u64 {

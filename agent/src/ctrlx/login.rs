@@ -22,7 +22,7 @@ use super::accounts::Account;
 use super::logouts::Logouts;
 use super::{Problem, Shared, no_token, parse};
 use crate::caller::{Caller, Owner};
-use crate::{lock, uptime_ms};
+use crate::{Uptime, lock};
 
 const TOKEN_SECONDS: i64 = 8 * 3_600;
 /// A source is locked out for the rest of the window after this many failures in it.
@@ -61,7 +61,7 @@ pub(super) async fn log_in(
     Extension(caller): Extension<Caller>,
     body: Bytes,
 ) -> Result<Response, Problem> {
-    let (login, logins, now) = (parse::<Login>(&body)?, &manager.logins, uptime_ms());
+    let (login, logins, now) = (parse::<Login>(&body)?, &manager.logins, Uptime::SYSTEM.millis());
     let mut failures = lock(&logins.failures);
     failures.retain(|_, (since, _)| now < *since + FAILURE_WINDOW_MS);
     if failures.len() >= FAILING_SOURCES_MAX

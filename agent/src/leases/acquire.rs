@@ -12,7 +12,6 @@ use wire::v2::session_request::Call;
 use super::record::{Attempt, End, Grant, Lease, Lifetime, Request};
 use super::{Held, Leases, Order};
 use crate::caller::Owner;
-use crate::{now, uptime_ms};
 
 /// How long past its wait an acquire is retried: longer than a failover.
 pub(super) const PATIENCE: Duration = Duration::from_secs(6);
@@ -24,11 +23,11 @@ impl Leases {
         owner: &Owner,
         order: &Order,
     ) -> Result<Vec<Held>, Failure> {
-        let wait_end = uptime_ms() + order.wait_ms;
-        let mut attempts = order.requests[0].attempts(PATIENCE, order.wait_ms);
+        let wait_end = self.uptime.millis() + order.wait_ms;
+        let mut attempts = order.requests[0].attempts(self.uptime.now(), PATIENCE, order.wait_ms);
         loop {
             let attempt = self
-                .new_attempt(order.requests.len(), wait_end.saturating_sub(uptime_ms()))
+                .new_attempt(order.requests.len(), wait_end.saturating_sub(self.uptime.millis()))
                 .await?;
             let failure = match self.try_acquire(owner, order, &attempt, &mut attempts).await {
                 Ok(held) => return Ok(held),
@@ -36,7 +35,8 @@ impl Leases {
             };
             // The old id's keepers withdraw it.
             let in_doubt = failure.outcome == Outcome::Unknown;
-            let pause = attempts.new_id(failure.reason, in_doubt, now(), || self.jitter());
+            let pause =
+                attempts.new_id(failure.reason, in_doubt, self.uptime.now(), || self.jitter());
             tokio::time::sleep(pause.ok_or(failure)?).await;
             attempt.ids.iter().for_each(|id| self.table().update(*id, |lease| lease.retry = None));
             // An outage may have made the estimate of cluster time wrong.
@@ -89,7 +89,7 @@ impl Leases {
     /// Hands back a seat that this owner released during the current outage, with the rest
     /// of its tolerance. ctrlX applications check a license by releasing and acquiring it.
     pub(crate) fn reclaim(self: &Arc<Self>, owner: &Owner, request: &Request) -> Option<Held> {
-        let (now, mut table) = (uptime_ms(), self.table());
+        let (now, mut table) = (self.uptime.millis(), self.table());
         let (released, grant) = table.records().iter().find_map(|(id, record)| {
             let lease = record.lease.as_ref().filter(|lease| lease.release_delayed)?;
             let fits = record.owner == *owner && lease.request == *request;

@@ -10,7 +10,6 @@ use trine_client::{Failure, Reason};
 
 use super::record::{End, Lease, Lifetime};
 use super::{Leases, Order, has_expired};
-use crate::uptime_ms;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Longer, because the cluster records each refusal.
@@ -59,7 +58,7 @@ impl Leases {
         let due = || {
             self.table().records().get(&id).map_or(0, |record| record.seen.saturating_add(timeout))
         };
-        sleep_until(due).await;
+        self.sleep_until(due).await;
     }
 
     async fn renew_until_lost(&self, id: u128, lifetime: Lifetime) {
@@ -68,7 +67,7 @@ impl Leases {
         let margin = |ttl_ms: u64| ttl_ms * 2 / 3 + id as u64 % (ttl_ms / 30 + 1);
         let deadline = || self.table().lease(id).and_then(|lease| Ok(lease.live()?.deadline));
         while deadline().is_ok() {
-            sleep_until(|| deadline().unwrap_or(0).saturating_sub(margin(ttl_ms()))).await;
+            self.sleep_until(|| deadline().unwrap_or(0).saturating_sub(margin(ttl_ms()))).await;
             let renewed = Box::pin(self.renew_grant(id, None, false)).await;
             // Only its holder can save an idle lease, with a renewal of its own.
             let is_idle = renewed.as_ref().is_err_and(|failure| failure.reason == Reason::SeatIdle);
@@ -103,7 +102,7 @@ impl Leases {
         }
         let attempt = self.new_attempt(1, 0).await?;
         self.table().update(id, |lease| lease.unconfirmed = Some(attempt.ids[0]));
-        let attempts = &mut request.attempts(Duration::ZERO, 0);
+        let attempts = &mut request.attempts(self.uptime.now(), Duration::ZERO, 0);
         let order = Order { requests: vec![request], ..Order::default() };
         let held = self.send_acquire(&order, &attempt, attempts).await?.remove(0);
         tracing::info!(
@@ -159,11 +158,11 @@ impl Leases {
         };
         table.retain_for(id, retention_ms);
     }
-}
 
-/// Sleeps until an uptime that may change meanwhile.
-async fn sleep_until(due: impl Fn() -> u64) {
-    while let left @ 1.. = due().saturating_sub(uptime_ms()) {
-        sleep(Duration::from_millis(left.min(SLEEP_MS_MAX))).await;
+    /// Sleeps until an uptime that may change meanwhile.
+    async fn sleep_until(&self, due: impl Fn() -> u64) {
+        while let left @ 1.. = due().saturating_sub(self.uptime.millis()) {
+            sleep(Duration::from_millis(left.min(SLEEP_MS_MAX))).await;
+        }
     }
 }

@@ -13,7 +13,7 @@ use super::record::{Attempt, End, Refusal};
 use super::{Held, Leases, Order};
 use crate::caller::Owner;
 use crate::error::problem;
-use crate::{lock, uptime_ms};
+use crate::lock;
 
 impl Leases {
     /// Like [`acquire`](Self::acquire), but a retry gets the same leases or the same refusal.
@@ -38,7 +38,8 @@ impl Leases {
         let message = failure.message.clone();
         let (problem, mut table) = (problem(failure).for_acquire(), self.table());
         if let Some(attempt) = table.attempt(key).filter(|_| problem.is_refused()) {
-            let (reason, until) = (problem.reason().to_owned(), uptime_ms() + RETENTION_MS);
+            let (reason, until) =
+                (problem.reason().to_owned(), self.uptime.millis() + RETENTION_MS);
             let refusal = Box::new(Refusal { reason, message, until });
             table.update(attempt.ids[0], |lease| lease.refusal = Some(refusal));
         }
@@ -65,7 +66,7 @@ impl Leases {
             was_granted &= lease.grant.is_some();
         }
         let refusal = self.lease(earlier.ids[0]).ok().and_then(|lease| lease.refusal);
-        if let Some(refusal) = refusal.filter(|refusal| uptime_ms() < refusal.until) {
+        if let Some(refusal) = refusal.filter(|refusal| self.uptime.millis() < refusal.until) {
             return Err(Problem::new(&refusal.reason, "refused", refusal.message));
         }
         if !was_granted {
@@ -99,7 +100,7 @@ impl Leases {
             match self.send_release(*id, None, key).await {
                 // It was granted, and only the caller can release it.
                 Err(failure) if failure.reason == Reason::ReleaseLocked => {
-                    let attempts = &mut request.attempts(PATIENCE, 0);
+                    let attempts = &mut request.attempts(self.uptime.now(), PATIENCE, 0);
                     return self.try_acquire(owner, order, earlier, attempts).await.map(Some);
                 }
                 withdrawn => withdrawn?,

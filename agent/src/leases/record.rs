@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use trine_client::attempt::Attempts;
+use trine_client::clock::Moment;
 use trine_client::{Failure, Outcome, Reason};
 use wire::seats::{Item, SeatRequest};
 use wire::v2;
@@ -14,7 +15,6 @@ use wire::v2;
 use crate::caller::Owner;
 use crate::error::failure;
 use crate::process::ProcessId;
-use crate::{now, uptime_ms};
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -24,7 +24,7 @@ pub(super) struct Record {
     /// Absent for a relayed lease, of which only the owner is kept.
     pub(super) lease: Option<Box<Lease>>,
     /// The owner's last call, or the agent's start.
-    #[serde(skip, default = "uptime_ms")]
+    #[serde(skip)]
     pub(super) seen: u64,
 }
 
@@ -205,9 +205,9 @@ impl Request {
     }
 
     /// The retry policy for this request, starting now.
-    pub(super) fn attempts(&self, patience: Duration, wait_ms: u64) -> Attempts {
+    pub(super) fn attempts(&self, now: Moment, patience: Duration, wait_ms: u64) -> Attempts {
         let [wait, ttl] = [wait_ms, self.ttl_ms].map(Duration::from_millis);
-        Attempts::new(now(), patience, wait, ttl).resending_in_outage()
+        Attempts::new(now, patience, wait, ttl).resending_in_outage()
     }
 }
 
@@ -253,8 +253,8 @@ impl Lease {
     }
 
     /// Whether the holder still runs after an expiry, and so needs a new lease.
-    pub(super) fn is_replaceable(&self) -> bool {
-        self.request.lifetime == Lifetime::Reboot || self.tolerated_ms(uptime_ms()) > 0
+    pub(super) fn is_replaceable(&self, now_ms: u64) -> bool {
+        self.request.lifetime == Lifetime::Reboot || self.tolerated_ms(now_ms) > 0
     }
 }
 

@@ -6,9 +6,9 @@ use trine_client::{Failure, Outcome, Reason};
 
 use super::journal::{Journal, Records};
 use super::record::{Attempt, Lease, Record};
+use crate::Uptime;
 use crate::caller::Owner;
 use crate::error::{failure, id_reused, no_such_lease};
-use crate::uptime_ms;
 
 const RECORDS_MAX: usize = 100_000;
 const RECORDS_PER_OWNER_MAX: usize = 20_000;
@@ -19,13 +19,15 @@ pub(crate) struct Table {
     /// The first lease of each key's latest attempt.
     keys: BTreeMap<u128, u128>,
     journal: Journal,
+    uptime: Uptime,
 }
 
 impl Table {
-    pub(super) fn new(journal: Journal, stored: Records) -> Self {
+    pub(super) fn new(journal: Journal, stored: Records, uptime: Uptime) -> Self {
         let (records, counts, keys) = Default::default();
-        let mut table = Self { records, counts, keys, journal };
-        stored.into_iter().for_each(|(id, record)| table.index(id, record));
+        let mut table = Self { records, counts, keys, journal, uptime };
+        let seen = uptime.millis();
+        stored.into_iter().for_each(|(id, record)| table.index(id, Record { seen, ..record }));
         table
     }
 
@@ -42,7 +44,7 @@ impl Table {
 
     pub(super) fn insert(&mut self, id: u128, owner: &Owner, lease: Lease) {
         let (owner, lease) = (owner.clone(), Some(Box::new(lease)));
-        self.index(id, Record { owner, retention_ms: None, lease, seen: uptime_ms() });
+        self.index(id, Record { owner, retention_ms: None, lease, seen: self.uptime.millis() });
         self.save(id);
     }
 
@@ -58,7 +60,7 @@ impl Table {
         if is_new {
             self.check_room(owner, 1)?;
             let (owner, retention_ms) = (owner.clone(), Some(retention_ms));
-            self.index(id, Record { owner, retention_ms, lease: None, seen: uptime_ms() });
+            self.index(id, Record { owner, retention_ms, lease: None, seen: self.uptime.millis() });
             self.save(id);
         }
         Ok(is_new)
@@ -77,7 +79,7 @@ impl Table {
         if record.owner != *owner && !is_shared {
             return Err(no_such_lease());
         }
-        record.seen = uptime_ms();
+        record.seen = self.uptime.millis();
         Ok(record.lease.as_deref())
     }
 
@@ -108,7 +110,7 @@ impl Table {
 
     pub(super) fn retain_for(&mut self, id: u128, retention_ms: u64) {
         if let Some(record) = self.records.get_mut(&id) {
-            (record.retention_ms, record.seen) = (Some(retention_ms), uptime_ms());
+            (record.retention_ms, record.seen) = (Some(retention_ms), self.uptime.millis());
             self.save(id);
         }
     }

@@ -14,7 +14,7 @@ use super::record::{Attempt, End, Grant, Request};
 use super::{Held, Leases, Order};
 use crate::caller::Caller;
 use crate::error::{bad_answer, overall, upstream};
-use crate::{millis, now, uptime_ms};
+use crate::millis;
 
 impl Leases {
     pub(crate) async fn relay(&self, call: Call) -> Result<Answer, Failure> {
@@ -62,19 +62,20 @@ impl Leases {
         loop {
             let mut hold_open = Duration::ZERO;
             if attempts.place().is_some() {
-                if let Some(pause) = attempts.poll_pause(now(), true) {
+                if let Some(pause) = attempts.poll_pause(self.uptime.now(), true) {
                     sleep(pause).await;
                 }
                 hold_open = attempts.hold_open_max();
             }
             request.hold_open_ms = hold_open.as_millis() as u32;
-            let sent = now();
+            let sent = self.uptime.now();
             attempts.sending(sent, hold_open);
             let reply = match self.relay(Call::Acquire(request.clone().into())).await {
                 Ok(Answer::Acquire(reply)) => SeatReply::decode(reply).ok_or_else(bad_answer)?,
                 Ok(_) => return Err(bad_answer()),
                 Err(failure) => {
-                    let pause = attempts.failed(failure.into(), now(), || self.jitter());
+                    let pause =
+                        attempts.failed(failure.into(), self.uptime.now(), || self.jitter());
                     sleep(pause.map_err(overall)?).await;
                     continue;
                 }
@@ -82,7 +83,7 @@ impl Leases {
             let Some(queued) = &reply.queued else {
                 return granted(reply, attempt, millis(sent.0));
             };
-            attempts.queued(queued, reply.envelope.stamp_ms, now()).map_err(overall)?;
+            attempts.queued(queued, reply.envelope.stamp_ms, self.uptime.now()).map_err(overall)?;
         }
     }
 
@@ -102,7 +103,7 @@ impl Leases {
             v1::RenewRequest { lease: id_bytes(grant.id), token: grant.token, hold_ended };
         let (nonce, proof_format) = or_empty(nonce);
         let call = Call::Renew(v2::RenewRequest { nonce, proof_format, idle_ms, ..request.into() });
-        let sent = uptime_ms();
+        let sent = self.uptime.millis();
         let Answer::Renew(v2::RenewReply { reply: Some(reply), proof, details }) =
             self.relay(call).await?
         else {

@@ -3,6 +3,7 @@
 mod accounts;
 mod backup;
 mod certificates;
+mod compute;
 pub(super) mod credentials;
 pub(super) mod devices;
 pub(super) mod enroll;

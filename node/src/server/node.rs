@@ -114,7 +114,8 @@ pub struct World<C, P, H> {
 }
 
 impl World<(), (), ()> {
-    pub(super) fn listening<C, P, H>(self, clients: C, peers: P, health: H) -> World<C, P, H> {
+    #[doc(hidden)]
+    pub fn listening<C, P, H>(self, clients: C, peers: P, health: H) -> World<C, P, H> {
         World {
             clock: self.clock,
             entropy: self.entropy,

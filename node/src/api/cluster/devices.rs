@@ -17,11 +17,15 @@ use tonic::{Request, Response, Status};
 use wire::v2::{self, devices_server};
 
 use super::Cluster;
+use super::compute::compute;
 use crate::api::error::No;
 use crate::api::{convert, error};
 use crate::licensing::prover::Prover;
 use crate::licensing::shares::Opened;
 use crate::net::identity::{Role, application_name};
+
+/// So many devices are hashed or verified in about a millisecond.
+const FEW_DEVICES: usize = 4;
 
 #[derive(Clone)]
 pub(in crate::api) struct Devices {
@@ -62,7 +66,7 @@ impl devices_server::Devices for Devices {
             .peek(|ledger| ids.iter().map(|id| ledger.device_source(&stock, *id)).collect());
         let sources = sources.ok_or_else(|| self.updated_meanwhile())?;
         // Known ids from many batches take a while to hash.
-        let licenses = tokio::task::spawn_blocking(move || device::assemble(&sources)).await;
+        let licenses = compute(ids.len() > FEW_DEVICES, move || device::assemble(&sources)).await;
         let licenses = licenses.map_err(|why| Status::internal(why.to_string()))?;
         let licenses = licenses.into_iter().zip(known);
         Ok(Response::new(v2::IssueDevicesReply {
@@ -160,8 +164,8 @@ impl devices_server::Devices for Devices {
             Ok((draw.clone(), stock.remaining))
         };
         let draw = self.read(look).await?.0.terms();
-        let verified =
-            tokio::task::spawn_blocking(move || parse::reconciliation(license, &draw, &body));
+        let is_large = body.entries.len() > FEW_DEVICES;
+        let verified = compute(is_large, move || parse::reconciliation(license, &draw, &body));
         let verified = verified.await.map_err(|why| Status::internal(why.to_string()))?;
         self.change(self.valid(verified)?).await?;
 

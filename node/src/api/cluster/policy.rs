@@ -11,6 +11,7 @@ use tonic::{Request, Response, Status};
 use wire::v2::site_policy_server::SitePolicyServer;
 use wire::v2::{self, site_policy_server};
 
+use super::compute::compute;
 use super::{Cluster, envelope};
 use crate::api::error;
 use crate::base::outcome::NotAnswered;
@@ -87,7 +88,8 @@ async fn apply(
         return Ok(reply);
     }
     let (expected, operator) = (request.expected_revision, by.clone());
-    let commands = tokio::task::spawn_blocking(move || {
+    let is_large = request.source.len() > 4_096 || request.directory.len() + groups.len() > 0;
+    let commands = compute(is_large, move || {
         build(request, groups).map(|policy| (policy.level(), policy.commands(expected, &operator)))
     });
     let commands = commands.await.map_err(|_| interrupted(cluster))?;
