@@ -14,6 +14,8 @@ pub(crate) enum Contender {
     Trine,
     /// Each call is made alone, as plain gRPC clients do.
     TrineAlone,
+    /// Like `Trine`, and the client verifies a proof of each grant.
+    TrineProved,
     Etcd(Form),
     Redis,
 }
@@ -46,7 +48,15 @@ impl Contender {
                 Self::Etcd(Form::Idiomatic),
                 Self::Redis,
             ],
-            Load::Pair | Load::Threads => &[
+            Load::Pair => &[
+                Self::TrineProved,
+                Self::Trine,
+                Self::TrineAlone,
+                Self::Etcd(Form::Cheapest),
+                Self::Etcd(Form::Idiomatic),
+                Self::Redis,
+            ],
+            Load::Threads => &[
                 Self::Trine,
                 Self::TrineAlone,
                 Self::Etcd(Form::Cheapest),
@@ -62,13 +72,14 @@ impl Contender {
     }
 
     pub(crate) fn is_trine(self) -> bool {
-        matches!(self, Self::Trine | Self::TrineAlone)
+        matches!(self, Self::Trine | Self::TrineAlone | Self::TrineProved)
     }
 
     pub(crate) fn name(self, load: Load) -> &'static str {
         match self {
             Self::Trine => "trine",
             Self::TrineAlone => "trine, each call alone",
+            Self::TrineProved => "trine, with proofs",
             Self::Etcd(_) if matches!(load, Load::Renew { .. }) => "etcd, in memory",
             Self::Etcd(Form::Cheapest) => "etcd, one lease a client",
             Self::Etcd(Form::Queued) => "etcd, a queue for each seat",
@@ -93,8 +104,8 @@ impl Contender {
             (Self::Etcd(_), Load::Failover { leader }) => {
                 failover::etcd(&Etcd::start(programs.etcd).await?, leader).await
             }
-            (Self::Trine | Self::TrineAlone, _) => {
-                trine::work(programs.trine, load, self == Self::TrineAlone, clients, secs).await
+            (Self::Trine | Self::TrineAlone | Self::TrineProved, _) => {
+                trine::work(programs.trine, load, self, clients, secs).await
             }
             (Self::Etcd(_), Load::Renew { leases }) => {
                 keepalive::work(&Etcd::start(programs.etcd).await?, leases, clients, secs).await

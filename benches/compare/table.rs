@@ -21,6 +21,7 @@ pub(crate) fn table(rows: &[Row]) -> Table {
         "seat taken, p50",
         "Trine is so many times as fast",
         "each call alone",
+        "with proofs",
     ]);
     for row in rows {
         let times = |ours: Contender| {
@@ -42,6 +43,7 @@ pub(crate) fn table(rows: &[Row]) -> Table {
             millis(|turn| turn.seat_p50_us),
             times(Contender::Trine),
             times(Contender::TrineAlone),
+            times(Contender::TrineProved),
         ]);
     }
     table

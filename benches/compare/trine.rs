@@ -7,14 +7,14 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::process::Command;
 
+use crate::contender::Contender;
 use crate::{Expiry, Failure, Load, Turn};
 
-/// Three nodes, two balancers, TLS and a real disk, for as long as this takes. The
-/// clients' calls share a stream a connection, or each is made `alone`.
+/// Three nodes, two balancers, TLS and a real disk, for as long as this takes.
 pub(crate) async fn work(
     program: &Path,
     load: Load,
-    alone: bool,
+    contender: Contender,
     clients: u32,
     secs: Duration,
 ) -> Result<Turn, Failure> {
@@ -34,9 +34,8 @@ pub(crate) async fn work(
         Load::Expire { leases } => bench.args(["expire", "--leases", &leases.to_string()]),
         Load::Failover { .. } => return Err("failover has its own benchmark".into()),
     };
-    if alone {
-        bench.arg("--alone");
-    }
+    bench.args((contender == Contender::TrineAlone).then_some("--alone"));
+    bench.args((contender == Contender::TrineProved).then_some("--proofs"));
     let report = report(bench).await?;
     let runs = report["runs"].as_array().ok_or(NOTHING)?;
     let run = runs.last().ok_or(NOTHING)?;
