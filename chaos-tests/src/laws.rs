@@ -15,6 +15,7 @@ mod l07_fill;
 mod l08_one_slow;
 mod l09_all_at_once;
 mod l10_no_traffic;
+mod observed;
 mod on_paper;
 mod s01_capacity;
 mod s02_conservation;
@@ -42,6 +43,10 @@ mod s23_stateless_balancers;
 mod s24_reads;
 mod s25_clean_refusal;
 mod s26_bounds;
+mod s27_proofs;
+mod s28_counted_once;
+mod s29_accounts;
+mod s30_keys;
 mod second_opinion;
 
 use std::borrow::Cow;
@@ -58,16 +63,20 @@ use node::store::machine::View;
 use node::store::mem::Platter;
 use node::window::Standing;
 
+pub use self::observed::{KeyAnswer, Log, Observed, Proof, Replay, Spent};
 use crate::history::Event;
 use crate::linear::Opinion;
 use crate::oracle::Verdict;
-use crate::world::Aftermath;
+use crate::world::{Aftermath, PRODUCT};
 
 /// How much faster than true time cluster time may run (S8, S15).
 pub(crate) const DRIFT: f64 = 0.005;
 
 /// What one jump of a boot clock may add to it: a tick (S8).
 pub(crate) const JUMP: Duration = Duration::from_millis(100);
+
+/// The laws that judge a whole run of the site workload. All judge its steps.
+const OF_SITES: [&str; 8] = ["S25", "S27", "S28", "S29", "S30", "PAPER", "L1", "L4"];
 
 /// What a law says of what it sees.
 pub type Held = Result<(), String>;
@@ -177,6 +186,13 @@ pub struct Shown {
     pub counters: Counters,
 }
 
+impl Shown {
+    /// The one pool of the seat workload. The reference model checks those of a site.
+    fn seat_pool(&self) -> Option<&PoolView> {
+        self.pools.iter().find(|pool| pool.product.as_str() == PRODUCT)
+    }
+}
+
 /// What each node showed one entry ago: a law that compares must know that nothing
 /// else came between.
 struct OneEntryAgo<T>(BTreeMap<u64, (u64, T)>);
@@ -198,6 +214,10 @@ impl<T> OneEntryAgo<T> {
 
 /// The whole run.
 pub struct End<'a> {
+    /// The committed log.
+    pub log: &'a Log,
+    /// For the site workload: what its programs saw, and what a ledger makes of the log.
+    pub site: Option<(&'a Observed, &'a Replay)>,
     /// What the log-order check found.
     pub verdict: &'a Verdict,
     /// How the cluster came out of it.
@@ -303,11 +323,11 @@ impl fmt::Display for Broken {
 }
 
 /// All of them, for one run.
-pub struct Laws(Vec<Box<dyn Law>>);
+pub struct Laws(Vec<Box<dyn Law>>, Log);
 
 impl Default for Laws {
     fn default() -> Self {
-        Self(vec![
+        let laws: Vec<Box<dyn Law>> = vec![
             Box::new(s01_capacity::Capacity),
             Box::<s02_conservation::Conservation>::default(),
             Box::new(s03_exactly_once::ExactlyOnce),
@@ -334,6 +354,10 @@ impl Default for Laws {
             Box::new(s24_reads::Reads),
             Box::<s25_clean_refusal::CleanRefusal>::default(),
             Box::new(s26_bounds::Bounds),
+            Box::new(s27_proofs::Proofs),
+            Box::new(s28_counted_once::CountedOnce),
+            Box::new(s29_accounts::Accounts),
+            Box::new(s30_keys::Keys),
             Box::<on_paper::OnPaper>::default(),
             Box::new(second_opinion::SecondOpinion),
             Box::new(l01_healing::Healing),
@@ -346,7 +370,8 @@ impl Default for Laws {
             Box::new(l08_one_slow::OneSlow),
             Box::new(l09_all_at_once::AllAtOnce),
             Box::new(l10_no_traffic::NoTraffic),
-        ])
+        ];
+        Self(laws, Log::default())
     }
 }
 
@@ -356,16 +381,25 @@ impl Laws {
     /// # Errors
     /// The first that was broken.
     pub fn step(&mut self, sight: &Sight<'_>) -> Result<(), Broken> {
+        sight.newly_applied.iter().for_each(|(_, entry)| self.1.push(entry));
         self.0.iter_mut().try_for_each(|law| {
             let name = law.name();
             law.step(sight).map_err(|how| Broken { law: name.into(), how })
         })
     }
 
+    /// The entries that the steps applied, for the [`End`].
+    pub fn take_log(&mut self) -> Log {
+        std::mem::take(&mut self.1)
+    }
+
     /// Holds all of them against the whole run; all that were broken.
     pub fn end(&mut self, end: &End<'_>) -> Vec<Broken> {
         let broken = |law: &mut Box<dyn Law>| {
-            let how = law.end(end).and_then(|()| end.told(law.name())).err()?;
+            let how = match end.site {
+                Some(_) => OF_SITES.contains(&law.name()).then(|| law.end(end))?.err()?,
+                None => law.end(end).and_then(|()| end.told(law.name())).err()?,
+            };
             Some(Broken { law: law.name().into(), how })
         };
         self.0.iter_mut().filter_map(broken).collect()

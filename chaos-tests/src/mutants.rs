@@ -7,6 +7,7 @@
 //! twice, is an error: the list follows the code.
 
 mod list;
+mod site;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +15,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
-pub use list::MUTANTS;
+/// Every mutant.
+pub fn all() -> impl Iterator<Item = &'static Mutant> {
+    list::MUTANTS.iter().chain(site::MUTANTS)
+}
 
 use crate::sets::Sum;
 
@@ -64,7 +68,7 @@ pub fn plant(workspace: &Path, folder: &Path, built_as: &Path) -> anyhow::Result
             files.insert(name.to_owned(), std::fs::read(&path).with_context(|| name.to_owned())?);
         }
     }
-    for mutant in MUTANTS {
+    for mutant in all() {
         for change in mutant.changes {
             let (file, from, _) = *change;
             let text = files.get(file).with_context(|| format!("there is no {file}"))?;
@@ -72,14 +76,14 @@ pub fn plant(workspace: &Path, folder: &Path, built_as: &Path) -> anyhow::Result
             let found = text.matches(from).count();
             if found != 1 {
                 bail!(
-                    "{}: {from:?} is {found} times in {file}; bring chaos-tests/src/mutants/list.rs up to date",
+                    "{}: {from:?} is {found} times in {file}; bring chaos-tests/src/mutants/ up to date",
                     mutant.name
                 );
             }
             files.insert(file.to_owned(), changed(&text, mutant.name, change).into_bytes());
         }
     }
-    let changes = MUTANTS.iter().flat_map(|mutant| mutant.changes);
+    let changes = all().flat_map(|mutant| mutant.changes);
     let crates = changes.filter_map(|(file, ..)| Some(file.split_once("/src/")?.0));
     for name in crates.collect::<BTreeSet<_>>() {
         let library = files.get_mut(&format!("{name}/src/lib.rs")).context("it is a crate")?;
@@ -174,13 +178,15 @@ impl fmt::Display for Hunt {
 /// # Errors
 /// The program does not run, or says nothing that makes sense.
 pub fn hunt(program: &Path, mutant: &Mutant, tries: u64, seeds_max: u64) -> anyhow::Result<Hunt> {
+    let is_of_sites = site::MUTANTS.iter().any(|it| it.name == mutant.name);
+    let workload = if is_of_sites { "site" } else { "seats" };
     let (mut needed, mut found_by) = (Vec::new(), BTreeMap::new());
     for first in (0..tries).map(|number| 1 + number * 1_000) {
         let mut found = None;
         for seed in first..first + seeds_max {
-            let laws = play(program, mutant.name, seed)?;
+            let laws = play(program, mutant.name, workload, seed)?;
             // What fails without the mistake as well has not found it.
-            if laws.is_empty() || !play(program, "none", seed)?.is_empty() {
+            if laws.is_empty() || !play(program, "none", workload, seed)?.is_empty() {
                 continue;
             }
             laws.into_iter().for_each(|law| *found_by.entry(law).or_default() += 1);
@@ -193,9 +199,14 @@ pub fn hunt(program: &Path, mutant: &Mutant, tries: u64, seeds_max: u64) -> anyh
 }
 
 /// The laws that a seed breaks with this mistake in the code.
-fn play(program: &Path, mutant: &str, seed: u64) -> anyhow::Result<BTreeSet<String>> {
+fn play(
+    program: &Path,
+    mutant: &str,
+    workload: &str,
+    seed: u64,
+) -> anyhow::Result<BTreeSet<String>> {
     let mut program = Command::new(program);
-    program.args(["--seed", &seed.to_string(), "--json", "--keep", "-"]);
+    program.args(["--seed", &seed.to_string(), "--workload", workload, "--json", "--keep", "-"]);
     let played = program.env(VARIABLE, mutant).output()?;
     if played.status.code() == Some(2) {
         bail!("{program:?} did not run: {}", String::from_utf8_lossy(&played.stderr));
@@ -218,7 +229,7 @@ mod tests {
         let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let mut names = BTreeSet::new();
         let mut files: BTreeMap<&str, String> = BTreeMap::new();
-        for mutant in MUTANTS {
+        for mutant in all() {
             assert!(names.insert(mutant.name), "{} is there twice", mutant.name);
             let is_asked = mutant.changes.iter().any(|(_, _, to)| to.contains("MUTANT"));
             assert!(is_asked, "{} is always on", mutant.name);

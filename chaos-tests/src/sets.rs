@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::{Answer, attempt};
 use crate::laws::Broken;
-use crate::world::{CRASH_POINTS, CrashPoints, Ended, Fault, PROBER, Sometimes, Tally};
+use crate::world::{CRASH_POINTS, CrashPoints, Ended, Fault, OUTCOMES, PROBER, Sometimes, Tally};
 
 /// A set this large must have come to everything, and is held to what only a set can show.
 const TELLING: u64 = 100;
@@ -59,6 +59,10 @@ pub struct Sum {
     pub crash_points: CrashPoints,
     /// What the set came to.
     pub sometimes: Tally,
+    /// What its site workloads came to.
+    pub outcomes: BTreeMap<String, u64>,
+    /// Seeds with the site workload.
+    pub sites: u64,
     /// CPU seconds.
     pub cpu: f64,
 }
@@ -99,6 +103,8 @@ impl Sum {
             faults: ended.faults.clone(),
             crash_points: ended.crash_points.clone(),
             sometimes: ended.sometimes.clone(),
+            outcomes: ended.outcomes.clone(),
+            sites: u64::from(ended.options.site.is_some()),
             cpu: cpu.as_secs_f64(),
         }
     }
@@ -134,6 +140,8 @@ impl Sum {
         add(&mut self.faults, other.faults);
         add(&mut self.crash_points, other.crash_points);
         add(&mut self.sometimes, other.sometimes);
+        add(&mut self.outcomes, other.outcomes);
+        self.sites += other.sites;
         self.cpu += other.cpu;
     }
 
@@ -148,8 +156,13 @@ impl Sum {
             return Vec::new();
         }
         let mut missed = Vec::new();
-        for what in Sometimes::ALL.iter().filter(|what| !self.sometimes.contains_key(what)) {
+        let situations = Sometimes::ALL.iter().filter(|_| self.sites < self.seeds);
+        for what in situations.filter(|what| !self.sometimes.contains_key(what)) {
             missed.push(format!("no seed came to {what:?}"));
+        }
+        let outcomes = OUTCOMES.iter().filter(|_| self.sites > 0);
+        for outcome in outcomes.filter(|it| !self.outcomes.contains_key(**it)) {
+            missed.push(format!("no site came to {outcome}"));
         }
         if let Some(least) = self.operations_min.filter(|least| *least < OPERATIONS_MIN) {
             missed.push(format!("a seed made only {least} of {OPERATIONS_MIN} calls"));
@@ -221,6 +234,7 @@ impl fmt::Display for Sum {
             in_words(points)
         )?;
         writeln!(f, "sometimes: {}", in_words(&self.sometimes))?;
+        writeln!(f, "{} sites: {}", self.sites, in_words(&self.outcomes))?;
         if let Some(p99) = self.failover_p99_ms() {
             let failovers = self.failovers_ms.len();
             writeln!(f, "L3: {failovers} failovers, the next call served within {p99} ms at p99")?;

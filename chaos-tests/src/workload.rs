@@ -179,7 +179,7 @@ impl Onlooker {
     /// Nobody told.
     pub async fn look(&self) -> Result<Vec<u64>, CallError> {
         let attempt = self.history.invoke("operator", Op::Seats);
-        match self.operator.seats(Some(PRODUCT)).await {
+        match self.operator.seats(None).await {
             Ok(reply) => {
                 self.history.answer(attempt, record::listed(&reply));
                 Ok(reply.seats.iter().map(|seat| seat.seat).collect())

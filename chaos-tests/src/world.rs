@@ -23,7 +23,6 @@ mod aftermath;
 mod backup;
 mod blame;
 mod callers;
-mod checkouts;
 mod clocks;
 mod enrolled;
 mod faults;
@@ -40,6 +39,7 @@ mod replacement;
 mod rollback;
 mod run;
 mod sale;
+mod site;
 mod sometimes;
 mod sources;
 mod swarm;
@@ -62,7 +62,6 @@ pub use node::store::mem::{Platter, Survives};
 use crate::history::History;
 use crate::laws::Broken;
 pub(crate) use aftermath::PROBER;
-pub use checkouts::{Outcomes, checkouts};
 use clocks::HostClock;
 use floor::{FLOORS, Floor, floor_name};
 use inspector::Inspector;
@@ -76,9 +75,10 @@ pub use processor::Processor;
 use replacement::Replacement;
 pub use rollback::LiveSnapshot;
 use run::Order;
+pub use site::{Feature, OUTCOMES, Plan};
 pub use sometimes::{Sometimes, Tally};
 use sources::{Now, Seed};
-pub use swarm::{Aftermath, Fault, Weather};
+pub use swarm::{Aftermath, Fault, Weather, Workload};
 use trace::Trace;
 pub use trace::{Line, Span};
 pub use traps::{CRASH_POINTS, CrashPoints};
@@ -164,6 +164,8 @@ struct Inner {
     /// Whether two nodes were parted for ever.
     halved: Cell<bool>,
     pace: Pace,
+    /// Whether the three nodes share one process, on the first one's machine.
+    is_single_server: Cell<bool>,
     /// What a sync takes on a healthy disk.
     sync_time: Cell<Duration>,
     /// Whether a node that stops over its disk is started again.
@@ -258,6 +260,7 @@ impl World {
             cuts: RefCell::default(),
             halved: Cell::new(false),
             pace,
+            is_single_server: Cell::new(false),
             sync_time: Cell::default(),
             supervised: Cell::new(false),
             broken: RefCell::default(),

@@ -29,7 +29,7 @@ fn twice(arguments: &[&str]) -> String {
 #[test]
 fn one_seed_has_one_trace() {
     let [one, other] =
-        ["20", "11"].map(|seed| twice(&["--seed", seed, "--seconds", "40", "--trace"]));
+        ["20", "21"].map(|seed| twice(&["--seed", seed, "--seconds", "40", "--trace"]));
     assert_ne!(one, other);
 }
 

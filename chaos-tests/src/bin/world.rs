@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use chaos_tests::sets::{self, Sum};
-use chaos_tests::world::{Ended, Fault, Span, Weather, brave};
+use chaos_tests::world::{Ended, Fault, Span, Weather, Workload, brave};
 use chaos_tests::{history, laws, mutants, timeline};
-use clap::{ArgGroup, Parser, value_parser};
+use clap::{ArgGroup, Parser, ValueEnum as _, value_parser};
 use mimalloc::MiMalloc;
 use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
@@ -51,6 +51,9 @@ struct Arguments {
     /// How long each world lives, in simulated seconds, 40 to 300
     #[arg(long, value_parser = value_parser!(u64).range(40..=300))]
     seconds: Option<u64>,
+    /// What clients do; by default every third seed is a site
+    #[arg(long, value_enum)]
+    workload: Option<Workload>,
     /// Let these things go wrong and nothing else, as in crash,disk-full
     #[arg(long, value_enum, value_delimiter = ',')]
     faults: Vec<Fault>,
@@ -101,6 +104,9 @@ impl Arguments {
         if let Some(seconds) = self.seconds {
             words.extend(["--seconds".to_owned(), seconds.to_string()]);
         }
+        if let Some(workload) = self.workload.and_then(|it| it.to_possible_value()) {
+            words.extend(["--workload".to_owned(), workload.get_name().to_owned()]);
+        }
         if !self.faults.is_empty() {
             let names: Vec<_> = self.faults.iter().map(Fault::name).collect();
             words.extend(["--faults".to_owned(), names.join(",")]);
@@ -120,7 +126,11 @@ impl Arguments {
 
     /// What `seed` makes, as far as nothing else was asked for.
     fn weather(&self, seed: u64) -> Weather {
-        let mut options = Weather::of(seed);
+        let mut options = Weather::of(seed, self.workload.unwrap_or(Workload::of(seed)));
+        if options.site.as_ref().is_some_and(|site| !self.faults.iter().all(|it| site.allows(*it)))
+        {
+            options = Weather::of(seed, Workload::Seats);
+        }
         options.syncs_lie = self.ignore_syncs;
         options.seconds = self.seconds.unwrap_or(options.seconds);
         if !self.faults.is_empty() {
@@ -346,7 +356,7 @@ fn keep(arguments: &Arguments, ended: &Ended) -> io::Result<()> {
 
 /// Plants the mistakes that were asked for; whether each was found in time.
 fn hunt(arguments: &Arguments) -> anyhow::Result<bool> {
-    let names: BTreeSet<_> = mutants::MUTANTS.iter().map(|mutant| mutant.name).collect();
+    let names: BTreeSet<_> = mutants::all().map(|mutant| mutant.name).collect();
     if let Some(unknown) = arguments.mutant.iter().find(|name| !names.contains(name.as_str())) {
         let names: Vec<_> = names.into_iter().collect();
         bail!("no mutant is called {unknown}; there are {}", names.join(", "));
@@ -354,7 +364,7 @@ fn hunt(arguments: &Arguments) -> anyhow::Result<bool> {
     let asked = |mutant: &&mutants::Mutant| {
         arguments.mutant.is_empty() || arguments.mutant.iter().any(|name| name == mutant.name)
     };
-    let wanted = mutants::MUTANTS.iter().filter(asked);
+    let wanted = mutants::all().filter(asked);
     let program = std::env::current_exe()?;
     let mut above = program.ancestors().skip(1);
     let (Some(built_as), Some(target)) = (above.next(), above.next()) else {

@@ -164,7 +164,10 @@ async fn next(
 /// What is judged over the whole run. How soon a cluster heals is nothing to ask of
 /// processes that share a machine; what clients can see was judged before.
 fn at_the_end(laws: &mut Laws, history: &[Event], seats: u32) -> Vec<Broken> {
+    let log = laws.take_log();
     let mut broken = laws.end(&End {
+        log: &log,
+        site: None,
         verdict: &Verdict::default(),
         recovery: &Recovery::default(),
         opinion: &Opinion::Ordered,

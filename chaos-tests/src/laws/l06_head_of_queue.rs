@@ -21,7 +21,7 @@ impl Law for HeadOfQueue {
     fn step(&mut self, sight: &Sight<'_>) -> Held {
         for node in sight.nodes.iter().filter(|node| node.moved) {
             let shown = node.shown();
-            let mut idle = shown.pools.iter().filter(|pool| {
+            let mut idle = shown.seat_pool().into_iter().filter(|pool| {
                 let needed = || node.view.look(|ledger| needed_by_head(ledger, &pool.product));
                 pool.waiting > 0
                     && pool.capacity.is_some_and(|capacity| {

@@ -6,13 +6,13 @@
 //! tell each answer and need not leave open what nobody was told; and it knows
 //! how the licenses stand.
 
+mod cluster;
 mod reader;
+mod translate;
 
 use std::collections::BTreeMap;
 
-use ledger::command::Batch;
 use ledger::name::Subject;
-use openraft::EntryPayload;
 use paper::{Said, Stands};
 
 use self::reader::{Reader, Verb};
@@ -20,15 +20,11 @@ use super::{End, Held, Law, Sight};
 use crate::history::attempt::{self, Attempt};
 use crate::history::{Answer, Op, Place, Standing};
 
-/// The log, as far as it was read.
 #[derive(Default)]
 pub(super) struct OnPaper {
-    /// Each batch with its index and the term of its entry.
-    log: Vec<(u64, u64, Batch)>,
-    /// The last entry read, of whatever kind.
-    last: u64,
-    /// The seats taken, waiters and units consumed that a ledger showed after an entry.
-    totals: BTreeMap<u64, [u64; 3]>,
+    /// The seats taken, waiters, units consumed and devices spent that a ledger showed after an
+    /// entry.
+    totals: BTreeMap<u64, [u64; 4]>,
 }
 
 impl Law for OnPaper {
@@ -45,27 +41,18 @@ impl Law for OnPaper {
             let Some(applied) = node.applied else { continue };
             self.totals.entry(applied.index).or_insert_with(|| {
                 let pools = || node.shown().pools.iter();
-                let units = node
-                    .view
-                    .look(|ledger| ledger.entitlements().iter().map(|it| it.units_used).sum());
+                let (units, devices) = node.view.look(|ledger| {
+                    let counts = ledger.device_accounts().map(|(_, it)| it.counts);
+                    let devices = counts.map(|it| u64::from(it.issued + it.held)).sum();
+                    (ledger.entitlements().iter().map(|it| it.units_used).sum(), devices)
+                });
                 [
                     pools().map(|it| it.seats).sum(),
                     pools().map(|it| u64::from(it.waiting)).sum(),
                     units,
+                    devices,
                 ]
             });
-        }
-        for (_, entry) in sight.newly_applied {
-            let index = entry.log_id.index;
-            if index != self.last + 1 {
-                // What came before it was on no disk, and nothing can be told behind a gap.
-                break;
-            }
-            self.last = index;
-            if let EntryPayload::Normal(proposal) = &entry.payload {
-                let term = entry.log_id.leader_id.term;
-                self.log.push((index, term, proposal.batch().clone()));
-            }
         }
         Ok(())
     }
@@ -79,26 +66,29 @@ impl Law for OnPaper {
         let mut reader = Reader::default();
         let mut callers = Callers::default();
         let mut told = told.into_iter().peekable();
-        for (index, term, batch) in &self.log {
+        for (number, (index, term, batch)) in end.log.batches.iter().enumerate() {
             // `<`, not `==`: a listing may name an entry that is no batch.
             while let Some((_, told)) = told.next_if(|(at, _)| at < index) {
                 compare(&reader, &told, &mut callers)?;
             }
             reader.read(*index, *term, batch)?;
+            if let Some((_, replay)) = end.site {
+                reader.check(batch, &replay.applied[number])?;
+            }
             let expected = reader.totals();
             if let Some(found) = self.totals.get(index).filter(|found| **found != expected) {
                 return Err(format!(
-                    "after entry {index}, seats, waiters and units are {found:?}; the model has {expected:?}"
+                    "after entry {index}, seats, waiters, units and devices are {found:?}; the model has {expected:?}"
                 ));
             }
         }
         for (at, told) in told {
-            if at <= self.last {
+            if at <= end.log.last {
                 compare(&reader, &told, &mut callers)?;
             } else if end.is_whole {
                 return Err(format!(
                     "clients were told of entry {at}, and {} is the last that was read",
-                    self.last
+                    end.log.last
                 ));
             }
         }

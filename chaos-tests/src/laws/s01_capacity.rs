@@ -15,7 +15,7 @@ impl Law for Capacity {
 
     fn step(&mut self, sight: &Sight<'_>) -> Held {
         for node in sight.nodes.iter().filter(|node| node.moved) {
-            for pool in &node.shown().pools {
+            if let Some(pool) = node.shown().seat_pool() {
                 // The pool's own capacity is none while its license does not serve.
                 if pool.seats > u64::from(sight.seats) {
                     return Err(format!(

@@ -19,8 +19,8 @@ impl Law for Shrink {
 
     fn step(&mut self, sight: &Sight<'_>) -> Held {
         for node in sight.nodes.iter().filter(|node| node.moved) {
-            let Shown { counters, pools, .. } = node.shown();
-            let Some(pool) = pools.first() else { continue };
+            let Shown { counters, .. } = node.shown();
+            let Some(pool) = node.shown().seat_pool() else { continue };
             let count = pool.capacity.unwrap_or(0);
             let before = self.before.swap(node, (counters.granted, count));
             let Some((granted_before, count_before)) = before else { continue };

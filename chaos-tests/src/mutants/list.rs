@@ -1,10 +1,10 @@
-//! The mistakes. The order of the changes to one file matters where one is
+//! The mistakes that the seat workload finds. The order of the changes to one file matters where one is
 //! made in what another put there.
 
 use super::Mutant;
 
 /// All of them.
-pub const MUTANTS: &[Mutant] = &[
+pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "one-seat-too-many",
         mistake: "`<=` for `<` where a seat is fitted into its license and pool",

@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use license::trust::VendorRoot;
 use pki::{Identity, Role};
 use trine_client::connect::Connector;
 use trine_client::{AtNode, Client, Endpoint, Options};
@@ -14,6 +15,7 @@ use super::clocks::HostClock;
 use super::floor::{Floor, floor_name};
 use super::nodes::node_name;
 use super::processor::{Loaded, Processor};
+use super::swarm::Door;
 use super::{World, net};
 
 impl World {
@@ -42,7 +44,44 @@ impl World {
 
     /// A client of the whole cluster: the real library, seeing all three nodes.
     pub fn client(&self, role: Role, name: &str) -> Client {
-        self.client_at(role, name, &self.nodes(), Duration::from_secs(10))
+        self.client_of(
+            &self.inner.clock,
+            role,
+            name,
+            self.doors(Door::Nodes),
+            Duration::from_secs(10),
+        )
+    }
+
+    /// Where clients connect.
+    pub(super) fn doors(&self, door: Door) -> Vec<Endpoint> {
+        let virtual_ip = [Endpoint::new(net::VIRTUAL, net::CLIENT_PORT)];
+        let nodes = self.nodes().map(endpoint);
+        match door {
+            _ if self.inner.is_single_server.get() => nodes[..1].to_vec(),
+            Door::Balancers => virtual_ip.to_vec(),
+            Door::Nodes => nodes.to_vec(),
+            Door::Any => virtual_ip.into_iter().chain(nodes).collect(),
+        }
+    }
+
+    /// An application of the site workload. With `has_token`, its name is its token.
+    pub(super) fn site_client(
+        &self,
+        name: &str,
+        has_token: bool,
+        endpoints: Vec<Endpoint>,
+        root: Option<VendorRoot>,
+        patience: Option<Duration>,
+    ) -> Client {
+        let role = (!has_token).then_some(Role::Application);
+        let mut options =
+            self.options_of(&self.inner.clock, role, name, endpoints, |it| Arc::new(it));
+        if has_token {
+            options = options.token(name).expect("a valid token");
+        }
+        let options = root.into_iter().fold(options, Options::vendor_root);
+        connect(options.patience(patience.unwrap_or(Duration::from_secs(10))))
     }
 
     /// A client that sees only some nodes and gives up after `patience`.
@@ -59,28 +98,33 @@ impl World {
         endpoints: Vec<Endpoint>,
         patience: Duration,
     ) -> Client {
-        let options = self.options_of(clock, role, name, endpoints, |caller| Arc::new(caller));
+        let options =
+            self.options_of(clock, Some(role), name, endpoints, |caller| Arc::new(caller));
         connect(options.patience(patience))
     }
 
     /// An application with default settings, whose handshakes and requests need `processor`.
     pub fn application_behind(&self, processor: &Arc<Processor>, name: &str) -> Client {
         let (clock, endpoints) = (&self.inner.clock, self.nodes().into_iter().map(endpoint));
-        connect(self.options_of(clock, Role::Application, name, endpoints.collect(), |caller| {
-            Arc::new(Loaded(caller, Arc::clone(processor)))
-        }))
+        connect(self.options_of(
+            clock,
+            Some(Role::Application),
+            name,
+            endpoints.collect(),
+            |caller| Arc::new(Loaded(caller, Arc::clone(processor))),
+        ))
     }
 
     fn options_of(
         &self,
         clock: &HostClock,
-        role: Role,
+        role: Option<Role>,
         name: &str,
         endpoints: Vec<Endpoint>,
         connector: impl FnOnce(net::Caller) -> Arc<dyn Connector>,
     ) -> Options {
         let number = self.inner.clients.replace(self.inner.clients.get() + 1);
-        let identity = Identity::new(role, name).expect("a valid name");
+        let identity = role.map(|role| Identity::new(role, name).expect("a valid name"));
         let caller = net::Caller::new(identity, self.inner.addresses.clone(), number as usize);
         Options::new(endpoints, connector(caller))
             .clock(Arc::new(clock.clone()))

@@ -9,14 +9,11 @@ use pki::Role;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio_util::sync::CancellationToken;
-use trine_client::Endpoint;
 
-use super::callers::endpoint;
 use super::clocks::HostClock;
 use super::journal::speaks_for;
-use super::net::{CLIENT_PORT, VIRTUAL};
 use super::swarm::{Door, Weather};
-use super::{EPOCH, Ending, NODES, World};
+use super::{EPOCH, Ending, World};
 use crate::workload::{Habits, InUse, Onlooker, Workload};
 
 /// Machines full of clients.
@@ -75,12 +72,19 @@ impl Floor {
         let clients: Vec<_> = (0..self.clients)
             .map(|client| {
                 let name = format!("{}-{client}", self.name);
-                world.client_of(&self.clock, Role::Application, &name, self.doors(), PATIENCE)
+                world.client_of(
+                    &self.clock,
+                    Role::Application,
+                    &name,
+                    world.doors(self.door),
+                    PATIENCE,
+                )
             })
             .collect();
         let ana = format!("{}-operator", self.name);
-        let operator =
-            world.client_of(&self.clock, Role::Operator, &ana, self.doors(), PATIENCE).operator();
+        let operator = world
+            .client_of(&self.clock, Role::Operator, &ana, world.doors(self.door), PATIENCE)
+            .operator();
         let operator = Some(Arc::new(Onlooker::new(operator, world.inner.history.clone())));
         let habits = Habits { operator, ..self.habits.clone() };
         let number = u64::from(self.number) << 32 | start;
@@ -93,17 +97,6 @@ impl Floor {
         }
         self.ended.set(true);
         Ok(())
-    }
-
-    /// Where its clients ask.
-    fn doors(&self) -> Vec<Endpoint> {
-        let virtual_ip = [Endpoint::new(VIRTUAL, CLIENT_PORT)];
-        let nodes = NODES.map(endpoint);
-        match self.door {
-            Door::Balancers => virtual_ip.to_vec(),
-            Door::Nodes => nodes.to_vec(),
-            Door::Any => virtual_ip.into_iter().chain(nodes).collect(),
-        }
     }
 
     /// Its machine is suspended; whether it was awake.

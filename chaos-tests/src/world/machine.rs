@@ -1,6 +1,7 @@
 //! One node's machine: what of it survives a crash, and how the node starts on it.
 
 use std::cell::{Cell, Ref, RefCell};
+use std::future::pending;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use license::trust::VendorRoot;
 use node::certificates::Certificates;
 use node::config::{Limits, Snapshots};
 use node::entropy::Entropy;
+use node::host::single::Group;
 use node::node::Setup;
 use node::raft::{Endpoints, seeded};
 use node::store::Key;
@@ -315,8 +317,42 @@ impl Machine {
         speaks_for(&self.name);
         if self.idle.get() {
             // Whoever calls is refused.
-            return std::future::pending().await;
+            return pending().await;
         }
+        let (world, jitter) = self.boot()?;
+        let world = world.listening(
+            Listener::bind(CLIENT_PORT).await?,
+            Listener::bind(PEER_PORT).await?,
+            Listener::plain(HEALTH_PORT).await?,
+        );
+        let shutdown = self.shutdown.clone();
+        let node = node::node::run(self.setup(), world, async move { shutdown.notified().await });
+        match seeded(jitter, node).await {
+            Err(why) if self.may_stop.get() => {
+                self.stopped.replace(Some(why.to_string()));
+                Ok(())
+            }
+            ended => Ok(ended?),
+        }
+    }
+
+    /// Runs these nodes as a single server, on the first one's machine.
+    pub(super) async fn run_together(machines: &[Rc<Self>]) -> Ending {
+        speaks_for(&machines[0].name);
+        if machines[0].idle.get() {
+            return pending().await;
+        }
+        let mut group = Group::default();
+        for machine in machines {
+            let (world, jitter) = machine.boot()?;
+            group.add(machine.setup(), world, jitter);
+        }
+        let clients = Listener::bind(CLIENT_PORT).await?;
+        Ok(group.serve(clients, None::<Listener>, pending(), pending()).await?)
+    }
+
+    /// What one start of the node is given, and the seed of its jitter.
+    fn boot(&self) -> Result<(node::node::World<(), (), ()>, u64), Box<dyn std::error::Error>> {
         let next = || self.shared.starts.replace(self.shared.starts.get() + 1);
         let start = self.goes_on.unwrap_or_else(next);
         // Each start draws from streams of its own, as an operating system gives it.
@@ -334,9 +370,9 @@ impl Machine {
             container: Container::decode(&self.shared.container)?,
             enrolled: Arc::new(Chain(self.shared.chain.clone())),
             dial: Arc::new(PeerDial(identity, self.shared.addresses.clone())),
-            clients: Listener::bind(CLIENT_PORT).await?,
-            peers: Listener::bind(PEER_PORT).await?,
-            health: Listener::plain(HEALTH_PORT).await?,
+            clients: (),
+            peers: (),
+            health: (),
             metrics: Arc::new(Metrics::new("memory")),
             certificates: Certificates::none(),
             onlooker: {
@@ -346,16 +382,7 @@ impl Machine {
                 })
             },
         };
-        let jitter = self.shared.seed.stream("jitter", number).next_u64();
-        let shutdown = self.shutdown.clone();
-        let node = node::node::run(self.setup(), world, async move { shutdown.notified().await });
-        match seeded(jitter, node).await {
-            Err(why) if self.may_stop.get() => {
-                self.stopped.replace(Some(why.to_string()));
-                Ok(())
-            }
-            ended => Ok(ended?),
-        }
+        Ok((world, self.shared.seed.stream("jitter", number).next_u64()))
     }
 
     fn setup(&self) -> Setup {
@@ -381,7 +408,7 @@ impl Machine {
 pub(super) const REQUEST_BYTES: u32 = 1 << 20;
 
 /// Wide enough that no story meets them by accident.
-fn limits() -> Limits {
+pub(super) fn limits() -> Limits {
     Limits {
         connections: 4_096,
         connections_per_address: 4_096,

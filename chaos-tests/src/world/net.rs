@@ -17,12 +17,15 @@ use node::incoming::proxy::{Forwarded, read_header};
 use node::incoming::{Connection, Incoming};
 use node::peers::{Dial, Dialing};
 use pki::Identity;
+use prost::Message as _;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Channel, Endpoint};
 use trine_client::connect::{Connecting, Connector};
+use turmoil::net::tcp::OwnedReadHalf;
 use turmoil::net::{TcpListener, TcpStream};
+use wire::peer::BuildReply;
 use wire::peer::peer_client::PeerClient;
 
 /// Where nodes listen for applications and operators.
@@ -52,9 +55,16 @@ struct Found {
     holders: Vec<String>,
     /// Who has it by the ARP tables of callers, which may be late.
     believed: Vec<String>,
+    /// The highest feature level that nodes hear of each other's builds, if not the real one.
+    level_reported: Option<u16>,
 }
 
 impl Addresses {
+    /// Makes nodes take each other for older builds, so that they form a cluster at this level.
+    pub(super) fn report_level(&self, level: Option<u16>) {
+        self.found().level_reported = level;
+    }
+
     /// From now on `name` is found on `machine`.
     pub(super) fn set(&self, name: &str, machine: &str) {
         self.found().moved.insert(name.to_owned(), machine.to_owned());
@@ -215,15 +225,19 @@ async fn hear(
     let mut text = vec![0; usize::from(length)];
     stream.read_exact(&mut text).await?;
     let text = String::from_utf8(text).map_err(io::Error::other)?;
-    peer.identity = Some(text.parse().map_err(io::Error::other)?);
+    peer.identity = (length > 0).then(|| text.parse()).transpose().map_err(io::Error::other)?;
     Ok((stream, peer))
 }
 
 /// A connection to a machine, as whom this identity names.
-pub(super) async fn call(host: &str, port: u16, identity: &Identity) -> io::Result<TcpStream> {
+pub(super) async fn call(
+    host: &str,
+    port: u16,
+    identity: Option<&Identity>,
+) -> io::Result<TcpStream> {
     let calling = async {
         let mut stream = TcpStream::connect((host, port)).await?;
-        let text = identity.to_string();
+        let text = identity.map(Identity::to_string).unwrap_or_default();
         let length = u8::try_from(text.len()).map_err(io::Error::other)?;
         stream.write_all(&[&[length], text.as_bytes()].concat()).await?;
         Ok(stream)
@@ -238,26 +252,56 @@ pub(super) struct PeerDial(pub(super) Identity, pub(super) Addresses);
 
 impl Dial for PeerDial {
     fn dial(&self, _: u64, address: &str) -> Dialing {
-        let identity = self.0.clone();
+        let (identity, addresses) = (self.0.clone(), self.1.clone());
         let machine = self.1.machine(address.split(':').next().unwrap_or_default(), 0);
         Box::pin(async move {
             let machine = machine.ok_or(io::ErrorKind::HostUnreachable)?;
-            let stream = call(&machine, PEER_PORT, &identity).await?;
+            let stream = call(&machine, PEER_PORT, Some(&identity)).await?;
+            if addresses.found().level_reported.is_some() {
+                let (reader, writer) = stream.into_split();
+                let stream = tokio::io::join(OlderBuild(reader, addresses), writer);
+                return Ok(Box::new(stream) as Box<dyn node::peers::Stream>);
+            }
             Ok(Box::new(stream) as Box<dyn node::peers::Stream>)
         })
     }
 }
 
+/// Rewrites the level in a peer's `BuildReply`, while [`Addresses::report_level`] says so.
+struct OlderBuild(OwnedReadHalf, Addresses);
+
+impl AsyncRead for OlderBuild {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = Pin::new(&mut self.0).poll_read(cx, buffer);
+        if let Some(level) = self.1.found().level_reported {
+            let build = node::build::ours();
+            let (version, highest_level) =
+                (build.version.to_string(), build.highest.number().into());
+            let (real, bytes) =
+                (BuildReply { version, highest_level }.encode_to_vec(), buffer.filled_mut());
+            if let Some(at) = bytes.windows(real.len()).position(|window| window == real) {
+                bytes[at + real.len() - 1] = level as u8;
+            }
+        }
+        read
+    }
+}
+
 /// How a client reaches the nodes and the balancers.
 pub(super) struct Caller {
-    identity: Identity,
+    /// `None` for a client with a token.
+    identity: Option<Identity>,
     addresses: Addresses,
     number: usize,
 }
 
 impl Caller {
     /// Client `number`.
-    pub(super) fn new(identity: Identity, addresses: Addresses, number: usize) -> Self {
+    pub(super) fn new(identity: Option<Identity>, addresses: Addresses, number: usize) -> Self {
         Self { identity, addresses, number }
     }
 }
@@ -270,7 +314,7 @@ impl Connector for Caller {
                 tokio::time::sleep(DIAL_MAX).await;
                 return Err(io::ErrorKind::HostUnreachable.into());
             };
-            let stream = call(&machine, endpoint.port(), &self.identity).await?;
+            let stream = call(&machine, endpoint.port(), self.identity.as_ref()).await?;
             let addresses = self.addresses.clone();
             let routed = Routed { stream, name, machine, addresses };
             Ok(Box::new(routed) as Box<dyn trine_client::connect::Stream>)
@@ -296,7 +340,7 @@ pub(super) async fn channel(
 ) -> Result<Channel, tonic::transport::Error> {
     let connector = tower::service_fn(move |_: http::Uri| {
         let (host, identity) = (host.clone(), identity.clone());
-        async move { call(&host, port, &identity).await.map(TokioIo::new) }
+        async move { call(&host, port, Some(&identity)).await.map(TokioIo::new) }
     });
     Endpoint::from_static("http://machine")
         // As the nodes' own lines: HTTP/2 would remember these by the system's clock.

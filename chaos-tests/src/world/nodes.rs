@@ -53,9 +53,11 @@ impl World {
         self.note(format_args!("node-{node} is killed"));
         let (world, machine) = (self.clone(), self.machine(node));
         self.order(move |sim| {
-            machine.lose_process();
-            sim.bounce(machine.name());
-            world.inner.trace.begin(machine.name(), "down");
+            for machine in world.process_of(&machine) {
+                machine.lose_process();
+                sim.bounce(machine.name());
+                world.inner.trace.begin(machine.name(), "down");
+            }
         })
         .await;
     }

@@ -38,7 +38,17 @@ impl World {
             .max_message_latency(self.inner.pace.latency_max)
             .tcp_capacity(65_536)
             .build();
-        self.machines().into_iter().for_each(|machine| admit(&mut sim, machine));
+        let machines = self.machines();
+        if self.inner.is_single_server.get() {
+            // The other two machines exist for the faults that name them, and run nothing.
+            machines[1..].iter().for_each(|it| sim.host(it.name(), std::future::pending));
+            sim.host(machines[0].name().to_owned(), move || {
+                let machines = machines.clone();
+                async move { Machine::run_together(&machines).await }
+            });
+        } else {
+            machines.into_iter().for_each(|machine| admit(&mut sim, machine));
+        }
         let told = self.clone();
         sim.client(DESK, async move { story(told).await });
         loop {
@@ -87,18 +97,27 @@ impl World {
     }
 
     /// A machine loses its power, and its disk what was not synced but for what `survives`.
-    pub(super) fn cut_power(&self, sim: &mut Sim<'_>, machine: &Machine, survives: Survives) {
+    pub(super) fn cut_power(&self, sim: &mut Sim<'_>, machine: &Rc<Machine>, survives: Survives) {
         self.saw(sometimes::of_crash(machine.platter().unsynced(), survives));
-        sim.crash(machine.name());
-        machine.lose_power(survives);
-        self.inner.trace.begin(machine.name(), "down");
+        for machine in self.process_of(machine) {
+            sim.crash(machine.name());
+            machine.lose_power(survives);
+            self.inner.trace.begin(machine.name(), "down");
+        }
     }
 
     /// A machine has power again, and its node starts.
-    pub(super) fn restore_power(&self, sim: &mut Sim<'_>, machine: &Machine) {
-        machine.power_on();
-        self.inner.trace.end(machine.name(), None);
-        sim.bounce(machine.name());
+    pub(super) fn restore_power(&self, sim: &mut Sim<'_>, machine: &Rc<Machine>) {
+        for machine in self.process_of(machine) {
+            machine.power_on();
+            self.inner.trace.end(machine.name(), None);
+            sim.bounce(machine.name());
+        }
+    }
+
+    /// The nodes that stop and start together with this one.
+    pub(super) fn process_of(&self, machine: &Rc<Machine>) -> Vec<Rc<Machine>> {
+        if self.inner.is_single_server.get() { self.machines() } else { vec![Rc::clone(machine)] }
     }
 
     /// Has something done from outside before the next step.

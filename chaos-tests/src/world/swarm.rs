@@ -13,6 +13,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng, RngExt as _};
 use serde::{Deserialize, Serialize};
 
+use super::site::Plan;
 use super::sources::Seed;
 use crate::workload::{Deed, Habits, Tempo};
 
@@ -191,6 +192,22 @@ pub enum Door {
     Any,
 }
 
+/// What the clients of a world do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Workload {
+    /// Single seats of one product, under every fault and every check.
+    Seats,
+    /// Many products with their terms and policy, proofs, REST, the agent, accounts and devices.
+    Site,
+}
+
+impl Workload {
+    /// Every third seed is a site.
+    pub fn of(seed: u64) -> Self {
+        if seed.is_multiple_of(3) { Self::Site } else { Self::Seats }
+    }
+}
+
 /// How long a world lives, at least, in seconds.
 const LIFE: u64 = 120;
 
@@ -205,6 +222,8 @@ const CALLS_MIN: u64 = 1_000;
 pub struct Weather {
     /// The seed.
     pub seed: u64,
+    /// Present for the site workload, which has licenses and clients of its own.
+    pub site: Option<Plan>,
     /// Seats sold.
     pub seats: u32,
     /// Clients on each of the machines full of them.
@@ -250,7 +269,8 @@ pub struct Weather {
 
 impl Weather {
     /// What `seed` makes.
-    pub fn of(seed: u64) -> Self {
+    pub fn of(seed: u64, workload: Workload) -> Self {
+        let site = (workload == Workload::Site).then(|| Plan::of(seed));
         let mut rng = Seed::new(seed).stream("options", 0);
         let rng = &mut rng;
         // In most worlds more applications want a seat than there are.
@@ -266,13 +286,17 @@ impl Weather {
         let door = *[Door::Balancers, Door::Balancers, Door::Balancers, Door::Any, Door::Nodes]
             .choose(rng)
             .expect("some");
+        let door =
+            if site.as_ref().is_some_and(|it| it.is_single_server) { Door::Nodes } else { door };
         let possible: Vec<Fault> = Fault::value_variants()
             .iter()
             .copied()
             .filter(|fault| door != Door::Nodes || !fault.is_of_doors())
+            .filter(|fault| site.as_ref().is_none_or(|it| it.allows(*fault)))
             .collect();
         Self {
             seed,
+            site,
             seats,
             clients,
             applications,
@@ -327,7 +351,7 @@ impl Weather {
 }
 
 /// A random part of `all`, at least so many.
-fn some<T: Copy + Ord>(all: &[T], least: usize, rng: &mut impl Rng) -> BTreeSet<T> {
+pub(super) fn some<T: Copy + Ord>(all: &[T], least: usize, rng: &mut impl Rng) -> BTreeSet<T> {
     let count = rng.random_range(least..=all.len());
     all.sample(rng, count).copied().collect()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::World;
 use super::sometimes::{Sometimes, Tally};
-use crate::laws::{Broken, End, JUMP, Recovery};
+use crate::laws::{Broken, End, JUMP, Observed, Recovery, Replay};
 use crate::linear::{self, Opinion};
 use crate::model::Counts;
 use crate::oracle::{self, Figures};
@@ -23,14 +23,25 @@ impl World {
     ///
     /// # Panics
     /// When nobody inspected it.
-    pub(super) fn judged(&self, ended: Option<Broken>, recovery: &Recovery, seats: u32) -> Judged {
+    pub(super) fn judged(
+        &self,
+        ended: Option<Broken>,
+        recovery: &Recovery,
+        seats: u32,
+        site: Option<&Observed>,
+    ) -> Judged {
         let (verdict, history) = (self.verdict(seats), self.inner.history.events());
         let (most, least) = self.counts(seats).bounds();
         let jumped_us = u64::try_from(self.jumped().as_micros()).unwrap_or(u64::MAX);
-        let opinion = linear::search(&history, least..=most, jumped_us);
+        let searched = if site.is_some() { &[] } else { &history[..] };
+        let opinion = linear::search(searched, least..=most, jumped_us);
         let mut inspector = self.inner.inspector.take().expect("bad weather is inspected");
         let is_whole = ended.is_none();
+        let log = inspector.laws.take_log();
+        let replay = site.map(|_| Replay::of(&log));
         let end = End {
+            log: &log,
+            site: site.zip(replay.as_ref()),
             verdict: &verdict,
             recovery,
             opinion: &opinion,

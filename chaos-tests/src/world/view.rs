@@ -62,6 +62,18 @@ impl World {
         pools.first().map(|pool| (pool.seats, pool.waiting))
     }
 
+    /// Looks at the ledger of the node that leads.
+    pub(super) fn ledger<T>(&self, look: impl FnOnce(&ledger::Ledger) -> T) -> Option<T> {
+        let machine = self.machine(self.leading()?);
+        Some(machine.window().as_ref()?.view().look(look))
+    }
+
+    /// The index of the last entry that any running node has applied.
+    pub(super) fn furthest_applied(&self) -> Option<u64> {
+        let machines = self.machines();
+        machines.iter().filter_map(|it| Some(it.window().as_ref()?.view().applied()?.index)).max()
+    }
+
     /// The last entry in a node's log, applied or not.
     pub fn log_end(&self, node: u64) -> Option<u64> {
         let machine = self.machine(node);

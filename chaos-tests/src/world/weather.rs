@@ -12,7 +12,6 @@ use serde::Serialize;
 use tokio::time::sleep;
 use trine_client::AcquireError;
 
-use super::aftermath;
 use super::blame::Blame;
 use super::faults::{Counted, strike};
 use super::floor::{FLOORS, Floor, floor_name};
@@ -23,8 +22,9 @@ use super::sometimes::{Sometimes, Tally};
 use super::swarm::{Door, Fault, LastFault, Weather};
 use super::verdict::Judged;
 use super::{CrashPoints, Ending, Line, NODES, Pace, Span, World};
+use super::{aftermath, site};
 use crate::history::Event;
-use crate::laws::{Broken, Recovery};
+use crate::laws::{Broken, Observed, Recovery};
 use crate::oracle::Figures;
 use crate::workload::{self, Onlooker, TTL_MAX};
 
@@ -46,6 +46,8 @@ pub struct Ended {
     pub crash_points: CrashPoints,
     /// What it came to that a set of runs must come to.
     pub sometimes: Tally,
+    /// How often the site workload came to each outcome.
+    pub outcomes: BTreeMap<String, u64>,
     /// How the cluster came out of it.
     pub recovery: Recovery,
     /// What was in its history.
@@ -93,18 +95,35 @@ pub fn brave(options: Weather, traced: bool) -> Ended {
     world.inner.inspector.replace(Some(Inspector::default()));
     let counted = Counted::default();
     let recovery = Rc::new(RefCell::new(Recovery::default()));
+    let observed = Rc::new(RefCell::new(Observed::default()));
+    if let Some(site) = &options.site {
+        world.inner.is_single_server.set(site.is_single_server);
+        world.inner.addresses.report_level(Some(site.levels[0]));
+    }
     let ended = {
         let (options, counted, recovery) = (options.clone(), counted.clone(), recovery.clone());
-        world.run(async move |world| story(world, options, counted, recovery).await)
+        let observed = observed.clone();
+        world.run(async move |world| {
+            world.inner.supervised.set(true);
+            world.machines().iter().for_each(|machine| machine.let_stop());
+            world.inner.sync_time.set(Duration::from_millis(options.sync_ms));
+            NODES.into_iter().for_each(|node| world.mend_sync_time(node));
+            match options.site {
+                Some(_) => site::story(world, options, counted, &recovery, observed).await,
+                None => story(world, options, counted, recovery).await,
+            }
+        })
     };
-    let recovery = recovery.take();
+    let (recovery, observed) = (recovery.take(), observed.take());
+    let site = options.site.as_ref().map(|_| &observed);
     let Judged { broken, open, figures, sometimes } =
-        world.judged(ended.err(), &recovery, options.seats);
+        world.judged(ended.err(), &recovery, options.seats, site);
     let history = world.inner.history.events();
     Ended {
         faults: counted.take(),
         crash_points: world.inner.sprung.take(),
         sometimes,
+        outcomes: observed.outcomes,
         recovery,
         figures,
         open,
@@ -136,17 +155,8 @@ async fn story(
     counted: Counted,
     recovery: Rc<RefCell<Recovery>>,
 ) -> Ending {
-    world.inner.supervised.set(true);
-    world.machines().iter().for_each(|machine| machine.let_stop());
-    world.inner.sync_time.set(Duration::from_millis(options.sync_ms));
-    NODES.into_iter().for_each(|node| world.mend_sync_time(node));
     world.serve_license(options.seats).await;
-    if options.syncs_lie {
-        NODES.into_iter().for_each(|node| world.set_syncs_lie(node));
-    }
-    if options.door != Door::Nodes {
-        world.open_doors().await;
-    }
+    world.prepare_for(&options).await;
     for number in 1..=FLOORS {
         let floor = Rc::new(Floor::new(&world, number, &options));
         world.inner.floors.borrow_mut().push(floor.clone());
@@ -212,7 +222,7 @@ async fn break_at_last(world: &World, what: LastFault, counted: &Counted) -> End
 }
 
 /// One leader and three equal ledgers (L1, L10), and an answered read (L4).
-async fn recover(world: &World, recovery: &RefCell<Recovery>, without_traffic: bool) {
+pub(super) async fn recover(world: &World, recovery: &RefCell<Recovery>, without_traffic: bool) {
     let (same_after, read_after) = if without_traffic {
         let (same_after, led_after) = tokio::join!(until_one(world), until_led(world));
         let read = until_read(world).await;
@@ -314,6 +324,16 @@ async fn fill(world: &World, recovery: &RefCell<Recovery>, seats: u32) {
 }
 
 impl World {
+    /// Sets up the disks and balancers of a formed cluster.
+    pub(super) async fn prepare_for(&self, options: &Weather) {
+        if options.syncs_lie {
+            NODES.into_iter().for_each(|node| self.set_syncs_lie(node));
+        }
+        if options.door != Door::Nodes {
+            self.open_doors().await;
+        }
+    }
+
     /// Takes back all that went wrong.
     pub(super) async fn heal(&self) {
         self.note("all is healed");
@@ -346,9 +366,9 @@ impl World {
         for floor in self.inner.floors.borrow().iter() {
             floor.resume();
             floor.clock.heal();
-            for node in &all {
-                turmoil::release(floor.name.as_str(), node_name(*node));
-            }
+        }
+        for floor in (1..=FLOORS).map(floor_name) {
+            all.iter().for_each(|node| turmoil::release(floor.as_str(), node_name(*node)));
         }
         self.misplace(None);
         self.revive_balancer(0).await;

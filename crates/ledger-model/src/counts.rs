@@ -1,6 +1,5 @@
-//! Seat counts, borrowing and reservations, for products that count every instance.
+//! Seat counts and borrowing, for products that count every instance.
 
-use super::pools::above;
 use super::{Ask, Edition, Extras, Fate, Id, Known, Mode, Model, Said, Seat, Subject};
 
 /// Seats by license.
@@ -10,14 +9,21 @@ pub(super) type Parts = Vec<(u32, u64)>;
 pub(super) type Refused = (&'static str, bool);
 
 /// Of several licenses' refusals, the caller hears the first in this list.
-const PRECEDENCE: [&str; 7] = [
+const PRECEDENCE: [&str; 14] = [
     "term_unsigned",
     "no_seat_free",
     "shares_missing",
+    "identity_required",
+    "named_users_full",
+    "too_many_devices",
     "borrow_refused",
     "units_exhausted",
+    "maintenance_expired",
     "version_too_high",
+    "not_yet_active",
     "license_expired",
+    "usage_period_over",
+    "policy_denied",
 ];
 
 pub(super) fn first_of(whys: &[&str]) -> Option<&'static str> {
@@ -33,11 +39,6 @@ fn total(parts: &Parts) -> u64 {
 }
 
 impl Model {
-    /// Replaces the site policy: seats of a product reserved for a subject, one rule each.
-    pub fn reserve(&mut self, reservations: Vec<(&'static str, Subject, u64)>) {
-        self.reservations = reservations;
-    }
-
     /// The seats taken and the requests waiting, over all products.
     pub fn load(&self) -> (u64, u64) {
         let taken = self.licenses.iter().map(|(it, _)| self.taken(it.id, it.product)).sum();
@@ -60,12 +61,18 @@ impl Model {
         else {
             return renewed;
         };
+        if self.denies(&ask, &known.options, Some(period)) {
+            return Said::Refused("policy_denied");
+        }
+        if self.borrows_too_many(&ask, 0) {
+            return Said::Refused("policy_maximum");
+        }
         let mut lasts = period;
         for edition in seat.parts.iter().map(|(license, _)| self.current(*license)) {
             if Some(period) > self.sold(edition).borrow_max {
                 return Said::Refused("borrow_refused");
             }
-            if self.taken(edition.id, ask.product) > edition.seats {
+            if self.taken(edition.id, ask.product) > self.limit(edition) {
                 return Said::Refused("license_gone");
             }
             if let Some((until, date)) = edition.until.zip(self.date.at(self.clock)) {
@@ -82,6 +89,7 @@ impl Model {
     pub(super) fn editions(&self, product: &str) -> Vec<&Edition> {
         let all = self.licenses.iter().map(|(current, _)| current);
         let mut editions: Vec<_> = all.filter(|it| it.product == product).collect();
+        editions.retain(|it| self.installed(it.id).is_some());
         editions.sort_by_key(|it| {
             (it.version.unwrap_or(u32::MAX), it.until.unwrap_or(i64::MAX), it.id)
         });
@@ -93,7 +101,7 @@ impl Model {
     }
 
     pub(super) fn leases(&self, product: &str) -> impl Iterator<Item = (&Known, &Seat)> {
-        self.known.iter().filter_map(move |known| match &known.fate {
+        self.held.iter().map(|id| &self.known[id]).filter_map(move |known| match &known.fate {
             Fate::Live(seat) if known.ask.as_ref()?.product == product => Some((known, seat)),
             _ => None,
         })
@@ -101,8 +109,21 @@ impl Model {
 
     /// Finds seats for a new or waiting request.
     pub(super) fn decide(&self, ask: &Ask) -> Result<Parts, Refused> {
-        let (count, claims) = (self.extras(ask.id).count, self.claims(ask));
+        let (Extras { count, borrow }, claims) = (self.extras(ask.id), self.claims(ask));
+        if self.is_unknown(ask.product) {
+            return Err(("unknown_product", false));
+        }
+        if self.denies(ask, self.options(ask.id), borrow) {
+            return Err(("policy_denied", false));
+        }
+        if borrow.is_some() && self.borrows_too_many(ask, count) {
+            return Err(("policy_maximum", false));
+        }
         let why = match self.fit(ask, &claims, None) {
+            Ok(_) | Err("no_seat_free") if let Some((_, parts)) = self.lingering_for(ask) => {
+                return Ok(parts);
+            }
+            Ok(_) if self.exceeds_maximum(ask) => "policy_maximum",
             Ok(parts) => {
                 let reserved = self.reserved_against(ask, true);
                 if reserved == 0 || count + reserved <= self.free(ask.product, &claims) {
@@ -113,14 +134,23 @@ impl Model {
             Err(why @ "no_seat_free") => why,
             Err(why) => return Err((why, why == "term_unsigned")),
         };
-        if count > 1 && count > self.suitable(ask).map(|it| it.seats).sum() {
+        if count > 1 && count > self.suitable(ask).map(|it| self.limit(it)).sum() {
             return Err(("count_too_high", false));
         }
         let reserved = self.reserved_against(ask, false);
-        if reserved > 0 && count + reserved > self.unexpired(ask.product).map(|it| it.seats).sum() {
+        if reserved > 0
+            && count + reserved > self.unexpired(ask.product).map(|it| self.limit(it)).sum()
+        {
             return Err(("seats_reserved", false));
         }
         Err((why, true))
+    }
+
+    /// Whether a product has no license, holder or waiter.
+    pub(super) fn is_unknown(&self, product: &str) -> bool {
+        self.editions(product).is_empty()
+            && self.leases(product).next().is_none()
+            && self.line(product).is_empty()
     }
 
     /// The first license with room for all seats, or else the free seats of one after another.
@@ -135,8 +165,8 @@ impl Model {
         }
         let (mut usable, mut whys) = (Vec::new(), Vec::new());
         for edition in self.editions(ask.product).into_iter().filter(|it| leaves != Some(it.id)) {
-            whys.push(match self.serves(edition) {
-                _ if above(ask.version, edition.version) => "version_too_high",
+            let serves = self.suits(edition, ask).and(self.serves(edition));
+            whys.push(match serves.and(self.names(edition, ask)) {
                 Err(why) => why,
                 Ok(()) if !self.lends(edition, ask) => "borrow_refused",
                 Ok(()) => {
@@ -172,9 +202,9 @@ impl Model {
     /// The free seats held back for larger requests that are ahead in the queue.
     fn claims(&self, ask: &Ask) -> Parts {
         let (mut claims, product) = (Parts::new(), ask.product);
-        let ahead =
-            self.queue.iter().take_while(|id| **id != ask.id).filter_map(|id| self.asked(*id));
-        for waiter in ahead.filter(|waiter| waiter.product == product) {
+        let line = self.line(product).into_iter().take_while(|id| *id != ask.id);
+        let waiters = line.filter_map(|id| self.asked(id));
+        for waiter in waiters.filter(|waiter| self.priority(waiter) >= self.priority(ask)) {
             let (count, reserved) =
                 (self.extras(waiter.id).count, self.reserved_against(waiter, true));
             let away = self.leases(product).filter(|(known, seat)| {
@@ -182,8 +212,8 @@ impl Model {
             });
             let away: u64 = away.map(|(known, _)| known.extras.count).sum();
             if count > 1
-                && count <= self.suitable(waiter).map(|it| it.seats).sum()
-                && count + reserved + away <= self.unexpired(product).map(|it| it.seats).sum()
+                && count <= self.suitable(waiter).map(|it| self.limit(it)).sum()
+                && count + reserved + away <= self.unexpired(product).map(|it| self.limit(it)).sum()
             {
                 let seats = count.min(self.free(product, &claims).saturating_sub(reserved));
                 claims.extend(self.gather(self.suitable(waiter), seats, &claims));
@@ -192,26 +222,12 @@ impl Model {
         claims
     }
 
-    /// The unused seats reserved for others, `now` or in an empty pool. They do not matter to
-    /// a request that its own reservation covers.
-    fn reserved_against(&self, ask: &Ask, now: bool) -> u64 {
-        let (mut own, mut others) = (0, 0);
-        for (_, subject, seats) in self.reservations.iter().filter(|it| it.0 == ask.product) {
-            let held =
-                self.leases(ask.product).filter(|(known, _)| now && known.subject == *subject);
-            let unused = seats.saturating_sub(held.map(|(known, _)| known.extras.count).sum());
-            *(if *subject == ask.subject { &mut own } else { &mut others }) += unused;
-        }
-        if self.extras(ask.id).count <= own { 0 } else { others }
-    }
-
-    fn unexpired(&self, product: &str) -> impl Iterator<Item = &Edition> {
-        self.editions(product).into_iter().filter(|it| self.serves(it) != Err("license_expired"))
+    pub(super) fn unexpired(&self, product: &str) -> impl Iterator<Item = &Edition> {
+        self.editions(product).into_iter().filter(|it| self.lapse(it).is_none())
     }
 
     fn suitable(&self, ask: &Ask) -> impl Iterator<Item = &Edition> {
-        self.unexpired(ask.product)
-            .filter(|it| !above(ask.version, it.version) && self.lends(it, ask))
+        self.unexpired(ask.product).filter(|it| self.suits(it, ask).is_ok() && self.lends(it, ask))
     }
 
     fn lends(&self, edition: &Edition, ask: &Ask) -> bool {
@@ -219,15 +235,14 @@ impl Model {
     }
 
     fn free_on(&self, edition: &Edition, claims: &Parts) -> u64 {
-        edition
-            .seats
+        self.limit(edition)
             .saturating_sub(self.taken(edition.id, edition.product) + on(claims, edition.id))
     }
 
-    fn free(&self, product: &str, claims: &Parts) -> u64 {
+    pub(super) fn free(&self, product: &str, claims: &Parts) -> u64 {
         let serving = self.editions(product).into_iter().filter(|it| self.serves(it).is_ok());
         let taken: u64 = self.leases(product).map(|(known, _)| known.extras.count).sum();
-        serving.map(|it| it.seats).sum::<u64>().saturating_sub(taken + total(claims))
+        serving.map(|it| self.limit(it)).sum::<u64>().saturating_sub(taken + total(claims))
     }
 
     /// How long a new lease lasts: its TTL, or a borrow that ends with its licenses at the latest.
@@ -237,6 +252,6 @@ impl Model {
         };
         self.extras(ask.id)
             .borrow
-            .map_or(ask.ttl, |period| parts.iter().filter_map(left).fold(period, u64::min))
+            .map_or(self.ttl(ask), |period| parts.iter().filter_map(left).fold(period, u64::min))
     }
 }

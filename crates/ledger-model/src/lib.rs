@@ -9,7 +9,12 @@
 
 mod counts;
 mod date;
+mod devices;
+mod licenses;
+mod policy;
 mod pools;
+mod requests;
+mod terms;
 mod units;
 mod words;
 
@@ -17,8 +22,14 @@ use std::collections::BTreeMap;
 
 use counts::Parts;
 use date::Date;
-use pools::above;
 pub use words::{Ask, Edition, Extras, Id, Mode, Node, Said, Sold, Stands, Subject};
+#[doc(hidden)]
+pub use {
+    devices::DeviceOrder,
+    policy::{Effect, Per, Rule},
+    requests::{Item, Options},
+    terms::{Station, Terms},
+};
 
 /// How far ahead a `not_after` may be, in milliseconds.
 const AHEAD: u64 = 60_000;
@@ -27,7 +38,14 @@ const MEMORY: u64 = 60_000;
 /// How long who waits may stay silent, in milliseconds.
 const SESSION: u64 = 15_000;
 /// The refusals that end a wait.
-const RULES: [&str; 4] = ["station_holds", "count_too_high", "borrow_refused", "seats_reserved"];
+const RULES: [&str; 6] = [
+    "station_holds",
+    "count_too_high",
+    "borrow_refused",
+    "seats_reserved",
+    "policy_denied",
+    "usage_period_over",
+];
 
 #[derive(Debug, Clone)]
 struct Seat {
@@ -42,6 +60,10 @@ struct Seat {
     /// Its license shrank, and has no room for it.
     surplus: bool,
     revoked: bool,
+    /// Its last renewal was refused as idle.
+    reclaiming: bool,
+    /// How its use ended, while it stays taken for the linger time.
+    lingering: Option<&'static str>,
 }
 
 #[derive(Debug, Clone)]
@@ -57,8 +79,12 @@ enum Fate {
 struct Known {
     id: Id,
     subject: Subject,
+    /// What a retry must repeat.
+    sent: Option<(Ask, Extras, Options)>,
+    /// The same, or the alternative that was granted.
     ask: Option<Ask>,
     extras: Extras,
+    options: Options,
     not_after: u64,
     fate: Fate,
 }
@@ -78,13 +104,21 @@ pub struct Model {
     signed: BTreeMap<Node, u64>,
     date: Date,
     licenses: Vec<(Edition, Option<Edition>)>,
-    known: Vec<Known>,
-    /// Waiting ids, the head first.
+    known: BTreeMap<Id, Known>,
+    /// The ids that hold seats.
+    held: Vec<Id>,
+    /// Waiting ids, in order of arrival.
     queue: Vec<Id>,
     tokens: u64,
-    reservations: Vec<(&'static str, Subject, u64)>,
+    rules: Vec<Rule>,
     /// By license and serial.
     sold: BTreeMap<(u32, u64), Sold>,
+    terms: BTreeMap<(u32, u64), Terms>,
+    /// By license.
+    used: BTreeMap<u32, terms::Used>,
+    /// The devices of accounts, each with its account and its licenses unless it has all.
+    access: BTreeMap<Subject, (&'static str, Option<Vec<u32>>)>,
+    stocks: BTreeMap<&'static str, devices::Stock>,
     /// Units consumed, by license.
     spent: Parts,
     consumptions: BTreeMap<Id, units::Consumption>,
@@ -108,11 +142,16 @@ impl Model {
             signed: BTreeMap::new(),
             date: Date::default(),
             licenses: Vec::new(),
-            known: Vec::new(),
+            known: BTreeMap::new(),
+            held: Vec::new(),
             queue: Vec::new(),
             tokens: 0,
-            reservations: Vec::new(),
+            rules: Vec::new(),
             sold: BTreeMap::new(),
+            terms: BTreeMap::new(),
+            used: BTreeMap::new(),
+            access: BTreeMap::new(),
+            stocks: BTreeMap::new(),
             spent: Vec::new(),
             consumptions: BTreeMap::new(),
             granted: 0,
@@ -132,8 +171,9 @@ impl Model {
         self.clock = self.clock.max(time);
         (self.term, self.withheld) = (term, withheld);
         self.settled.clear();
+        let busy = self.busy().into_iter();
         let mut due: Vec<(u64, Id)> =
-            self.known.iter().filter_map(|k| Some((self.ends_at(k)?, k.id))).collect();
+            busy.filter_map(|id| Some((self.ends_at(self.get(id)?)?, id))).collect();
         due.sort_unstable();
         for (at, id) in due {
             if at <= self.clock {
@@ -141,7 +181,7 @@ impl Model {
             }
         }
         let clock = self.clock;
-        self.known.retain(|known| match &known.fate {
+        self.known.retain(|_, known| match &known.fate {
             Fate::Open => clock <= known.not_after,
             Fate::Ended(_, _, forget) | Fate::Refused(_, forget) => clock < *forget,
             Fate::Waiting { .. } | Fate::Live(_) => true,
@@ -161,7 +201,7 @@ impl Model {
     fn time_ends(&mut self, id: Id) {
         let known = self.get(id).unwrap().clone();
         match known.fate {
-            Fate::Live(_) => self.end(id, "expired"),
+            Fate::Live(_) => self.end_or_linger(id, "expired"),
             Fate::Waiting { ask_before } => {
                 let in_vain = known.ask.unwrap().wait_until.unwrap() <= ask_before;
                 self.end_wait(id, if in_vain { "waited_in_vain" } else { "withdrawn" });
@@ -186,99 +226,20 @@ impl Model {
         let clock = self.clock;
         let known = self.get_mut(id).unwrap();
         let Fate::Live(seat) = known.fate.clone() else { panic!("only a live seat ends") };
-        let how = if seat.revoked { "revoked" } else { how };
+        let how = seat.lingering.unwrap_or(if seat.revoked { "revoked" } else { how });
         known.fate = Fate::Ended(seat, how, (known.not_after + 1).max(clock + MEMORY));
+        self.held.retain(|held| *held != id);
         self.ended += 1;
-    }
-
-    /// Takes a seat, or a place in the queue for one.
-    pub fn acquire(&mut self, ask: &Ask) -> Said {
-        self.acquire_with(ask, Extras::default())
-    }
-
-    /// The same with a count or a borrowing period.
-    pub fn acquire_with(&mut self, ask: &Ask, extras: Extras) -> Said {
-        if let Some(known) = self.get(ask.id).cloned() {
-            if known.subject != ask.subject
-                || known.ask.as_ref().is_some_and(|k| k != ask || known.extras != extras)
-            {
-                return Said::Refused("id_reused");
-            }
-            match known.fate {
-                Fate::Open => {}
-                Fate::Waiting { .. } => {
-                    self.get_mut(ask.id).unwrap().fate =
-                        Fate::Waiting { ask_before: self.clock + SESSION };
-                    return self.place(ask.id);
-                }
-                Fate::Live(seat) => return told(&seat, Stands::Live(seat.deadline)),
-                Fate::Ended(seat, how, _) => return told(&seat, Stands::Ended(how)),
-                Fate::Refused(why, _) => return Said::Refused(why),
-            }
-        }
-        if self.clock > ask.not_after {
-            return Said::Refused("too_late");
-        }
-        if ask.not_after > self.clock + AHEAD {
-            return Said::Refused("too_far_ahead");
-        }
-        self.known.retain(|known| known.id != ask.id);
-        self.known.push(Known {
-            id: ask.id,
-            subject: ask.subject,
-            ask: Some(ask.clone()),
-            extras,
-            not_after: ask.not_after,
-            fate: Fate::Open,
-        });
-        match self.decide(ask) {
-            Ok(parts) => self.grant(ask.id, parts),
-            Err((_, true)) if ask.wait_until.is_some_and(|until| until > self.clock) => {
-                let ask_before = self.clock + SESSION;
-                self.get_mut(ask.id).unwrap().fate = Fate::Waiting { ask_before };
-                self.queue.push(ask.id);
-                self.place(ask.id)
-            }
-            Err((why @ "term_unsigned", _)) => Said::Refused(why),
-            Err((why, _)) => {
-                self.refuse(ask.id, why);
-                Said::Refused(why)
-            }
-        }
-    }
-
-    fn grant(&mut self, id: Id, parts: Parts) -> Said {
-        self.tokens += 1;
-        self.granted += 1;
-        let (token, at) = (self.tokens, self.clock);
-        let (license, first) = (parts[0].0, at + self.lasts(self.asked(id).unwrap(), &parts));
-        let known = self.get_mut(id).unwrap();
-        let seat = Seat {
-            token,
-            license,
-            at,
-            first,
-            deadline: first,
-            parts,
-            surplus: false,
-            revoked: false,
-        };
-        known.fate = Fate::Live(seat.clone());
-        told(&seat, Stands::Live(first))
-    }
-
-    fn place(&self, id: Id) -> Said {
-        let product = self.get(id).unwrap().ask.as_ref().unwrap().product;
-        let of_product =
-            |other: &&Id| self.get(**other).unwrap().ask.as_ref().unwrap().product == product;
-        let line: Vec<Id> = self.queue.iter().filter(of_product).copied().collect();
-        let position = line.iter().position(|other| *other == id).unwrap() as u32 + 1;
-        let Fate::Waiting { ask_before } = self.get(id).unwrap().fate else { panic!("waiting") };
-        Said::Queued { position, length: line.len() as u32, ask_before }
     }
 
     /// Moves a deadline on.
     pub fn renew(&mut self, id: Id, subject: Subject, token: u64) -> Said {
+        self.renew_idle(id, subject, token, 0)
+    }
+
+    /// The same by a holder that has been idle for so many milliseconds.
+    #[doc(hidden)]
+    pub fn renew_idle(&mut self, id: Id, subject: Subject, token: u64, idle: u64) -> Said {
         let Some(known) = self.get(id).cloned() else { return Said::Refused("no_such_lease") };
         let mut seat = match &known.fate {
             Fate::Live(seat) | Fate::Ended(seat, ..) if seat.token == token => seat.clone(),
@@ -287,7 +248,7 @@ impl Model {
         if known.subject != subject {
             return Said::Refused("no_such_lease");
         }
-        if let Fate::Ended(..) = known.fate {
+        if matches!(known.fate, Fate::Ended(..)) || seat.lingering.is_some() {
             return Said::Refused("lease_ended");
         }
         if seat.revoked {
@@ -296,15 +257,15 @@ impl Model {
         let ask = known.ask.unwrap();
         let charged = self.current(seat.parts[0].0).clone();
         let holders = self.seats_on(charged.id, ask.product);
-        let has_two = holders.iter().filter(|holder| **holder == subject).count() > 1;
+        let station = self.station(&charged, id);
+        let has_two = holders.iter().filter(|holder| **holder == station).count() > 1;
         let editions = || seat.parts.iter().map(|(id, _)| self.current(*id));
-        let over = editions()
-            .any(|it| it.mode != Mode::Unlimited && self.taken(it.id, ask.product) > it.seats)
-            || charged.mode == Mode::Exclusive && has_two
+        let over = editions().any(|it| {
+            it.mode != Mode::Unlimited && self.taken(it.id, ask.product) > self.limit(it)
+        }) || charged.mode == Mode::Exclusive && has_two
             || charged.mode == Mode::Station && self.shares_beside(charged.id, &ask);
-        let carries = |it: &Edition| {
-            if above(ask.version, it.version) { Err("license_gone") } else { self.serves(it) }
-        };
+        let carries =
+            |it: &Edition| self.covers(it, &ask).or(Err("license_gone")).and(self.serves(it));
         let why = editions().try_for_each(carries).and(if seat.surplus && over {
             Err("license_gone")
         } else {
@@ -312,6 +273,11 @@ impl Model {
         });
         if known.extras.borrow.is_some() {
             return why.map_or_else(Said::Refused, |()| Said::Renewed(seat.deadline));
+        }
+        seat.reclaiming = self.reclaims(&ask, &seat, idle);
+        self.seat_mut(id).reclaiming = seat.reclaiming;
+        if seat.reclaiming {
+            return Said::Refused("seat_idle");
         }
         let is_apart = charged.mode == Mode::Station && self.holds_beside(charged.id, &ask);
         seat.surplus &= why.is_ok() && is_apart;
@@ -331,7 +297,7 @@ impl Model {
                 Err(_) => return Said::Refused("license_gone"),
             }
         }
-        seat.deadline = seat.deadline.max(self.clock + ask.ttl);
+        seat.deadline = seat.deadline.max(self.clock + self.ttl(&ask));
         let deadline = seat.deadline;
         self.get_mut(id).unwrap().fate = Fate::Live(seat);
         Said::Renewed(deadline)
@@ -342,11 +308,11 @@ impl Model {
         let Some(known) = self.get(id).cloned() else { return Said::Refused("no_such_lease") };
         match &known.fate {
             _ if known.subject != subject => Said::Refused("no_such_lease"),
-            Fate::Live(seat) if seat.token == token => {
-                self.end(id, "released");
+            Fate::Live(seat) if seat.token == token && seat.lingering.is_none() => {
+                self.end_or_linger(id, "released");
                 Said::Released
             }
-            Fate::Ended(seat, ..) if seat.token == token => Said::Released,
+            Fate::Live(seat) | Fate::Ended(seat, ..) if seat.token == token => Said::Released,
             _ => Said::Refused("no_such_lease"),
         }
     }
@@ -356,31 +322,36 @@ impl Model {
         let clock = self.clock;
         let Some(known) = self.get(id).cloned() else {
             let fate = Fate::Refused("withdrawn", clock + AHEAD + 1);
-            self.known.push(Known {
+            self.known.insert(
                 id,
-                subject,
-                ask: None,
-                extras: Extras::default(),
-                not_after: clock + AHEAD,
-                fate,
-            });
+                Known {
+                    id,
+                    subject,
+                    sent: None,
+                    ask: None,
+                    extras: Extras::default(),
+                    options: Options::default(),
+                    not_after: clock + AHEAD,
+                    fate,
+                },
+            );
             return Said::Cancelled;
         };
         if known.subject != subject {
             return Said::Refused("no_such_lease");
         }
         match known.fate {
-            Fate::Live(_) => self.end(id, "released"),
+            Fate::Live(Seat { lingering: None, .. }) => self.end_or_linger(id, "released"),
             Fate::Waiting { .. } => self.end_wait(id, "withdrawn"),
             Fate::Open => self.refuse(id, "withdrawn"),
-            Fate::Ended(..) | Fate::Refused(..) => {}
+            Fate::Live(_) | Fate::Ended(..) | Fate::Refused(..) => {}
         }
         Said::Cancelled
     }
 
     /// Ends the renewal of a seat.
     pub fn revoke(&mut self, token: u64) -> Said {
-        for known in &mut self.known {
+        for known in self.known.values_mut() {
             if let Fate::Live(seat) = &mut known.fate
                 && seat.token == token
             {
@@ -389,130 +360,6 @@ impl Model {
             }
         }
         Said::Refused("no_such_seat")
-    }
-
-    /// Installs or updates a license.
-    pub fn install(&mut self, edition: &Edition) -> Said {
-        match self.licenses.iter_mut().find(|(current, _)| current.id == edition.id) {
-            None => {
-                self.licenses.push((edition.clone(), None));
-                self.mark_surplus(edition.id);
-            }
-            Some((current, next)) => {
-                let newest = next.as_ref().unwrap_or(current).serial;
-                if newest > edition.serial {
-                    return Said::Refused("package");
-                }
-                if newest < edition.serial {
-                    if current.product != edition.product {
-                        return Said::Refused("package");
-                    }
-                    *next = Some(edition.clone());
-                }
-            }
-        }
-        self.date.raise(edition.issued, self.clock);
-        self.promote();
-        Said::Done
-    }
-
-    /// A node proves its share.
-    pub fn attest(&mut self, id: u32, serial: u64, node: Node) -> Said {
-        if !self.members.contains(&node) {
-            return Said::Refused("unknown_node");
-        }
-        self.edit(id, serial, |edition| {
-            edition.attested.insert(node);
-        })
-    }
-
-    /// Two shares sign a term.
-    pub fn sign(&mut self, id: u32, serial: u64, term: u64, signers: [Node; 2]) -> Said {
-        let (current, members) = (self.term, self.members);
-        let mut are_in_service = false;
-        let looked = self.edit(id, serial, |edition| {
-            are_in_service =
-                signers.iter().all(|node| members.contains(node) && edition.is_in_service(*node));
-        });
-        match looked {
-            Said::Done if term != current => Said::Refused("term_signature_invalid"),
-            Said::Done if !are_in_service => Said::Refused("signer_not_in_service"),
-            Said::Done => self.edit(id, serial, |edition| edition.signed = Some(term)),
-            refused => refused,
-        }
-    }
-
-    /// A node signs a term for all its shares.
-    pub fn sign_as_node(&mut self, node: Node, term: u64) {
-        if term == self.term && self.members.contains(&node) {
-            self.signed.insert(node, term);
-            self.promote();
-        }
-    }
-
-    /// An operator takes a node's share out of service.
-    pub fn withdraw(&mut self, id: u32, node: Node) -> Said {
-        let Some((current, next)) = self.licenses.iter_mut().find(|(c, _)| c.id == id) else {
-            return Said::Refused("unknown_license");
-        };
-        let editions = [Some(current), next.as_mut()].into_iter().flatten();
-        let of_it: Vec<_> = editions.filter(|edition| edition.holders.contains(&node)).collect();
-        if of_it.is_empty() {
-            return Said::Refused("repair");
-        }
-        for edition in of_it {
-            edition.withdrawn.insert(node);
-        }
-        self.promote();
-        Said::Done
-    }
-
-    /// A node says that it lives, with its count, and what its wall clock shows.
-    pub fn beat(&mut self, node: Node, count: u64, wall: i64) -> Said {
-        if !self.members.contains(&node) {
-            return Said::Refused("unknown_node");
-        }
-        if self.heard.get(&node).is_some_and(|(_, last)| count <= *last) {
-            return Said::Refused("heartbeat_stale");
-        }
-        self.heard.insert(node, (self.clock, count));
-        self.date.hear(node, wall, self.clock, self.members);
-        self.promote();
-        Said::Done
-    }
-
-    /// A new node has the place of a member.
-    pub fn replace(&mut self, old: Node, new: Node) -> Said {
-        for member in self.members.iter_mut().filter(|member| **member == old) {
-            *member = new;
-        }
-        self.heard.remove(&old);
-        self.date.replace(old, self.clock);
-        self.promote();
-        Said::Done
-    }
-
-    fn edit(&mut self, id: u32, serial: u64, change: impl FnOnce(&mut Edition)) -> Said {
-        let Some((current, next)) = self.licenses.iter_mut().find(|(c, _)| c.id == id) else {
-            return Said::Refused("unknown_license");
-        };
-        match [Some(current), next.as_mut()].into_iter().flatten().find(|p| p.serial == serial) {
-            Some(edition) => change(edition),
-            None => return Said::Refused("other_serial"),
-        }
-        self.promote();
-        Said::Done
-    }
-
-    fn promote(&mut self) {
-        for place in 0..self.licenses.len() {
-            let Some(next) = self.licenses[place].1.clone() else { continue };
-            if self.serves(&next).is_ok() {
-                let id = next.id;
-                self.licenses[place] = (next, None);
-                self.mark_surplus(id);
-            }
-        }
     }
 
     /// Until nobody who waits can be served: products in order, each from its head.
@@ -533,11 +380,8 @@ impl Model {
     /// matter to an earlier waiter, so it ends the pass.
     fn serve(&mut self, product: &str) -> bool {
         let before = self.queue.len();
-        for id in self.queue.clone() {
+        for id in self.line(product) {
             let ask = self.get(id).unwrap().ask.clone().unwrap();
-            if ask.product != product {
-                continue;
-            }
             match self.decide(&ask) {
                 Ok(parts) => {
                     self.queue.retain(|waiting| *waiting != id);
@@ -556,7 +400,7 @@ impl Model {
 
     /// Seats that are held: each by its token, and until when.
     pub fn seats(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.known.iter().filter_map(|known| match &known.fate {
+        self.known.values().filter_map(|known| match &known.fate {
             Fate::Live(seat) => Some((seat.token, seat.deadline)),
             _ => None,
         })
@@ -569,8 +413,7 @@ impl Model {
 
     /// Ids that hold a seat or wait for one.
     pub fn busy(&self) -> Vec<Id> {
-        let busy = |k: &&Known| matches!(k.fate, Fate::Live(_) | Fate::Waiting { .. });
-        self.known.iter().filter(busy).map(|known| known.id).collect()
+        [&self.held[..], &self.queue].concat()
     }
 
     /// The token an id was granted, if it is remembered.
@@ -587,15 +430,15 @@ impl Model {
     }
 
     fn get(&self, id: Id) -> Option<&Known> {
-        self.known.iter().find(|known| known.id == id)
+        self.known.get(&id)
     }
 
     fn get_mut(&mut self, id: Id) -> Option<&mut Known> {
-        self.known.iter_mut().find(|known| known.id == id)
+        self.known.get_mut(&id)
     }
-}
 
-fn told(seat: &Seat, stands: Stands) -> Said {
-    let Seat { token, license, at, first: deadline, .. } = *seat;
-    Said::Granted { token, license, at, deadline, stands }
+    fn seat_mut(&mut self, id: Id) -> &mut Seat {
+        let Fate::Live(seat) = &mut self.get_mut(id).unwrap().fate else { panic!("a live seat") };
+        seat
+    }
 }

@@ -92,10 +92,7 @@ impl Model {
     }
 
     pub(super) fn serves(&self, edition: &Edition) -> Result<(), &'static str> {
-        let date = self.date.at(self.clock);
-        if edition.until.is_some_and(|until| date.is_some_and(|date| date >= until)) {
-            return Err("license_expired");
-        }
+        self.lapse(edition).map_or(Ok(()), Err)?;
         let is_heard = |(heard, _): &(u64, u64)| self.clock - heard <= 3_000;
         let is_live = |node: &&Node| {
             edition.is_in_service(**node) && self.heard.get(*node).is_some_and(is_heard)
@@ -113,9 +110,10 @@ impl Model {
     }
 
     pub(super) fn seats_on(&self, license: u32, product: &str) -> Vec<Subject> {
-        let seats = self
-            .leases(product)
-            .map(|(known, seat)| vec![known.subject; on(&seat.parts, license) as usize]);
+        let edition = self.current(license);
+        let seats = self.leases(product).map(|(known, seat)| {
+            vec![self.station(edition, known.id); on(&seat.parts, license) as usize]
+        });
         seats.flatten().collect()
     }
 
@@ -129,7 +127,7 @@ impl Model {
     }
 
     fn holds(&self, license: u32, ask: &Ask) -> bool {
-        self.seats_on(license, ask.product).contains(&ask.subject)
+        self.seats_on(license, ask.product).contains(&self.station(self.current(license), ask.id))
     }
 
     pub(super) fn mark_surplus(&mut self, id: u32) {
@@ -140,7 +138,7 @@ impl Model {
                 known.extras.borrow.is_none(),
                 seat.token,
                 known.id,
-                known.subject,
+                self.station(&edition, known.id),
                 on(&seat.parts, id),
             )
         });
@@ -155,7 +153,7 @@ impl Model {
             let surplus = match edition.mode {
                 Mode::Unlimited => false,
                 Mode::Station => !kept.contains(&subject),
-                Mode::Instance => taken + count > edition.seats,
+                Mode::Instance => taken + count > self.limit(&edition),
                 Mode::Exclusive => !kept.contains(&subject) || seen.contains(&subject),
             };
             seen.push(subject);

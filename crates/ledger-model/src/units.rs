@@ -1,7 +1,7 @@
 //! Unit counters. No run lasts long enough for a consumption's id to be forgotten.
 
 use super::counts::{first_of, on};
-use super::{AHEAD, Edition, Id, Model, Said, Sold, Subject};
+use super::{AHEAD, Ask, Edition, Id, Model, Options, Said, Sold, Subject};
 
 #[derive(Debug, Clone)]
 pub(super) struct Consumption {
@@ -20,9 +20,13 @@ impl Model {
         self.sold.get(&(edition.id, edition.serial)).copied().unwrap_or_default()
     }
 
-    /// The units consumed of all licenses.
+    /// The units consumed of all installed licenses.
     pub fn units_used(&self) -> u64 {
-        self.spent.iter().map(|(_, units)| units).sum()
+        self.spent
+            .iter()
+            .filter(|(id, _)| self.installed(*id).is_some())
+            .map(|(_, units)| units)
+            .sum()
     }
 
     /// A subject uses up units of a product, once for each id.
@@ -39,22 +43,29 @@ impl Model {
             _ if !is_timely => return Said::Refused("too_far_ahead"),
             _ => {}
         }
-        let said = self.spend(asked.1, asked.2);
+        let (subject, product, units) = asked;
+        let ask = Ask { id, subject, product, version: None, ttl: 0, not_after, wait_until: None };
+        let said = self.spend(&ask, units);
         if said != Said::Refused("term_unsigned") {
             self.consumptions.insert(id, Consumption { asked, not_after, said: said.clone() });
         }
         said
     }
 
-    fn spend(&mut self, product: &str, mut units: u64) -> Said {
-        if self.editions(product).is_empty() {
+    fn spend(&mut self, ask: &Ask, mut units: u64) -> Said {
+        if self.is_unknown(ask.product) {
             return Said::Refused("unknown_product");
         }
+        if self.denies(ask, &Options::default(), None) {
+            return Said::Refused("policy_denied");
+        }
         let (mut spent, mut whys) = (Vec::new(), Vec::new());
-        for edition in self.editions(product) {
+        for edition in self.editions(ask.product) {
             let Some(sold) = self.sold(edition).units else { continue };
-            whys.push(self.serves(edition).err().unwrap_or("units_exhausted"));
-            if self.serves(edition).is_ok() {
+            let is_own = self.may_use(ask.subject, edition);
+            let serves = if is_own { self.serves(edition) } else { Err("policy_denied") };
+            whys.push(serves.err().unwrap_or("units_exhausted"));
+            if serves.is_ok() {
                 let taken = units.min(sold.saturating_sub(on(&self.spent, edition.id)));
                 spent.push((edition.id, taken));
                 units -= taken;

@@ -75,7 +75,7 @@ pub struct Ask {
 pub struct Extras {
     /// The number of seats.
     pub count: u64,
-    /// The borrowing period in milliseconds. Release locks are not modeled.
+    /// The borrowing period in milliseconds.
     pub borrow: Option<u64>,
 }
 

@@ -33,7 +33,9 @@ impl Blow {
         let mut lines = Vec::new();
         for number in 0..self.rng.random_range(4..40) {
             let door = &doors[number % doors.len()];
-            let Ok(mut line) = net::call(door, CLIENT_PORT, &identity).await else { continue };
+            let Ok(mut line) = net::call(door, CLIENT_PORT, Some(&identity)).await else {
+                continue;
+            };
             let says = match self.rng.random_range(0..4) {
                 0 => Vec::new(),
                 1 => BEGINNING.to_vec(),

@@ -1,0 +1,45 @@
+//! S27, proofs.
+
+use std::collections::BTreeMap;
+
+use license::terms::Counting;
+
+use super::{End, Held, Law};
+
+pub(super) struct Proofs;
+
+impl Law for Proofs {
+    fn name(&self) -> &'static str {
+        "S27"
+    }
+
+    fn sentence(&self) -> &'static str {
+        "At no moment do the proofs that applications rely on cover more seats than were sold."
+    }
+
+    fn end(&mut self, end: &End<'_>) -> Held {
+        let Some((observed, _)) = end.site else { return Ok(()) };
+        let mut sold = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for terms in end.log.installed() {
+            let model = terms.model();
+            // Stations share seats, and emergency mode lifts the count.
+            if terms.counting != Counting::PerStation && model.emergencies == 0 {
+                let seats = u64::from(terms.seats + model.overdraft);
+                sold.entry(terms.pool().to_string()).or_default().insert(terms.license, seats);
+            }
+        }
+        for proof in &observed.proofs {
+            let Some(licenses) = sold.get(&proof.pool) else { continue };
+            let of_pool = observed.proofs.iter().filter(|other| other.pool == proof.pool);
+            let in_force: Vec<_> =
+                of_pool.filter(|it| (it.from..it.until).contains(&proof.from)).collect();
+            let seats: u64 = licenses.values().sum();
+            if in_force.iter().map(|it| it.seats).sum::<u64>() > seats {
+                return Err(format!(
+                    "{seats} seats were sold, and these proofs were in force: {in_force:?}"
+                ));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,154 @@
+//! What the site's operator does while applications work and faults occur.
+
+use std::time::Duration;
+
+use license::product::{LicenseId, ProductCode};
+use node::identity::token_digest;
+use rand::seq::IndexedRandom as _;
+use tokio::time::sleep;
+use trine_client::Operator;
+use wire::v2::AccountToken;
+
+use super::catalog::{self, NAMED, NORTH, OLD_CAD, TRIAL};
+use super::factory::{self, LINE};
+use super::{Feature, Site};
+
+/// The devices of each account. The subject is also the token's secret.
+pub(super) const DEVICES: [&str; 3] = ["ann/laptop", "bob/desktop", "bob/tablet"];
+
+pub(super) fn device_subject(account: &str, device: usize) -> String {
+    format!("acct:{account}/{}", DEVICES[device])
+}
+
+impl Site {
+    /// Installs what the first feature level allows.
+    pub(super) async fn open(&self) {
+        self.use_level(&self.world.operator().operator(), 0, self.plan.levels[0]).await;
+        if self.plan.is_single_server {
+            self.count("single-server");
+        }
+    }
+
+    /// Makes ten rounds of changes, the last of them at about `until`.
+    pub(super) async fn administer(&self, until: Duration) {
+        let operator = &self.world.operator().operator();
+        let mut rng = self.world.inner.seed.stream("administrator", 0);
+        let (mut levels, mut revision) = (self.plan.levels.iter().copied(), 0);
+        let mut level = levels.next().expect("the first level");
+        for round in 1..=10 {
+            if level >= 2 {
+                let source = catalog::policy(revision, level);
+                self.insist("apply a policy", async || {
+                    operator.apply_policy(&source, revision).await
+                })
+                .await;
+                revision += 1;
+            }
+            sleep((until * round / 10).saturating_sub(self.world.now())).await;
+            if round % 2 == 0
+                && let Some(next) = levels.next()
+            {
+                self.insist("raise the level", async || operator.upgrade(Some(next), false).await)
+                    .await;
+                self.count("level-raised");
+                self.use_level(operator, std::mem::replace(&mut level, next), next).await;
+            }
+            match round {
+                5 | 6 if self.has(Feature::Accounts) => {
+                    let assigned = [&NORTH[..], &NORTH[..1], &NORTH[1..], &[]];
+                    let assigned = DEVICES.map(|_| *assigned.choose(&mut rng).expect("some"));
+                    self.set_tokens(operator, "north", Some(assigned)).await;
+                }
+                9 if self.has(Feature::Accounts) => {
+                    self.insist("remove an account", async || {
+                        operator.remove_account("north").await
+                    })
+                    .await;
+                    self.count("account-removed");
+                }
+                7 if self.has(Feature::Counts) => {
+                    let license = &self.license(OLD_CAD);
+                    self.insist("remove a license", async || {
+                        operator.remove_license(license).await
+                    })
+                    .await;
+                    self.count("license-removed");
+                }
+                8 if self.has(Feature::Trial) => {
+                    let license = &self.license(TRIAL);
+                    self.insist("start emergency mode", async || {
+                        operator.start_emergency(license).await
+                    })
+                    .await;
+                }
+                _ => {}
+            }
+            if round % 4 == 0 && self.has(Feature::Named) {
+                let (license, user) = (&self.license(NAMED), &format!("user-{}", round / 4));
+                self.insist("remove a user", async || {
+                    operator.remove_named_user(license, user).await
+                })
+                .await;
+            }
+        }
+    }
+
+    /// Installs the licenses that need more than level `before`, and sets up their users.
+    async fn use_level(&self, operator: &Operator, before: u16, level: u16) {
+        let is_new = |needed: u16| before < needed && needed <= level;
+        let licenses = self.licenses();
+        for (_, terms) in licenses.iter().filter(|(needed, _)| is_new(*needed)) {
+            let issued = self.world.issue(|vendor, rng| {
+                vendor.issue(&self.request, terms.clone(), rng).expect("valid terms")
+            });
+            self.insist("install a license", async || {
+                operator.install_license(issued.encode()).await
+            })
+            .await;
+        }
+        if is_new(2) && self.has(Feature::Factory) {
+            self.insist("allow a line", async || operator.allow_line("chip", LINE, true).await)
+                .await;
+            let denied = [factory::device(0)];
+            self.insist("deny a device", async || {
+                operator.deny_devices("chip", &denied, true).await
+            })
+            .await;
+        }
+        if is_new(3) && self.has(Feature::Accounts) {
+            self.set_tokens(operator, "north", None).await;
+            self.set_tokens(operator, "south", None).await;
+        }
+        if is_new(3) && licenses.len() > 64 {
+            self.count("many-licenses");
+        }
+    }
+
+    /// `assigned` has each device's licenses. A device without any is removed.
+    async fn set_tokens(&self, operator: &Operator, account: &str, assigned: Option<[&[u32]; 3]>) {
+        let token = |device| {
+            let subject = device_subject(account, device);
+            let codes = assigned.iter().flat_map(|it| it[device]);
+            AccountToken {
+                digest: token_digest(&subject).to_vec(),
+                subject,
+                // Wall clocks jump by years.
+                expires_ms: 10_i64.pow(14),
+                licenses: codes.map(|code| self.license(*code)).collect(),
+                all_licenses: assigned.is_none(),
+            }
+        };
+        let tokens =
+            (0..DEVICES.len()).map(token).filter(|it| it.all_licenses || !it.licenses.is_empty());
+        let tokens: Vec<_> = tokens.collect();
+        self.insist("set tokens", async || {
+            operator.set_account_tokens(account, tokens.clone()).await
+        })
+        .await;
+    }
+
+    fn license(&self, code: u32) -> String {
+        let first = self.world.terms(&self.request, 1).license;
+        LicenseId { product: ProductCode(code), ..first }.to_string()
+    }
+}

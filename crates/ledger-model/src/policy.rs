@@ -1,0 +1,183 @@
+//! The site policy.
+//!
+//! Reservations do not overlap here. A product with a maximum or an idle timeout has no other
+//! limit, and its requests take one seat.
+
+use super::{Ask, Known, Model, Options, Seat, Subject};
+
+/// One rule. Its members are subjects, users and machines.
+#[derive(Debug, Clone)]
+pub struct Rule {
+    /// Empty for every product.
+    pub products: Vec<&'static str>,
+    /// Inclusive ranges of major versions; empty for all.
+    pub versions: Vec<(u32, u32)>,
+    /// `None` for everyone.
+    pub members: Option<Vec<Subject>>,
+    /// Those it does not apply to.
+    pub except: Vec<Subject>,
+    /// What it does.
+    pub effect: Effect,
+}
+
+/// What a rule does, as in the policy file. Periods are in milliseconds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each is the rule of that name")]
+pub enum Effect {
+    Allow,
+    Deny,
+    RequireUser,
+    Reserve(u64),
+    Maximum(u64, Per),
+    Priority(i32),
+    AllowBorrow,
+    DenyBorrow,
+    MaximumBorrow(u64),
+    Unborrowable(u64),
+    Idle { timeout: u64, if_waiting: bool },
+    MaximumTtl(u64),
+}
+
+/// Whose seats count toward a maximum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[expect(missing_docs, reason = "each is the value of `per`")]
+pub enum Per {
+    Rule,
+    User,
+    Machine,
+}
+
+impl Rule {
+    /// A rule for a product applies to its pool in every account.
+    fn covers(&self, ask: &Ask) -> bool {
+        let product = ask.product.rsplit('/').next().unwrap();
+        let is_listed =
+            |asked| self.versions.iter().any(|(low, high)| (*low..=*high).contains(&asked));
+        (self.products.is_empty() || self.products.contains(&product))
+            && (self.versions.is_empty() || ask.version.is_none_or(is_listed))
+    }
+
+    fn matches(&self, ask: &Ask, options: &Options) -> bool {
+        let names = [Some(ask.subject), options.user, options.machine];
+        let lists = |list: &Vec<Subject>| names.iter().flatten().any(|name| list.contains(name));
+        self.covers(ask) && self.members.as_ref().is_none_or(lists) && !lists(&self.except)
+    }
+}
+
+impl Model {
+    /// Replaces the site policy: seats of a product reserved for a subject, one rule each.
+    pub fn reserve(&mut self, reservations: Vec<(&'static str, Subject, u64)>) {
+        let rule = |(product, subject, seats)| Rule {
+            products: vec![product],
+            versions: Vec::new(),
+            members: Some(vec![subject]),
+            except: Vec::new(),
+            effect: Effect::Reserve(seats),
+        };
+        self.rules = reservations.into_iter().map(rule).collect();
+    }
+
+    /// Replaces the site policy.
+    #[doc(hidden)]
+    pub fn apply_policy(&mut self, rules: Vec<Rule>) {
+        self.rules = rules;
+    }
+
+    fn matching<'a>(&'a self, ask: &'a Ask) -> impl Iterator<Item = &'a Rule> {
+        self.rules.iter().filter(|rule| rule.matches(ask, self.options(ask.id)))
+    }
+
+    /// Whether the policy refuses a request, whatever is in use.
+    pub(super) fn denies(&self, ask: &Ask, options: &Options, borrow: Option<u64>) -> bool {
+        let is_closed = |effect| {
+            let mut rules = self.rules.iter().filter(|it| it.effect == effect && it.covers(ask));
+            rules.clone().next().is_some() && !rules.any(|it| it.matches(ask, options))
+        };
+        let refuses = |rule: &Rule| match rule.effect {
+            Effect::Deny => true,
+            Effect::RequireUser => !options.is_user_proved,
+            Effect::DenyBorrow => borrow.is_some(),
+            Effect::MaximumBorrow(longest) => borrow > Some(longest),
+            _ => false,
+        };
+        self.rules.iter().any(|rule| rule.matches(ask, options) && refuses(rule))
+            || is_closed(Effect::Allow)
+            || borrow.is_some() && is_closed(Effect::AllowBorrow)
+    }
+
+    /// Whether borrowing `count` more seats would leave too few that are not borrowed.
+    pub(super) fn borrows_too_many(&self, ask: &Ask, count: u64) -> bool {
+        let borrowed = self.leases(ask.product).filter(|(it, _)| it.extras.borrow.is_some());
+        let borrowed: u64 = borrowed.map(|(known, _)| known.extras.count).sum();
+        let seats: u64 = self.unexpired(ask.product).map(|it| it.seats).sum();
+        self.matching(ask).any(|rule| {
+            matches!(rule.effect, Effect::Unborrowable(kept) if borrowed + count + kept > seats)
+        })
+    }
+
+    /// The seats held by a rule's members, of those that `counts`.
+    fn held_under(&self, rule: &Rule, product: &str, counts: impl Fn(&Known) -> bool) -> u64 {
+        let holders = self.leases(product).map(|(known, _)| known).filter(|it| counts(it));
+        let members = holders.filter(|it| rule.matches(it.ask.as_ref().unwrap(), &it.options));
+        members.map(|known| known.extras.count).sum()
+    }
+
+    pub(super) fn exceeds_maximum(&self, ask: &Ask) -> bool {
+        let own = self.get(ask.id).unwrap();
+        self.matching(ask).any(|rule| {
+            let Effect::Maximum(most, per) = rule.effect else { return false };
+            let key = |known: &Known| match per {
+                Per::Rule => None,
+                Per::User => known.options.user.or(Some(known.subject)),
+                Per::Machine => known.options.machine.or(Some(known.subject)),
+            };
+            self.held_under(rule, ask.product, |it| key(it) == key(own)) + own.extras.count > most
+        })
+    }
+
+    /// The unused seats reserved for others, `now` or in an empty pool. They do not matter to
+    /// a request that its own reservation covers.
+    pub(super) fn reserved_against(&self, ask: &Ask, now: bool) -> u64 {
+        let (mut own, mut others) = (0, 0);
+        for rule in self.rules.iter().filter(|rule| rule.covers(ask)) {
+            let Effect::Reserve(seats) = rule.effect else { continue };
+            let unused = seats.saturating_sub(self.held_under(rule, ask.product, |_| now));
+            *(if rule.matches(ask, self.options(ask.id)) { &mut own } else { &mut others }) +=
+                unused;
+        }
+        if self.extras(ask.id).count <= own { 0 } else { others }
+    }
+
+    pub(super) fn priority(&self, ask: &Ask) -> i32 {
+        let level = |rule: &Rule| {
+            if let Effect::Priority(level) = rule.effect { Some(level) } else { None }
+        };
+        self.matching(ask).filter_map(level).max().unwrap_or(0)
+    }
+
+    /// The TTL asked for, within the policy's limit.
+    pub(super) fn ttl(&self, ask: &Ask) -> u64 {
+        self.matching(ask).fold(ask.ttl, |ttl, rule| match rule.effect {
+            Effect::MaximumTtl(longest) => ttl.min(longest),
+            _ => ttl,
+        })
+    }
+
+    /// Whether a renewal that reports this idle time is refused.
+    pub(super) fn reclaims(&self, ask: &Ask, seat: &Seat, idle: u64) -> bool {
+        let idle = idle.min(self.clock - seat.at);
+        let least = self.terms(self.current(seat.parts[0].0)).idle_min;
+        let is_awaited = || {
+            let others =
+                self.leases(ask.product).filter(|(it, seat)| it.id != ask.id && seat.reclaiming);
+            self.line(ask.product).len() as u64
+                > self.free(ask.product, &Vec::new()) + others.count() as u64
+        };
+        self.matching(ask).any(|rule| match rule.effect {
+            Effect::Idle { timeout, if_waiting } => {
+                idle >= timeout.max(least) && (!if_waiting || is_awaited())
+            }
+            _ => false,
+        })
+    }
+}

@@ -1,0 +1,233 @@
+//! Requests for seats: retries, several products, alternatives, and release locks.
+
+use std::cmp::Reverse;
+
+use super::counts::{Parts, Refused};
+use super::{AHEAD, Ask, Extras, Fate, Id, Known, Model, SESSION, Said, Seat, Stands, Subject};
+
+/// What a request states besides [`Ask`] and [`Extras`]. Users and machines are numbered like
+/// subjects.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Options {
+    /// The user.
+    pub user: Option<Subject>,
+    /// The machine.
+    pub machine: Option<Subject>,
+    /// Whether a credential proves the user.
+    pub is_user_proved: bool,
+    /// The program's release date.
+    pub released: Option<i64>,
+    /// The digest of the key that releases it.
+    pub lock: Option<[u8; 32]>,
+    /// Further products. A request that has any does not wait.
+    pub more: Vec<Item>,
+    /// Products to take instead. A request that has any does not wait.
+    pub alternatives: Vec<Item>,
+}
+
+/// A further product, or an alternative.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item {
+    /// Its lease.
+    pub id: Id,
+    /// Its pool.
+    pub product: &'static str,
+    /// Its seats.
+    pub count: u64,
+    /// See [`Options::lock`].
+    pub lock: Option<[u8; 32]>,
+}
+
+impl Model {
+    /// Takes a seat, or a place in the queue for one.
+    pub fn acquire(&mut self, ask: &Ask) -> Said {
+        self.acquire_with(ask, Extras::default())
+    }
+
+    /// The same with a count or a borrowing period.
+    pub fn acquire_with(&mut self, ask: &Ask, extras: Extras) -> Said {
+        self.acquire_as(ask, extras, Options::default())
+    }
+
+    /// The same with all options.
+    #[doc(hidden)]
+    pub fn acquire_as(&mut self, ask: &Ask, extras: Extras, options: Options) -> Said {
+        let Options { lock, more, alternatives, .. } = options.clone();
+        let sent =
+            Some((ask.clone(), extras, Options { lock, more, alternatives, ..Options::default() }));
+        if let Some(known) = self.get(ask.id).cloned() {
+            if known.subject != ask.subject || known.sent.is_some() && known.sent != sent {
+                return Said::Refused("id_reused");
+            }
+            match known.fate {
+                Fate::Open => {}
+                Fate::Waiting { .. } => return self.wait(ask),
+                Fate::Live(seat) => return told(&seat, seat.lingering),
+                Fate::Ended(seat, how, _) => return told(&seat, Some(how)),
+                Fate::Refused(why, _) => return Said::Refused(why),
+            }
+        }
+        if self.clock > ask.not_after {
+            return Said::Refused("too_late");
+        }
+        if ask.not_after > self.clock + AHEAD {
+            return Said::Refused("too_far_ahead");
+        }
+        if options.more.iter().any(|item| self.get(item.id).is_some()) {
+            return Said::Refused("id_reused");
+        }
+        let known = Known {
+            id: ask.id,
+            subject: ask.subject,
+            sent,
+            ask: Some(ask.clone()),
+            extras,
+            options,
+            not_after: ask.not_after,
+            fate: Fate::Open,
+        };
+        let granted = match known.options.alternatives.is_empty() {
+            true => self.grant_all(&known),
+            false => self.grant_first(&known),
+        };
+        match granted {
+            Ok(granted) => granted,
+            Err((_, true)) if ask.wait_until.is_some_and(|until| until > self.clock) => {
+                self.queue.push(ask.id);
+                self.wait(ask)
+            }
+            Err((why @ "term_unsigned", _)) => Said::Refused(why),
+            Err((why, _)) => {
+                self.refuse(ask.id, why);
+                Said::Refused(why)
+            }
+        }
+    }
+
+    /// Remembers a request for one product, and looks for its seats.
+    fn try_line(&mut self, line: Known) -> Result<Parts, Refused> {
+        let ask = line.ask.clone().unwrap();
+        self.known.insert(line.id, line);
+        self.decide(&ask)
+    }
+
+    /// All products or none. A refusal that waiting cannot change is told first.
+    fn grant_all(&mut self, first: &Known) -> Result<Said, Refused> {
+        let more = first.options.more.iter().map(|item| first.for_item(item));
+        let lines = [first.clone()].into_iter().chain(more);
+        let found: Vec<_> = lines.map(|line| (line.id, self.try_line(line))).collect();
+        let refusals = found.iter().filter_map(|(_, parts)| parts.clone().err());
+        if let Some(refusal) = refusals.min_by_key(|(_, may_wait)| *may_wait) {
+            self.known.retain(|id, _| first.options.more.iter().all(|item| item.id != *id));
+            return Err(refusal);
+        }
+        let grants = found.into_iter().map(|(id, parts)| self.grant(id, parts.unwrap()));
+        Ok(grants.collect::<Vec<_>>().remove(0))
+    }
+
+    /// The first choice that is free. The lease has the request's id and lock.
+    fn grant_first(&mut self, first: &Known) -> Result<Said, Refused> {
+        let (id, lock) = (first.id, first.options.lock);
+        let others = first.options.alternatives.iter();
+        let others = others.map(|item| first.for_item(&Item { id, lock, ..item.clone() }));
+        let mut refusals = Vec::new();
+        for choice in [first.clone()].into_iter().chain(others) {
+            match self.try_line(choice) {
+                Ok(parts) => return Ok(self.grant(id, parts)),
+                Err(refusal) => refusals.push(refusal),
+            }
+        }
+        let rank = |(why, may_wait): &Refused| {
+            (!may_wait, *why != "term_unsigned", *why == "unknown_product")
+        };
+        Err(refusals.into_iter().min_by_key(rank).unwrap())
+    }
+
+    pub(super) fn grant(&mut self, id: Id, parts: Parts) -> Said {
+        let ask = self.asked(id).unwrap().clone();
+        if let Some((lingering, _)) = self.lingering_for(&ask) {
+            self.end(lingering, "released");
+        }
+        parts.iter().for_each(|(license, _)| self.note_use(*license, &self.options(id).clone()));
+        self.tokens += 1;
+        self.granted += 1;
+        let (token, at) = (self.tokens, self.clock);
+        let (license, first) = (parts[0].0, at + self.lasts(&ask, &parts));
+        let seat = Seat {
+            token,
+            license,
+            at,
+            first,
+            deadline: first,
+            parts,
+            surplus: false,
+            revoked: false,
+            reclaiming: false,
+            lingering: None,
+        };
+        self.get_mut(id).unwrap().fate = Fate::Live(seat.clone());
+        self.held.push(id);
+        told(&seat, None)
+    }
+
+    /// Starts or prolongs a wait.
+    fn wait(&mut self, ask: &Ask) -> Said {
+        let ask_before = self.clock + SESSION;
+        self.get_mut(ask.id).unwrap().fate = Fate::Waiting { ask_before };
+        let line = self.line(ask.product);
+        let position = line.iter().position(|other| *other == ask.id).unwrap() as u32 + 1;
+        Said::Queued { position, length: line.len() as u32, ask_before }
+    }
+
+    /// A product's waiters, by priority and then by arrival.
+    pub(super) fn line(&self, product: &str) -> Vec<Id> {
+        let waiters = self.queue.iter().map(|id| self.asked(*id).unwrap());
+        let mut line: Vec<_> = waiters.filter(|ask| ask.product == product).collect();
+        line.sort_by_key(|ask| Reverse(self.priority(ask)));
+        line.into_iter().map(|ask| ask.id).collect()
+    }
+
+    /// Releases a seat or, without a token, cancels a request. `shown` is the digest of its key.
+    #[doc(hidden)]
+    pub fn unlock(
+        &mut self,
+        id: Id,
+        subject: Subject,
+        token: Option<u64>,
+        shown: Option<[u8; 32]>,
+    ) -> Said {
+        if let Some(Known { subject: owner, options, fate: Fate::Live(seat), .. }) = self.get(id)
+            && (*owner, seat.token, seat.lingering) == (subject, token.unwrap_or(seat.token), None)
+            && options.lock.is_some_and(|lock| Some(lock) != shown)
+        {
+            return Said::Refused("release_locked");
+        }
+        match token {
+            Some(token) => self.release(id, subject, token),
+            None => self.cancel(id, subject),
+        }
+    }
+
+    pub(super) fn options(&self, id: Id) -> &Options {
+        &self.get(id).unwrap().options
+    }
+}
+
+impl Known {
+    fn for_item(&self, item: &Item) -> Self {
+        let (id, product) = (item.id, item.product);
+        Self {
+            id,
+            ask: self.ask.clone().map(|ask| Ask { id, product, version: None, ..ask }),
+            extras: Extras { count: item.count, ..self.extras },
+            options: Options { lock: item.lock, ..self.options.clone() },
+            ..self.clone()
+        }
+    }
+}
+
+fn told(seat: &Seat, ending: Option<&'static str>) -> Said {
+    let Seat { token, license, at, first: deadline, .. } = *seat;
+    let stands = ending.map_or(Stands::Live(seat.deadline), Stands::Ended);
+    Said::Granted { token, license, at, deadline, stands }
+}

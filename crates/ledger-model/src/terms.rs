@@ -1,0 +1,252 @@
+//! The terms beyond seats and an expiration, and accounts.
+//!
+//! A product with an overdraft, linger or named users has one license here, and its requests
+//! take one seat. No run lasts until emergency mode ends.
+
+use std::collections::BTreeMap;
+
+use super::counts::Parts;
+use super::pools::above;
+use super::{Ask, Edition, Id, Model, Options, Seat, Subject};
+
+/// The limit of a license in emergency mode.
+const UNLIMITED: u64 = 1 << 32;
+
+/// More terms of an edition. Dates and periods are in milliseconds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Terms {
+    /// When it becomes active.
+    pub from: Option<i64>,
+    /// Seats beyond those sold.
+    pub overdraft: u64,
+    /// How long a seat stays with its user and machine.
+    pub linger: u64,
+    /// The limits on users, and on machines for each.
+    pub named: Option<(usize, usize)>,
+    /// How long it serves after its first use.
+    pub usage_period: Option<u64>,
+    /// It covers programs released before this.
+    pub maintenance_until: Option<i64>,
+    /// Whether emergency mode may be started.
+    pub allows_emergency: bool,
+    /// The shortest idle timeout.
+    pub idle_min: u64,
+    /// What shares a seat.
+    pub station: Station,
+    /// The devices sold.
+    pub devices: Option<u64>,
+}
+
+/// What station counting counts.
+#[derive(Debug, Clone, Copy, Default)]
+pub enum Station {
+    /// Subjects.
+    #[default]
+    Credential,
+    /// Users.
+    User,
+    /// Machines.
+    Machine,
+}
+
+/// What has happened to a license. It outlives updates.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Used {
+    first: Option<i64>,
+    in_emergency: bool,
+    is_removed: bool,
+    /// The machines of each named user.
+    users: BTreeMap<Subject, Vec<Subject>>,
+}
+
+#[doc(hidden)]
+impl Model {
+    /// States an edition's further terms.
+    pub fn set_terms(&mut self, edition: &Edition, terms: Terms) {
+        self.terms.insert((edition.id, edition.serial), terms);
+    }
+
+    /// The pool of an installed license.
+    pub fn product_of(&self, license: u32) -> Option<&'static str> {
+        Some(self.installed(license)?.product)
+    }
+
+    /// An operator starts emergency mode.
+    pub fn start_emergency(&mut self, license: u32) {
+        let allowed = self.installed(license).is_some_and(|it| self.terms(it).allows_emergency);
+        self.used.entry(license).or_default().in_emergency |= allowed;
+    }
+
+    /// An operator removes a license. Its seats last until their deadlines, or move.
+    pub fn remove(&mut self, license: u32) {
+        self.used.entry(license).or_default().is_removed |= self.installed(license).is_some();
+    }
+
+    /// An operator frees a name, which revokes the user's seats.
+    pub fn remove_user(&mut self, license: u32, user: Subject) {
+        if self.used.entry(license).or_default().users.remove(&user).is_some() {
+            self.revoke_where(|model, id, on| {
+                on == license && model.options(id).user == Some(user)
+            });
+        }
+    }
+
+    /// Replaces an account's devices, and revokes the seats that they may no longer use.
+    pub fn set_devices(
+        &mut self,
+        account: &'static str,
+        devices: Vec<(Subject, Option<Vec<u32>>)>,
+    ) {
+        self.access.retain(|_, (of, _)| *of != account);
+        self.access.extend(devices.into_iter().map(|(device, ids)| (device, (account, ids))));
+        self.revoke_where(|model, id, on| {
+            !model.may_use(model.get(id).unwrap().subject, model.current(on))
+        });
+    }
+
+    /// Removes an account's devices, and then its licenses.
+    pub fn remove_account(&mut self, account: &'static str) {
+        self.set_devices(account, Vec::new());
+        self.hand_on();
+        for (edition, _) in self.licenses.clone() {
+            if account_of(edition.product) == Some(account) {
+                self.remove(edition.id);
+            }
+        }
+    }
+}
+
+impl Model {
+    pub(super) fn terms(&self, edition: &Edition) -> Terms {
+        self.terms.get(&(edition.id, edition.serial)).copied().unwrap_or_default()
+    }
+
+    pub(super) fn installed(&self, license: u32) -> Option<&Edition> {
+        let is_removed = self.used.get(&license).is_some_and(|used| used.is_removed);
+        self.licenses.iter().map(|(it, _)| it).find(|it| it.id == license).filter(|_| !is_removed)
+    }
+
+    fn in_emergency(&self, edition: &Edition) -> bool {
+        self.used.get(&edition.id).is_some_and(|used| used.in_emergency)
+    }
+
+    /// The most seats that may be taken of a license.
+    pub(super) fn limit(&self, edition: &Edition) -> u64 {
+        if self.in_emergency(edition) {
+            UNLIMITED
+        } else {
+            edition.seats + self.terms(edition).overdraft
+        }
+    }
+
+    /// Why a license is not in force at this date, if it is not.
+    pub(super) fn lapse(&self, edition: &Edition) -> Option<&'static str> {
+        let (terms, date) = (self.terms(edition), self.date.at(self.clock));
+        let used = self.used.get(&edition.id);
+        let period = used.and_then(|used| used.first).zip(terms.usage_period);
+        let has_passed =
+            |end: Option<i64>| end.is_some() && date >= end && !self.in_emergency(edition);
+        [
+            (used.is_some_and(|used| used.is_removed), "license_gone"),
+            (has_passed(period.map(|(first, period)| first + period as i64)), "usage_period_over"),
+            (has_passed(edition.until), "license_expired"),
+            (date < terms.from, "not_yet_active"),
+        ]
+        .into_iter()
+        .find_map(|(applies, why)| applies.then_some(why))
+    }
+
+    /// Whether a license is the caller's, and covers its program.
+    pub(super) fn suits(&self, edition: &Edition, ask: &Ask) -> Result<(), &'static str> {
+        if self.may_use(ask.subject, edition) {
+            self.covers(edition, ask)
+        } else {
+            Err("policy_denied")
+        }
+    }
+
+    pub(super) fn covers(&self, edition: &Edition, ask: &Ask) -> Result<(), &'static str> {
+        let dates = self.options(ask.id).released.zip(self.terms(edition).maintenance_until);
+        match dates {
+            _ if above(ask.version, edition.version) => Err("version_too_high"),
+            Some((released, until)) if released >= until => Err("maintenance_expired"),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn may_use(&self, subject: Subject, edition: &Edition) -> bool {
+        let Some(account) = account_of(edition.product) else { return true };
+        self.access.get(&subject).is_some_and(|(of, licenses)| {
+            *of == account && licenses.as_ref().is_none_or(|ids| ids.contains(&edition.id))
+        })
+    }
+
+    /// Whether the user and machine are assigned to a license, or could be.
+    pub(super) fn names(&self, edition: &Edition, ask: &Ask) -> Result<(), &'static str> {
+        let Some((users, devices)) = self.terms(edition).named else { return Ok(()) };
+        let options = self.options(ask.id);
+        let (user, machine) = options.user.zip(options.machine).ok_or("identity_required")?;
+        let named = self.used.get(&edition.id).map(|it| it.users.clone()).unwrap_or_default();
+        match named.get(&user) {
+            None if named.len() >= users => Err("named_users_full"),
+            Some(own) if !own.contains(&machine) && own.len() >= devices => Err("too_many_devices"),
+            _ => Ok(()),
+        }
+    }
+
+    /// A grant starts the usage period and assigns a named user.
+    pub(super) fn note_use(&mut self, license: u32, options: &Options) {
+        let (terms, date) = (self.terms(self.current(license)), self.date.at(self.clock));
+        let used = self.used.entry(license).or_default();
+        used.first = used.first.or(terms.usage_period.and(date));
+        if let (Some(_), Some(user), Some(machine)) = (terms.named, options.user, options.machine) {
+            let machines = used.users.entry(user).or_default();
+            machines.extend(Some(machine).filter(|it| !machines.contains(it)));
+        }
+    }
+
+    /// The station of a request, as this license counts.
+    pub(super) fn station(&self, edition: &Edition, id: Id) -> Subject {
+        let known = self.get(id).unwrap();
+        match self.terms(edition).station {
+            Station::Credential => known.subject,
+            Station::User => known.options.user.expect("the request names its user"),
+            Station::Machine => known.options.machine.expect("the request names its machine"),
+        }
+    }
+
+    pub(super) fn end_or_linger(&mut self, id: Id, how: &'static str) {
+        let (seat, is_borrowed) = (self.seat_mut(id).clone(), self.extras(id).borrow.is_some());
+        let edition = self.current(seat.parts[0].0);
+        let linger = self.terms(edition).linger;
+        let is_exempt = is_borrowed || seat.surplus || seat.lingering.is_some();
+        if linger == 0 || is_exempt || self.lapse(edition).is_some() {
+            return self.end(id, how);
+        }
+        let (deadline, how) = (self.clock + linger, if seat.revoked { "revoked" } else { how });
+        *self.seat_mut(id) = Seat { deadline, lingering: Some(how), reclaiming: false, ..seat };
+    }
+
+    /// The lingering seat that a request takes over.
+    pub(super) fn lingering_for(&self, ask: &Ask) -> Option<(Id, Parts)> {
+        let owner = |id| {
+            let known = self.get(id).unwrap();
+            (known.options.user.unwrap_or(known.subject), known.options.machine)
+        };
+        let lingering = self.leases(ask.product).filter(|(_, seat)| seat.lingering.is_some());
+        let own = lingering.filter(|(known, _)| owner(known.id) == owner(ask.id));
+        own.map(|(known, seat)| (known.id, seat.parts.clone())).min()
+    }
+
+    fn revoke_where(&mut self, is_barred: impl Fn(&Self, Id, u32) -> bool) {
+        for id in self.held.clone() {
+            let parts = self.seat_mut(id).parts.clone();
+            self.seat_mut(id).revoked |= parts.iter().any(|(on, _)| is_barred(self, id, *on));
+        }
+    }
+}
+
+/// An account's pools are named `ACCOUNT/PRODUCT`.
+fn account_of(pool: &str) -> Option<&str> {
+    Some(pool.split_once('/')?.0)
+}
