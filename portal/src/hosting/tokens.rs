@@ -2,7 +2,8 @@
 //!
 //! The cluster may know more than a restored portal. So a token changes only if its device has
 //! changed since the portal last sent it, and unknown tokens and licenses stay. A token that the
-//! cluster took and no longer has was removed, unless the cluster has been restored since.
+//! cluster took and no longer has was removed, unless the cluster has been restored since or
+//! has no token of the account at all, as after the account's removal or a jump of its date.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +63,7 @@ impl Claim<'_> {
                 None => wanted.push(token.clone()),
             }
         }
-        let (mut sent, mut any_missing) = (Vec::new(), false);
+        let (mut sent, mut any_missing, mut lost) = (Vec::new(), false, Vec::new());
         for device in devices.iter().filter(|it| it.removed_at.is_none()) {
             let mut own = AccountToken {
                 subject: subject(&account, device)?,
@@ -74,7 +75,7 @@ impl Claim<'_> {
             let state = json!([cluster.id, cluster.epoch, own.subject, own.digest, own.licenses]);
             let hash = web::secret::hash(&state.to_string());
             let there = by_device.get(device.uid.as_str()).copied();
-            if there.is_none() && device.sent_epoch == Some(cluster.epoch) {
+            if there.is_none() && device.sent_epoch == Some(cluster.epoch) && !present.is_empty() {
                 any_missing = true;
             } else if device.sent_hash.as_ref() != Some(&hash) {
                 let unknown = there.into_iter().flat_map(|it| &it.licenses);
@@ -85,7 +86,13 @@ impl Claim<'_> {
                 let is_old = there.expires_ms < expires_ms - EXTEND_AFTER_MS;
                 let expires_ms = if is_old { expires_ms } else { there.expires_ms };
                 wanted.push(AccountToken { expires_ms, ..there.clone() });
+            } else if present.is_empty() {
+                lost.push(own);
             }
+        }
+        // Beside other tokens, the next sync would take these for removed.
+        if !wanted.is_empty() {
+            wanted.extend(lost);
         }
         wanted.sort_by(|one, other| one.subject.cmp(&other.subject));
         if wanted != present {
@@ -113,7 +120,8 @@ impl Claim<'_> {
         let tokens = operator.list_account_tokens(&self.account.name).await?;
         // A restore or a move also takes tokens away. Ask after the list, so that neither is missed.
         let epoch = operator.status_without_licenses().await?.as_of.map(|it| it.epoch);
-        if operator.get_account(&self.account.name).await?.licenses.iter().all(|it| it.removed) {
+        let licenses = operator.get_account(&self.account.name).await?.licenses;
+        if tokens.is_empty() || licenses.iter().all(|it| it.removed) {
             return Ok(());
         }
         let uids: BTreeSet<_> =
