@@ -63,7 +63,7 @@ use node::store::machine::View;
 use node::store::mem::Platter;
 use node::window::Standing;
 
-pub use self::observed::{KeyAnswer, Log, Observed, Proof, Replay, Spent};
+pub use self::observed::{Key, KeyAnswer, Log, Observed, Proof, Replay, Spent};
 use crate::history::Event;
 use crate::linear::Opinion;
 use crate::oracle::Verdict;

@@ -86,8 +86,8 @@ pub struct Observed {
     pub devices: BTreeMap<DeviceId, bool>,
     /// The licenses that the cluster returned for each device.
     pub device_licenses: BTreeMap<DeviceId, BTreeSet<Vec<u8>>>,
-    /// The definite answers to each idempotency key, which is also its requests' holder name.
-    pub keys: BTreeMap<String, Vec<KeyAnswer>>,
+    /// By idempotency key, which is also its requests' holder name.
+    pub keys: BTreeMap<String, Key>,
 }
 
 /// A proved seat, while its application relied on it.
@@ -113,8 +113,17 @@ pub struct Spent {
     pub is_certain: bool,
 }
 
+/// What became of one idempotency key.
+#[derive(Default)]
+pub struct Key {
+    /// Whether it was sent to the agent.
+    pub is_at_agent: bool,
+    /// Its definite answers, in order.
+    pub answers: Vec<KeyAnswer>,
+}
+
 /// A definite answer to a REST acquire.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub enum KeyAnswer {
     /// The lease's id.
     Granted(String),
@@ -122,8 +131,7 @@ pub enum KeyAnswer {
     Refused {
         /// Why.
         reason: String,
-        /// The furthest log entry then. `None` at the agent, which withdraws earlier attempts
-        /// in the background.
+        /// The furthest entry that a running node had applied then.
         index: Option<u64>,
     },
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ledger::command::{AcquireWith, Command};
 
 use super::observed::grants;
-use super::{End, Held, KeyAnswer, Law};
+use super::{End, Held, Key, KeyAnswer, Law};
 
 pub(super) struct Keys;
 
@@ -29,22 +29,23 @@ impl Law for Keys {
                 _ => None,
             })
             .collect();
-        let last_grants: BTreeMap<_, _> = (replay.applied.iter().flat_map(grants))
-            .map(|grant| (holders[&grant.lease], grant.log_id.index))
-            .collect();
-        for (key, answers) in &observed.keys {
+        let mut entries = BTreeMap::<_, Vec<_>>::new();
+        for grant in replay.applied.iter().flat_map(grants) {
+            entries.entry(holders[&grant.lease]).or_default().push(grant.log_id.index);
+        }
+        for (key, Key { answers, is_at_agent }) in &observed.keys {
+            // The agent withdraws attempts in the background, so only its answers count.
+            let entries =
+                entries.get(key.as_str()).filter(|_| !is_at_agent).map_or(&[][..], Vec::as_slice);
             let is_broken = |(at, answer): (usize, &KeyAnswer)| match answer {
-                KeyAnswer::Granted(id) => answers[..at]
-                    .iter()
-                    .any(|earlier| !matches!(earlier, KeyAnswer::Granted(same) if same == id)),
-                KeyAnswer::Refused { index, .. } => index
-                    .zip(last_grants.get(key.as_str()))
-                    .is_some_and(|(refused, granted)| *granted > refused),
+                KeyAnswer::Granted(_) => answers[..at].iter().any(|earlier| earlier != answer),
+                KeyAnswer::Refused { index, .. } => {
+                    index.is_some() && entries.last() > index.as_ref()
+                }
             };
-            if answers.iter().enumerate().any(is_broken) {
-                let entry = last_grants.get(key.as_str());
+            if entries.len() > 1 || answers.iter().enumerate().any(is_broken) {
                 return Err(format!(
-                    "key {key} got {answers:?}, and its last grant is in entry {entry:?}"
+                    "key {key} got {answers:?}, and was granted in entries {entries:?}"
                 ));
             }
         }

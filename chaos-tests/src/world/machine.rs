@@ -38,6 +38,9 @@ use crate::laws::s20_durability::promised;
 /// Where a bit flipped, what was there, and what is.
 type Rotten = (Key, Vec<u8>, Vec<u8>);
 
+/// A node's world before it has listeners.
+type Unbound = node::node::World<(), (), ()>;
+
 /// What a machine's clones have too.
 #[derive(Clone)]
 struct Shared {
@@ -352,7 +355,7 @@ impl Machine {
     }
 
     /// What one start of the node is given, and the seed of its jitter.
-    fn boot(&self) -> Result<(node::node::World<(), (), ()>, u64), Box<dyn std::error::Error>> {
+    fn boot(&self) -> Result<(Unbound, u64), Box<dyn std::error::Error>> {
         let next = || self.shared.starts.replace(self.shared.starts.get() + 1);
         let start = self.goes_on.unwrap_or_else(next);
         // Each start draws from streams of its own, as an operating system gives it.

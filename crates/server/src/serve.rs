@@ -104,7 +104,6 @@ impl ServeArgs {
             State { listen: self.listen, address, names, ..before.clone().unwrap_or_default() };
         let log = dir.configs(&state)?.0[0].log;
         let json = log.format == Format::Json;
-        // A node that has failed stays down here, and Raft would warn of it ten times a second.
         process::log_to_stderr(LogStyle { level: log.level.name(), json })?;
         let is_grown = dir.growth()?.is_some_and(|growth| growth.done);
         match before {

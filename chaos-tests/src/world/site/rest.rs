@@ -113,7 +113,7 @@ impl Site {
             let answer = match (reply["id"].as_str(), reply["outcome"] == "refused") {
                 (Some(id), _) => Some(KeyAnswer::Granted(lease.insert(id.to_owned()).clone())),
                 (None, true) => {
-                    let index = self.world.furthest_applied().filter(|_| !program.is_at_agent);
+                    let index = self.world.furthest_applied();
                     Some(KeyAnswer::Refused { reason: reply["reason"].to_string(), index })
                 }
                 (None, false) => None,
@@ -124,7 +124,10 @@ impl Site {
                     let is_granted = matches!(answer, KeyAnswer::Granted(_));
                     self.count(if is_granted { "key-granted-again" } else { "key-refused-again" });
                 }
-                self.observed.borrow_mut().keys.entry(key.to_owned()).or_default().push(answer);
+                let keys = &mut self.observed.borrow_mut().keys;
+                let known = keys.entry(key.to_owned()).or_default();
+                known.is_at_agent = program.is_at_agent;
+                known.answers.push(answer);
             }
             pause(rng, 50..1_200).await;
             if let Some(id) = lease.as_ref().filter(|_| answers == wanted || rng.random_bool(0.3)) {
