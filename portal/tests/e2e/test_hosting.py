@@ -240,22 +240,6 @@ def test_a_stopped_or_restored_portal_stops_no_application(hosting, tmp_path):
     eventually(lambda: hosting.shown(sale)["seats"] == 21)
 
 
-def test_devices_outlive_the_loss_of_all_their_tokens(hosting, cluster):
-    sale = hosting.sell(assigned=False, seats=1)
-    devices = [Device(hosting, name).sign_in(sale) for name in ("first", "second")]
-    hosting.synced(sale)
-    cluster.run("account", "remove", sale.account["name"], "--yes")
-
-    added = hosting.offer(customer=sale.customer, assigned=False)
-    listed = ["license", "list", "--account", sale.account["name"]]
-    eventually(lambda: added.product in cluster.run(*listed).stdout)
-    devices[0].sign_in(added)
-    eventually(lambda: devices[0].try_seat(added))
-    hosting.api.post(f"accounts/{sale.account['id']}/sync")
-    hosting.synced(sale, "failed")
-    assert hosting.device_names(sale) == ["first", "second"]
-
-
 def test_two_portals_share_postgres(cluster, postgres, tmp_path):
     database = postgres()
     with Portal(tmp_path / "a", database) as one, Portal(tmp_path / "b", database) as other:
@@ -380,3 +364,20 @@ def test_the_second_year(hosting, cluster):
         replace_node(cluster, old)
         eventually(lambda: [it["state"] for it in hosting.shown(sale)["shares"]] == ["live"] * 3)
         eventually(lambda: device.try_seat(sale))
+
+
+# Last, because it leaves a failed account in the portal.
+def test_devices_outlive_the_loss_of_all_their_tokens(hosting, cluster):
+    sale = hosting.sell(assigned=False, seats=1)
+    devices = [Device(hosting, name).sign_in(sale) for name in ("first", "second")]
+    hosting.synced(sale)
+    cluster.run("account", "remove", sale.account["name"], "--yes")
+
+    added = hosting.offer(customer=sale.customer, assigned=False)
+    listed = ["license", "list", "--account", sale.account["name"]]
+    eventually(lambda: added.product in cluster.run(*listed).stdout)
+    devices[0].sign_in(added)
+    eventually(lambda: devices[0].try_seat(added))
+    hosting.api.post(f"accounts/{sale.account['id']}/sync")
+    hosting.synced(sale, "failed")
+    assert hosting.device_names(sale) == ["first", "second"]
