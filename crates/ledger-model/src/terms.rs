@@ -205,14 +205,15 @@ impl Model {
         }
     }
 
-    /// The station of a request, as this license counts.
+    /// The station of a request, as this license counts. One that names none shares with nobody.
     pub(super) fn station(&self, edition: &Edition, id: Id) -> Subject {
         let known = self.get(id).unwrap();
-        match self.terms(edition).station {
-            Station::Credential => known.subject,
-            Station::User => known.options.user.expect("the request names its user"),
-            Station::Machine => known.options.machine.expect("the request names its machine"),
-        }
+        let named = match self.terms(edition).station {
+            Station::Credential => Some(known.subject),
+            Station::User => known.options.user,
+            Station::Machine => known.options.machine,
+        };
+        named.unwrap_or(id as Subject | 1 << 31)
     }
 
     pub(super) fn end_or_linger(&mut self, id: Id, how: &'static str) {
@@ -249,4 +250,44 @@ impl Model {
 /// An account's pools are named `ACCOUNT/PRODUCT`.
 fn account_of(pool: &str) -> Option<&str> {
     Some(pool.split_once('/')?.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Mode, Said};
+
+    /// A node that has not yet applied a raise from level 1 logs requests without their user.
+    #[test]
+    fn a_request_without_the_counted_user_shares_no_seat() {
+        let (mut model, nodes) = (Model::new([1, 2, 3]), [1, 2, 3].into());
+        let edition = Edition {
+            id: 1,
+            serial: 1,
+            product: "viewer",
+            mode: Mode::Station,
+            seats: 1,
+            issued: 0,
+            until: None,
+            version: None,
+            holders: nodes,
+            attested: [1, 2].into(),
+            withdrawn: [].into(),
+            signed: Some(0),
+        };
+        model.set_terms(&edition, Terms { station: Station::User, ..Terms::default() });
+        model.install(&edition);
+        (1..=2).for_each(|node| _ = model.beat(node, 1, 0));
+        let ask = |id| Ask {
+            id,
+            subject: 0,
+            product: "viewer",
+            version: None,
+            ttl: 1_000,
+            not_after: 0,
+            wait_until: None,
+        };
+        assert!(matches!(model.acquire(&ask(1)), Said::Granted { .. }));
+        assert_eq!(model.acquire(&ask(2)), Said::Refused("no_seat_free"));
+    }
 }
