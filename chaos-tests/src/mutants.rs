@@ -92,9 +92,10 @@ pub fn plant(workspace: &Path, folder: &Path, built_as: &Path) -> anyhow::Result
     }
     // Cargo tells crates of one version apart by their place in the workspace, which is
     // the same here: it would take what was built of the one for the other.
-    for name in ["Cargo.toml", "Cargo.lock"] {
-        let text = files.get_mut(name).with_context(|| format!("there is no {name}"))?;
-        *text = of_another_version(std::str::from_utf8(text)?).into_bytes();
+    for (name, text) in &mut files {
+        if name.ends_with("Cargo.toml") || name == "Cargo.lock" {
+            *text = of_another_version(std::str::from_utf8(text)?).into_bytes();
+        }
     }
     // Under another name, so that the real one stays what it is.
     let program = files.remove("chaos-tests/src/bin/world.rs").context("the simulator")?;
