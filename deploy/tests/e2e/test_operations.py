@@ -47,6 +47,8 @@ class Deployment:
 
     def start_keepalived(self, name):
         root, label = self.home / name, f"keepalived-{name}"
+        # The units have this order too. keepalived removes a FIFO of its own when it stops.
+        eventually((root / "run/trine/keepalived.fifo").is_fifo)
         self.processes[label] = process = self.hosts[name].start(
             *(label, "keepalived", "--dont-fork", "--log-console", "--no-syslog", "--vrrp"),
             *(f"--use-file={root}/etc/keepalived/keepalived.conf", f"--pid={root}/keepalived.pid"),

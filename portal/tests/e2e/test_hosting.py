@@ -122,6 +122,7 @@ def test_from_sale_to_removal_in_a_browser(hosting, cluster, chromium):
         expect(vendor.locator("#credentials-help")).to_contain_text("pki issue operator")
         file.write_bytes(credentials(cluster).replace(b"\n", b"\r\n"))
         submit(vendor, "Save", fields)
+        expect(vendor.locator("h1")).to_have_text("again")
         eventually(lambda: "registered already" in vendor.reload().text())
         follow(vendor, "Delete", "Delete")
         expect(vendor.locator("tbody tr")).to_have_count(1)
