@@ -115,8 +115,8 @@ pub struct Sight<'a> {
     /// The nodes that run.
     pub nodes: &'a [NodeSight<'a>],
     /// The disks of the three places, running or not: each a member's, and while it
-    /// is being replaced also that of the node that comes. Of a member that got an
-    /// older copy of its disk, that copy and then its own.
+    /// is being replaced also that of the node that comes. A disk that is damaged or
+    /// replaced by an older copy is followed by what it held before.
     pub disks: &'a [Vec<(u64, &'a Platter)>],
     /// The entries that no ledger had seen before, and the first that has.
     pub newly_applied: &'a [(&'a NodeSight<'a>, Entry)],

@@ -1,11 +1,23 @@
 //! S12, shrink.
 
+use std::collections::BTreeSet;
+
+use ledger::command::Command;
+use openraft::EntryPayload;
+
 use super::{Held, Law, OneEntryAgo, Shown, Sight};
 
 #[derive(Default)]
 pub(super) struct Shrink {
     /// The seats granted, and the count.
     before: OneEntryAgo<(u64, u64)>,
+    /// Entries that may raise the count and lower it again. The count at their grants is not
+    /// visible from outside, so only the reference model checks them.
+    several_changes: BTreeSet<u64>,
+}
+
+fn changes_count(command: &Command) -> bool {
+    matches!(command, Command::Install(_) | Command::Attest(_) | Command::WithdrawShare(_))
 }
 
 impl Law for Shrink {
@@ -18,12 +30,21 @@ impl Law for Shrink {
     }
 
     fn step(&mut self, sight: &Sight<'_>) -> Held {
+        for (_, entry) in sight.newly_applied {
+            let EntryPayload::Normal(proposal) = &entry.payload else { continue };
+            if proposal.batch().commands.iter().filter(|c| changes_count(c)).count() > 1 {
+                self.several_changes.insert(entry.log_id.index);
+            }
+        }
         for node in sight.nodes.iter().filter(|node| node.moved) {
             let Shown { counters, .. } = node.shown();
             let Some(pool) = node.shown().seat_pool() else { continue };
             let count = pool.capacity.unwrap_or(0);
             let before = self.before.swap(node, (counters.granted, count));
             let Some((granted_before, count_before)) = before else { continue };
+            if node.applied.is_some_and(|at| self.several_changes.contains(&at.index)) {
+                continue;
+            }
             if counters.granted > granted_before && pool.seats > count.max(count_before) {
                 return Err(format!(
                     "node-{} at {:?} granted a seat with {} of {count} taken",

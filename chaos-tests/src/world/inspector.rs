@@ -60,17 +60,17 @@ impl Inspector {
             world.floors.borrow().iter().flat_map(|floor| floor.in_use()).collect();
         let replaced = world.replacement.borrow();
         let replaced = replaced.as_ref().and_then(Replacement::pending);
-        // An answer that was on its way when a machine got an older copy tells of what is
-        // on the disk that it had.
-        let own_disks: Vec<_> = machines.iter().map(|machine| machine.own_disk()).collect();
+        // An answer in flight when a disk was damaged or replaced refers to the disk as it was.
+        let earlier: Vec<_> =
+            machines.iter().map(|machine| machine.disks_before_faults()).collect();
         let disks: Vec<_> = machines
             .iter()
-            .zip(&own_disks)
-            .map(|(machine, own_disk)| {
+            .zip(&earlier)
+            .map(|(machine, earlier)| {
                 let goes = replaced.filter(|(_, new)| *new == machine.id()).map(|(old, _)| old);
                 let both = [machine].into_iter().chain(goes);
                 let in_them = both.map(|machine| (machine.id(), machine.platter()));
-                let out_of_it = own_disk.as_ref().map(|disk| (machine.id(), disk));
+                let out_of_it = earlier.iter().map(|disk| (machine.id(), disk));
                 in_them.chain(out_of_it).collect()
             })
             .collect();

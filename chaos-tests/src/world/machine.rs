@@ -1,6 +1,6 @@
 //! One node's machine: what of it survives a crash, and how the node starts on it.
 
-use std::cell::{Cell, Ref, RefCell};
+use std::cell::{Cell, RefCell};
 use std::future::pending;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -35,8 +35,14 @@ use super::traps::Traps;
 use super::{EPOCH, Ending};
 use crate::laws::s20_durability::promised;
 
-/// Where a bit flipped, what was there, and what is.
-type Rotten = (Key, Vec<u8>, Vec<u8>);
+/// A damaged value on a disk.
+struct Rotten {
+    key: Key,
+    good: Vec<u8>,
+    bad: Vec<u8>,
+    /// A copy of the disk from just before the damage.
+    before: Platter,
+}
 
 /// A node's world before it has listeners.
 type Unbound = node::node::World<(), (), ()>;
@@ -240,8 +246,7 @@ impl Machine {
         let mut bad = good.clone();
         let Some(byte) = bad.choose_mut(rng) else { return };
         *byte ^= 1 << rng.random_range(0..8);
-        self.platter.exchange(key, &good, &bad);
-        self.rotten.borrow_mut().push((key.clone(), good, bad));
+        self.damage(key, good, bad);
     }
 
     /// What was written for one place of its disk, which is at rest, lies at another.
@@ -252,14 +257,19 @@ impl Machine {
             return;
         }
         let [strange, good] = [from, to].map(|key| self.platter.durable(key).unwrap_or_default());
-        self.platter.exchange(to, &good, &strange);
-        self.rotten.borrow_mut().push((to.clone(), good, strange));
+        self.damage(to, good, strange);
+    }
+
+    fn damage(&self, key: &Key, good: Vec<u8>, bad: Vec<u8>) {
+        let before = self.platter.copy();
+        self.platter.exchange(key, &good, &bad);
+        self.rotten.borrow_mut().push(Rotten { key: key.clone(), good, bad, before });
     }
 
     /// It is as it was.
     pub(super) fn unrot(&self) {
         // The last first: two faults may have met in one place.
-        for (key, good, bad) in self.rotten.take().into_iter().rev() {
+        for Rotten { key, good, bad, .. } in self.rotten.take().into_iter().rev() {
             self.platter.exchange(&key, &bad, &good);
         }
     }
@@ -269,9 +279,11 @@ impl Machine {
         self.own_disk.replace(Some(own));
     }
 
-    /// Its own disk, while it has an older copy.
-    pub(super) fn own_disk(&self) -> Ref<'_, Option<Platter>> {
-        self.own_disk.borrow()
+    /// Its disk as it was before each fault that now damages or replaces it.
+    pub(super) fn disks_before_faults(&self) -> Vec<Platter> {
+        let mut disks = Vec::from_iter(self.own_disk.borrow().clone());
+        disks.extend(self.rotten.borrow().iter().map(|rotten| rotten.before.clone()));
+        disks
     }
 
     /// Whether it has an older copy of its disk.
