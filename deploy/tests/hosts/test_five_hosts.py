@@ -115,16 +115,20 @@ def test_the_doctor_finds_a_frozen_keepalived(site):
 @pytest.mark.parametrize("cause", ["blocked VRRP", "added by hand"])
 def test_the_doctor_finds_two_holders(site, cause):
     [master], backup = site.holders(), backup_of(site)
-    host, change = {
-        "blocked VRRP": (
-            master,
-            f"ip neighbor %s {backup.address} dev eth0 lladdr 02:00:00:00:ff:ff",
-        ),
-        "added by hand": (backup, f"ip address %s {VIRTUAL_IP}/32 dev lo"),
+    # Block both directions: a master that still hears a higher priority gives up the address.
+    block = "ip neighbor %s {} dev eth0 lladdr 02:00:00:00:ff:ff"
+    changes = {
+        "blocked VRRP": [
+            (backup, block.format(master.address)),
+            (master, block.format(backup.address)),
+        ],
+        "added by hand": [(backup, f"ip address %s {VIRTUAL_IP}/32 dev lo")],
     }[cause]
-    host.run(change % "replace")
+    for host, change in changes:
+        host.run(change % "replace")
     site.await_findings([("VIRTUAL_IP_DUPLICATE", ABOUT_IP)])
-    host.run(change % "del")
+    for host, change in changes:
+        host.run(change % "del")
 
 
 def test_a_missing_virtual_ip_is_not_a_lost_quorum(site):
