@@ -16,8 +16,10 @@ from conftest import eventually
 FEW, MANY = 1_000, int(os.environ.get("LEASES", 100_000))
 ROUNDS = int(os.environ.get("ROUNDS", 7))
 PAGES = ["/", "/products/load", "/licenses", "/policy", "/reports", "/access"]
-# Reported apart from the target: a search without a match scans every lease.
-SEARCH = "/products/load?q=nobody"
+PAGES += ["/products/load?q=nobody"]
+# Reported apart from the target: a search in all fields scans every lease.
+# Each round appends another text, because the console reuses this answer for longer.
+SEARCH = "/products/load?fields=all&q="
 # Longer than the console reuses an answer, so that every request reaches the cluster.
 PAUSE = 1.05
 
@@ -40,7 +42,8 @@ def measure(cluster, session, leases):
     # Before this line, it takes and releases the seats once as a check.
     assert any("seats first" in line for line in holder.stderr)
     eventually(lambda: held() == leases, seconds=120)
-    rounds = [[milliseconds(path) for path in [*PAGES, SEARCH]] for _ in range(ROUNDS)]
+    searches = [f"{SEARCH}nobody-{leases}-{n}" for n in range(ROUNDS)]
+    rounds = [[milliseconds(path) for path in [*PAGES, search]] for search in searches]
     assert held() == leases, "leases expired during the measurement; lower ROUNDS"
     holder.send_signal(signal.SIGINT)
     holder.wait()
@@ -53,9 +56,9 @@ def test_page_time(cluster):
     session.trust_env = False
     session.get(cluster.ready["console"]["login_link"])
     few, many = (measure(cluster, session, leases) for leases in (FEW, MANY))
-    print(f"\n{'median ms, by leases':26}{FEW:>10,}{MANY:>10,}{'ratio':>8}")
+    print(f"\n{'median ms, by leases':30}{FEW:>10,}{MANY:>10,}{'ratio':>8}")
     ratios = {}
     for path, before, after in zip([*PAGES, SEARCH], few, many, strict=True):
         ratios[path] = after / before
-        print(f"{path:26}{before:10.1f}{after:10.1f}{ratios[path]:8.2f}")
+        print(f"{path:30}{before:10.1f}{after:10.1f}{ratios[path]:8.2f}")
     assert max(ratios[path] for path in PAGES) <= 2
