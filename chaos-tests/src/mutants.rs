@@ -98,7 +98,7 @@ pub fn plant(workspace: &Path, folder: &Path, built_as: &Path) -> anyhow::Result
         }
     }
     // Under another name, so that the real one stays what it is.
-    let program = files.remove("chaos-tests/src/bin/world.rs").context("the simulator")?;
+    let program = files.get("chaos-tests/src/bin/world.rs").cloned().context("the simulator")?;
     files.insert("chaos-tests/src/bin/mutated.rs".to_owned(), program);
     for (name, text) in &files {
         let path = folder.join(name);

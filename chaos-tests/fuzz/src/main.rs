@@ -4,7 +4,7 @@
 //! to the directory `FUZZ_CORPUS`.
 #![no_main]
 
-#[path = "../../../crates/ledger/tests/level2/cluster.rs"]
+#[path = "../../../crates/ledger/tests/ledger/level2/cluster.rs"]
 #[expect(dead_code, reason = "shared with the ledger's tests")]
 mod cluster;
 mod devices;

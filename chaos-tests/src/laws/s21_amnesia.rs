@@ -10,6 +10,6 @@ impl Law for Amnesia {
     }
 
     fn sentence(&self) -> &'static str {
-        "A node with an older copy of its disk stops, and one that lost nothing comes back. The world checks it where it hands out the copies, and fails if a node stops for no fault of its disk; more is in tests/amnesia.rs."
+        "A node with an older copy of its disk stops, and one that lost nothing comes back. The world checks it where it hands out the copies, and fails if a node stops for no fault of its disk; more is in tests/scenarios/amnesia.rs."
     }
 }

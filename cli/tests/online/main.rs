@@ -21,6 +21,7 @@ mod external;
 mod findings;
 mod firms;
 mod flows;
+mod help;
 mod history;
 mod hosts;
 mod identity;
@@ -33,6 +34,7 @@ mod lifecycle;
 #[path = "../upgrade/load.rs"]
 mod load;
 mod newcomer;
+mod offline;
 mod otherhost;
 mod outage;
 mod plain;

@@ -1,6 +1,6 @@
 //! Wrong wall clocks of real nodes: dates come neither early nor never, nobody
 //! is cut off, and the doctor says whose clock it is. The table of all cases is
-//! `crates/ledger/tests/clocks.rs`; here real processes play its corners.
+//! `crates/ledger/tests/ledger/clocks.rs`; here real processes play its corners.
 
 use jiff::Timestamp;
 use trine_cli::devcluster::Server;

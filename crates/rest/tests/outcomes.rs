@@ -2,9 +2,9 @@
 
 #![expect(dead_code, reason = "the ledger's test helpers serve more tests than these")]
 
-#[path = "../../ledger/tests/level2/cluster.rs"]
+#[path = "../../ledger/tests/ledger/level2/cluster.rs"]
 mod cluster;
-#[path = "../../ledger/tests/level2/requests.rs"]
+#[path = "../../ledger/tests/ledger/level2/requests.rs"]
 mod requests;
 #[path = "../../ledger/tests/support/mod.rs"]
 mod support;

@@ -48,7 +48,7 @@ fn a_sold_ticket_is_activated_grants_seats_and_appears_in_the_reports() {
     assert_one_row(&get("reports/usage"), &used);
 }
 
-/// Runs `trine-portal` instead of `trine`. `portal/tests/online.rs` makes Cargo build it.
+/// Runs `trine-portal` instead of `trine`. `portal/tests/online/main.rs` makes Cargo build it.
 fn as_portal(caller: &Caller) -> Caller {
     let mut portal = caller.clone();
     portal.program = trine().with_file_name("trine-portal");

@@ -1,6 +1,6 @@
 //! What one node may hand another to be put into the log.
 //!
-//! `node/tests/doorkeepers/forwarded.rs` sends every command through the door.
+//! `node/tests/node/doorkeepers/forwarded.rs` sends every command through the door.
 
 use ledger::command::{Command, Restore};
 

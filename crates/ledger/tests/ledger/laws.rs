@@ -1,0 +1,499 @@
+//! The laws of the ledger, on random histories.
+//!
+//! Every answer is compared with a naive model (`paper`), and after every
+//! entry the ledger's own invariants are checked from scratch: S1 to S14 and
+//! S16 by the model's answers, S2, S5, S14, S18 and S19 directly. At the end
+//! an auditor that knows only the usage records must come to the same seats.
+
+use crate::history_of_chance::{
+    IDS, Op, PAPERS, PRODUCTS, Step, TERMS, archive, model_of, op, op_of_level_2, paper, step,
+};
+use crate::support::{ISSUED, World, audit, digest_of, subject, terms};
+use ledger::command::{
+    Acquire, AcquireOption, AcquireWith, Batch, Cancel, Command, Consume, ExtendBorrow, LeaseId,
+    LogId, Outcome, Refusal, Release, Renew, Reply, Revoke, Standing, Token, Unlock, WithdrawShare,
+};
+use ledger::level::Level;
+use ledger::name::{HolderName, Subject};
+use ledger::policy::{Effect, Policy, Rule};
+use ledger::time::{ClusterTime, Stamp, Ttl};
+use ledger::usage::WrittenPage;
+use ledger::{Event, Ledger};
+use license::product::{LicenseId, NodeId, ProductName, Version};
+use paper::{Ask, Extras, Model, Said, Stands};
+use proptest::prelude::*;
+
+/// The ledger and the model side by side.
+struct Pair {
+    level: Level,
+    policy_revision: u64,
+    ledger: Ledger,
+    model: Model,
+    log: Vec<(u64, u64, Vec<u8>)>,
+    now: i64,
+    term: u64,
+    last_log_id: Option<LogId>,
+    last_token: u64,
+    /// Every heartbeat so far: node, count, command.
+    beats: Vec<(usize, u64, Command)>,
+    pages: Vec<WrittenPage>,
+}
+
+impl Pair {
+    fn new(level: Level) -> Self {
+        let mut pair = Self {
+            level,
+            policy_revision: 0,
+            ledger: Ledger::new(),
+            model: Model::new([1, 2, 3]),
+            log: Vec::new(),
+            now: 0,
+            term: 1,
+            last_log_id: None,
+            last_token: 0,
+            beats: Vec::new(),
+            pages: Vec::new(),
+        };
+        (0..PAPERS.len())
+            .for_each(|edition| pair.model.sell(&paper(edition), model_of(edition, level)));
+        pair.enter(vec![(archive(level).genesis.clone(), Said::Done)]);
+        pair
+    }
+
+    fn apply(&mut self, entry_term: u64, commands: Vec<Command>) -> ledger::Applied {
+        let time = ClusterTime(u64::try_from(self.now).unwrap_or(0));
+        let batch = Batch { stamp: Stamp { time, term: self.term, withheld: false }, commands };
+        let bytes = batch.encode().expect("within the limits");
+        let index = self.log.len() as u64 * 100 + 1;
+        assert_eq!(Batch::decode(&bytes).as_ref(), Ok(&batch));
+        self.log.push((index, entry_term, bytes));
+        let applied = self.ledger.apply(index, entry_term, &batch);
+        self.pages.extend(applied.pages.iter().cloned());
+        applied
+    }
+
+    fn enter(&mut self, commands: Vec<(Command, Said)>) {
+        let (commands, said): (Vec<_>, Vec<_>) = commands.into_iter().unzip();
+        let applied = self.apply(self.term, commands);
+        let answers: Vec<Said> = applied.replies.iter().map(in_short).collect();
+        assert_eq!(answers, said, "replies");
+        let mut settled = Vec::new();
+        let mut replies: Vec<&Reply> = applied.replies.iter().collect();
+        for event in &applied.events {
+            if let Event::Settled { lease, reply } = event {
+                settled.push((lease.0, in_short(reply)));
+                replies.push(reply);
+            }
+        }
+        assert_eq!(settled, self.model.settled, "settled besides");
+        self.check_order(replies);
+    }
+
+    /// Log ids are unique and rise as things happen; so do tokens (S5); the
+    /// stamp never falls (S14).
+    fn check_order(&mut self, mut replies: Vec<&Reply>) {
+        replies.sort_by_key(|reply| reply.log_id);
+        for reply in replies {
+            assert!(self.last_log_id < Some(reply.log_id), "S5: log ids are unique");
+            self.last_log_id = Some(reply.log_id);
+            assert_eq!(reply.stamp, self.ledger.clock(), "S14");
+            if let Outcome::Granted(grant, _) = &reply.outcome
+                && grant.log_id == reply.log_id
+            {
+                assert!(grant.token.0 > self.last_token, "S5: tokens rise");
+                self.last_token = grant.token.0;
+            }
+        }
+    }
+
+    fn play(&mut self, step: &Step) {
+        if step.restart {
+            let bytes = self.ledger.snapshot();
+            assert_eq!(bytes, self.ledger.clone().snapshot(), "S19: deterministic bytes");
+            let restored = Ledger::restore(&bytes).expect("a snapshot of our own");
+            assert_eq!(restored, self.ledger, "S19");
+            self.ledger = restored;
+        }
+        if step.stale {
+            let before = self.ledger.clone();
+            let commands = vec![self.command_of_somebody()];
+            self.now += 1_000_000;
+            let applied = self.apply(self.term + 1, commands);
+            self.now -= 1_000_000;
+            assert_eq!(applied.replies[0].outcome, Outcome::Refused(Refusal::StaleStamp), "S16");
+            self.last_log_id = Some(applied.replies[0].log_id);
+            assert_eq!(before, self.ledger, "S16");
+        }
+        self.now += step.elapsed;
+        self.term = if step.new_term { (self.term + 1).min(TERMS) } else { self.term };
+        self.model.begin(u64::try_from(self.now).unwrap_or(0), self.term, false);
+        let mut commands = Vec::new();
+        for node in (0..3usize).filter(|node| step.heard & (1 << node) != 0) {
+            let wall = ISSUED.plus_millis(self.model.clock as i64);
+            let count = self.beats.len() as u64 + 1;
+            let world = archive(self.level).world.lock().unwrap();
+            let beat = world.beat_as(node as u64 + 1, count, wall, (0, [0; 32]));
+            self.beats.push((node, count, beat.clone()));
+            commands.push((beat, self.model.beat(node as u64 + 1, count, wall.0)));
+            self.model.hand_on();
+        }
+        for op in &step.asked {
+            self.put(op, &mut commands);
+        }
+        self.enter(commands);
+        assert_eq!(self.ledger.clock().0, self.model.clock, "S14");
+        assert_eq!(self.ledger.check(), Ok(()));
+        assert_eq!(self.ledger.live(), self.model.live());
+        assert_eq!(self.model.load().0, self.ledger.pools().iter().map(|pool| pool.seats).sum());
+        assert_eq!(
+            self.model.units_used(),
+            self.ledger.entitlements().iter().map(|it| it.units_used).sum()
+        );
+        assert_eq!(self.model.granted, self.model.ended + self.model.live(), "S2, on paper");
+    }
+
+    fn put(&mut self, op: &Op, commands: &mut Vec<(Command, Said)>) {
+        if let Op::Reserve(seats) = op {
+            return commands
+                .extend(self.reserve(*seats).into_iter().map(|command| (command, Said::Done)));
+        }
+        if let Op::SignAll = op {
+            for edition in 0..PAPERS.len() {
+                self.put(&Op::Sign { edition, term: self.term }, commands);
+            }
+            return;
+        }
+        if let Op::Update { edition } = *op {
+            self.put(&Op::Install { edition }, commands);
+            for node in 0..3 {
+                self.put(&Op::Attest { edition, node }, commands);
+            }
+            return self.put(&Op::Sign { edition, term: self.term }, commands);
+        }
+        if let Op::Replay { node, back } = *op {
+            let mut kept = self.beats.iter().rev().filter(|(of, ..)| *of == node);
+            let Some((_, count, beat)) = kept.nth(back) else { return };
+            let Command::Heartbeat(signed) = beat else { unreachable!("beats are kept") };
+            let said = self.model.beat(node as u64 + 1, *count, signed.heartbeat.wall.0);
+            return commands.push((beat.clone(), said));
+        }
+        let op = &self.about_somebody(op);
+        let command = self.extending(self.command(op));
+        let said = self.ask_model(op, &command);
+        self.model.hand_on();
+        commands.push((self.with_key(command), said));
+    }
+
+    fn reserve(&mut self, seats: [u32; 2]) -> Vec<Command> {
+        let reserved = (0..).zip(seats).filter(|(_, seats)| *seats > 0);
+        self.model
+            .reserve(reserved.clone().map(|(who, seats)| ("cad", who, seats.into())).collect());
+        self.model.hand_on();
+        let rules = reserved.map(|(who, seats)| {
+            let mut rule = Rule::new(who + 1, Effect::Reserve(seats));
+            rule.products.push(ProductName::parse("cad").unwrap());
+            rule.members.subjects.push(NAMES[who as usize].to_owned());
+            rule
+        });
+        self.policy_revision += 1;
+        let source = format!("# {}", self.policy_revision);
+        Policy { source, rules: rules.collect(), ..Policy::default() }
+            .commands(self.policy_revision - 1, &subject("ops"))
+    }
+
+    /// At level 3, two of three renewals ask for an extension.
+    fn extending(&self, command: Command) -> Command {
+        match (command, self.log.len() as u64 % 3) {
+            (Command::Renew(renew), step @ 1..) if self.level >= Level::THREE => {
+                Command::ExtendBorrow(ExtendBorrow { renew, period_ms: step * step * 9_000 })
+            }
+            (command, _) => command,
+        }
+    }
+
+    /// A borrowed lease is released or cancelled with its key.
+    fn with_key(&self, command: Command) -> Command {
+        let (lease, subject, token) = match command.clone() {
+            Command::Release(it) => (it.lease, it.subject, Some(it.token)),
+            Command::Cancel(it) => (it.lease, it.subject, None),
+            _ => return command,
+        };
+        self.model
+            .extras(lease.0)
+            .borrow
+            .map_or(command, |_| Command::Unlock(Unlock { lease, subject, token, key: KEY }))
+    }
+
+    fn extras(&self, op: &Op) -> Extras {
+        if let Op::Acquire { extras, .. } = op {
+            *extras
+        } else {
+            self.model.extras(self.ask(op).id)
+        }
+    }
+
+    /// Renewals, releases and the like are mostly of requests that hold or wait.
+    fn about_somebody(&self, op: &Op) -> Op {
+        let mut op = op.clone();
+        if let Op::Again { id, .. }
+        | Op::Renew { id, .. }
+        | Op::Release { id, .. }
+        | Op::Cancel { id, .. }
+        | Op::Revoke { id } = &mut op
+        {
+            let busy = self.model.busy();
+            if *id % 4 != 0 && !busy.is_empty() {
+                *id = busy[*id as usize % busy.len()] as u8;
+            }
+        }
+        op
+    }
+
+    fn command_of_somebody(&self) -> Command {
+        self.command(&Op::Acquire {
+            id: IDS,
+            subject: 0,
+            product: 0,
+            version: None,
+            ttl: 5_000,
+            wait: None,
+            ahead: 0,
+            extras: Extras::default(),
+        })
+    }
+
+    fn owner(&self, id: u8, other: Option<u8>) -> Subject {
+        let owner = self.model.asked(u128::from(id)).map_or(0, |ask| ask.subject);
+        subject(NAMES[other.map_or(owner, u32::from) as usize])
+    }
+
+    fn command(&self, op: &Op) -> Command {
+        let lease = |id: &u8| LeaseId(u128::from(*id));
+        let token =
+            |id: &u8, wrong: &bool| Token(self.model.token(u128::from(*id)) + u64::from(*wrong));
+        match op {
+            Op::Acquire { .. } | Op::Again { .. } => acquire(&self.ask(op), self.extras(op)),
+            Op::Consume { id, product, units, ahead } => Command::Consume(Consume {
+                id: lease(id),
+                subject: subject(NAMES[0]),
+                requester: Default::default(),
+                product: ProductName::parse(PRODUCTS[*product]).unwrap(),
+                units: *units,
+                not_after: ClusterTime(self.model.clock + ahead),
+            }),
+            Op::Renew { id, wrong, subject } => Command::Renew(Renew {
+                lease: lease(id),
+                subject: self.owner(*id, *subject),
+                token: token(id, wrong),
+                hold_ended: *wrong,
+            }),
+            Op::Release { id, wrong, subject } => Command::Release(Release {
+                lease: lease(id),
+                subject: self.owner(*id, *subject),
+                token: token(id, wrong),
+            }),
+            Op::Cancel { id, subject } => {
+                Command::Cancel(Cancel { lease: lease(id), subject: self.owner(*id, *subject) })
+            }
+            Op::Revoke { id } => {
+                Command::Revoke(Revoke { seat: token(id, &false), by: subject("ops") })
+            }
+            Op::Install { edition } => World::install(&archive(self.level).issued[*edition]),
+            Op::Attest { edition, node } => archive(self.level).attests[*edition][*node].clone(),
+            Op::Sign { edition, term } => archive(self.level).signs[&(*edition, *term)].clone(),
+            Op::Withdraw { edition, node } => Command::WithdrawShare(WithdrawShare {
+                license: license_id(PAPERS[*edition].0),
+                node: NodeId(*node as u64 + 1),
+                by: subject("ops"),
+            }),
+            Op::SignAll | Op::Reserve(_) | Op::Update { .. } | Op::Replay { .. } => {
+                unreachable!("put spells it out")
+            }
+        }
+    }
+
+    fn ask(&self, op: &Op) -> Ask {
+        match op {
+            Op::Acquire { id, subject, product, version, ttl, wait, ahead, .. } => Ask {
+                id: u128::from(*id),
+                subject: u32::from(*subject),
+                product: PRODUCTS[*product],
+                version: *version,
+                ttl: *ttl,
+                not_after: self.model.clock + ahead,
+                wait_until: wait.map(|wait| self.model.clock + wait),
+            },
+            Op::Again { id, subject } => {
+                let id = u128::from(*id);
+                let asked = self.model.asked(id).cloned();
+                let mut ask = asked.unwrap_or(Ask {
+                    id,
+                    subject: 0,
+                    product: "cad",
+                    version: None,
+                    ttl: 5_000,
+                    not_after: self.model.clock,
+                    wait_until: None,
+                });
+                ask.subject = subject.map_or(ask.subject, u32::from);
+                ask
+            }
+            other => unreachable!("{other:?} asks for nothing"),
+        }
+    }
+
+    fn ask_model(&mut self, op: &Op, command: &Command) -> Said {
+        let who = |subject: &Subject| {
+            NAMES.iter().position(|name| *name == subject.as_str()).unwrap() as u32
+        };
+        match (op, command) {
+            (Op::Consume { product, .. }, Command::Consume(c)) => {
+                self.model.consume(c.id.0, (0, PRODUCTS[*product], c.units), c.not_after.0)
+            }
+            (_, Command::Acquire(_) | Command::AcquireWith(_)) => {
+                let ask = self.ask(op);
+                self.model.acquire_with(&ask, self.extras(op))
+            }
+            (_, Command::Renew(r)) => self.model.renew(r.lease.0, who(&r.subject), r.token.0),
+            (_, Command::ExtendBorrow(ExtendBorrow { renew: r, period_ms })) => {
+                self.model.extend_borrow(r.lease.0, who(&r.subject), r.token.0, *period_ms)
+            }
+            (_, Command::Release(r)) => self.model.release(r.lease.0, who(&r.subject), r.token.0),
+            (_, Command::Cancel(c)) => self.model.cancel(c.lease.0, who(&c.subject)),
+            (_, Command::Revoke(r)) => self.model.revoke(r.seat.0),
+            (Op::Install { edition }, _) => self.model.install(&paper(*edition)),
+            (Op::Attest { edition, node }, _) => {
+                let (id, serial, ..) = PAPERS[*edition];
+                self.model.attest(id, serial, *node as u64 + 1)
+            }
+            (Op::Sign { edition, term }, _) => {
+                let (id, serial, ..) = PAPERS[*edition];
+                self.model.sign(id, serial, *term, [1, 2])
+            }
+            (Op::Withdraw { edition, node }, _) => {
+                self.model.withdraw(PAPERS[*edition].0, *node as u64 + 1)
+            }
+            (op, _) => unreachable!("{op:?} is not put to the model"),
+        }
+    }
+
+    /// S19: the whole log from the beginning makes the same ledger.
+    fn replay(&self) {
+        let mut replayed = Ledger::new();
+        let mut pages = Vec::new();
+        for (index, term, bytes) in &self.log {
+            pages.extend(replayed.apply(*index, *term, &Batch::decode(bytes).unwrap()).pages);
+        }
+        assert_eq!(pages, self.pages, "a replay writes the same history");
+        assert_eq!(replayed.hash(), self.ledger.hash(), "S18");
+        assert_eq!(replayed.snapshot(), self.ledger.snapshot(), "S19");
+        assert_eq!(replayed, self.ledger, "S19");
+    }
+}
+
+impl Pair {
+    /// The records alone come to the same seats and the same counts.
+    fn audit(&self) {
+        let report = audit(&self.ledger, &self.pages).expect("the history holds");
+        let counters = self.ledger.counters();
+        let told = (report.granted, report.released, report.expired, report.revoked);
+        let kept = (counters.granted, counters.released, counters.expired, counters.revoked);
+        assert_eq!(told, kept, "granted, released, expired, revoked");
+    }
+}
+
+const KEY: [u8; 32] = [9; 32];
+const NAMES: [&str; 4] = ["alice", "bob", "carol", "dave"];
+
+fn license_id(id: u32) -> LicenseId {
+    terms("cad", id / 10, id % 10, 1, 1).license
+}
+
+fn acquire(ask: &Ask, extras: Extras) -> Command {
+    let acquire = Acquire {
+        lease: LeaseId(ask.id),
+        subject: subject(NAMES[ask.subject as usize]),
+        product: ProductName::parse(ask.product).unwrap(),
+        holder: HolderName::parse("test").unwrap(),
+        version: ask.version.map(|major| Version { major, minor: 0 }),
+        ttl: Ttl::from_millis(ask.ttl).unwrap(),
+        not_after: ClusterTime(ask.not_after),
+        wait_until: ask.wait_until.map(ClusterTime),
+    };
+    if extras == Extras::default() {
+        return Command::Acquire(acquire);
+    }
+    let lock = extras.borrow.map(|_| AcquireOption::ReleaseLock(digest_of(&KEY)));
+    let options = [
+        lock,
+        Some(AcquireOption::Count(extras.count as u32)),
+        extras.borrow.map(AcquireOption::Borrow),
+    ];
+    Command::AcquireWith(AcquireWith { acquire, options: options.into_iter().flatten().collect() })
+}
+
+fn in_short(reply: &Reply) -> Said {
+    match &reply.outcome {
+        Outcome::Granted(grant, standing) => {
+            let stands = match standing {
+                Standing::Live { deadline } => Stands::Live(deadline.0),
+                Standing::Ended(ending) => Stands::Ended(match format!("{ending:?}").as_str() {
+                    "Released" => "released",
+                    "Expired" => "expired",
+                    _ => "revoked",
+                }),
+            };
+            let license = grant.license.product.0 * 10 + grant.license.tmr.0;
+            let (at, deadline) = (grant.granted.0, grant.deadline.0);
+            Said::Granted { token: grant.token.0, license, at, deadline, stands }
+        }
+        Outcome::Queued(place) => Said::Queued {
+            position: place.position,
+            length: place.length,
+            ask_before: place.ask_before.0,
+        },
+        Outcome::Renewed { deadline } => Said::Renewed(deadline.0),
+        Outcome::Released => Said::Released,
+        Outcome::Cancelled => Said::Cancelled,
+        Outcome::Done => Said::Done,
+        Outcome::Refused(Refusal::Rule(rule)) => Said::Refused(rule.code().to_lowercase().leak()),
+        Outcome::Refused(Refusal::Policy(rule)) => Said::Refused(rule.label()),
+        Outcome::Refused(refusal) => Said::Refused(refusal.reason().label()),
+    }
+}
+
+fn compare(level: Level, steps: &[Step]) {
+    let mut pair = Pair::new(level);
+    let opening = (0..6).flat_map(|edition| {
+        let attest = move |node| Op::Attest { edition, node };
+        [Op::Install { edition }].into_iter().chain((0..3).map(attest))
+    });
+    let asked = opening.chain([Op::SignAll]).collect();
+    let first =
+        Step { elapsed: 0, heard: 0b111, asked, new_term: false, stale: false, restart: false };
+    pair.play(&first);
+    for step in steps {
+        pair.play(step);
+    }
+    pair.replay();
+    pair.audit();
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
+
+    #[test]
+    fn every_answer_is_the_models(steps in prop::collection::vec(step(op()), 1..40)) {
+        compare(Level::LOWEST, &steps);
+    }
+
+    #[test]
+    fn level_2_matches_the_model(steps in prop::collection::vec(step(op_of_level_2()), 1..40)) {
+        compare(Level::TWO, &steps);
+    }
+
+    #[test]
+    fn level_3_matches_the_model(steps in prop::collection::vec(step(op_of_level_2()), 1..40)) {
+        compare(Level::THREE, &steps);
+    }
+}

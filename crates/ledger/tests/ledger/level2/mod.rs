@@ -1,0 +1,16 @@
+//! The rules of feature level 2.
+
+mod cluster;
+mod counts;
+mod devices;
+mod extend;
+mod firms;
+mod locks;
+mod models;
+mod policy_upload;
+mod quotas;
+mod records;
+mod removal;
+mod requests;
+
+const LEVEL: ledger::level::Level = ledger::level::Level::TWO;

@@ -1,0 +1,15 @@
+//! The ledger's rules and formats.
+
+mod backup;
+mod bounds;
+mod clocks;
+mod codec;
+mod history;
+mod history_of_chance;
+mod laws;
+mod level2;
+mod level3;
+mod stories;
+#[path = "../support/mod.rs"]
+mod support;
+mod teller;

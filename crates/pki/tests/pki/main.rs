@@ -1,0 +1,6 @@
+//! Certificates: their files, handshakes and renewal.
+
+mod containers;
+mod files;
+mod handshake;
+mod renewal;
