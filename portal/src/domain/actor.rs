@@ -35,12 +35,13 @@ pub(crate) struct Actor {
     pub stamp: String,
     /// Limits an API key. A session has all scopes.
     pub(super) scopes: Vec<Scope>,
+    pub(super) is_key: bool,
 }
 
 impl Actor {
     pub(super) fn new(user: User) -> Self {
         let stamp = web::secret::hash(user.password_hash.as_deref().unwrap_or_default());
-        Self { name: user.email.clone(), user, stamp, scopes: Scope::ALL.into() }
+        Self { name: user.email.clone(), user, stamp, scopes: Scope::ALL.into(), is_key: false }
     }
 
     /// An actor with all rights and no account.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use common::dates::{parse_date, parse_duration};
 use serde_json::{Value, json};
 
-use super::{Product, Terms};
+use super::{Actor, Product, Terms};
 use crate::error::{Checks, Result, parse};
 
 /// A rule such as `5, 30, 60..90, none`, or `any`, for each term that has one.
@@ -50,10 +50,18 @@ pub(super) fn check_allowed(
 }
 
 impl Product {
-    /// Like [`check_allowed`]. Unless the product is unrestricted, a term without a rule must
-    /// also have its default.
-    pub(super) fn check_terms(&self, terms: &Terms, before: Option<&Terms>) -> Result<()> {
+    /// Like [`check_allowed`]. Unless the product is unrestricted for this seller, a term without
+    /// a rule must also have its default.
+    pub(super) fn check_terms(
+        &self,
+        seller: &Actor,
+        terms: &Terms,
+        before: Option<&Terms>,
+    ) -> Result<()> {
         check_allowed(&self.allowed, terms, before)?;
+        if self.unrestricted_keys && seller.is_key && seller.is_vendor() {
+            return Ok(());
+        }
         let [terms, defaults] = [terms, &self.defaults].map(|it| json!(it));
         let (mut checks, before) = (Checks::default(), json!(before));
         let named = [&terms, &defaults].into_iter().filter_map(Value::as_object).flatten();

@@ -39,6 +39,7 @@ pub(crate) struct Product {
     pub defaults: Terms,
     pub allowed: BTreeMap<String, String>,
     pub unrestricted: bool,
+    pub unrestricted_keys: bool,
     pub includes: Vec<i64>,
     pub royalty: Option<u32>,
     pub currency: Option<String>,
@@ -74,6 +75,9 @@ pub(crate) struct ProductInput {
     pub allowed: BTreeMap<String, String>,
     /// Lets sellers set every term that has no rule. If omitted, it stays, or starts as false.
     pub unrestricted: Option<bool>,
+    /// Allows the same to the API keys of the vendor's administrators and staff. If omitted, it is
+    /// false when `unrestricted` is given. Otherwise it stays, or starts as true.
+    pub unrestricted_keys: Option<bool>,
     /// Makes a suite: the ids of up to 63 other products that each ticket also licenses.
     /// If omitted, they stay.
     pub includes: Option<Vec<i64>>,
@@ -128,7 +132,7 @@ impl Tx {
         Select::new(
             &format!(
                 "SELECT t.id, product_group_id, item, t.name, code, defaults_json, allowed_json, \
-                 {prices} archived_flag, unrestricted_flag, includes_json, \
+                 {prices} archived_flag, unrestricted_flag, unrestricted_keys_flag, includes_json, \
                  g.name AS product_group FROM products t \
                  JOIN product_groups g ON g.id = t.product_group_id"
             ),
@@ -205,8 +209,12 @@ impl Tx {
         checks.require("currency", valid, "Enter a currency code such as EUR.");
         let fits = input.includes.as_ref().is_none_or(|ids| ids.len() <= INCLUDES_MAX);
         checks.require("includes", fits, format!("Choose at most {INCLUDES_MAX} products."));
+        if input.unrestricted.is_some() {
+            input.unrestricted_keys.get_or_insert(false);
+        }
         if let Some(id) = id {
             let before = self.product(id).await?;
+            input.unrestricted_keys.get_or_insert(before.unrestricted_keys);
             input.unrestricted.get_or_insert(before.unrestricted);
             input.includes.get_or_insert(before.includes);
             input.code = input.code.or((input.name == before.name).then_some(before.code));
@@ -228,6 +236,8 @@ impl Tx {
         self.require_unique("products", id, "item", &input.item).await?;
         input.code = Some(self.product_code(id, &input).await?);
         input.unrestricted.get_or_insert(false);
+        // A script for release 0.1.1 sends neither field, and sells any terms.
+        input.unrestricted_keys.get_or_insert(true);
         input.includes.get_or_insert_default();
         let id = self.save("product", id, json!(input)).await?;
         let product = self.product(id).await?;

@@ -48,7 +48,7 @@ impl Portal {
             Error::Unauthorized("Send a valid API key as `Authorization: Bearer KEY`.".into())
         })?;
         let name = format!("{} (key {})", key.user, key.name);
-        Ok(Actor { name, scopes: key.scopes, ..tx.enabled_actor(key.user_id).await? })
+        Ok(Actor { name, scopes: key.scopes, is_key: true, ..tx.enabled_actor(key.user_id).await? })
     }
 }
 

@@ -72,7 +72,7 @@ impl Tx {
             return Err(Error::Conflict("This ticket has expired. Extend it first.".into()));
         }
         let product = self.product(ticket.product_id).await?;
-        product.check_terms(&parse(json!(refill))?, Some(&Terms::default()))?;
+        product.check_terms(&self.actor, &parse(json!(refill))?, Some(&Terms::default()))?;
         refill.add_to(&mut ticket.terms)?;
         self.audit("ticket.refill", id, json!(refill)).await?;
         self.book(&ticket, Booking::refill(&ticket, refill)).await?;
@@ -148,7 +148,7 @@ impl Tx {
         before: Option<&Terms>,
         start: Day,
     ) -> Result<()> {
-        product.check_terms(terms, before)?;
+        product.check_terms(&self.actor, terms, before)?;
         if terms.devices.is_some() && !product.includes.is_empty() && before.is_none() {
             return Err(Error::field("devices", "Sell a quota of devices as an item of its own."));
         }

@@ -63,7 +63,9 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
     });
     let unrestricted = Field::new(Kind::Flag, "unrestricted", "Allow terms without a rule")
         .hint("Sellers may then set or remove them freely");
-    editor.add("Allowed values", std::iter::once(unrestricted).chain(rules).collect());
+    let keys = Field::new(Kind::Flag, "unrestricted_keys", "Let your API keys choose terms")
+        .hint("The same, but only for the keys of your administrators and staff");
+    editor.add("Allowed values", [unrestricted, keys].into_iter().chain(rules).collect());
     let mut others = tx.products(&menu(None)).await?;
     others.items.retain(|it| Some(it.id) != visit.id && it.includes.is_empty());
     if !others.items.is_empty() || editor.initial["includes"].get(0).is_some() {

@@ -71,6 +71,31 @@ def test_a_new_item_sells_only_its_defaults_until_rules_widen_them(api):
     change(seller, ticket, **free)
 
 
+def test_a_shop_that_does_not_know_restrictions_sells_other_terms(api):
+    group, name = api.product()["product_group_id"], unique("cad")
+    item = {"product_group_id": group, "item": name, "name": name, "defaults": {"seats": 5}}
+    product = api.post("products", **item)
+    path, staff = f"products/{product['id']}", api.acting_as(api.user("staff", may_create=[group]))
+    assert not product["unrestricted"]
+    for shop in (api, staff):
+        ticket = shop.ticket(product, terms={"seats": 3, "units": 1})
+        assert ticket["terms"]["seats"] == 3
+        assert change(shop, ticket, seats=9)["terms"]["seats"] == 9
+        assert act(shop, ticket, "refill", units=7)["terms"]["units"] == 8
+    new_reseller(api, product)[1].ticket(product, terms={"seats": 3}, expect=422)
+
+    # An update keeps the setting, and rules still apply.
+    api.put(path, **item, allowed={"seats": "4..6"})
+    assert fields(change(api, ticket, 422, seats=3, borrow="1d")) == {"terms.seats"}
+    read = api.get(path)
+    api.put(path, **{it: read[it] for it in read.keys() - {"id", "product_group"}})
+    change(api, ticket, borrow="1d")
+
+    for restricted in (api.put(path, **item, unrestricted=False), api.product(unrestricted=False)):
+        assert fields(api.ticket(restricted, terms={"seats": 3}, expect=422)) == {"terms.seats"}
+    assert not api.put(path, **item)["unrestricted_keys"]
+
+
 def test_every_event_is_a_line_that_later_changes_leave_alone(api):
     product = api.product(defaults={"seats": 5, "units": 100})
     reseller, seller = new_reseller(api, product)
