@@ -38,6 +38,10 @@ const WAITS_MAX: usize = 100;
 const COURTESIES_MAX: usize = 4_096;
 /// How long a courtesy is tried at a time, and how long it rests in between.
 const COURTESY_PATIENCE: Duration = Duration::from_secs(60);
+/// An election usually ends within this time.
+const ELECTION: Duration = Duration::from_secs(1);
+/// During an election, how long another host has to accept a connection.
+const ACCEPT_WITHIN: Duration = Duration::from_millis(100);
 
 /// Shared by a client, its seats and its operators.
 pub(crate) struct Core {
@@ -216,12 +220,27 @@ impl Core {
         let mut doubt = false;
         let mut avoid: Option<Endpoint> = None;
         let mut told = None;
+        let election_ends = self.now() + ELECTION;
+        let mut leaderless: Option<Endpoint> = None;
         loop {
             let picked = self.endpoints().pick(self.now(), avoid.as_ref());
             let Some(picked) = picked else {
                 return Err(CallError::NotDone(no_endpoint()));
             };
-            let endpoint = self.connections.cheaper_than(&picked, avoid.as_ref()).unwrap_or(picked);
+            let mut endpoint =
+                self.connections.cheaper_than(&picked, avoid.as_ref()).unwrap_or(picked);
+            // The last server has lost its leader, and the next one may be that dead leader.
+            // The last one will know the new leader before a dial to a dead host times out.
+            if let Some(last) = leaderless.take().filter(|last| *last != endpoint)
+                && self.now() < election_ends
+            {
+                let within = ACCEPT_WITHIN.min(patience.left(self.now()) / 2);
+                let runtime = || self.lively_runtime();
+                if Box::pin(self.connections.is_silent(&endpoint, within, runtime)).await {
+                    self.endpoints().failed(&endpoint, self.now());
+                    avoid = Some(std::mem::replace(&mut endpoint, last));
+                }
+            }
             let left = patience.under_load(self.is_busy()).left(self.now());
             // A longer try must leave time for another server.
             let within = self.answer_limit().min(self.answer_within.max(left / 2)).min(left);
@@ -256,6 +275,7 @@ impl Core {
                 Next::Elsewhere(pause) if stays && retry::may_be_overload(failure.reason) => pause,
                 Next::Elsewhere(pause) => {
                     self.turn_away(&endpoint, &failure);
+                    leaderless = retry::may_be_overload(failure.reason).then(|| endpoint.clone());
                     avoid = Some(endpoint);
                     pause
                 }

@@ -232,10 +232,21 @@ fn a_leader_that_falls_silent_has_its_time() {
 /// Whichever way a client is connected, it is served before Raft's election timeout.
 #[test]
 fn a_silent_leader_is_replaced_when_its_lease_has_expired() {
-    play(170, async |world| {
+    (70..74).for_each(replaces_a_silent_leader);
+}
+
+#[test]
+#[ignore = "slow; .ci/full runs it"]
+fn a_silent_leader_is_replaced_in_time_with_a_hundred_more_seeds() {
+    (74..174).for_each(replaces_a_silent_leader);
+}
+
+fn replaces_a_silent_leader(seed: u64) {
+    play(seed, async |world| {
         world.serve_license(2).await;
         world.open_doors().await;
-        for way in ["follower", "leader", "balancer"].repeat(3) {
+        let ways = ["follower", "leader", "balancer"].repeat(3);
+        for way in ways.into_iter().chain(["follower, then leader"]) {
             // The balancers find the node that was restarted.
             tokio::time::sleep(Duration::from_secs(3)).await;
             let leader = world.leader().await;
@@ -245,6 +256,7 @@ fn a_silent_leader_is_replaced_when_its_lease_has_expired() {
             };
             let app = match way {
                 "follower" => at(&[one, other]),
+                "follower, then leader" => at(&[one, leader, other]),
                 "leader" => at(&[leader, one, other]),
                 _ => world.application_at_the_door("line-1"),
             };
@@ -255,7 +267,9 @@ fn a_silent_leader_is_replaced_when_its_lease_has_expired() {
             world.crash(leader, Survives::Nothing).await;
             let seat = app.acquire(PRODUCT).send().await?;
             let took = world.now() - failed;
-            assert!(took < SILENCE_MIN, "through a {way}: {took:?}");
+            let calls = world.trace().into_iter().filter(|line| line.at >= failed);
+            let calls: String = calls.map(|line| format!("\n{line}")).collect();
+            assert!(took < SILENCE_MIN, "through a {way}: {took:?}{calls}");
             seat.release().await?;
             world.restart(leader).await;
             world.until_same().await;

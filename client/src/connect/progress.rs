@@ -40,6 +40,11 @@ impl Progress {
         self.times().expires.is_some_and(|at| at <= Instant::now())
     }
 
+    pub(crate) fn is_accepted(&self) -> bool {
+        let times = self.times();
+        times.accepted.or(times.queued).is_some()
+    }
+
     /// When the server last signaled.
     pub(crate) fn queued_at(&self) -> Option<Instant> {
         self.times().queued

@@ -183,6 +183,18 @@ impl Connections {
         Err(Failure::new(Outcome::NotDone, Reason::Overloaded, message))
     }
 
+    /// Whether the host neither accepts nor refuses a connection in time. The dial goes on.
+    pub(crate) async fn is_silent(
+        &self,
+        endpoint: &Endpoint,
+        within: Duration,
+        home: impl FnOnce() -> Handle,
+    ) -> bool {
+        let opening = self.open(endpoint, Lane::Short, self.dialer.connect_within, home);
+        timeout(within, opening).await.is_err()
+            && !self.slot(endpoint, Lane::Short).progress.is_accepted()
+    }
+
     fn take_recovered(&self, endpoint: &Endpoint) -> Option<Connection> {
         let recovered = self.recovery().take_recovered(endpoint)?;
         self.dialer.connected.notify_waiters();
