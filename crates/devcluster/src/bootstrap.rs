@@ -8,6 +8,7 @@ use admin::context::Purpose;
 use common::failure::Failure;
 use common::files::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use license::keyfile::Cost;
 use license::product::{FirmCode, LicenseId, LicenseSerial, ProductCode, ProductName};
 use license::request::ClusterRequest;
 use license::terms::{Counting, Feature, Terms};
@@ -169,7 +170,8 @@ impl DevCluster {
     pub async fn self_issue(&self, product: &str, seats: u32) -> Result<Installed, Failure> {
         let dir = VendorDir::new(self.layout().dir().join("self-issued"));
         if !dir.root_file().exists() {
-            dir.create("The customer", FirmCode(FIRM.0 + 1), PASSPHRASE, Existing::Replace)?;
+            let firm = FirmCode(FIRM.0 + 1);
+            dir.create_at(Cost::Minimal, "The customer", firm, PASSPHRASE, Existing::Replace)?;
         }
         let connection = self.operate().await?;
         Self::trust(&connection, &dir).await?;

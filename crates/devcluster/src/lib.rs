@@ -29,6 +29,7 @@ pub use bootstrap::Installed;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 pub use layout::{Layout, Made, Ports, Server};
+use license::keyfile::Cost;
 use license::product::FirmCode;
 pub use process::Process;
 use vendor::directory::VendorDir;
@@ -274,11 +275,6 @@ impl DevCluster {
     pub fn target(&self, purpose: Purpose) -> Target {
         let endpoint =
             |server| trine_client::Endpoint::new("127.0.0.1", self.made.ports.client(server));
-        let name = |name| if self.is_single() { server::serve::ADMIN } else { name }.to_owned();
-        let pair = match purpose {
-            Purpose::Application => self.pair(&Certificate::Application(name(APPLICATION))),
-            Purpose::Operator => self.pair(&Certificate::Operator(name(OPERATOR))),
-        };
         let (hosts, nodes) = match self.is_single() {
             true => (&Server::NODES[..1], &Server::NODES[..1]),
             false => (&Server::BALANCERS[..], &Server::NODES[..]),
@@ -287,7 +283,7 @@ impl DevCluster {
             hosts: hosts.iter().copied().map(endpoint).collect(),
             nodes: nodes.iter().copied().map(endpoint).collect(),
             ca: self.layout.pki().join("ca.pem"),
-            credential: Credential::Certificate(pair),
+            credential: Credential::Certificate(self.pair(purpose)),
             development: Some(self.layout.dir().to_owned()),
         }
     }
@@ -332,15 +328,20 @@ impl DevCluster {
             ca: Some(target.ca),
             token_file: None,
             development: target.development,
-            application: Some(self.pair(&Certificate::Application(APPLICATION.to_owned()))),
-            operator: Some(self.pair(&Certificate::Operator(OPERATOR.to_owned()))),
+            application: Some(self.pair(Purpose::Application)),
+            operator: Some(self.pair(Purpose::Operator)),
         };
         let body = toml::to_string(&context)
             .map_err(|error| Failure::failed(format!("cannot encode the context: {error}")))?;
         Ok(format!("# Written by `trine up`: how clients reach the development cluster.\n{body}"))
     }
 
-    fn pair(&self, certificate: &Certificate) -> Pair {
+    fn pair(&self, purpose: Purpose) -> Pair {
+        let name = |name| if self.is_single() { server::serve::ADMIN } else { name }.to_owned();
+        let certificate = match purpose {
+            Purpose::Application => Certificate::Application(name(APPLICATION)),
+            Purpose::Operator => Certificate::Operator(name(OPERATOR)),
+        };
         let stem = self.layout.pki().join(certificate.file_stem());
         Pair { cert: with_ending(&stem, "pem"), key: with_ending(&stem, "key") }
     }
@@ -475,7 +476,7 @@ fn make_vendor(layout: &Layout) -> Result<(), Failure> {
     if vendor.root_file().exists() {
         return Ok(());
     }
-    vendor.create(VENDOR, FIRM, PASSPHRASE, Existing::Replace).map(drop)
+    vendor.create_at(Cost::Minimal, VENDOR, FIRM, PASSPHRASE, Existing::Replace).map(drop)
 }
 
 /// A name may hold dots, so the ending is added and replaces nothing.

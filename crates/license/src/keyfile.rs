@@ -22,6 +22,17 @@ pub const PASSPHRASE_MIN: usize = 8;
 /// The most memory that opening a key file may take, in bytes.
 const MEMORY_MAX: u64 = 256 * 1024 * 1024;
 
+/// What one guess of the passphrase costs.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum Cost {
+    /// 128 MiB and about half a second.
+    Recommended,
+    /// Almost nothing. Only for a key whose passphrase is public.
+    Minimal,
+}
+
 /// Why a key file is not opened or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyRefusal {
@@ -49,6 +60,7 @@ pub enum KeyRefusal {
 pub(crate) fn export<R: CryptoRng>(
     secret: &SigningKey,
     passphrase: &[u8],
+    cost: Cost,
     rng: &mut R,
 ) -> Result<Zeroizing<String>, KeyRefusal> {
     if passphrase.len() < PASSPHRASE_MIN {
@@ -57,16 +69,20 @@ pub(crate) fn export<R: CryptoRng>(
     let (mut salt, mut iv) = ([0; 16], [0; 16]);
     rng.fill_bytes(&mut salt);
     rng.fill_bytes(&mut iv);
-    encrypt(secret, passphrase, &salt, iv).map_err(|_| KeyRefusal::NotWritten)
+    let cost = match cost {
+        Cost::Recommended => scrypt::Params::RECOMMENDED,
+        Cost::Minimal => scrypt::Params::new(4, 8, 1).map_err(|_| KeyRefusal::NotWritten)?,
+    };
+    encrypt(secret, passphrase, cost, &salt, iv).map_err(|_| KeyRefusal::NotWritten)
 }
 
 fn encrypt(
     secret: &SigningKey,
     passphrase: &[u8],
+    cost: scrypt::Params,
     salt: &[u8; 16],
     iv: [u8; 16],
 ) -> Result<Zeroizing<String>, pkcs8::Error> {
-    let cost = scrypt::Params::RECOMMENDED;
     let parameters = pbes2::Parameters::generate_scrypt_aes256cbc(cost, salt, iv)?;
     let plain = secret.to_pkcs8_der()?;
     let encrypted = PrivateKeyInfoRef::try_from(plain.as_bytes())?

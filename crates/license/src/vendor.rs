@@ -15,7 +15,7 @@ use crate::content::ContentKey;
 use crate::device;
 use crate::frost::{self, Split};
 use crate::key::{PublicKey, Signature, Statement};
-use crate::keyfile::{self, KeyRefusal};
+use crate::keyfile::{self, Cost, KeyRefusal};
 use crate::local::Confirmation;
 use crate::package::{LicenseStatement, Package};
 use crate::product::{ActId, ClusterId, FirmCode, ProductName};
@@ -108,7 +108,17 @@ impl RootKey {
         passphrase: &[u8],
         rng: &mut R,
     ) -> Result<Zeroizing<String>, KeyRefusal> {
-        keyfile::export(&self.secret, passphrase, rng)
+        self.export_at(Cost::Recommended, passphrase, rng)
+    }
+
+    #[doc(hidden)]
+    pub fn export_at<R: CryptoRng>(
+        &self,
+        cost: Cost,
+        passphrase: &[u8],
+        rng: &mut R,
+    ) -> Result<Zeroizing<String>, KeyRefusal> {
+        keyfile::export(&self.secret, passphrase, cost, rng)
     }
 
     /// Opens an exported root key.
@@ -253,7 +263,17 @@ impl Vendor {
         passphrase: &[u8],
         rng: &mut R,
     ) -> Result<Zeroizing<String>, KeyRefusal> {
-        keyfile::export(&self.secret, passphrase, rng)
+        self.export_at(Cost::Recommended, passphrase, rng)
+    }
+
+    #[doc(hidden)]
+    pub fn export_at<R: CryptoRng>(
+        &self,
+        cost: Cost,
+        passphrase: &[u8],
+        rng: &mut R,
+    ) -> Result<Zeroizing<String>, KeyRefusal> {
+        keyfile::export(&self.secret, passphrase, cost, rng)
     }
 
     /// Opens an exported firm key.
