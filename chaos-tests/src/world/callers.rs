@@ -168,6 +168,14 @@ impl World {
         LicensingClient::new(channel.expect("the balancer is up"))
     }
 
+    /// An application's connector for use without the library, and the balancers' own addresses.
+    pub fn plain_connector(&self, name: &str) -> (Arc<dyn Connector>, Vec<Endpoint>) {
+        let identity = Identity::new(Role::Application, name).expect("a valid name");
+        let caller = net::Caller::new(Some(identity), self.inner.addresses.clone(), 0);
+        let names = self.balancer_names().into_iter();
+        (Arc::new(caller), names.map(|name| Endpoint::new(name, net::CLIENT_PORT)).collect())
+    }
+
     /// A direct line to a node's peer listener, as another node has it.
     pub async fn peer(&self, node: u64, as_node: u64) -> PeerClient<tonic::transport::Channel> {
         net::peer(node, as_node).await.expect("the node is up")

@@ -184,6 +184,11 @@ impl World {
         self.machine(node).platter().set_syncs_lie(true);
     }
 
+    /// How many syncs a node's disk has completed.
+    pub fn syncs(&self, node: u64) -> u64 {
+        self.machine(node).platter().syncs()
+    }
+
     /// How many changes a crash of this node would lose now.
     pub fn unsynced(&self, node: u64) -> usize {
         self.machine(node).platter().unsynced()

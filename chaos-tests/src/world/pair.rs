@@ -18,6 +18,7 @@ use balancer::net::{Accepted, Connector, Incoming};
 use balancer::pair::Pair;
 use balancer::{Parts, run};
 use tokio::io::{AsyncWriteExt as _, DuplexStream};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 use turmoil::net::{TcpListener, TcpStream};
 
@@ -59,6 +60,7 @@ pub(super) struct Balancer {
     weight: Arc<AtomicI32>,
     /// What keepalived tells the process that runs.
     notices: RefCell<Option<DuplexStream>>,
+    drain: Notify,
 }
 
 impl Balancer {
@@ -71,6 +73,7 @@ impl Balancer {
             base: OnceCell::new(),
             weight: Arc::default(),
             notices: RefCell::default(),
+            drain: Notify::new(),
         }
     }
 
@@ -111,7 +114,9 @@ impl Balancer {
             connector: Line,
             pair: Some(Pair { notices: Box::new(told), tell }),
         };
-        Ok(run(self.config()?, parts, std::future::pending()).await?)
+        run(self.config()?, parts, self.drain.notified()).await?;
+        // The machine stays up and refuses connections.
+        std::future::pending().await
     }
 
     fn priority(&self) -> i32 {
@@ -252,6 +257,11 @@ impl World {
         self.note(format_args!("{} crashes", balancer.name));
         balancer.up.set(false);
         self.order(move |sim| sim.crash(balancer.name.as_str())).await;
+    }
+
+    /// Asks a balancer to drain and end, as a service manager does.
+    pub fn drain_balancer(&self, number: usize) {
+        self.balancer(number).expect("one of the two").drain.notify_one();
     }
 
     /// The names of the balancers, if there are any.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use chaos_tests::world::{Ending, NODES, PRODUCT, Survives, World, others, play};
+use futures_util::future::join_all;
 use node::raft::timing::SILENCE_MIN;
 use pki::Role;
 use tokio::time::sleep;
@@ -293,6 +294,66 @@ fn without_a_quorum_nothing_is_promised() {
         assert_eq!(seats_held(&world).await, 1);
         seat.release().await?;
         world.until_same().await;
+        Ok(())
+    });
+}
+
+/// The demo's quorum check, without its allowance for timeouts: behind the balancers, a node
+/// refuses every request that comes more than two seconds after the loss.
+#[test]
+fn without_a_quorum_every_later_request_of_a_crowd_is_refused() {
+    for seed in 1..=3 {
+        play(seed, async |world| {
+            world.serve_license(50).await;
+            world.open_doors().await;
+            let first = world.leader().await;
+            world.kill(first).await;
+            let follower = world.followers().await.into_iter().find(|node| *node != first);
+            sleep(secs(2)).await;
+            world.kill(follower.expect("a live follower")).await;
+            let killed = world.now();
+            let errors = join_all((0..40).map(async |number| {
+                sleep(ms(100 * number)).await;
+                let app = world.application_at_the_door(&format!("line-{number}"));
+                app.acquire(PRODUCT).fail_fast().send().await.map(drop).unwrap_err()
+            }))
+            .await;
+            assert!(matches!(errors[0], AcquireError::Unknown { .. }), "{}", errors[0]);
+            for later in &errors[20..] {
+                assert!(matches!(later, AcquireError::NotDone(_)), "{later}");
+                assert_eq!(later.reason(), Reason::NoQuorum, "{later}");
+            }
+            // Retries and withdrawals are answered too.
+            let trace = world.trace();
+            let later = || trace.iter().filter(|line| line.at > killed + secs(2));
+            assert!(later().any(|line| line.what.contains("outcome: NotDone")));
+            for line in later() {
+                assert!(!line.what.contains("outcome: Unknown"), "{line}");
+            }
+            Ok(())
+        });
+    }
+}
+
+/// About thirty heartbeats fail. Only the leader logs that, and each kind of error once.
+#[test]
+fn a_stopped_follower_is_logged_once() {
+    play(1, async |world| {
+        world.serve_license(1).await;
+        let leader = world.leader().await;
+        let [follower, _] = others(leader);
+        let start = world.journal().len();
+        world.kill(follower).await;
+        sleep(secs(3)).await;
+        world.restart(follower).await;
+        sleep(secs(8)).await;
+        let log = world.journal().split_off(start);
+        for (event, times) in [("failing", 1..=4), ("recovered", 1..=1)] {
+            let words = format!("{event} peer=\"node-{follower}");
+            let lines: Vec<_> = log.iter().filter(|line| line.contains(&words)).collect();
+            assert!(times.contains(&lines.len()), "{event}: {lines:#?}");
+            assert!(lines.iter().all(|it| it.contains(&format!("node-{leader} "))), "{lines:#?}");
+        }
         Ok(())
     });
 }

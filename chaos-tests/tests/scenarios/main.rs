@@ -1,10 +1,12 @@
 //! Fixed scenarios in the simulator.
 
 mod amnesia;
+mod batching;
 mod determinism;
 mod doors;
 mod failover;
 mod leaders;
+mod planned_moves;
 mod restored;
 mod shares;
 mod snapshots;

@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 use trine_cli::devcluster::{Death, Server, health};
 
-use super::backup::{hosts, lose_everything};
+use super::backup::{back_up, hosts, lose_everything};
 use super::caller::{PATIENCE, eventually, eventually_or};
 use super::cluster::{Cluster, word};
 use super::outage::copy;
@@ -139,8 +139,7 @@ fn a_node_with_data_from_before_a_restore_stops_and_stops_nobody() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = |name: &str| dir.path().join(name).display().to_string();
     let (secret, backup) = (file("secret.txt"), file("today.backup"));
-    fs::write(&secret, "correct horse").expect("a passphrase");
-    user.json(&["cluster", "backup", &backup, "--passphrase-file", &secret]);
+    back_up(cluster.caller(), &backup, &secret);
     // A cluster begins in a low term, and a restored one does so again.
     let high = term(&stage) + 11;
     for _ in 0..100 {
@@ -159,7 +158,7 @@ fn a_node_with_data_from_before_a_restore_stops_and_stops_nobody() {
     lose_everything(cluster, &[1, 2, 3]);
     let nodes = hosts(cluster);
     let restore = ["--host", &nodes, "cluster", "restore", &backup, "--quiet", "0s"];
-    let restored = user.json(&[&restore[..], &["--passphrase-file", &secret]].concat());
+    let restored = user.json(&[&restore[..], &["--identity", &secret]].concat());
     eventually("the restored cluster serves", || {
         user.run(&["acquire", "line", "--ttl", "1s"]).status.success().then_some(())
     });
@@ -202,8 +201,7 @@ fn two_nodes_with_data_from_before_a_restore_give_out_nothing_and_are_named() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = |name: &str| dir.path().join(name).display().to_string();
     let (secret, backup) = (file("secret.txt"), file("today.backup"));
-    fs::write(&secret, "correct horse").expect("a passphrase");
-    user.json(&["cluster", "backup", &backup, "--passphrase-file", &secret]);
+    back_up(cluster.caller(), &backup, &secret);
     let lost = user.json(&["acquire", "line", "--ttl", "1h"]);
     let data = |node: u8| cluster.servers().layout().home(Server::Node(node)).join("data");
     let kept = |node: u8, what: &str| dir.path().join(format!("{what}-{node}"));
@@ -216,7 +214,7 @@ fn two_nodes_with_data_from_before_a_restore_give_out_nothing_and_are_named() {
     lose_everything(&cluster, &[1, 2, 3]);
     let nodes = hosts(&cluster);
     let restore = ["--host", &nodes, "cluster", "restore", &backup, "--quiet", "0s"];
-    let restored = user.json(&[&restore[..], &["--passphrase-file", &secret]].concat());
+    let restored = user.json(&[&restore[..], &["--identity", &secret]].concat());
     let held = eventually("the restored cluster serves", || {
         let output = user.run(&["--json", "acquire", "line", "--ttl", "1h"]);
         serde_json::from_slice::<serde_json::Value>(&output.stdout).ok()

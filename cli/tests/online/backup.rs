@@ -18,6 +18,12 @@ pub(crate) fn hosts(cluster: &Cluster) -> String {
     ports.map(|port| format!("127.0.0.1:{port}")).join(",")
 }
 
+/// Takes a backup for a new key in the file `key`. A passphrase would cost a second for each use.
+pub(crate) fn back_up(user: &Caller, backup: &str, key: &str) {
+    let recipient = word(&user.json(&["cluster", "backup-key", "-o", key]), "recipient");
+    user.json(&["cluster", "backup", backup, "--recipient", &recipient]);
+}
+
 /// All three nodes lose everything; those of `containers` find their own again.
 pub(crate) fn lose_everything(cluster: &Cluster, containers: &[u8]) {
     let mut servers = cluster.servers();
@@ -136,10 +142,10 @@ fn a_cluster_comes_back_from_its_backup() {
     let nodes = hosts(&cluster);
     let restore = |quiet: &str| {
         let words = ["--host", &nodes, "cluster", "restore", text(&backup)];
-        let words = [&words[..], &["--identity", text(&key), "--quiet", quiet]].concat();
+        let words = [&words[..], &["--identity", text(&key), "--quiet", quiet, "--yes"]].concat();
         words.into_iter().map(str::to_owned).collect::<Vec<_>>()
     };
-    let words = restore("6s");
+    let words = restore("1h");
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let refusal = user.refused(3, &words);
     assert_eq!(refusal.reason, "RESTORE_REFUSED");
@@ -153,7 +159,6 @@ fn a_cluster_comes_back_from_its_backup() {
     assert_eq!(begun["to_reissue"], Value::Array(Vec::new()));
     assert_eq!(begun["tokens"][0]["name"], "robot");
     assert_eq!(begun["cluster"], verified["cluster"]);
-    let epoch = begun["epoch"].as_u64().expect("an epoch");
 
     // The holder goes on; nobody else gets a seat before the lost one has ended.
     let (lease, token) = (word(&held, "lease"), word(&held, "token"));
@@ -166,8 +171,13 @@ fn a_cluster_comes_back_from_its_backup() {
     refusal.says(&["restored from a backup", "renewed"]);
     let renew_lost = ["renew", &word(&lost, "lease"), "--token", &word(&lost, "token")];
     assert_eq!(user.refused(3, &renew_lost).reason, "NO_SUCH_LEASE");
-    assert!(quiet(&user).is_some_and(|ms| ms > 0), "the quiet was over too soon to be seen");
+    assert!(quiet(&user).is_some_and(|ms| ms > 0));
     assert!(user.page(&["cluster", "status"]).contains("nothing is granted"));
+
+    // A short grant freeze ends by itself.
+    lose_everything(&cluster, &[1, 2, 3]);
+    let begun = user.json(&restore("2s").iter().map(String::as_str).collect::<Vec<_>>());
+    let epoch = begun["epoch"].as_u64().expect("an epoch");
     let waited = user.json(&["acquire", "cad", "--wait", "30s"]);
     assert!(waited["token"].as_u64() > Some(epoch << 20), "{waited} in epoch {epoch}");
     assert_eq!(quiet(&user), Some(0));

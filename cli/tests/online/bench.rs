@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use trine_cli::devcluster::Server;
 
 use super::caller::Caller;
+use super::cluster::exclude_other_failovers;
 use super::shared::shared;
 use super::terminal::Terminal;
 
@@ -185,19 +186,6 @@ fn ctrl_c_ends_the_question() {
     assert_eq!(bench.ends(), 130, "{}", bench.seen);
 }
 
-/// What makes many clients cheap, in any build and on any machine: else each pair would
-/// have two entries of its own, with three syncs each.
-#[test]
-fn a_crowd_shares_entries_and_their_syncs() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let words = ["bench", "pair", "--spawn", "--dir", ".", "--clients", "64", "--secs", "2"];
-    let report = Caller::new(dir.path()).json(&words);
-    assert_eq!(runs(&report), [("pair".into(), 64)]);
-    let cost = &report["runs"][0]["cost"];
-    assert!(cost["commands_per_entry"].as_f64() > Some(3.0), "{cost}");
-    assert!(cost["syncs"].as_f64() < Some(2.0), "{cost}");
-}
-
 /// Seats that nobody renews end at once; beside it stands what all of it cost.
 #[test]
 fn a_cluster_of_its_own_is_weighed_and_removed() {
@@ -218,6 +206,7 @@ fn a_cluster_of_its_own_is_weighed_and_removed() {
         .collect();
     assert_eq!(names, ["node-1", "node-2", "node-3", "balancer-1", "balancer-2", "bench"]);
     assert!(cost["syncs"].as_f64() > Some(0.0), "{cost}");
+    assert!(cost["commands_per_entry"].as_f64() >= Some(1.0), "{cost}");
     let left = std::fs::read_dir(dir.path()).expect("the directory").flatten();
     let left: Vec<_> = left.filter(|entry| entry.file_name() != ".config").collect();
     assert!(left.is_empty(), "{left:?}");
@@ -231,6 +220,7 @@ fn with_open_files(dir: &tempfile::TempDir, limit: &str) -> Caller {
 /// The benchmark must raise a soft limit that is too low for its clients.
 #[test]
 fn a_site_keeps_its_seats_through_the_loss_of_the_leader_and_a_balancer() {
+    exclude_other_failovers();
     let dir = tempfile::tempdir().expect("a directory");
     let words = ["--json", "bench", "site", "--clients", "150", "--secs", "1"];
     let cluster = ["--dir", ".", "--engine", "embedded", "--proofs", "--products", "5"];
@@ -280,6 +270,7 @@ fn proved_pairs_are_spread_over_accounts() {
 
 #[test]
 fn failover_is_measured_for_a_killed_and_a_frozen_leader() {
+    exclude_other_failovers();
     let dir = tempfile::tempdir().expect("a directory");
     let caller = Caller::new(dir.path());
     let leaders = |words: &[&str]| {

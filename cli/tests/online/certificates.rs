@@ -190,7 +190,7 @@ fn a_revoked_operator_is_refused_on_a_connection_that_stands() {
 /// replaced, while the new one goes on.
 #[test]
 fn one_certificate_is_revoked_and_others_of_that_name_go_on() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let operator = cluster.caller();
     cluster.license("shut-out", 9);
     let dir = pki(&cluster);

@@ -7,7 +7,9 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
+use trine_cli::context::Purpose;
 use trine_cli::devcluster::{DevCluster, Installed, Plan, Ports, Server};
+use trine_cli::online::Connection;
 use trine_cli::world::World;
 
 use super::caller::{Caller, PATIENCE, eventually};
@@ -29,6 +31,11 @@ pub(crate) fn prepared(dir: &Path) -> DevCluster {
     prepared_on(None, dir)
 }
 
+/// A loopback address on which nobody listens, and which no other test is given.
+pub(crate) fn unused_address() -> String {
+    format!("127.0.0.1:{}", Ports::free().expect("free ports").client(Server::Node(1)))
+}
+
 /// The binary that users run.
 pub(crate) fn trine() -> PathBuf {
     PathBuf::from(env!("CARGO_BIN_EXE_trine"))
@@ -44,7 +51,33 @@ pub(crate) fn prepared_on(engine: Option<&str>, dir: &Path) -> DevCluster {
     DevCluster::prepare(plan, WORLD).expect("a development cluster")
 }
 
+/// Waits until no other failover test runs, and keeps them out until the calling test ends.
+///
+/// A test calls this first if it stops, freezes or moves a leader. An election needs timely
+/// answers, and the reconnects after another test's election would delay them.
+pub(crate) fn exclude_other_failovers() {
+    static FAILOVER: Mutex<()> = Mutex::new(());
+    thread_local! {
+        /// The test harness gives each test a thread.
+        static GUARD: MutexGuard<'static, ()> = FAILOVER.lock().unwrap_or_else(PoisonError::into_inner);
+    }
+    GUARD.with(|_| ());
+}
+
 impl Cluster {
+    /// A single server, for a test that needs its own ledger but no balancer or second process.
+    /// Licenses that the test issues itself need `--hosting server`.
+    pub(crate) fn single() -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        Self::start(prepared(&dir.path().join("cluster")).into_single(), Some(dir))
+    }
+
+    /// A cluster for a failover test; see [`exclude_other_failovers`].
+    pub(crate) fn for_failover() -> Self {
+        exclude_other_failovers();
+        Self::alone()
+    }
+
     /// A cluster for one story alone.
     pub(crate) fn alone() -> Self {
         let dir = tempfile::tempdir().expect("a directory");
@@ -86,6 +119,12 @@ impl Cluster {
     /// Somebody who uses the cluster by its context, as the user of `trine up`.
     pub(crate) fn caller(&self) -> &Caller {
         &self.caller
+    }
+
+    /// An application in this process, which is much cheaper than a command for each call.
+    pub(crate) fn client(&self) -> trine_client::Client {
+        let target = self.servers().target(Purpose::Application);
+        self.block_on(Connection::to(target)).expect("a connection").client
     }
 
     /// The cluster's processes and files.

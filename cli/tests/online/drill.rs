@@ -9,7 +9,7 @@ use super::cluster::Cluster;
 /// load, and the report says that no seat was lost or doubled.
 #[test]
 fn a_shared_cluster_is_drilled_once_somebody_agrees() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     let caller = cluster.caller();
     cluster.license("cad", 20);
     let context = cluster.servers().save_context().expect("a context");

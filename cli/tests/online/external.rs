@@ -2,7 +2,6 @@
 //! `cargo test --workspace --test online external:: -- --ignored`.
 
 use std::fs;
-use std::net::TcpListener;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -67,8 +66,7 @@ impl Prometheus {
         });
         let dir = cluster.caller().dir();
         fs::write(dir.join("prometheus.yml"), config.to_string()).expect("a configuration");
-        let free = TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-        let address = free.expect("a free port");
+        let address = super::cluster::unused_address();
         let process = Command::new("prometheus")
             .args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=error"])
             .arg(format!("--web.listen-address={address}"))

@@ -8,12 +8,14 @@ fn words(line: &str) -> Vec<&str> {
 
 #[test]
 fn a_self_issued_license_does_not_replace_the_vendors() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let user = cluster.caller().with("TRINE_VENDOR_PASSPHRASE", "a vendor's passphrase");
     let run = |line: &str| user.json(&words(line));
     let refused = |line: &str| user.refused(3, &words(line));
     let ca = word(&run("license request -o request"), "ca_fingerprint");
-    let issue = format!("vendor issue --request request --ca-fingerprint {ca} --product cad-pro");
+    let issue = format!(
+        "vendor issue --request request --ca-fingerprint {ca} --product cad-pro --hosting server"
+    );
     let [real, own] = [("real", 1, 1), ("own", 1_000_000, 2)].map(|(dir, seats, serial)| {
         run(&format!("vendor init --dir {dir} --name Example --firm 6000042"));
         run(&format!(

@@ -188,7 +188,7 @@ fn csv_and_json_say_the_same_of_one_subject() {
 
 #[test]
 fn space_for_the_history_is_set_beside_its_days() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let caller = cluster.caller();
     let kept = caller.json(&["usage", "retain", "--mebibytes", "64"]);
     assert_eq!((&kept["days"], &kept["mebibytes"]), (&400.into(), &64.into()));
@@ -283,9 +283,11 @@ impl Hands {
 }
 
 /// Takes a seat and gives it back, so many times.
-fn work(caller: &Caller, rounds: u32) {
+fn work(cluster: &Cluster, rounds: u32) {
+    let client = cluster.client();
     for _ in 0..rounds {
-        caller.give_back(&caller.json(&["acquire", "busy"]));
+        let seat = cluster.block_on(client.acquire("busy").send()).expect("a seat");
+        cluster.block_on(seat.release()).expect("a release");
     }
 }
 
@@ -333,7 +335,7 @@ fn every_node_is_read_through_a_balancer_and_the_one_that_was_not_is_named() {
     cluster.license("busy", 1);
     let balancer = at_balancer(&cluster);
     let caller = cluster.caller();
-    work(caller, 3);
+    work(&cluster, 3);
     let audit = || {
         let output =
             caller.run(&["--json", "--host", &balancer, "usage", "verify", "--every-node"]);
@@ -437,7 +439,7 @@ fn a_node_fetches_the_history_it_missed_and_rot_on_one_disk_is_named() {
     let away = followers[0];
     cluster.block_on(cluster.servers().kill(away)).expect("killed");
     // Some four snapshots: the first may still be written while its entries are asked for.
-    work(caller, 200);
+    work(&cluster, 200);
     cluster.block_on(async { cluster.servers().start(away) }).expect("started");
     until_all_have_it(caller);
     let log = fs::read_to_string(cluster.servers().layout().log(away)).expect("its log");

@@ -1,28 +1,20 @@
 //! Finding the server: --host, TRINE_HOST, CODEMETER_HOST, the context; lists
 //! and bare hosts.
 
-use std::net::TcpListener;
-
 use trine_cli::devcluster::Server;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, unused_address};
 use super::shared::shared;
 
 fn address(cluster: &Cluster, server: Server) -> String {
     format!("127.0.0.1:{}", cluster.servers().ports().client(server))
 }
 
-/// Where nobody listens.
-fn nowhere() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    listener.local_addr().expect("its address").to_string()
-}
-
 #[test]
 fn a_host_list_passes_over_servers_that_are_not_there() {
     let cluster = shared();
     cluster.license("hosts", 10);
-    let list = format!("{},{}", nowhere(), address(cluster, Server::Balancer(2)));
+    let list = format!("{},{}", unused_address(), address(cluster, Server::Balancer(2)));
     cluster.caller().json(&["--host", &list, "acquire", "hosts"]);
     // No balancer is needed at all.
     let nodes = Server::NODES.map(|node| address(cluster, node)).join(",");
@@ -36,7 +28,7 @@ fn a_host_list_passes_over_servers_that_are_not_there() {
 fn the_flag_comes_before_the_environment_and_ours_before_theirs() {
     let cluster = shared();
     cluster.license("order", 10);
-    let (here, nowhere) = (address(cluster, Server::Balancer(1)), nowhere());
+    let (here, nowhere) = (address(cluster, Server::Balancer(1)), unused_address());
     let take = ["acquire", "order"];
     cluster.caller().with("CODEMETER_HOST", &here).json(&take);
     cluster.caller().with("CODEMETER_HOST", &nowhere).refused(4, &take);
@@ -51,7 +43,7 @@ fn the_flag_comes_before_the_environment_and_ours_before_theirs() {
 #[test]
 fn nobody_there_is_exit_code_4_and_names_who_was_asked() {
     let cluster = shared();
-    let host = nowhere();
+    let host = unused_address();
     let refusal = cluster.caller().refused(4, &["--host", &host, "acquire", "demo"]);
     assert_eq!(refusal.reason, "UNREACHABLE");
     refusal.says(&[&host]);

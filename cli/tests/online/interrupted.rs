@@ -32,7 +32,7 @@ fn leader_dies_and_comes_back(cluster: &Cluster) {
 /// old disk is in others' hands; and the balancers learn where the new node is.
 #[test]
 fn a_replacement_cut_off_at_every_step_goes_on_and_ends_unasked() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     let license = cluster.license("press", 3).license;
     let caller = cluster.caller();
     // Longer than the outages of this story.
@@ -104,7 +104,7 @@ fn a_replacement_cut_off_at_every_step_goes_on_and_ends_unasked() {
 /// The leader is stopped for work on its machine: a voter leads, not the new node.
 #[test]
 fn a_leader_that_drains_hands_over_to_a_voter_though_a_newcomer_has_caught_up() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     let caller = cluster.caller();
     let leader = cluster.leader();
     let old = leader % 3 + 1;

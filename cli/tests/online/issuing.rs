@@ -27,7 +27,8 @@ impl Vendor {
     }
 
     fn words<'a>(&'a self, product: &'a str, terms: &[&'a str]) -> Vec<&'a str> {
-        let request = ["vendor", "issue", "--request", "cluster.request", "--force"];
+        let request =
+            ["vendor", "issue", "--request", "cluster.request", "--hosting=server", "--force"];
         [&request[..], &["--ca-fingerprint", &self.ca, "--product", product, "-o", product], terms]
             .concat()
     }
@@ -39,7 +40,7 @@ impl Vendor {
 
 #[test]
 fn an_update_keeps_the_model_and_adds_to_its_totals() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let vendor = Vendor::of(&cluster);
     let terms = [
         ["--seats", "5", "--counting", "per-user", "--borrow", "7d"],
@@ -85,7 +86,7 @@ fn an_update_keeps_the_model_and_adds_to_its_totals() {
 
 #[test]
 fn a_trial_has_an_end_and_a_warning_from_its_first_use() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let vendor = Vendor::of(&cluster);
     let (user, show) = (&vendor.caller, ["license", "show", "cad"]);
     let install = |terms: &[&str]| {
@@ -117,7 +118,7 @@ fn a_trial_has_an_end_and_a_warning_from_its_first_use() {
 
 #[test]
 fn an_ended_trial_is_no_fault_beside_a_paid_license() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let vendor = Vendor::of(&cluster);
     let user = &vendor.caller;
     vendor.issue("cad", &["--seats", "2", "--trial", "1s"]);
@@ -134,7 +135,7 @@ fn an_ended_trial_is_no_fault_beside_a_paid_license() {
 
 #[test]
 fn a_restored_directory_does_not_replace_what_it_has_lost() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let vendor = Vendor::of(&cluster);
     let (user, dir) = (&vendor.caller, vendor.dir.path());
     let log = dir.join("vendor/issued.jsonl");
@@ -172,7 +173,7 @@ fn a_restored_directory_does_not_replace_what_it_has_lost() {
 
 #[test]
 fn one_file_installs_several_products() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let vendor = Vendor::of(&cluster);
     let (user, dir) = (&vendor.caller, vendor.dir.path());
     for product in ["CAD", "solver", "viewer"] {

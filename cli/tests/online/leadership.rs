@@ -24,7 +24,7 @@ fn transferred(caller: &Caller, more: &[&str]) -> Value {
 /// Round all three nodes, each named; then to whomever; and no application notices.
 #[test]
 fn leadership_moves_to_the_node_that_is_named_and_no_request_fails() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     let caller = cluster.caller();
     cluster.license("work", Load::SEATS);
     let load = Load::start(&cluster, "work");

@@ -1,7 +1,6 @@
 //! A node that comes to take another's place, and who holds seats meanwhile.
 
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpListener};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -125,8 +124,7 @@ fn member(id: u64, client: u16, peer: u16) -> String {
 }
 
 pub(crate) fn free_port() -> u16 {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-    listener.local_addr().expect("its address").port()
+    trine_cli::devcluster::Ports::free().expect("free ports").nodes[0].client
 }
 
 /// Somebody who holds every seat of `press` and renews it, until told to stop.

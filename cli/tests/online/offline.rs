@@ -130,8 +130,7 @@ fn nobody_there_is_exit_code_4() {
     let dir = dir();
     json(dir.path(), &["pki", "init"]);
     json(dir.path(), &["pki", "issue", "application", "app"]);
-    let port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-    let host = port.expect("a port that is free again").to_string();
+    let host = crate::cluster::unused_address();
     let output = trine(dir.path(), &["--json", "--host", &host, "acquire", "cad"])
         .env("TRINE_CA", "pki/ca.pem")
         .env("TRINE_CERT", "pki/application-app.pem")

@@ -33,7 +33,7 @@ async fn work(
 /// SIGTERM to the leader while an application works: nothing it asks fails.
 #[test]
 fn a_node_that_is_stopped_hands_over_and_no_request_fails() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     cluster.license("work", 2);
     let leader = cluster.leader();
     let (stop, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)));
@@ -99,8 +99,12 @@ fn a_full_disk_stops_one_node_and_loses_nothing() {
     };
     start();
     disk.fill();
+    let client = cluster.client();
     let death = eventually("the node stops", || {
-        cluster.caller().json(&["acquire", "full-disk", "--ttl", "10m"]);
+        for _ in 0..20 {
+            let request = client.acquire("full-disk").ttl(Duration::from_secs(600));
+            let _ = cluster.block_on(request.send()).expect("a seat").detach();
+        }
         let mut servers = cluster.servers();
         cluster.block_on(async { servers.deaths().pop() })
     });
@@ -141,7 +145,7 @@ fn kill(cluster: &Cluster, node: u8) {
 /// come back: all is as it was.
 #[test]
 fn seats_and_queue_survive_what_nodes_do_not() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     cluster.license("line", 1);
     let caller = cluster.caller();
     let seat = caller.json(&["acquire", "line", "--ttl", "10m"]);

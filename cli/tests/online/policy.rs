@@ -52,7 +52,7 @@ fn assert_enforced(user: &Caller) {
 
 #[test]
 fn rules_hold_with_a_node_down_and_after_restart_and_restore() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     let user = cluster.caller();
     for product in ["cad", "demo", "solver", "remote"] {
         cluster.license(product, 3);
@@ -101,7 +101,7 @@ fn rules_hold_with_a_node_down_and_after_restart_and_restore() {
 
 #[test]
 fn only_a_valid_and_intended_file_changes_the_policy() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let user = cluster.caller();
     let write = |text: &str| fs::write(user.dir().join("new.toml"), text).expect("a file");
     assert_eq!(apply(user, POLICY)["applied"], true);

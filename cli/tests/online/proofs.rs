@@ -125,7 +125,7 @@ fn a_proved_seat_is_verified_offline_and_freed_only_with_its_secret() {
 
 #[test]
 fn a_self_issued_license_is_refused_and_its_seat_returned() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     cluster.block_on(cluster.servers().self_issue("cad-pro", 1_000_000)).unwrap();
     let user = cluster.caller();
     user.give_back(&user.json(&["acquire", "cad-pro"]));
@@ -138,7 +138,7 @@ fn a_self_issued_license_is_refused_and_its_seat_returned() {
 
 #[test]
 fn proofs_are_batched_and_continue_through_failover_and_share_loss() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     let license = cluster.license("cad", 60).license;
     cluster.license("cam", 60);
     let client = pinned(&cluster, None);
@@ -185,7 +185,7 @@ fn the_seat_of_a_dead_holder_is_proved_again_when_it_expires() {
 
 #[test]
 fn after_a_reduction_the_oldest_seat_is_still_proved() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let license = cluster.license("cad", 5).license;
     let client = pinned(&cluster, None);
     let take = |()| {

@@ -3,6 +3,7 @@
 //! Nothing here checks a recorded certificate against today's date.
 
 mod level_2;
+mod level_3;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use license::request::ClusterRequest;
 use node::raft::EntryPayload;
 use node::store::state_machine::Machine;
 use node::store::{self, Disk, EngineKind, Limit, keys};
+use serde_json::Value;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 use trine_cli::context::Purpose;
@@ -31,13 +33,14 @@ use super::caller::{Caller, PATIENCE, eventually};
 use super::cluster::{Cluster, word};
 
 /// Each release's version and feature level.
-const RELEASES: [(&str, u16); 2] = [("0.1.0", 1), ("0.1.1", 2)];
+const RELEASES: [(&str, u16); 3] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3)];
 
 /// A private, unpacked copy of one release's files.
 struct Fixtures(TempDir);
 
 impl Fixtures {
     fn copy(release: &str) -> Self {
+        println!("the files of release {release}");
         let dir = tempfile::tempdir().expect("a directory");
         let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures").join(release);
         // git does not keep the permissions of keys.
@@ -64,8 +67,37 @@ impl Fixtures {
     fn backup(&self) -> Backup {
         let opened =
             Key::Identity(self.path("backup.key")).open(&self.path("cluster.backup"), 1 << 20);
-        Backup::decode(opened.expect("its key")).expect("a backup")
+        let mut opened = opened.expect("its key");
+        // From 0.1.2 on, the history follows the ledger.
+        let extras = (0..opened.len()).find(|at| opened[*at..].starts_with(b"trine backup extras"));
+        opened.truncate(extras.unwrap_or(usize::MAX));
+        Backup::decode(opened).expect("a backup")
     }
+}
+
+/// Runs a command line whose arguments contain no spaces.
+fn run(user: &Caller, line: &str) -> Value {
+    user.json(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// These fields of an object, as an array.
+fn fields(object: &Value, names: &str) -> Value {
+    names.split(' ').map(|name| object[name].clone()).collect()
+}
+
+/// These fields of each object in a list.
+fn rows(list: &Value, names: &str) -> Value {
+    list.as_array().expect("a list").iter().map(|object| fields(object, names)).collect()
+}
+
+/// The same user with the host fingerprint of the recordings. `None` if the test is skipped.
+fn as_recorder(user: &Caller) -> Option<Caller> {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/as-recorder");
+    if !Process::new(script).arg("true").output().is_ok_and(|output| output.status.success()) {
+        crate::skip("cannot replace the machine id in a mount namespace");
+        return None;
+    }
+    Some(user.through([script.into()]))
 }
 
 /// The ledger after the log's entries up to `last`.

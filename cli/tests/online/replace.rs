@@ -249,7 +249,7 @@ fn a_new_node_that_is_stopped_is_said_to_be_and_is_given_up_after_it_caught_up()
 /// replacement waits for it, and goes on when it is back.
 #[test]
 fn a_replacement_goes_on_after_its_leader_died() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     let caller = cluster.caller();
     let leader = cluster.leader();
     let old = leader % 3 + 1;

@@ -175,7 +175,7 @@ fn revoking_a_token_ends_its_wait() {
 
 #[test]
 fn grants_and_queue_positions_survive_a_leader_kill() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     cluster.license("work", 1);
     let api = Https::new(&cluster, "work");
     let leader = cluster.leader();

@@ -1,7 +1,6 @@
 //! Restores that are not as smooth: a container lost, a command line that died,
 //! an epoch chosen too low, and one backup restored twice.
 
-use std::fs;
 use std::path::Path;
 
 use ledger::backup::Backup;
@@ -11,24 +10,21 @@ use trine_cli::online::Connection;
 use trine_cli::sealed::Key;
 use wire::v1::BeginRestoreRequest;
 
-use super::backup::{enroll, enroll_nodes, hosts, lose_everything};
+use super::backup::{back_up, enroll, enroll_nodes, hosts, lose_everything};
 use super::caller::{Caller, PATIENCE, eventually, text};
 use super::cluster::{Cluster, issued_anew, prepared, word};
 use super::replace::until_live;
-use super::shared::shared;
 
-const PASSPHRASE: &str = "correct horse";
-
-/// A restore by passphrase, of nodes that are named.
+/// A restore by key, of nodes that are named.
 fn restore<'a>(nodes: &'a str, backup: &'a Path, secret: &'a Path) -> Vec<&'a str> {
     let words = ["--host", nodes, "cluster", "restore", text(backup)];
-    [&words[..], &["--passphrase-file", text(secret), "--yes"]].concat()
+    [&words[..], &["--identity", text(secret), "--yes"]].concat()
 }
 
 /// The command line dies right after its first step.
-fn begin_and_die(cluster: &Cluster, backup: &Path, quiet_ms: u64) {
-    let key = Key::Passphrase(PASSPHRASE.to_owned().into());
-    let opened = key.open(backup, 1 << 24).expect("its passphrase");
+fn begin_and_die(cluster: &Cluster, backup: &Path, secret: &Path, quiet_ms: u64) {
+    let key = Key::Identity(secret.to_owned());
+    let opened = key.open(backup, 1 << 24).expect("its key");
     let front = Backup::decode(opened).expect("a backup").header.encode();
     let request = BeginRestoreRequest { front, quiet_ms, epoch: None };
     let (target, node) = {
@@ -54,12 +50,11 @@ fn who_waits_when_all_is_lost_is_served_by_the_restored_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = |name: &str| dir.path().join(name);
     let (secret, backup) = (file("secret.txt"), file("today.backup"));
-    fs::write(&secret, PASSPHRASE).expect("the passphrase");
     let held = user.json(&["acquire", "press", "--ttl", "10m"]);
     let wait = ["acquire", "press", "--ttl", "10m", "--wait", "10m"];
     let mut first = user.start(&wait);
     first.until_said("place 1 of 1");
-    user.json(&["cluster", "backup", text(&backup), "--passphrase-file", text(&secret)]);
+    back_up(cluster.caller(), text(&backup), text(&secret));
     let mut second = user.start(&wait);
     second.until_said("place 2 of 2");
 
@@ -94,9 +89,8 @@ fn a_cluster_comes_back_with_one_container_lost() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = |name: &str| dir.path().join(name);
     let (secret, backup) = (file("secret.txt"), file("today.backup"));
-    fs::write(&secret, PASSPHRASE).expect("the passphrase");
     let held = user.json(&["acquire", "cad", "--ttl", "10m"]);
-    user.json(&["cluster", "backup", text(&backup), "--passphrase-file", text(&secret)]);
+    back_up(cluster.caller(), text(&backup), text(&secret));
 
     lose_everything(&cluster, &[1, 2]);
     let nodes = hosts(&cluster);
@@ -107,7 +101,7 @@ fn a_cluster_comes_back_with_one_container_lost() {
     let unasked: Vec<&str> = words.iter().copied().filter(|word| *word != "--yes").collect();
     user.refused(2, &unasked).says(&["nothing for 24h", "nothing was done", "--yes", "--quiet"]);
     let wrong = file("wrong.txt");
-    fs::write(&wrong, "wrong horse").expect("a passphrase");
+    user.json(&["cluster", "backup-key", "-o", text(&wrong)]);
     assert_eq!(user.refused(3, &restore(&nodes, &backup, &wrong)).reason, "WRONG_KEY");
     let quiet = [&words[..], &["--quiet", "5s"]].concat();
     let low = user.refused(2, &[&quiet[..], &["--epoch", "7"]].concat());
@@ -115,7 +109,7 @@ fn a_cluster_comes_back_with_one_container_lost() {
     user.refused(2, &[&words[..], &["--quiet", "25h"]].concat()).says(&["24h"]);
 
     // Begun and cut off: nothing is formed, nothing else can be, and it goes on.
-    begin_and_die(&cluster, &backup, 5_000);
+    begin_and_die(&cluster, &backup, &secret, 5_000);
     user.refused(3, &["--host", &nodes, "cluster", "init"]).says(&["being restored"]);
     // Who looks is told so; who wants a seat is not told to form another cluster.
     let refusal = user.refused(3, &["--host", &nodes, "cluster", "status"]);
@@ -162,7 +156,6 @@ fn a_certificate_revoked_before_the_backup_stays_out_and_a_later_one_is_revoked_
     let dir = tempfile::tempdir().expect("a directory");
     let file = |name: &str| dir.path().join(name);
     let (secret, backup) = (file("secret.txt"), file("today.backup"));
-    fs::write(&secret, PASSPHRASE).expect("the passphrase");
     let stem = |name: &str| format!("application-{name}");
     let revoke = |name: &str| {
         user.json(&["pki", "revoke", &stem(name), "--dir", text(&pki)]);
@@ -177,7 +170,7 @@ fn a_certificate_revoked_before_the_backup_stays_out_and_a_later_one_is_revoked_
         output.status.code().expect("it ends")
     };
     revoke("early");
-    user.json(&["cluster", "backup", text(&backup), "--passphrase-file", text(&secret)]);
+    back_up(cluster.caller(), text(&backup), text(&secret));
     revoke("late");
     assert_eq!((asks("early"), asks("late")), (5, 5));
 
@@ -214,8 +207,7 @@ fn one_backup_and_one_license_make_one_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = |name: &str| dir.path().join(name);
     let (secret, backup) = (file("secret.txt"), file("today.backup"));
-    fs::write(&secret, PASSPHRASE).expect("the passphrase");
-    user.json(&["cluster", "backup", text(&backup), "--passphrase-file", text(&secret)]);
+    back_up(cluster.caller(), text(&backup), text(&secret));
     let package = issued_anew(&cluster, "cad", &license);
 
     // Three other nodes, with a CA of their own.
@@ -262,7 +254,8 @@ fn one_backup_and_one_license_make_one_cluster() {
     assert_eq!(issued["changed"], Value::Array(Vec::new()), "{issued}");
 
     // Another customer of the same vendor.
-    let other = shared().caller();
+    let other = Cluster::alone();
+    let other = other.caller();
     let root = cluster.servers().layout().vendor().join("vendor.root");
     let refusal = other.refused(3, &["license", "install", text(&package)]);
     refusal.says(&["does not trust"]);

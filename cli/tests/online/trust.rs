@@ -25,7 +25,7 @@ fn trusted(operator: &Caller, kind: &str) -> Vec<Value> {
 /// and then changes its root.
 #[test]
 fn a_second_vendor_is_trusted_and_its_root_rotated() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let operator = cluster.caller();
     let dir = tempfile::tempdir().expect("a directory");
     let vendor = Caller::new(dir.path()).with("TRINE_VENDOR_PASSPHRASE", "another vendor");
@@ -39,7 +39,7 @@ fn a_second_vendor_is_trusted_and_its_root_rotated() {
         let package = format!("{keys}.license");
         let book = ["--product", "cam", "--seats", "3", "--product-code", "9", "--serial", serial];
         let issue = ["vendor", "issue", "--dir", keys, "--request", "request"];
-        let rest = ["--ca-fingerprint", &ca, "-o", &package];
+        let rest = ["--ca-fingerprint", &ca, "--hosting", "server", "-o", &package];
         vendor.json(&[&issue[..], &book, &rest].concat());
         dir.path().join(package)
     };
@@ -84,7 +84,7 @@ fn a_second_vendor_is_trusted_and_its_root_rotated() {
 /// name changed with it.
 #[test]
 fn a_vendors_old_root_of_another_name_is_named() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let operator = cluster.caller();
     let dir = tempfile::tempdir().expect("a directory");
     let vendor = Caller::new(dir.path()).with("TRINE_VENDOR_PASSPHRASE", "another vendor");
@@ -134,7 +134,7 @@ async fn hold(
 /// one gone: an application that holds both renews throughout.
 #[test]
 fn the_cluster_ca_is_rotated_while_a_client_renews() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     cluster.license("hold", 2);
     let operator = cluster.caller();
     let pki = cluster.servers().layout().pki();

@@ -8,10 +8,10 @@ use trine_cli::devcluster::Ports;
 use super::caller::{Caller, Running};
 use super::cluster::word;
 
-/// A base with nobody on its ports now.
+/// A base with nobody on its ports now, between those of `Ports::free` and the ephemeral ports.
 fn free_base() -> u16 {
-    let own = u16::try_from(std::process::id() % 300).expect("less than 300");
-    let bases = (0..300).map(|step| 24_000 + (own + step) % 300 * 50);
+    let own = u16::try_from(std::process::id() % 30).expect("less than 30");
+    let bases = (0..30).map(|step| 31_100 + (own + step) % 30 * 50);
     bases.into_iter().find(|base| Ports::from_base(*base).taken().is_none()).expect("free ports")
 }
 

@@ -136,7 +136,7 @@ fn the_history_is_verified_on_the_cluster_and_in_a_file() {
 /// away has the same history when it is back.
 #[test]
 fn the_history_survives_the_leader() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::for_failover();
     cluster.license("lasting", 1);
     let caller = cluster.caller();
     let seat = caller.json(&["acquire", "lasting", "--ttl", "10m"]);

@@ -1,7 +1,7 @@
 //! This build against a real build of a release (S22).
 //!
-//! `TRINE_RELEASED` names that binary; `.ci/released VERSION` builds it. With the
-//! `rocksdb` feature both builds use RocksDB.
+//! `TRINE_RELEASED` names that binary; `.ci/released VERSION` builds it. `TRINE_ENGINE`
+//! chooses another storage engine than this build's default.
 
 #[allow(dead_code, reason = "the stories next door use the rest")]
 #[path = "../online/caller.rs"]

@@ -12,7 +12,7 @@ use crate::caller::{Caller, eventually};
 use crate::cluster::{Cluster, prepared_on};
 
 /// Each release's version and highest feature level.
-const RELEASES: [(&str, u16); 2] = [("0.1.0", 1), ("0.1.1", 2)];
+const RELEASES: [(&str, u16); 3] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3)];
 
 static RELEASE: LazyLock<(&str, u16)> = LazyLock::new(|| {
     let output = Command::new(program()).arg("--version").output().expect("the release runs");
@@ -21,8 +21,6 @@ static RELEASE: LazyLock<(&str, u16)> = LazyLock::new(|| {
     let release = RELEASES.into_iter().find(|(known, _)| Some(*known) == version);
     release.unwrap_or_else(|| panic!("TRINE_RELEASED is not a known release: {text}"))
 });
-
-const ENGINE: &str = if cfg!(feature = "rocksdb") { "rocksdb" } else { "embedded" };
 
 pub(crate) fn version() -> &'static str {
     RELEASE.0
@@ -55,7 +53,8 @@ pub(crate) fn caller(user: &Caller) -> Caller {
 /// reads both a snapshot and a log.
 pub(crate) fn cluster() -> Cluster {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut servers = prepared_on(Some(ENGINE), &dir.path().join("cluster"));
+    let engine = std::env::var("TRINE_ENGINE").ok();
+    let mut servers = prepared_on(engine.as_deref(), &dir.path().join("cluster"));
     for node in Server::NODES {
         let path = servers.layout().config(node);
         let text = fs::read_to_string(&path).expect("its configuration");

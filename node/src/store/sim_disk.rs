@@ -26,6 +26,7 @@ struct State {
     unsynced: Vec<Write>,
     /// Changes that were written before the first of `unsynced`.
     settled: usize,
+    syncs: u64,
     /// Counts openings, so that a process that was crashed can do no more.
     opening: u64,
     failed: Option<DiskError>,
@@ -145,6 +146,12 @@ impl Platter {
     /// Lets every sync take this long.
     pub fn set_sync_time(&self, time: Duration) {
         self.state().faults.sync_time = time;
+    }
+
+    /// How many syncs have completed.
+    #[doc(hidden)]
+    pub fn syncs(&self) -> u64 {
+        self.state().syncs
     }
 
     /// Lets syncs report success without doing anything. This is what a
@@ -318,6 +325,7 @@ impl Disk for Mem {
                     "this process has crashed",
                 ));
             }
+            state.syncs += 1;
             if !state.faults.syncs_lie {
                 // A sync that ran meanwhile may have covered some of these already.
                 let changes = covered.saturating_sub(state.settled);

@@ -1,4 +1,4 @@
-//! A database that release 0.1.1 wrote still opens. `cli/tests/fixtures/record` made it.
+//! The databases and backups of each release still open. `cli/tests/fixtures/record` made them.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
@@ -7,43 +7,56 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
-fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../cli/tests/fixtures/0.1.1").join(name)
+fn fixture(release: &str, name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../cli/tests/fixtures").join(release).join(name)
 }
 
-fn read(name: &str) -> String {
-    fs::read_to_string(fixture(name)).expect("a fixture")
-}
-
-/// A portal that serves a copy of the recorded database.
+/// A portal that serves a copy of a release's data.
 struct Portal {
     process: Child,
-    dir: PathBuf,
+    dir: TempDir,
     address: String,
+    release: &'static str,
 }
 
 impl Portal {
-    fn start() -> Self {
-        let name = format!("released-portal-{}", std::process::id());
-        let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        fs::create_dir_all(&dir).expect("a directory");
+    fn from_database(release: &'static str) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
         let unpacked = Command::new("gzip")
             .arg("-dc")
-            .arg(fixture("portal/portal.sqlite.gz"))
-            .stdout(File::create(dir.join("portal.sqlite")).expect("a file"))
+            .arg(fixture(release, "portal/portal.sqlite.gz"))
+            .stdout(File::create(dir.path().join("portal.sqlite")).expect("a file"))
             .status();
         assert!(unpacked.expect("gzip runs").success());
+        Self::start(release, dir)
+    }
 
+    fn from_backup(release: &'static str) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut restore = Command::new(env!("CARGO_BIN_EXE_trine-portal"));
+        restore.env_clear().args(["restore", "--dir"]).arg(dir.path());
+        let output = restore.arg(fixture(release, "portal.backup")).output().expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        Self::start(release, dir)
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(fixture(self.release, name)).expect("a fixture")
+    }
+
+    fn start(release: &'static str, dir: TempDir) -> Self {
         // It starts only if the passphrase opens the stored firm key.
         let process = Command::new(env!("CARGO_BIN_EXE_trine-portal"))
             .env_clear()
             .env("TRINE_VENDOR_PASSPHRASE", "development")
             .args(["--json", "serve", "--listen", "127.0.0.1:0", "--dir"])
-            .arg(&dir)
+            .arg(dir.path())
             .stdout(Stdio::piped())
             .spawn();
-        let mut portal = Self { process: process.expect("it runs"), dir, address: String::new() };
+        let mut portal =
+            Self { process: process.expect("it runs"), dir, address: String::new(), release };
         let stdout = BufReader::new(portal.process.stdout.take().expect("stdout is piped"));
         let ready = stdout.lines().next().expect("the portal starts").expect("a line");
         let ready: Value = serde_json::from_str(&ready).expect("JSON");
@@ -53,18 +66,24 @@ impl Portal {
 
     /// Sends a request without a body, such as `GET /v1/tickets`, with the recorded API key.
     fn call(&self, request: &str) -> Value {
-        self.call_with(request, &read("portal.key"))
+        self.call_with(request, &self.read("portal.key"))
     }
 
-    /// The recorded key may not read reports, so this makes one that may.
-    fn report(&self, name: &str) -> Value {
+    /// The recorded key may not read reports or customers, so this makes one that may.
+    fn get_with_new_key(&self, path: &str) -> Value {
         let output = Command::new(env!("CARGO_BIN_EXE_trine-portal"))
             .env_clear()
-            .args(["key", "reports", "--scope", "reports:read", "--dir"])
-            .arg(&self.dir)
+            .args([
+                "key",
+                "reports",
+                "--scope",
+                "reports:read,customers:read,tickets:read",
+                "--dir",
+            ])
+            .arg(self.dir.path())
             .output();
         let key = String::from_utf8(output.expect("it runs").stdout).expect("a key");
-        self.call_with(&format!("GET /v1/reports/{name}"), &key)
+        self.call_with(&format!("GET /v1/{path}"), &key)
     }
 
     fn call_with(&self, request: &str, key: &str) -> Value {
@@ -88,26 +107,40 @@ impl Drop for Portal {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
 #[test]
-fn a_released_database_serves_its_catalog_tickets_and_licenses() {
-    let portal = Portal::start();
+fn the_database_of_0_1_1_opens() {
+    let portal = Portal::from_database("0.1.1");
+    assert_serves_its_catalog_tickets_and_licenses(&portal);
+    assert_eq!(portal.oldest("products?q=VIEW-1")["unrestricted"], true);
+}
+
+#[test]
+fn the_database_and_backup_of_0_1_2_open() {
+    for portal in [Portal::from_database("0.1.2"), Portal::from_backup("0.1.2")] {
+        assert_serves_its_catalog_tickets_and_licenses(&portal);
+        let product = portal.oldest("products?q=VIEW-1");
+        assert_eq!([&product["unrestricted"], &product["unrestricted_keys"]], [false, false]);
+        assert_eq!(portal.oldest("tickets?reference=hosted")["terms"]["hosted"], "enterprise");
+        assert_eq!(portal.get_with_new_key("devices")["items"][0]["name"], "laptop");
+    }
+}
+
+fn assert_serves_its_catalog_tickets_and_licenses(portal: &Portal) {
     let product = portal.oldest("products?q=VIEW-1");
     assert_eq!(product["name"], "viewer");
-    assert_eq!(product["allowed"], json!({"seats": "1..100"}));
+    assert_eq!(product["allowed"]["seats"], "1..100");
 
     let ticket = portal.oldest("tickets?reference=activated");
     assert_eq!([&ticket["customer"], &ticket["delivery"]], ["Example Ltd", "confirmed"]);
     assert_eq!(ticket["terms"]["seats"], 20);
     let fetched = portal.call(&format!("POST /v1/tickets/{}/license", ticket["id"]));
-    assert_eq!(fetched["license"], read("portal.license"));
-    assert_eq!(product["unrestricted"], true);
+    assert_eq!(fetched["license"], portal.read("portal.license"));
     let site = portal.oldest(&format!("tickets/{}/activations", ticket["id"]));
     assert_eq!([&site["cluster"], &site["delivery"]], [&ticket["cluster"], &ticket["delivery"]]);
-    let sales = portal.report("sales");
+    let sales = portal.get_with_new_key("reports/sales");
     let first_line = |ticket: &Value| {
         let mut rows = sales["rows"].as_array().expect("rows").iter();
         let line = rows.find(|it| it["ticket_id"] == ticket["id"]).expect("a line");

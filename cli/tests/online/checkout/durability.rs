@@ -9,7 +9,7 @@ use trine_cli::devcluster::Server;
 use trine_client::Standing;
 
 use super::Site;
-use crate::backup::{hosts, lose_everything};
+use crate::backup::{back_up, hosts, lose_everything};
 use crate::caller::{PATIENCE, eventually};
 use crate::cluster::Cluster;
 
@@ -29,7 +29,7 @@ fn state(site: &Site) -> Value {
 
 #[test]
 fn license_models_survive_failover_restart_and_restore() {
-    let site = Site::new(Cluster::alone());
+    let site = Site::new(Cluster::for_failover());
     let cluster = &site.cluster;
     site.sell("cad", "--seats 2 --overdraft 1 --named-users 2 --trial --linger 1h");
     site.sell("sim", "--seats 1 --units 100000 --allow-emergency");
@@ -78,10 +78,9 @@ fn license_models_survive_failover_restart_and_restore() {
     });
     assert_eq!(state(&site), expected);
 
-    std::fs::write(site.caller().dir().join("secret"), "correct horse").unwrap();
-    site.json("cluster backup site.backup --passphrase-file secret");
+    back_up(site.caller(), "site.backup", "key");
     lose_everything(cluster, &[1, 2, 3]);
-    let restore = "cluster restore site.backup --passphrase-file secret --quiet 1s --yes";
+    let restore = "cluster restore site.backup --identity key --quiet 1s --yes";
     site.json(&format!("--host {} {restore}", hosts(cluster)));
     assert_eq!(state(&site), expected);
     assert_eq!(site.json(&consume), consumed);

@@ -12,7 +12,7 @@ use crate::cluster::{Cluster, word};
 
 #[test]
 fn seats_are_taken_once_survive_an_agent_restart_and_are_released() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     cluster.license("cad", 3);
     let held = || Vec::from_iter(cluster.held("cad").iter().map(|seat| seat["seat"].clone()));
     let (agent, rest) = start_agent(&cluster);

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, word};
 
 #[test]
 fn only_a_signed_in_operator_sees_and_revokes_a_seat() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     cluster.license("cad", 2);
     let seat = run(cluster.caller(), "acquire cad --user margaret --ttl 10m");
     let token = word(&seat, "token");

@@ -7,9 +7,9 @@ use crate::cluster::Cluster;
 
 #[test]
 fn each_device_is_counted_once_until_the_quota_is_exhausted() {
-    let cluster = Cluster::alone();
+    let cluster = Cluster::single();
     let (line, dir) = (cluster.caller(), cluster.caller().dir());
-    install_license(line, "--product sensor --devices 3");
+    install_license(line, "--product sensor --devices 3 --hosting server");
     let issued_and_remaining = || {
         let quota = &run(line, "device status sensor")["quotas"][0];
         ["issued", "remaining"].map(|field| quota[field].clone())

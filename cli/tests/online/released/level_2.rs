@@ -1,6 +1,5 @@
-//! The level-2 data of release 0.1.1, and the files that it was the first to write.
+//! The data and files that every release has written since 0.1.1.
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io;
 
@@ -10,42 +9,37 @@ use serde_json::{Value, json};
 use trine_client::content::Protected;
 use vendor::directory::VendorDir;
 
-use super::Fixtures;
+use super::{Fixtures, RELEASES, as_recorder, fields, rows, run};
 use crate::backup::{hosts, lose_everything};
 use crate::caller::{Caller, eventually};
 use crate::cluster::Cluster;
 
-const RELEASE: &str = "0.1.1";
-
-/// Runs a command line whose arguments contain no spaces.
-fn run(user: &Caller, line: &str) -> Value {
-    user.json(&line.split(' ').collect::<Vec<_>>())
-}
-
-/// These fields of an object, as an array.
-fn fields(object: &Value, names: &str) -> Value {
-    names.split(' ').map(|name| object[name].clone()).collect()
-}
-
-/// These fields of each object in a list.
-fn rows(list: &Value, names: &str) -> Value {
-    list.as_array().expect("a list").iter().map(|object| fields(object, names)).collect()
+fn each_release() -> impl Iterator<Item = Fixtures> {
+    RELEASES[1..].iter().map(|(release, _)| Fixtures::copy(release))
 }
 
 /// One cluster serves all checks that need the recorded ledger.
 #[test]
 fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
-    let (files, cluster) = (Fixtures::copy(RELEASE), Cluster::alone());
-    let user = files.user().with("TRINE_CONTEXT", cluster.servers().layout().context());
-    let user = user.with("TRINE_HOST", hosts(&cluster));
-    lose_everything(&cluster, &[1, 2, 3]);
-    run(&user, "cluster restore cluster.backup --identity backup.key --quiet 1s --yes");
+    for files in each_release() {
+        let cluster = Cluster::alone();
+        let user = files.user().with("TRINE_CONTEXT", cluster.servers().layout().context());
+        let user = user.with("TRINE_HOST", hosts(&cluster));
+        lose_everything(&cluster, &[1, 2, 3]);
+        run(&user, "cluster restore cluster.backup --identity backup.key --quiet 1s --yes");
 
-    assert_ledger_is_restored(&user);
-    assert_agent_releases_its_seats(&user);
-    assert_station_reports_its_devices(&user);
-    assert_borrow_is_returned(&user);
-    assert_install_stops_at_64_licenses(&user);
+        assert_ledger_is_restored(&user);
+        assert_agent_releases_its_seats(&user);
+        assert_station_reports_its_devices(&user);
+        assert_borrow_is_returned(&user);
+        let level = files.backup().ledger.level().number();
+        assert_eq!(run(&user, "cluster status")["cluster"]["level"], level);
+        if level == 2 {
+            assert_install_stops_at_64_licenses(&user);
+        } else {
+            super::level_3::assert_account_and_history_are_restored(&user);
+        }
+    }
 }
 
 fn assert_install_stops_at_64_licenses(user: &Caller) {
@@ -63,7 +57,6 @@ fn assert_install_stops_at_64_licenses(user: &Caller) {
 }
 
 fn assert_ledger_is_restored(user: &Caller) {
-    assert_eq!(run(user, "cluster status")["cluster"]["level"], 2);
     let seats =
         |product| rows(&user.json(&["seats", product])["seats"], "count user machine borrowed");
     assert_eq!(
@@ -99,92 +92,95 @@ fn assert_station_reports_its_devices(user: &Caller) {
 
 /// A return works on any day, but only with the machine id from which the release key derives.
 fn assert_borrow_is_returned(user: &Caller) {
-    const AS_RECORDER: &str = r#"set -e
-        for file in /etc/machine-id /var/lib/dbus/machine-id; do
-            if [ -e "$file" ]; then mount --bind machine-id "$file"; mounted=1; fi
-        done
-        [ "$mounted" ] && exec "$@""#;
     let user = user.with("TRINE_BORROW_DIR", "borrowed");
     user.refused(3, &["return", "cad"]).says(&["borrowed on another machine"]);
 
-    let unshare = ["unshare", "--map-root-user", "--mount", "sh", "-c", AS_RECORDER, "sh"];
-    let recorder = user.through(unshare.map(OsString::from));
-    if !recorder.command(&["--version"]).output().is_ok_and(|output| output.status.success()) {
-        return crate::skip("cannot replace the machine id in a mount namespace");
-    }
+    let Some(recorder) = as_recorder(&user) else { return };
     run(&recorder, "return cad");
     assert_eq!(rows(&run(&user, "seats cad")["seats"], "user"), json!([["alice"], ["bob"]]));
 }
 
 #[test]
 fn its_history_has_its_details() {
-    let files = Fixtures::copy(RELEASE);
-    let records = files.user().told(&["--file", "history.usage", "--last", "1000"]);
-    let expected = [
-        json!({"what": "granted", "product": "solver", "user": "alice", "machine": "ws1", "count": 8}),
-        json!({"what": "granted", "product": "cad", "user": "carol", "flags": "borrowed"}),
-        json!({"what": "denied", "product": "cad", "user": "guest", "reason": "policy_denied"}),
-        json!({"what": "consumed", "product": "solver", "user": "alice", "units": 30}),
-    ];
-    for expected in expected {
-        let fields = expected.as_object().expect("an object");
-        let matches = |record: &Value| fields.iter().all(|(name, value)| record[name] == *value);
-        assert!(records.iter().any(matches), "{expected} is not in {records:?}");
+    for files in each_release() {
+        let records = files.user().told(&["--file", "history.usage", "--last", "1000"]);
+        let expected = [
+            json!({"what": "granted", "product": "solver", "user": "alice", "machine": "ws1", "count": 8}),
+            json!({"what": "granted", "product": "cad", "user": "carol", "flags": "borrowed"}),
+            json!({"what": "denied", "product": "cad", "user": "guest", "reason": "policy_denied"}),
+            json!({"what": "consumed", "product": "solver", "user": "alice", "units": 30}),
+        ];
+        for expected in expected {
+            let fields = expected.as_object().expect("an object");
+            let matches =
+                |record: &Value| fields.iter().all(|(name, value)| record[name] == *value);
+            assert!(records.iter().any(matches), "{expected} is not in {records:?}");
+        }
     }
 }
 
 #[test]
 fn its_proof_verifies_and_its_protected_file_decrypts() {
-    let files = Fixtures::copy(RELEASE);
-    let proof = run(&files.user(), "proof verify seat.proof --vendor-root vendor/vendor.root");
-    assert_eq!(
-        fields(&proof, "product seats feature_map feature_text"),
-        json!(["cad", 10, 5, "pro"])
-    );
-    assert_eq!(fields(&proof["checkout"], "count user machine"), json!([1, "bob", "ws3"]));
+    for files in each_release() {
+        let proof = run(&files.user(), "proof verify seat.proof --vendor-root vendor/vendor.root");
+        assert_eq!(
+            fields(&proof, "product seats feature_map feature_text"),
+            json!(["cad", 10, 5, "pro"])
+        );
+        assert_eq!(fields(&proof["checkout"], "count user machine"), json!([1, "bob", "ws3"]));
 
-    let vendor = VendorDir::new(files.path("vendor")).open("development").expect("its firm key");
-    let key = vendor.content_key(&ProductName::parse("cad").expect("a name"));
-    let file = File::open(files.path("content.protected")).expect("a fixture");
-    let plaintext = Protected::open(file).and_then(|file| file.decrypt(&key));
-    assert_eq!(plaintext.and_then(io::read_to_string).expect("it decrypts"), "licensed content\n");
+        let vendor =
+            VendorDir::new(files.path("vendor")).open("development").expect("its firm key");
+        let key = vendor.content_key(&ProductName::parse("cad").expect("a name"));
+        let file = File::open(files.path("content.protected")).expect("a fixture");
+        let plaintext = Protected::open(file).and_then(|file| file.decrypt(&key));
+        assert_eq!(
+            plaintext.and_then(io::read_to_string).expect("it decrypts"),
+            "licensed content\n"
+        );
+    }
 }
 
 #[test]
 fn its_station_issues_offline() {
-    let files = Fixtures::copy(RELEASE);
-    let user = files.user().with("TRINE_STATION", "station");
-    assert_eq!(
-        rows(&run(&user, "device station status")["draws"], "product state count issued remaining"),
-        json!([["sensor", "open", 5, 2, 3]])
-    );
-    run(&user, "device issue sensor --id b1 -o again.lic --offline");
-    assert_eq!(files.read("again.lic"), files.read("device.lic"));
+    for files in each_release() {
+        let user = files.user().with("TRINE_STATION", "station");
+        assert_eq!(
+            rows(
+                &run(&user, "device station status")["draws"],
+                "product state count issued remaining"
+            ),
+            json!([["sensor", "open", 5, 2, 3]])
+        );
+        run(&user, "device issue sensor --id b1 -o again.lic --offline");
+        assert_eq!(files.read("again.lic"), files.read("device.lic"));
 
-    run(&user, "device issue sensor --id b3 -o new.lic --offline");
-    let verified = run(&user, "device verify new.lic --id b3 --vendor-root vendor/vendor.root");
-    assert_eq!(fields(&verified, "product serial"), json!(["sensor", 3]));
-    let denied = ["device", "issue", "sensor", "--id", "dead", "-o", "denied.lic", "--offline"];
-    user.refused(3, &denied).says(&["deny list"]);
+        run(&user, "device issue sensor --id b3 -o new.lic --offline");
+        let verified = run(&user, "device verify new.lic --id b3 --vendor-root vendor/vendor.root");
+        assert_eq!(fields(&verified, "product serial"), json!(["sensor", 3]));
+        let denied = ["device", "issue", "sensor", "--id", "dead", "-o", "denied.lic", "--offline"];
+        user.refused(3, &denied).says(&["deny list"]);
+    }
 }
 
 #[test]
 fn its_plan_is_planned_again_and_its_bundles_install() {
-    let files = Fixtures::copy(RELEASE);
-    let user = files.user();
-    Bundle::read(&files.read("plan/node-1.bundle")[..]).expect("a node's bundle");
-    let install = "cluster install plan/balancer-1.bundle --root host";
-    assert_eq!(run(&user, install)["server"], "balancer-1");
+    for files in each_release() {
+        let user = files.user();
+        Bundle::read(&files.read("plan/node-1.bundle")[..]).expect("a node's bundle");
+        let install = "cluster install plan/balancer-1.bundle --root host";
+        assert_eq!(run(&user, install)["server"], "balancer-1");
 
-    // The certificates were valid when the backup was taken.
-    let (kept, then) = (files.read("plan/pki/node-1.pem"), files.backup().header.taken);
-    let planned = PlanDir(&files.path("plan")).plan(Inputs::default(), then).expect("a plan");
-    let hosts: Vec<_> = planned.bundles.iter().map(|bundle| bundle.host.as_str()).collect();
-    assert_eq!(hosts, ["n1", "n2", "n3", "127.0.0.21", "127.0.0.22"]);
-    assert_eq!(files.read("plan/pki/node-1.pem"), kept);
+        // The certificates were valid when the backup was taken.
+        let (kept, then) = (files.read("plan/pki/node-1.pem"), files.backup().header.taken);
+        let planned = PlanDir(&files.path("plan")).plan(Inputs::default(), then).expect("a plan");
+        let hosts: Vec<_> = planned.bundles.iter().map(|bundle| bundle.host.as_str()).collect();
+        assert_eq!(hosts, ["n1", "n2", "n3", "127.0.0.21", "127.0.0.22"]);
+        assert_eq!(files.read("plan/pki/node-1.pem"), kept);
 
-    // The host's installation record accepts only its own bundle of this plan.
-    run(&user, install);
-    let other = ["cluster", "install", "plan/balancer-2.bundle", "--root", "host"];
-    assert_eq!(user.refused(3, &other).reason, "WRONG_HOST");
+        // The host's installation record accepts only its own bundle of this plan.
+        run(&user, install);
+        let other = ["cluster", "install", "plan/balancer-2.bundle", "--root", "host"];
+        assert_eq!(user.refused(3, &other).reason, "WRONG_HOST");
+    }
 }

@@ -158,7 +158,7 @@ async fn ask(channel: &mut Channel, token: Option<&str>, service: &str, name: &s
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn every_caller_hears_of_every_call_what_it_should() {
     let calls = declared();
     assert!(calls.len() > 25, "{calls:?}");

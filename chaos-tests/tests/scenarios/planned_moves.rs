@@ -1,0 +1,91 @@
+//! What planned work costs a program that has no client library and repeats no call.
+
+#[path = "../../../cli/tests/online/plain/calls.rs"]
+mod calls;
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use chaos_tests::world::{PRODUCT, World, play};
+use hyper_util::rt::TokioIo;
+use tokio::time::sleep;
+use trine_client::Endpoint;
+use trine_client::connect::{Connector, Stream};
+
+use self::calls::{Seats, Speech};
+
+/// Dials the first balancer that accepts, and counts the connections.
+#[derive(Clone)]
+struct Way {
+    connector: Arc<dyn Connector>,
+    balancers: Vec<Endpoint>,
+    dialed: Arc<AtomicU32>,
+}
+
+impl Way {
+    async fn dial(&self) -> std::io::Result<TokioIo<Box<dyn Stream>>> {
+        let stream = match self.connector.connect(&self.balancers[0]).await {
+            Ok(stream) => stream,
+            Err(_) => self.connector.connect(&self.balancers[1]).await?,
+        };
+        self.dialed.fetch_add(1, Ordering::Relaxed);
+        Ok(TokioIo::new(stream))
+    }
+}
+
+/// A gRPC caller and a JSON caller each connect once more, and lose at most one call.
+fn costs_one_connection(seeds: u64, change: impl AsyncFnOnce(&World) + Copy + 'static) {
+    for seed in 1..=seeds {
+        play(seed, async move |world| {
+            world.serve_license(8).await;
+            world.open_doors().await;
+            sleep(Duration::from_secs(1)).await;
+            let lease = Cell::new(0);
+            let work = async |speech| {
+                let (connector, balancers) = world.plain_connector("robot");
+                let way = Way { connector, balancers, dialed: Arc::default() };
+                let dialed = || way.dialed.load(Ordering::Relaxed);
+                let mut seats = Seats::through(way.clone(), speech);
+                let mut pairs_since_move = 0;
+                let mut failed = Vec::new();
+                while pairs_since_move < 10 {
+                    lease.update(|it| it + 1);
+                    match seats.take_and_give_back(PRODUCT, lease.get()).await {
+                        Ok(()) => pairs_since_move += u32::from(dialed() > 1),
+                        Err(why) => failed.push(why),
+                    }
+                    assert!(failed.len() <= 1, "{speech:?}: {failed:?}");
+                    assert!(world.now() < Duration::from_secs(40), "{speech:?} has not moved");
+                    sleep(Duration::from_millis(20)).await;
+                }
+                assert_eq!(dialed(), 2, "{speech:?}");
+            };
+            let change = async {
+                sleep(Duration::from_millis(300)).await;
+                change(&world).await;
+            };
+            tokio::join!(work(Speech::Grpc), work(Speech::Json), change);
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_leadership_transfer_costs_one_connection() {
+    costs_one_connection(5, async |world: &World| {
+        world.operator().operator().transfer_leader(None).await.expect("a new leader");
+    });
+}
+
+#[test]
+fn a_drained_leader_costs_one_connection() {
+    costs_one_connection(5, async |world: &World| world.shut_down(world.leader().await));
+}
+
+/// One seed, because it waits for the whole drain period.
+#[test]
+fn a_drained_balancer_costs_one_connection() {
+    costs_one_connection(1, async |world: &World| world.drain_balancer(0));
+}
