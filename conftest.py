@@ -8,12 +8,15 @@ import socket
 import subprocess
 import tempfile
 import time
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 
 TRINE = Path(os.environ.get("TRINE_BIN", Path(__file__).parent / "target/debug/trine")).resolve()
+# Holds an ExitStack while a failover test runs.
+AFTER_FAILOVER = []
 
 
 def eventually(check, seconds=60):
@@ -25,18 +28,33 @@ def eventually(check, seconds=60):
     return result
 
 
+def lock_file(name):
+    """A file for `flock` that all test processes of this user share."""
+    locks = Path(tempfile.gettempdir()) / f"trine-ports-{os.getuid()}"
+    locks.mkdir(mode=0o700, exist_ok=True)
+    return (locks / name).open("w")
+
+
+def reserved_ports():
+    with ExitStack() as blocks:
+        while True:
+            base = blocks.enter_context(port_block())
+            yield from range(base, base + 40)
+
+
+RESERVED_PORTS = reserved_ports()
+
+
 def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return listener.getsockname()[1]
+    """A port that neither another test nor an outgoing connection can take."""
+    return next(RESERVED_PORTS)
 
 
 @contextmanager
 def port_block():
     """Reserves 40 ports below those of the Rust tests, and yields the first."""
-    locks = Path(tempfile.gettempdir()) / f"trine-ports-{os.getuid()}"
-    locks.mkdir(mode=0o700, exist_ok=True)
     for base in range(7_000, 10_000, 40):
-        with (locks / f"e2e-{base}").open("w") as lock:
+        with lock_file(f"e2e-{base}") as lock:
             try:
                 fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 for port in range(base, base + 40):
@@ -68,6 +86,8 @@ class Cluster:
         }
         port = stack.enter_context(port_block())
         self.process = self.start("--json", "up", "--dir", self.dir, "--port", port, *up_flags)
+        # On this second signal, it kills its servers instead of draining them.
+        stack.callback(self.process.send_signal, signal.SIGINT)
         self.ready = read_json(self.process.stdout)
         self.hosts = self.ready["hosts"]
         # Pairs of certificate and key.
@@ -131,14 +151,33 @@ class Cluster:
 
     def kill_leader(self):
         """Kills the leader once all nodes run, and returns its name."""
+        assert AFTER_FAILOVER, "mark this test with @pytest.mark.failover"
+        AFTER_FAILOVER[0].callback(self.await_recovery)
         eventually(lambda: all(self.pid(f"node-{number}") for number in (1, 2, 3)))
         leader = self.leader()
         os.kill(self.pid(leader), signal.SIGKILL)
         return leader
 
+    def await_recovery(self):
+        """Waits until every server is ready and the leader hears all nodes."""
+
+        def is_ready(server):
+            with suppress(OSError), closing(HTTPConnection(server["health"], timeout=5)) as http:
+                http.request("GET", "/readyz")
+                return http.getresponse().status == 200
+
+        def are_heard():
+            status = json.loads(self.run("--json", "cluster", "status", code=None).stdout or "{}")
+            return status.get("quorum") and all(node["alive"] for node in status["nodes"])
+
+        if self.process.poll() is None:
+            eventually(lambda: all(map(is_ready, self.ready["servers"])) and are_heard())
+
     @contextmanager
     def frozen(self, *servers):
         """Suspends servers for the length of a `with` block."""
+        if AFTER_FAILOVER:
+            AFTER_FAILOVER[0].callback(self.await_recovery)
         with ExitStack() as stack:
             for server in servers:
                 pid = eventually(lambda server=server: self.pid(server))
@@ -157,9 +196,33 @@ def read_json(stream):
     pytest.fail(f"the process ended after printing {text!r}")
 
 
-@pytest.fixture(scope="module")
-def cluster():
-    """One cluster for each test file."""
+@contextmanager
+def new_cluster():
     # A short path, because Unix socket paths are limited to 108 bytes.
     with tempfile.TemporaryDirectory(prefix="trine-") as home, ExitStack() as stack:
         yield Cluster(Path(home), stack)
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    """One cluster for each test file. A test leaves nothing in it that another would notice."""
+    with new_cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def own_cluster():
+    """A cluster for a test that changes it for good, or counts everything in it."""
+    with new_cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture(autouse=True)
+def one_failover_at_a_time(request):
+    """A failover test runs beside no other, and its cluster recovers before the next test."""
+    with ExitStack() as stack:
+        if request.node.get_closest_marker("failover"):
+            AFTER_FAILOVER.append(stack.enter_context(ExitStack()))
+            stack.callback(AFTER_FAILOVER.clear)
+            fcntl.flock(stack.enter_context(lock_file("failover")), fcntl.LOCK_EX)
+        yield

@@ -106,7 +106,8 @@ def test_operator_calls_do_not_pass(cluster):
     assert "no operator commands" in cluster.run("seats", env=agent.env(), code=2).stderr
 
 
-def test_one_request_takes_64_proved_products(cluster, agent):
+def test_one_request_takes_64_proved_products(own_cluster):
+    cluster, agent = own_cluster, Agent(own_cluster, "suite")
     names = [f"{number:02}-{'x' * 61}" for number in range(64)]
     sheet, file = cluster.home / "suite.csv", cluster.home / "suite.license"
     sheet.write_text("product,seats\n" + "".join(f"{name},1\n" for name in names))
@@ -118,10 +119,15 @@ def test_one_request_takes_64_proved_products(cluster, agent):
     cluster.run("license", "install", file)
     root = ("--vendor-root", cluster.vendor_root)
     cluster.run("run", *names, *root, "--", "true", env=agent.env())
-    lease = agent.acquire(names[0], also=[{"product": name} for name in names[1:]], nonce="01" * 32)
-    assert len(lease["also"]) == 63
-    for held in [lease, *lease["also"]]:
-        agent.release(held)
+    # Format 1 takes a threshold signature for each product, within one deadline for all.
+    # Its release, 0.1.1, had at most 8 products in a request.
+    for count, proof_format in [(64, 2), (8, 1)]:
+        also = [{"product": name} for name in names[1:count]]
+        lease = agent.acquire(names[0], also=also, nonce="01" * 32, proof_format=proof_format)
+        assert len(lease["also"]) == count - 1
+        for held in [lease, *lease["also"]]:
+            assert held["proof"]
+            agent.release(held)
     assert "at most 64" in cluster.run("acquire", *names, "demo", code=2).stderr
 
 
@@ -236,6 +242,7 @@ def test_a_restart_returns_the_seats_of_dead_holders(cluster, agent, program, ev
     eventually(lambda: not seats(cluster, "demo"))
 
 
+@pytest.mark.failover
 def test_leases_survive_kills_of_the_agent_and_the_leader(cluster, agent):
     cluster.license("kept", "--seats", 2)
     lease = agent.acquire("kept", ttl=12)
@@ -352,6 +359,7 @@ def test_a_borrowed_seat_outlasts_a_reboot(cluster, agent):
     assert not seats(cluster, "away")
 
 
+@pytest.mark.failover
 def test_outage_tolerance(cluster):
     cluster.license("tolerant", "--seats", 1, "--outage-tolerance", "1h")
     cluster.license("brief", "--seats", 1, "--outage-tolerance", "2s")

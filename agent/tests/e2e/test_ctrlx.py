@@ -329,6 +329,7 @@ def test_trial_engineering_and_emergency_modes(cluster, device):
     assert mode["activated"] and not mode["expired"]
 
 
+@pytest.mark.failover
 def test_a_periodic_check_passes_during_a_tolerated_outage(cluster, device):
     cluster.license("SWL-Tolerant", "--seats", 5, "--outage-tolerance", "1h")
     license = device.take("SWL-Tolerant")

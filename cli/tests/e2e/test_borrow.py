@@ -60,6 +60,7 @@ def store(cluster, tmp_path):
     return tmp_path / "borrowed"
 
 
+@pytest.mark.failover
 def test_a_seat_borrowed_with_one_node_down_works_offline_and_survives_failover(cluster):
     cluster.license("Laptop", "--seats", 3, "--borrow", "7d", "--text", "gold", "--version-max", 3)
     pin = ["--vendor-root", cluster.vendor_root]
@@ -138,6 +139,7 @@ def test_an_earlier_waiter_gets_the_seat_when_the_borrow_ends(cluster):
     assert waiter.wait(60) == 0
 
 
+@pytest.mark.failover
 def test_a_running_program_falls_back_on_a_later_borrow(cluster):
     cluster.license("leaving", "--seats", 2, "--borrow", "1h")
     process = job(cluster, "leaving", "--ttl", "6s", "--reacquire")

@@ -264,8 +264,14 @@ def test_viewers_only_read_and_backup_credentials_only_back_up(site, kind):
         }
 
 
-def test_the_second_year(site):
-    """Last, because the cluster's date does not go back."""
+@pytest.fixture
+def own_site():
+    with tempfile.TemporaryDirectory(prefix="trine-") as home, ExitStack() as stack:
+        yield Aged(Path(home), stack)
+
+
+def test_the_second_year(own_site):
+    site = own_site
     file = site.client("application", "later")
     site.autorenew()
     eventually(lambda: site.using(file, "products") and site.is_current(file, "application-later"))

@@ -190,6 +190,7 @@ def test_signed_reports_with_a_node_down(site):
     write("no", "2020-01-01", "--product", "unknown", code=3)
 
 
+@pytest.mark.failover
 def test_changes_name_the_person_and_survive_the_leader(site):
     person = {"trine-person-bin": base64.b64encode("Zoë\n<z>".encode())}
     path = "/trine.v1.Cluster/"

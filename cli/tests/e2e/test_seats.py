@@ -125,6 +125,7 @@ def test_the_proof_is_that_of_the_granted_alternative(cluster):
     assert "the one seat of lite is taken; no alternative" in refused
 
 
+@pytest.mark.failover
 def test_an_idle_seat_goes_to_a_waiter_for_alternatives_after_a_failover(cluster):
     idle, busy = Lease(cluster, "cad", "Ann", project="bridge"), Lease(cluster, "pro", "ann")
     granted = idle.granted

@@ -4,6 +4,7 @@ import csv
 import re
 import signal
 
+import pytest
 from console_browser import press
 from playwright.sync_api import expect
 
@@ -251,6 +252,7 @@ def test_pages_fit_a_phone_and_keep_the_theme(tab):
         expect(tab.locator("html")).to_have_js_property("scrollWidth", 360)
 
 
+@pytest.mark.failover
 def test_a_failover_is_shown_without_a_reload(tab, cluster):
     old = cluster.kill_leader()
     eventually(lambda: not cluster.pid(old))
@@ -264,6 +266,7 @@ def test_a_failover_is_shown_without_a_reload(tab, cluster):
     expect(tab.locator(f"#{old}")).to_contain_text("Follower")
 
 
+@pytest.mark.failover
 def test_without_a_quorum_the_nodes_are_named_and_data_is_marked(tab, cluster):
     acquire(cluster, "demo", "last-seen")
     tab.goto("/products/demo")

@@ -1,4 +1,4 @@
-"""The Helm chart, ServiceAccount tokens and Compose. They share one control plane."""
+"""The Helm chart, ServiceAccount tokens and Compose. Most share one control plane."""
 
 import base64
 import json
@@ -35,6 +35,13 @@ def compose(site):
 @pytest.fixture(scope="module")
 def chart(kubernetes):
     return Chart(kubernetes)
+
+
+@pytest.fixture
+def own_chart():
+    """For a test that changes the control plane or the release for good."""
+    with new_site() as site:
+        yield Chart(Kubernetes(site))
 
 
 def image(site):
@@ -324,7 +331,63 @@ def test_secrets_are_made_from_a_company_cas_certificates(site, kubernetes):
     assert len(Release(kubernetes, "company").get("secrets")) == 5
 
 
-def test_nodes_restart_one_at_a_time(site, chart):
+@pytest.mark.failover
+def test_tokens_follow_changes_of_the_api_server(own_chart):
+    chart, kubernetes = own_chart, own_chart.kubernetes
+    check_tokens_work_without_the_api_server_and_follow_its_new_key(kubernetes, chart)
+    check_a_key_that_is_published_twice_works(kubernetes, chart)
+    check_old_and_new_tokens_work_after_the_issuer_changes(chart.site, kubernetes, chart)
+
+
+def check_tokens_work_without_the_api_server_and_follow_its_new_key(kubernetes, chart):
+    old, node = chart.token("cad", "--audience=trine"), chart.nodes[0]
+    kubernetes.stop_api()
+    node.main.stop()
+    node.main.start()
+    node.wait_for("readinessProbe")
+    eventually(lambda: chart.rest(old)[0] == 200)
+    kubernetes.start_api("ec.key")
+    node.sync_volumes()
+    new = chart.token("cad", "--audience=trine")
+    eventually(lambda: chart.rest(new)[0] == 200, 30)
+    assert "signing key is unknown" in chart.rest(old)[1]
+
+
+def check_a_key_that_is_published_twice_works(kubernetes, chart):
+    kubernetes.stop_api()
+    kubernetes.start_api("rsa.key", "rsa.key", "ec.key")
+    assert len(json.loads(kubernetes.kubectl("get", "--raw=/openid/v1/jwks"))["keys"]) == 3
+    token = chart.token("cad", "--audience=trine")
+    eventually(lambda: chart.rest(token)[0] == 200, 30)
+
+
+def check_old_and_new_tokens_work_after_the_issuer_changes(site, kubernetes, chart):
+    old, node = chart.token("cad", "--audience=trine"), chart.nodes[0]
+    kubernetes.stop_api()
+    kubernetes.start_api("rsa.key", "ec.key", issuers=(f"{ISSUER}/new", ISSUER))
+    new = chart.token("cad", "--audience=trine")
+    # The node's own token still names the old issuer.
+    eventually(lambda: chart.rest(new)[0] == 200, 30)
+    node.sync_volumes()
+    node.main.stop()
+    node.main.start()
+    node.wait_for("readinessProbe")
+    eventually(lambda: chart.rest(old)[0] == chart.rest(new)[0] == 200)
+    assert "not trusted" in chart.rest(reissued(site, new, iss=f"{ISSUER}/other"))[1]
+
+    chart.upgrade(f"--set=serviceAccounts.issuer={ISSUER}/new")
+    eventually(lambda: "not trusted" in chart.rest(old)[1])
+    assert chart.rest(new)[0] == 200
+
+
+@pytest.mark.failover
+def test_a_release_is_restarted_migrated_and_gets_a_new_node(own_chart):
+    check_nodes_restart_one_at_a_time(own_chart.site, own_chart)
+    check_existing_volumes_open_under_new_host_names(own_chart.site, own_chart)
+    check_a_node_is_replaced(own_chart.site, own_chart)
+
+
+def check_nodes_restart_one_at_a_time(site, chart):
     def pods():
         found = chart.get("pods", "--selector=app.kubernetes.io/component=node")
         return {it["metadata"]["uid"]: it["metadata"]["name"] for it in found}
@@ -347,48 +410,7 @@ def test_nodes_restart_one_at_a_time(site, chart):
     assert script.wait(60) == 0
 
 
-def test_tokens_work_without_the_api_server_and_follow_its_new_key(kubernetes, chart):
-    old, node = chart.token("cad", "--audience=trine"), chart.nodes[0]
-    kubernetes.stop_api()
-    node.main.stop()
-    node.main.start()
-    node.wait_for("readinessProbe")
-    eventually(lambda: chart.rest(old)[0] == 200)
-    kubernetes.start_api("ec.key")
-    node.sync_volumes()
-    new = chart.token("cad", "--audience=trine")
-    eventually(lambda: chart.rest(new)[0] == 200, 30)
-    assert "signing key is unknown" in chart.rest(old)[1]
-
-
-def test_a_key_that_is_published_twice_works(kubernetes, chart):
-    kubernetes.stop_api()
-    kubernetes.start_api("rsa.key", "rsa.key", "ec.key")
-    assert len(json.loads(kubernetes.kubectl("get", "--raw=/openid/v1/jwks"))["keys"]) == 3
-    token = chart.token("cad", "--audience=trine")
-    eventually(lambda: chart.rest(token)[0] == 200, 30)
-
-
-def test_old_and_new_tokens_work_after_the_issuer_changes(site, kubernetes, chart):
-    old, node = chart.token("cad", "--audience=trine"), chart.nodes[0]
-    kubernetes.stop_api()
-    kubernetes.start_api("rsa.key", "ec.key", issuers=(f"{ISSUER}/new", ISSUER))
-    new = chart.token("cad", "--audience=trine")
-    # The node's own token still names the old issuer.
-    eventually(lambda: chart.rest(new)[0] == 200, 30)
-    node.sync_volumes()
-    node.main.stop()
-    node.main.start()
-    node.wait_for("readinessProbe")
-    eventually(lambda: chart.rest(old)[0] == chart.rest(new)[0] == 200)
-    assert "not trusted" in chart.rest(reissued(site, new, iss=f"{ISSUER}/other"))[1]
-
-    chart.upgrade(f"--set=serviceAccounts.issuer={ISSUER}/new")
-    eventually(lambda: "not trusted" in chart.rest(old)[1])
-    assert chart.rest(new)[0] == 200
-
-
-def test_existing_volumes_open_under_new_host_names(site, chart):
+def check_existing_volumes_open_under_new_host_names(site, chart):
     """As in a migration from plain manifests. Replaces the release."""
     for pod in chart.all:
         pod.stop()
@@ -402,7 +424,7 @@ def test_existing_volumes_open_under_new_host_names(site, chart):
     eventually(lambda: healthy(chart.console.main))
 
 
-def test_a_node_is_replaced(site, chart):
+def check_a_node_is_replaced(site, chart):
     activation_id = chart.trine("cluster", "status")["cluster"]["activation_id"]
     create_secrets(site, "-n", "licensing", "--release", chart.name, "--nodes=1,2,4")
     values = f'node={{"ids": [1, 2, 4], "activationId": {activation_id}}}'

@@ -110,6 +110,7 @@ def test_keepalived_is_not_started_before_the_host_has_its_address(deployment):
     assert BALANCERS["balancer-1"] in elsewhere.run(*command.split(), code=4).stderr
 
 
+@pytest.mark.failover
 def test_the_doctor_finds_faults_of_the_pair_with_only_credentials(deployment):
     bob = {"context": "cluster/viewer-bob.credentials"}
     first, second = BALANCERS.values()
@@ -157,12 +158,21 @@ def test_a_stopped_follower_is_logged_once(deployment):
     # The leader may have changed meanwhile.
     eventually(lambda: f'recovered peer="{follower}' in since_stop())
     lines = since_stop().splitlines()
-    assert 1 <= sum(f'failing peer="{follower}' in line for line in lines) <= 12
+    logs = [deployment.log(name)[start:] for name, start in starts.items()]
+    outages = [log.partition(f'recovered peer="{follower}')[0] for log in logs]
+    assert 1 <= max(log.count(f'failing peer="{follower}') for log in outages) <= 4
     assert "Connection refused" in since_stop()
     assert not [line for line in lines if "WARN openraft" in line]
 
 
-def test_a_support_bundle_has_no_secret_whether_the_cluster_is_up_or_down(deployment):
+@pytest.fixture
+def own_deployment():
+    with new_site() as site:
+        yield Deployment(site)
+
+
+def test_a_support_bundle_has_no_secret_whether_the_cluster_is_up_or_down(own_deployment):
+    deployment = own_deployment
     home, site = deployment.home, deployment.site
     token = re.search(r"trine_\w+", json.dumps(deployment.patiently("token", "issue", "ci")))[0]
     etc, key = home / "node-1/etc/trine", (home / "cluster/pki/node-1.key").read_text()

@@ -78,6 +78,7 @@ def test_an_application_needs_permission_and_a_denied_id_gets_nothing(cluster):
     assert issued(cluster, "lock") == [1]
 
 
+@pytest.mark.failover
 def test_racing_lines_get_one_license_per_id_across_a_leader_kill(cluster):
     cluster.license("tag", "--devices", 100_000)
     stop, seen = threading.Event(), [[], [], []]

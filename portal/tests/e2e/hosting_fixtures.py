@@ -148,3 +148,10 @@ class Hosting:
 def hosting(cluster, tmp_path_factory):
     with Portal(tmp_path_factory.mktemp("portal")) as portal:
         yield Hosting(cluster, portal)
+
+
+@pytest.fixture
+def own_hosting(own_cluster, tmp_path):
+    """For a test that restores the portal, replaces a node or leaves a failed account."""
+    with Portal(tmp_path) as portal:
+        yield Hosting(own_cluster, portal)

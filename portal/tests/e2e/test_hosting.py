@@ -1,4 +1,4 @@
-"""Hosted tickets, with real clusters. The last test replaces a node of the shared cluster."""
+"""Hosted tickets, with real clusters."""
 
 import base64
 import json
@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
+import pytest
 from console_browser import new_tab, press
 from hosting_fixtures import Device, Hosting, Sale, credentials
 from playwright.sync_api import expect
@@ -37,6 +38,7 @@ def consume(device, sale, units):
     return device.run("units", "consume", sale.product, units, code=None).returncode == 0
 
 
+@pytest.mark.failover
 def test_from_sale_to_removal_in_a_browser(hosting, cluster, chromium):
     api, url = hosting.api, hosting.url
     api.product(item="CAD Cloud", name="cad-cloud", defaults={"seats": 1})
@@ -194,7 +196,8 @@ def test_bad_input_and_the_operator_key(hosting, cluster, tmp_path):
     assert key not in (tmp_path / "backup").read_text() + str(api.get("audit-log", q="cluster"))
 
 
-def test_a_stopped_or_restored_portal_stops_no_application(hosting, tmp_path):
+def test_a_stopped_or_restored_portal_stops_no_application(own_hosting, tmp_path):
+    hosting = own_hosting
     portal, api = hosting.portal, hosting.api
     sale = hosting.sell(assigned=False, seats=1)
     names = ("early", "removed", "unsent", "older")
@@ -241,6 +244,23 @@ def test_a_stopped_or_restored_portal_stops_no_application(hosting, tmp_path):
     eventually(lambda: hosting.shown(sale)["seats"] == 21)
 
 
+def test_devices_outlive_the_loss_of_all_their_tokens(own_hosting):
+    hosting, cluster = own_hosting, own_hosting.cluster
+    sale = hosting.sell(assigned=False, seats=1)
+    devices = [Device(hosting, name).sign_in(sale) for name in ("first", "second")]
+    hosting.synced(sale)
+    cluster.run("account", "remove", sale.account["name"], "--yes")
+
+    added = hosting.offer(customer=sale.customer, assigned=False)
+    listed = ["license", "list", "--account", sale.account["name"]]
+    eventually(lambda: added.product in cluster.run(*listed).stdout)
+    devices[0].sign_in(added)
+    eventually(lambda: devices[0].try_seat(added))
+    hosting.api.post(f"accounts/{sale.account['id']}/sync")
+    hosting.synced(sale, "failed")
+    assert hosting.device_names(sale) == ["first", "second"]
+
+
 def test_two_portals_share_postgres(cluster, postgres, tmp_path):
     database = postgres()
     with Portal(tmp_path / "a", database) as one, Portal(tmp_path / "b", database) as other:
@@ -261,7 +281,8 @@ def test_two_portals_share_postgres(cluster, postgres, tmp_path):
         assert one.api.get("overview")["accounts"] == []
 
 
-def test_accounts_go_where_there_is_room_and_can_move(hosting, cluster, tmp_path):
+def test_accounts_go_where_there_is_room_and_can_move(own_hosting, tmp_path):
+    hosting, cluster = own_hosting, own_hosting.cluster
     api, home = hosting.api, hosting.registered
     settings = {"name": home["name"], "address": home["address"]}
     sale = hosting.sell(assigned=False, seats=1, units=100, borrow="1h")
@@ -332,7 +353,8 @@ def test_accounts_go_where_there_is_room_and_can_move(hosting, cluster, tmp_path
     api.call("DELETE", f"clusters/{record['id']}")
 
 
-def test_the_second_year(hosting, cluster):
+def test_the_second_year(own_hosting):
+    hosting, cluster = own_hosting, own_hosting.cluster
     api, home, pki = hosting.api, hosting.registered, cluster.dir / "pki"
     path, settings = f"clusters/{home['id']}", {"name": home["name"], "address": home["address"]}
     sale = hosting.sell("personal")
@@ -365,20 +387,3 @@ def test_the_second_year(hosting, cluster):
         replace_node(cluster, old)
         eventually(lambda: [it["state"] for it in hosting.shown(sale)["shares"]] == ["live"] * 3)
         eventually(lambda: device.try_seat(sale))
-
-
-# Last, because it leaves a failed account in the portal.
-def test_devices_outlive_the_loss_of_all_their_tokens(hosting, cluster):
-    sale = hosting.sell(assigned=False, seats=1)
-    devices = [Device(hosting, name).sign_in(sale) for name in ("first", "second")]
-    hosting.synced(sale)
-    cluster.run("account", "remove", sale.account["name"], "--yes")
-
-    added = hosting.offer(customer=sale.customer, assigned=False)
-    listed = ["license", "list", "--account", sale.account["name"]]
-    eventually(lambda: added.product in cluster.run(*listed).stdout)
-    devices[0].sign_in(added)
-    eventually(lambda: devices[0].try_seat(added))
-    hosting.api.post(f"accounts/{sale.account['id']}/sync")
-    hosting.synced(sale, "failed")
-    assert hosting.device_names(sale) == ["first", "second"]

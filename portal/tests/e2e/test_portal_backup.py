@@ -8,18 +8,19 @@ from contextlib import closing
 from pathlib import Path
 from threading import Event
 
+import pytest
 from portal_fixtures import Api, Portal
 
 pytest_plugins = ["portal_fixtures"]
 
-RELEASED = Path(__file__).parents[3] / "cli/tests/fixtures/0.1.1"
+FIXTURES = Path(__file__).parents[3] / "cli/tests/fixtures"
 
 
-def released(home):
-    """A portal with the SQLite database that release 0.1.1 wrote."""
+def released(home, release="0.1.1"):
+    """A portal with the SQLite database that a release wrote."""
     portal = Portal(home)
     portal.dir.mkdir(parents=True)
-    packed = (RELEASED / "portal/portal.sqlite.gz").read_bytes()
+    packed = (FIXTURES / release / "portal/portal.sqlite.gz").read_bytes()
     (portal.dir / "portal.sqlite").write_bytes(gzip.decompress(packed))
     return portal
 
@@ -65,17 +66,18 @@ def test_every_row_moves_to_postgresql_and_back(tmp_path, postgres):
         assert actions == ["portal.backup", "portal.restore"]
 
 
-def test_a_database_of_the_last_release_migrates(tmp_path, new_database):
-    old, new = released(tmp_path / "old"), Portal(tmp_path, new_database())
+@pytest.mark.parametrize(("release", "schema"), [("0.1.1", 2), ("0.1.2", 9)])
+def test_a_released_database_migrates(tmp_path, new_database, release, schema):
+    old, new = released(tmp_path / "old", release), Portal(tmp_path, new_database())
     before = contents(old)
-    assert old.json("backup", tmp_path / "backup")["schema"] == 2
+    assert old.json("backup", tmp_path / "backup")["schema"] == schema
     assert contents(old) == before
     new.run("restore", tmp_path / "backup")
     with new:
-        api = Api(new, (RELEASED / "portal.key").read_text().strip())
+        api = Api(new, (FIXTURES / release / "portal.key").read_text().strip())
         [ticket] = api.get("tickets", reference="activated")["items"]
         signed = api.post(f"tickets/{ticket['id']}/license")["license"]
-        assert signed == (RELEASED / "portal.license").read_text()
+        assert signed == (FIXTURES / release / "portal.license").read_text()
         api.post(f"tickets/{ticket['id']}/revoke")
         assert api.post(f"tickets/{ticket['id']}/license")["license"] != signed
         unconfirmed = new.api.get("overview")["unconfirmed"]

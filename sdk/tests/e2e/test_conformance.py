@@ -454,6 +454,7 @@ def test_the_first_example_of_the_manual_runs_in_an_empty_project(cluster, langu
     assert not sdk.held(cluster)
 
 
+@pytest.mark.failover
 def test_seats_and_waits_survive_a_leader_kill(cluster, start, everyone):
     waiters = [start(language) for language in PROGRAMS]
     each(everyone, "acquire", "cad-pro", ttl=9000)

@@ -221,6 +221,7 @@ def test_license_models(cluster, client):
     )
 
 
+@pytest.mark.failover
 def test_a_consume_with_an_unknown_outcome_is_retried_by_its_id(cluster, client):
     cluster.license("render", "--seats", 1, "--units", 100)
     with trine.Client(timeout=2) as impatient:
@@ -249,6 +250,7 @@ def test_emergency_mode_is_flagged(cluster, client):
         assert client.seat("plant").info.emergency and not before.emergency
 
 
+@pytest.mark.failover
 def test_an_outage_stops_only_seats_without_tolerance(cluster, client):
     cluster.license("tolerant", "--seats", 1, "--outage-tolerance", "1h")
     losses = queue.Queue()

@@ -8,6 +8,7 @@ import subprocess
 import zlib
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from production_line import Line
 
 ID = "00124b0001a2b3c4"
@@ -174,6 +175,7 @@ def test_a_line_needs_permission_and_obeys_the_deny_list(cluster):
     line.issue(ID, env=env, code=5)
 
 
+@pytest.mark.failover
 def test_a_killed_list_resumes_during_a_failover(cluster):
     line = Line(cluster, "resumed", 2500)
     command = line.lot("lot", range(1, 2501))

@@ -339,6 +339,7 @@ def test_a_station_serves_without_a_cluster_and_survives_a_kill(cluster):
     assert "--certs" in server.call("POST", "/sign", 404)["message"]
 
 
+@pytest.mark.failover
 def test_only_a_server_with_a_station_works_through_an_outage(cluster):
     cluster.run("device", "station", "draw", "gateway", "--count", 1, "--station", "reserve")
     alone = Server(cluster, "gateway", *OPEN, "--certs", "certs")

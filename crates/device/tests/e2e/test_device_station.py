@@ -2,6 +2,7 @@
 
 import shutil
 
+import pytest
 from production_line import Line
 
 from conftest import free_port
@@ -120,6 +121,7 @@ def test_development_stock_is_used_only_on_request(cluster):
     assert listed["ids"] == ["00000000000000a1"]
 
 
+@pytest.mark.failover
 def test_the_station_answers_when_the_cluster_cannot(cluster):
     line = Line(cluster, "outage", 4)
     draw(line, 3)

@@ -154,6 +154,7 @@ def test_each_condition_is_sent_once_across_restarts_and_a_mail_outage(notifier,
     assert any("5 of 100 units are left" in it.get_content() for _, it in notifier.inbox.mails)
 
 
+@pytest.mark.failover
 def test_a_failover_and_an_outage_are_reported_and_hide_nothing(notifier, cluster):
     cluster.license("mesh", "--seats", 1, "--units", 1)
     cluster.run("units", "consume", "mesh", 1)

@@ -115,6 +115,7 @@ def nagios(cluster):
     return check
 
 
+@pytest.mark.failover
 def test_nagios_follows_the_nodes(cluster, nagios):
     context = cluster.home / "config/trine/context.toml"
     eventually(lambda: nagios(context, cluster.bare_env) == "OK")

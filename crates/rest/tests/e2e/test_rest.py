@@ -267,6 +267,7 @@ def test_grpcurl_needs_no_proto_files(cluster, host):
     assert '"demo"' in run(*grpcurl(cluster, host, "trine.v2.Catalog/Products"))
 
 
+@pytest.mark.failover
 def test_without_a_quorum_health_fails_and_rest_says_try_again(cluster):
     address = node_address(cluster, "node-1", "client")
 
