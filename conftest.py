@@ -217,6 +217,14 @@ def own_cluster():
         yield cluster
 
 
+class OnOwnCluster:
+    """In a subclass, the fixtures that build on `cluster` get `own_cluster`."""
+
+    @pytest.fixture
+    def cluster(self, own_cluster):
+        return own_cluster
+
+
 @pytest.fixture(autouse=True)
 def one_failover_at_a_time(request):
     """A failover test runs beside no other, and its cluster recovers before the next test."""

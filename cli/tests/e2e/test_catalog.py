@@ -43,6 +43,10 @@ def sheet_of(products: list[str]) -> str:
 
 @pytest.fixture(scope="module")
 def site(cluster: Cluster) -> list[str]:
+    return install_products(cluster)
+
+
+def install_products(cluster: Cluster) -> list[str]:
     """Installs the products, first with an interruption, and returns their license ids."""
     issued = issue(cluster, sheet_of(PRODUCTS), "--valid-through", "2098-12-31", "--armor")
     first = cluster.start("license", "install", cluster.home / "many.license")
@@ -88,7 +92,8 @@ def test_a_listing_continues_after_a_cursor(cluster: Cluster, site: list[str]) -
     assert call("Cluster/Status", cursor="?").status_code == 400
 
 
-def test_the_same_file_renews_and_refusals_are_named(cluster: Cluster, site: list[str]) -> None:
+def test_the_same_file_renews_and_refusals_are_named(own_cluster: Cluster) -> None:
+    cluster, site = own_cluster, install_products(own_cluster)
     outdated = (cluster.home / "many.license").rename(cluster.home / "outdated.license")
     sheet = write(cluster, sheet_of(PRODUCTS))
     page = cluster.run(*words(cluster, sheet, "--valid-through", "2099-12-31")).stdout

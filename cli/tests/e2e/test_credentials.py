@@ -106,7 +106,8 @@ def site():
         yield Aged(Path(home), stack)
 
 
-def test_nodes_renew_without_a_restart_also_one_that_was_down(site):
+def test_nodes_renew_without_a_restart_also_one_that_was_down(own_site):
+    site = own_site
     site.run("pki", "init", "--dir", "other")
     assert "does not trust" in site.run("pki", "autorenew", "--dir", "other", code=2).stderr
     (site.home / "other/ca.key").unlink()

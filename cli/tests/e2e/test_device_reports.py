@@ -34,7 +34,8 @@ def is_running(node):
         return False
 
 
-def test_edits_gaps_and_truncation_are_detected(cluster):
+def test_edits_gaps_and_truncation_are_detected(own_cluster):
+    cluster = own_cluster
     cluster.run("device", "report", code=3)
     cluster.license("pump", "--devices", 10)
     issue(cluster, "pump", "1")

@@ -127,7 +127,8 @@ def test_a_trusted_address_connects_without_a_header(cluster):
     assert recorded_address(cluster, port_of(nodes(cluster)[0]["client"]), TRUSTED) == TRUSTED
 
 
-def test_an_untrusted_proxy_is_refused_with_one_warning(cluster, tmp_path):
+def test_an_untrusted_proxy_is_refused_with_one_warning(own_cluster, tmp_path):
+    cluster = own_cluster
     with nginx(tmp_path, UNTRUSTED, nodes(cluster)[:1]) as port:
         for _ in range(3):
             with pytest.raises((ssl.SSLError, ConnectionError)):

@@ -322,6 +322,8 @@ def test_seats_on_this_machine_keep_their_rank_among_alternatives(cluster, tmp_p
     pro = take(cluster, "pro")
     assert (granted("pro", "lite", "basic"), granted("pro", "basic", "lite")) == ("lite", "basic")
     release(cluster, pro)
-    del user.env["TRINE_HOST"]
+    host = user.env.pop("TRINE_HOST")
     with user.job("lite"):
         assert granted("pro", "lite", "basic") == "basic"
+    user.env["TRINE_HOST"] = host
+    user.run("return", "basic")

@@ -8,7 +8,7 @@ import pytest
 from console_browser import press
 from playwright.sync_api import expect
 
-from conftest import eventually
+from conftest import OnOwnCluster, eventually
 
 pytest_plugins = ["console_browser"]
 
@@ -290,23 +290,24 @@ def test_without_a_quorum_the_nodes_are_named_and_data_is_marked(tab, cluster):
     expect(tab.locator("#servers")).to_contain_text("Leader")
 
 
-def test_many_licenses_are_installed_paged_and_searched(tab, cluster):
-    rows = "".join(f"tool-{number:03},1\n" for number in range(70))
-    (cluster.home / "tools.csv").write_text("product,seats\n" + rows)
-    cluster.run(
-        *("vendor", "issue", "--dir", cluster.dir / "vendor", "--from", "tools.csv"),
-        *("--request", cluster.request["request"], "-o", "tools.license"),
-        *("--ca-fingerprint", cluster.request["ca_fingerprint"]),
-    )
-    upload(tab, cluster.home / "tools.license")
-    expect(tab.locator("article")).to_have_count(50)
-    press(tab, "Install 70 licenses")
-    expect(tab.locator("body")).to_contain_text("and 67 more")
-    for path, row in (("/licenses", "article"), ("/", "#products tbody tr")):
-        tab.goto(path)
-        expect(tab.locator(row)).to_have_count(50)
-        press(tab, "Next page")
-        expect(tab.get_by_role("link", name="tool-069")).to_be_visible()
-        tab.get_by_role("searchbox").fill("TOOL-01")
-        press(tab, "Search")
-        expect(tab.locator(row)).to_have_count(10)
+class TestLargeCatalog(OnOwnCluster):
+    def test_many_licenses_are_installed_paged_and_searched(self, tab, cluster):
+        rows = "".join(f"tool-{number:03},1\n" for number in range(70))
+        (cluster.home / "tools.csv").write_text("product,seats\n" + rows)
+        cluster.run(
+            *("vendor", "issue", "--dir", cluster.dir / "vendor", "--from", "tools.csv"),
+            *("--request", cluster.request["request"], "-o", "tools.license"),
+            *("--ca-fingerprint", cluster.request["ca_fingerprint"]),
+        )
+        upload(tab, cluster.home / "tools.license")
+        expect(tab.locator("article")).to_have_count(50)
+        press(tab, "Install 70 licenses")
+        expect(tab.locator("body")).to_contain_text("and 67 more")
+        for path, row in (("/licenses", "article"), ("/", "#products tbody tr")):
+            tab.goto(path)
+            expect(tab.locator(row)).to_have_count(50)
+            press(tab, "Next page")
+            expect(tab.get_by_role("link", name="tool-069")).to_be_visible()
+            tab.get_by_role("searchbox").fill("TOOL-01")
+            press(tab, "Search")
+            expect(tab.locator(row)).to_have_count(10)

@@ -53,9 +53,9 @@ class Chart(Release):
         for node in self.nodes:
             node.sync_volumes()
 
-    def rest(self, token, path="products"):
-        """The status and body of a request to the first node."""
-        url = f"https://trine-node-1.licensing.svc:22450/v1/{path}"
+    def rest(self, token, path="products", node=1):
+        """The status and body of a request to one node."""
+        url = f"https://trine-node-{node}.licensing.svc:22450/v1/{path}"
         flags = ("-sSw%{http_code}", "--cacert", "/etc/trine/ca.pem", "--oauth2-bearer", token)
         answer = self.console.main.exec("curl", *flags, url).stdout
         return int(answer[-3:]), answer[:-3]

@@ -243,11 +243,15 @@ def test_removing_an_account_ends_its_open_session(chart):
     for node in chart.nodes:
         node.write("config", file, text)
     eventually(lambda: run().returncode == 0)
+    # Each node reloads the file on a timer of its own.
+    token = chart.token("cad", "--audience=trine")
+    eventually(lambda: all(chart.rest(token, node=node)[0] == 200 for node in (1, 2, 3)))
 
 
 def test_a_bad_accounts_file_fails_the_check_and_changes_no_running_node(chart):
     node, file = chart.nodes[0], "service-accounts.toml"
     text = (node.volumes["config"] / file).read_text()
+    token = chart.token("cad", "--audience=trine")
     for old, new, message in [
         ("https:", "http:", "https:// URL"),
         ("keys_url", "#", "either keys_url or keys_file"),
@@ -258,7 +262,7 @@ def test_a_bad_accounts_file_fails_the_check_and_changes_no_running_node(chart):
         node.write("config", file, text.replace(old, new).encode())
         assert message in node.main.exec(*node.main.command, "--check", code=2).stderr
     eventually(lambda: "unknown field" in node.main.log())
-    eventually(lambda: chart.rest(chart.token("cad", "--audience=trine"))[0] == 200)
+    assert chart.rest(token)[0] == 200
     node.write("config", file, text.encode())
 
 

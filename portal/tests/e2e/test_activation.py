@@ -103,6 +103,12 @@ def site(cluster, portal):
     return Site(cluster, portal)
 
 
+@pytest.fixture
+def own_site(cluster, tmp_path, new_database):
+    with Portal(tmp_path, new_database()) as portal:
+        yield Site(cluster, portal)
+
+
 @pytest.fixture(scope="module")
 def foreign_request():
     with tempfile.TemporaryDirectory(prefix="trine-") as home, ExitStack() as stack:
@@ -362,7 +368,8 @@ def test_an_offline_site_exchanges_files(site, cluster):
     cluster.run("license", "remove", site.activate(ticket)["license"], "--yes")
 
 
-def test_imported_licenses_get_updates_within_the_rule_against_clones(site):
+def test_imported_licenses_get_updates_within_the_rule_against_clones(own_site):
+    site = own_site
     product = unique("Legacy")
     borrowing = ("--borrow", "7d", "--borrow-content", "yes")
     installed = site.issue_by_hand(product, "--seats", 2, *borrowing)

@@ -92,6 +92,10 @@ def site(cluster, tmp_path_factory):
 
 
 def test_a_seat_holder_gets_the_output_and_returns_the_seat(site, tmp_path):
+    def held():
+        return {it["seat"] for it in site.cluster.json("seats", "demo")["seats"]}
+
+    before = held()
     assert site.call("DEMO", "reverse", b"\xffhello\0") == b"\0olleh\xff"
     assert site.call("demo", "reverse") == b""
     assert [site.call("demo", "count") for _ in range(2)] == [b"\x01", b"\x01"]
@@ -100,7 +104,7 @@ def test_a_seat_holder_gets_the_output_and_returns_the_seat(site, tmp_path):
     assert site.cluster.json("call", "demo", "reverse", *flags) == {"output": encode(b"ba")}
     wrong = site.cluster.run("call", "demo", "reverse", *flags, "--portal-ca", EXAMPLE, code=2)
     assert "no PEM certificate" in wrong.stderr
-    assert site.cluster.json("seats", "demo")["seats"] == []
+    assert held() <= before
 
 
 def test_a_failing_function_is_explained_and_harms_no_other_call(site):

@@ -13,7 +13,7 @@ from portal_receivers import FROM, Inbox, Receiver
 from standardwebhooks import Webhook
 from test_serve import site, vendor_keys  # noqa: F401
 
-from conftest import eventually, free_port
+from conftest import OnOwnCluster, eventually, free_port
 
 SECRET = base64.b64encode(b"thirty-two bytes of a secret key").decode()
 ANA, BO = "ana@acme.example", "bo@acme.example"
@@ -154,28 +154,29 @@ def test_each_condition_is_sent_once_across_restarts_and_a_mail_outage(notifier,
     assert any("5 of 100 units are left" in it.get_content() for _, it in notifier.inbox.mails)
 
 
-@pytest.mark.failover
-def test_a_failover_and_an_outage_are_reported_and_hide_nothing(notifier, cluster):
-    cluster.license("mesh", "--seats", 1, "--units", 1)
-    cluster.run("units", "consume", "mesh", 1)
-    # The nodes themselves, as a site without balancers lists them.
-    context = tomllib.loads((cluster.home / "config/trine/context.toml").read_text())
-    notifier.env["TRINE_HOST"] = ",".join(context["nodes"])
-    leader = cluster.leader()
-    with notifier.mail_server(), notifier.running("--start-after", "0s"):
-        notifier.wait_for("started", "UNITS_LOW")
-        with ExitStack() as down:
-            down.enter_context(cluster.frozen(leader))
-            eventually(lambda: ("started", leader) in notifier.events("NODE_DOWN"))
-            eventually(lambda: len(notifier.events("CLUSTER_DOWN")) % 2 == 0)
-            down.enter_context(cluster.frozen("node-1", "node-2", "node-3"))
-            eventually(lambda: len(notifier.events("CLUSTER_DOWN")) % 2 == 1)
-            assert ("ended", leader) not in notifier.events("NODE_DOWN")
-        eventually(lambda: len(notifier.subjects(ANA, f"node down ({leader})")) == 2)
-        eventually(lambda: notifier.events("CLUSTER_DOWN")[-1] == ("ended", "cluster"))
-    assert notifier.events("UNITS_LOW") == [("started", "mesh")]
-    expected = [f"[Trine] {kind}: node down ({leader})" for kind in ("Error", "Resolved")]
-    assert notifier.subjects(ANA, f"node down ({leader})") == expected
+class TestOutage(OnOwnCluster):
+    @pytest.mark.failover
+    def test_a_failover_and_an_outage_are_reported_and_hide_nothing(self, notifier, cluster):
+        cluster.license("mesh", "--seats", 1, "--units", 1)
+        cluster.run("units", "consume", "mesh", 1)
+        # The nodes themselves, as a site without balancers lists them.
+        context = tomllib.loads((cluster.home / "config/trine/context.toml").read_text())
+        notifier.env["TRINE_HOST"] = ",".join(context["nodes"])
+        leader = cluster.leader()
+        with notifier.mail_server(), notifier.running("--start-after", "0s"):
+            notifier.wait_for("started", "UNITS_LOW")
+            with ExitStack() as down:
+                down.enter_context(cluster.frozen(leader))
+                eventually(lambda: ("started", leader) in notifier.events("NODE_DOWN"))
+                eventually(lambda: len(notifier.events("CLUSTER_DOWN")) % 2 == 0)
+                down.enter_context(cluster.frozen("node-1", "node-2", "node-3"))
+                eventually(lambda: len(notifier.events("CLUSTER_DOWN")) % 2 == 1)
+                assert ("ended", leader) not in notifier.events("NODE_DOWN")
+            eventually(lambda: len(notifier.subjects(ANA, f"node down ({leader})")) == 2)
+            eventually(lambda: notifier.events("CLUSTER_DOWN")[-1] == ("ended", "cluster"))
+        assert notifier.events("UNITS_LOW") == [("started", "mesh")]
+        expected = [f"[Trine] {kind}: node down ({leader})" for kind in ("Error", "Resolved")]
+        assert notifier.subjects(ANA, f"node down ({leader})") == expected
 
 
 def test_a_revoked_certificate_is_reported_and_a_new_one_needs_no_restart(notifier, cluster):

@@ -85,7 +85,8 @@ def test_the_queue_is_listed(cluster):
     waiter.wait()
 
 
-def test_each_license_is_listed_with_its_last_valid_day(cluster):
+def test_each_license_is_listed_with_its_last_valid_day(own_cluster):
+    cluster = own_cluster
     for number, (seats, end) in enumerate(
         [(5, "2091-07-01"), (2, "2090-01-01"), (2, "2090-01-01")]
     ):
