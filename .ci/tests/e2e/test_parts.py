@@ -70,3 +70,21 @@ def test_a_copied_file_gets_a_new_time_only_with_new_contents(shell):
     shell("touch same; rm gone; echo b >changed; touch -d 2001-01-01 changed")
     assert shell(".ci/cached find same changed -newer target/built") == "changed\n"
     shell(".ci/cached test -e gone", code=1)
+
+
+@pytest.mark.parametrize(
+    ("idle", "command", "code"),
+    [("true", "true", 0), ("false", "true", 1), ("sleep 600", "false", 1)],
+)
+def test_a_failure_beside_another_step_fails_the_run(tmp_path, idle, command, code):
+    script = f"""
+        source .ci/lib
+        builds() {{ step first {idle}; step second chrt --pid $BASHPID; }}
+        in_idle_time builds step tests {command}
+    """
+    env = os.environ | {"TRINE_CACHE": str(tmp_path)}
+    options = {"cwd": Path(__file__).parents[3], "env": env, "timeout": 300, "text": True}
+    done = subprocess.run(
+        ["bash", "-euo", "pipefail", "-c", script], capture_output=True, check=False, **options
+    )
+    assert (done.returncode, "SCHED_IDLE" in done.stdout) == (code, code == 0)
