@@ -52,7 +52,7 @@ def test_a_failed_part_stops_no_other_and_is_the_only_one_resumed(shell):
 
 def test_a_killed_part_does_not_keep_its_earlier_result(shell):
     shell(".ci/full first")
-    shell("FIRST='kill -KILL $$' .ci/full", code=137)
+    shell("FIRST='kill -KILL $$' exec .ci/full", code=-9)
     assert [it[0] for it in results(shell)] == ["unfinished", "not"]
 
 
@@ -70,6 +70,16 @@ def test_a_copied_file_gets_a_new_time_only_with_new_contents(shell):
     shell("touch same; rm gone; echo b >changed; touch -d 2001-01-01 changed")
     assert shell(".ci/cached find same changed -newer target/built") == "changed\n"
     shell(".ci/cached test -e gone", code=1)
+
+
+def test_the_command_gets_the_callers_signals_and_runs_under_the_lock(shell):
+    outer, inner = shell("echo $$; exec .ci/cached sh -c 'echo $$'").split()
+    assert outer == inner
+    shell(".ci/cached flock --nonblock -E 7 ../checkout.lock true", code=7)
+
+
+def test_a_cache_inside_the_checkout_is_not_copied(shell):
+    shell("TRINE_CACHE=cache .ci/cached test ! -e cache")
 
 
 @pytest.mark.parametrize(
