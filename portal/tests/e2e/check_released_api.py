@@ -27,9 +27,10 @@ def breaks(released, document, folder):
 
 
 def test_the_api_keeps_what_each_release_offered(document, tmp_path):
-    releases = list(FIXTURES.glob("*/portal.openapi.json.gz"))
+    # Release 0.1.0 had no portal.
+    releases = [it for it in FIXTURES.glob("[0-9]*") if it.name != "0.1.0"]
     assert releases
-    for released in releases:
+    for released in (it / "portal.openapi.json.gz" for it in releases):
         assert breaks(released, document, tmp_path) == [], released
 
 
