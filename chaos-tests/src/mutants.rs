@@ -114,7 +114,10 @@ pub fn plant(workspace: &Path, folder: &Path, built_as: &Path) -> anyhow::Result
     // What is built for this program's own profile is there already.
     let profile = built_as.file_name().and_then(|name| name.to_str()).context("a profile")?;
     cargo.args(["--profile", if profile == "debug" { "dev" } else { profile }]);
-    let built = cargo.current_dir(folder).env("CARGO_TARGET_DIR", target).status()?;
+    // Started in a copy below the workspace, Cargo would read both `.cargo/config.toml` files and
+    // join their `rustflags`. Other flags rebuild every dependency.
+    cargo.current_dir(workspace).arg("--manifest-path").arg(folder.join("Cargo.toml"));
+    let built = cargo.env("CARGO_TARGET_DIR", target).status()?;
     ensure!(built.success(), "the sources with the mistakes in them do not build");
     Ok(built_as.join("mutated"))
 }
