@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -107,11 +106,16 @@ fn a_drill_of_the_lab_without_root_says_how_to_start_it() {
     // and executing it would fail with ETXTBSY.
     let copied = Command::new("install").arg(env!("CARGO_BIN_EXE_trine")).arg(&program).status();
     assert!(copied.expect("install runs").success());
-    let mut command = Command::new(program);
-    command.args(["drill", "--lab"]).env_clear().current_dir(dir.path()).stdin(Stdio::null());
+    let mut command = Command::new("setpriv");
     if fs::metadata("/proc/self").expect("Linux").uid() == 0 {
-        command.uid(65_534);
+        command.args(["--reuid=65534", "--clear-groups"]);
+        if cfg!(feature = "rocksdb") {
+            // The shared library of `.ci/rocksdb-prebuilt` may be in root's home.
+            command.args(["--inh-caps=+dac_read_search", "--ambient-caps=+dac_read_search"]);
+        }
     }
+    command.arg(program).args(["drill", "--lab"]);
+    command.env_clear().current_dir(dir.path()).stdin(Stdio::null());
     let output = command.output().expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(code(&output), Some(1), "{said}");
