@@ -10,8 +10,10 @@ use rcgen::{
 };
 use rustls_pki_types::{CertificateDer, UnixTime};
 use time::OffsetDateTime;
+use x509_parser::asn1_rs::Tag;
+use x509_parser::x509::X509Name;
 
-use crate::chain::path;
+use crate::chain::{path, x509};
 use crate::credentials::{Ca, CredentialError, dates, key_fits};
 use crate::identity::{Identity, InvalidIdentity, Role};
 use crate::pem::{self, Pem, PemError};
@@ -110,6 +112,18 @@ pub enum AuthorityError {
     Failed(#[source] rcgen::Error),
 }
 
+/// Whether rcgen can write this name into a certificate. It reads some names that make it panic:
+/// those with an attribute type outside the arcs 0.0 to 2.39, or with `?` in a `PrintableString`.
+#[doc(hidden)]
+pub fn is_writable_name(name: &X509Name<'_>) -> bool {
+    name.iter_attributes().all(|attribute| {
+        let arcs: Vec<u64> = attribute.attr_type().iter().into_iter().flatten().collect();
+        let value = attribute.attr_value();
+        matches!(arcs[..], [0..=2, _, ..])
+            && !(value.tag() == Tag::PrintableString && value.data.contains(&b'?'))
+    })
+}
+
 /// A certificate authority that can sign.
 pub struct Authority {
     pub(crate) issuer: Issuer<'static, KeyPair>,
@@ -170,6 +184,9 @@ impl Authority {
     /// Whether who checks what it issues finds it as the issuer: names are compared byte by
     /// byte, and not every way to write one can be written again here.
     fn is_known_by_its_name(&self) -> bool {
+        if !x509(self.ca.der()).is_some_and(|ca| is_writable_name(ca.subject())) {
+            return false;
+        }
         let Some((not_before, not_after)) = dates(self.ca.der()) else { return false };
         let issued = self.issue_application("probe", Validity { not_before, not_after });
         let chain =

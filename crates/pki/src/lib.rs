@@ -26,6 +26,8 @@ mod summary;
 mod tls;
 mod trust;
 
+#[doc(hidden)]
+pub use authority::is_writable_name;
 pub use authority::{Authority, AuthorityError, Issued, Validity};
 pub use container::{
     ContainerRefusal, ContainerSubject, container_chain, container_of, verify_container,

@@ -64,6 +64,7 @@ impl Authority {
         let factory = factory(ca.subject()).ok_or_else(|| local.error("has no OU"))?.to_owned();
 
         let unsupported = "has a subject with repeated or unsupported attributes";
+        require(pki::is_writable_name(ca.subject()), unsupported)?;
         let issuer = rcgen::Issuer::from_ca_cert_der(&local.der[0], key)
             .map_err(|_| local.error(unsupported))?;
         let authority = Self { issuer, factory, clock, pem: local.pem(), root_pem: roots.pem() };
@@ -81,6 +82,9 @@ impl Authority {
             CertificateSigningRequestDer::from_pem_slice(pem.as_bytes()).map_err(|_| unreadable)?;
         let (_, parsed) = X509CertificationRequest::from_der(&der).map_err(|_| unreadable)?;
         let info = parsed.certification_request_info;
+        if !pki::is_writable_name(&info.subject) {
+            return Err("its subject has an unsupported attribute".into());
+        }
         let key = SubjectPublicKeyInfo::from_der(info.subject_pki.raw)
             .map_err(|_| "its key must be P-256, P-384, Ed25519 or RSA")?;
         let verified =

@@ -193,8 +193,14 @@ def test_a_bad_field_is_named(server, costs_nothing):
     device = good["uuid"]
     first, *lines, last = good["csr"].splitlines()
     edited = encodebytes(b64decode("".join(lines)).replace(b"production", b"Production")).decode()
+    Path("printable.cnf").write_text("[req]\nstring_mask = default\ndistinguished_name = dn\n[dn]")
     for field, value, reason in [
         ("csr", "nonsense", "PEM"),
+        (
+            "csr",
+            csr(f"/CN={device}/OU=acme/O=Who?", options="-config printable.cnf"),
+            "unsupported",
+        ),
         ("csr", f"{first}\n{edited}{last}\n", "signature"),
         ("csr", csr("/OU=acme"), "no CN"),
         ("csr", csr("/CN=kitchen/OU=acme"), "UUID"),

@@ -173,6 +173,28 @@ fn a_ca_whose_name_would_come_out_otherwise_issues_nothing_here() {
 }
 
 #[test]
+fn a_ca_whose_name_cannot_be_written_is_refused() {
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+
+    let ca = authority();
+    let name = b"\x55\x04\x03\x0c\x07test CA";
+    // The attribute type 2.999.3, and a question mark in a PrintableString.
+    for edited in [b"\x88\x37\x03\x0c\x07test CA", b"\x55\x04\x03\x13\x07test?CA"] {
+        let mut der = ca.ca().der().to_vec();
+        let subject = der.windows(name.len()).rposition(|it| it == name).expect("the subject");
+        der[subject..][..name.len()].copy_from_slice(edited);
+        let body = BASE64_STANDARD.encode(der);
+        let pem = format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
+        let refused = Authority::from_pem(
+            Pem::new("ca.pem", pem.as_bytes()),
+            Pem::new("ca.key", ca.pem().key_pem.as_bytes()),
+        );
+        let refused = refused.expect_err("it cannot issue");
+        assert!(matches!(refused, AuthorityError::Unlike { .. }), "{refused}");
+    }
+}
+
+#[test]
 fn names_and_dates_that_cannot_stand_are_refused() {
     let ca = authority();
     assert!(ca.issue_node(0, &[], this_year()).is_err());
