@@ -18,7 +18,6 @@ pub(crate) mod man;
 pub mod pki;
 pub mod policy;
 pub(crate) mod products;
-mod progress;
 pub mod proof;
 pub mod release;
 pub mod renew;

@@ -29,9 +29,10 @@ mod status;
 mod store;
 mod units;
 
+pub(crate) use self::installation::Host;
 pub(crate) use self::lease::GRACE_MAX;
 pub use self::portal::Portal;
-pub(crate) use self::portal::{failed, proxy_from_env, ticket_code};
+pub(crate) use self::portal::{failed, proxy_from_env, roots_of, ticket_code};
 pub(crate) use self::source::Licenses;
 pub use self::status::License;
 pub use self::store::Store;

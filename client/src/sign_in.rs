@@ -137,8 +137,8 @@ impl Store {
             Portal { url: address(&portal.url)?, proxy: self.proxy.clone(), ..portal.clone() };
         let known = self.record(&portal.url).and_then(|record| record.moved_to);
         let client = portal.at(known.clone()).client()?;
-        let request =
-            SignInRequest { name: self.device_name(), key: self.device_key(&portal.url)?, ticket };
+        let (name, key) = (self.device_name(), self.device_key(&portal.url)?);
+        let request = SignInRequest { name, key, ticket, machine: self.machine_id(&client).await };
         let started = client.sign_in(&request).await.map_err(failed)?;
         let moved_to = client.moved_to().or(known).filter(|url| *url != portal.url);
         let expires_in = Duration::from_secs(started.expires_in.min(3_600).into());

@@ -8,7 +8,6 @@ mod pool;
 mod tx;
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use common::failure::Failure;
@@ -16,7 +15,7 @@ use sqlx::migrate::MigrateError;
 
 pub(crate) use self::backup::{backup, restore};
 use self::connection::{Access, Source};
-use self::pool::{Pool, Transaction};
+use self::pool::{Manager, Pool, Transaction};
 pub(crate) use self::tx::Tx;
 
 pub(crate) const FILE: &str = "portal.sqlite";
@@ -44,8 +43,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 /// ids are committed in order.
 #[derive(Clone)]
 pub(crate) struct Database {
-    readers: Arc<Pool>,
-    writer: Arc<Pool>,
+    readers: Pool,
+    writer: Pool,
 }
 
 impl Database {
@@ -61,9 +60,10 @@ impl Database {
             _ => Failure::failed(format!("cannot update the database schema: {error}")),
         })?;
         connection.close().await;
+        let manager = Manager::new(source);
         Ok(Self {
-            readers: Pool::new(source.clone(), 8, READ_TIMEOUT),
-            writer: Pool::new(source, 1, WRITE_TIMEOUT),
+            readers: Pool::new(manager.clone(), 8, READ_TIMEOUT),
+            writer: Pool::new(manager, 1, WRITE_TIMEOUT),
         })
     }
 
@@ -75,8 +75,19 @@ impl Database {
         self.writer.begin(Access::Write).await
     }
 
-    /// Lets SQLite merge its write-ahead log into the database file.
+    /// Whether no transaction runs or waits.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.readers.is_idle() && self.writer.is_idle()
+    }
+
+    /// Waits for running transactions, and lets SQLite merge its write-ahead log into the file.
     pub(crate) async fn close(&self) {
+        let idle = async {
+            while !self.is_idle() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let _ = tokio::time::timeout(WRITE_TIMEOUT, idle).await;
         self.readers.close().await;
         self.writer.close().await;
     }

@@ -109,7 +109,7 @@ impl Functions {
             return Ok(program);
         }
         let content = tx.module_content(module.id).await?;
-        let program = tokio::task::block_in_place(|| Program::compile(&content));
+        let program = crate::portal::compute(|| Program::compile(&content));
         let program = Arc::new(program.map_err(Error::internal)?);
         let mut cache = cache();
         if cache.len() >= PROGRAMS_CACHED {

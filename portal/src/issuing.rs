@@ -16,6 +16,7 @@ mod upload;
 use common::code::Code;
 use common::dates::show_date;
 use common::failure::Failure;
+use license::product::WallTime;
 use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
@@ -60,7 +61,7 @@ impl Portal {
         takes_bundle: bool,
     ) -> Result<Activated> {
         let id = self.ticket_with_code(client, code).await?;
-        let request = read_request(request)?;
+        let request = read_request(request, self.now())?;
         let mut tx = self.write(&site::actor(client)).await?;
         let ticket = tx.current_ticket(id).await?;
         if ticket.is_stopped() {
@@ -120,7 +121,7 @@ impl Tx {
             }
             self.actor.require_right(Right::Create, ticket.product_group_id)?;
         }
-        let request = read_request(&input.request)?;
+        let request = read_request(&input.request, self.now)?;
         let site = self.bind(&ticket, &request, input.reactivate).await?;
         let activated = self.license_file(&site, Some(&request), input.containers_gone).await?;
         Ok((site, activated))
@@ -236,12 +237,12 @@ impl Tx {
     }
 }
 
-fn read_request(File(file): &File) -> Result<ClusterRequest> {
+fn read_request(File(file): &File, now: WallTime) -> Result<ClusterRequest> {
     if file.len() as u64 > vendor::directory::FILE_BYTES_MAX {
         return Err(Error::field("request", "A request has at most 1 MiB."));
     }
     let binary = input::to_binary(file).map_err(|why| Error::field("request", why))?;
-    vendor::directory::decode_request(&binary, crate::portal::now())
+    vendor::directory::decode_request(&binary, now)
         .map_err(|why| Error::field("request", why.message()))
 }
 

@@ -33,13 +33,13 @@ use axum::routing::{MethodRouter, get, post};
 use axum::{Extension, Router};
 use web::{Address, Application, Login, Oidc, Site};
 
-use crate::portal::{Portal, now};
+use crate::portal::{Portal, system_clock};
 
 const LOGIN_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) fn router(portal: Portal, address: Address, oidc: Option<Oidc>) -> Router {
     let application = Application { name: "Trine portal", sections: &[], login: Login::Password };
-    let clock = || UNIX_EPOCH + Duration::from_millis(now().0.unsigned_abs());
+    let clock = || UNIX_EPOCH + Duration::from_millis(system_clock().0.unsigned_abs());
     let accounts = portal.clone();
     let site = Site::new(application, address, oidc, clock)
         .with_accounts(move |person| Box::pin(account::admit(accounts.clone(), person)))

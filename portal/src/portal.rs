@@ -12,6 +12,7 @@ use axum::http::request::Parts;
 use common::failure::Failure;
 use ipnet::IpNet;
 use license::product::WallTime;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
@@ -28,14 +29,25 @@ const NOTICE_INTERVAL: Duration = Duration::from_mins(10);
 const STALLED_AFTER: Duration = Duration::from_secs(15);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 
+pub(crate) type Clock = Arc<dyn Fn() -> WallTime + Send + Sync>;
+
 /// The process's one wall clock.
-pub(crate) fn now() -> WallTime {
+pub(crate) fn system_clock() -> WallTime {
     WallTime(jiff::Timestamp::now().as_millisecond())
+}
+
+/// Runs slow computation, and lets the runtime's other threads take over this one's tasks.
+pub(crate) fn compute<T>(work: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::CurrentThread => work(),
+        _ => tokio::task::block_in_place(work),
+    }
 }
 
 #[derive(Clone)]
 pub(crate) struct Portal {
     pub db: Database,
+    pub clock: Clock,
     pub signer: Arc<Signer>,
     /// `None` without a mail server.
     pub mailer: Option<Arc<Mailer>>,
@@ -58,6 +70,7 @@ impl Portal {
     pub(crate) async fn open(dir: &Path, url: Option<&str>) -> Result<Self, Failure> {
         Ok(Self {
             db: Database::open(dir, url).await?,
+            clock: Arc::new(system_clock),
             signer: Arc::default(),
             mailer: None,
             proxies: Arc::default(),
@@ -71,14 +84,18 @@ impl Portal {
         })
     }
 
+    pub(crate) fn now(&self) -> WallTime {
+        (self.clock)()
+    }
+
     /// Begins a transaction that reads one snapshot.
     pub(crate) async fn read(&self, actor: &Actor) -> Result<Tx> {
-        Ok(Tx::new(self.db.read().await?, actor.clone(), now(), self))
+        Ok(Tx::new(self.db.read().await?, actor.clone(), self.now(), self))
     }
 
     /// Begins a transaction that excludes all other writers. Do not hold two transactions.
     pub(crate) async fn write(&self, actor: &Actor) -> Result<Tx> {
-        Ok(Tx::new(self.db.write().await?, actor.clone(), now(), self))
+        Ok(Tx::new(self.db.write().await?, actor.clone(), self.now(), self))
     }
 
     pub(crate) fn client(&self, peer: IpAddr, headers: &HeaderMap) -> Client {

@@ -8,6 +8,7 @@ mod inspect;
 mod issue;
 mod protect;
 mod recover;
+mod replace_key;
 pub(super) mod verify_report;
 
 use std::path::PathBuf;
@@ -48,6 +49,7 @@ enum Action {
     Issue(Box<issue::Issue>),
     Bundle(bundle::Bundle),
     Recover(recover::Recover),
+    ReplaceKey(replace_key::ReplaceKey),
     Protect(protect::Protect),
     Inspect(inspect::Inspect),
     Convert(convert::Convert),
@@ -112,6 +114,7 @@ impl Vendor {
             Action::Issue(issue) => issue.run(call),
             Action::Bundle(bundle) => bundle.run(call),
             Action::Recover(recover) => recover.run(call),
+            Action::ReplaceKey(replace) => replace.run(call),
             Action::Protect(protect) => protect.run(call),
             Action::Inspect(inspect) => inspect.run(call),
             Action::Convert(convert) => convert.run(call),

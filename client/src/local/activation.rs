@@ -5,14 +5,19 @@ use std::path::{Path, PathBuf};
 use common::code::Code;
 use license::local::{ANSWER_BYTES_MAX, Answer, Keys, LICENSES_MAX, LocalRefusal, Machine};
 use license::package::Package;
+use trine_activation::{CheckIn, File};
 
 use super::entry::{Entry, Phase};
-use super::installation::{State, fingerprint, not_opened};
+use super::installation::{State, not_opened};
 use super::instances::Instances;
-use super::store::{Save, name_of};
+use super::store::{Save, is_read_only, name_of};
 use super::{License, Portal, Store, invalid, refused};
 use crate::error::{CallError, Failure, Reason};
 use crate::proof::VendorRoot;
+use crate::random::{Random as _, Seeded};
+
+/// Keeps a check-in within the portal's limit of 256 KiB.
+const PACKAGE_BYTES_MAX: usize = 96 << 10;
 
 impl Store {
     /// The request to send to the vendor from a machine without a network. The answer activates
@@ -21,7 +26,7 @@ impl Store {
     /// # Errors
     /// The store cannot be written, or the machine or drive has nothing to bind to.
     pub fn request(&self, root: &VendorRoot) -> Result<Vec<u8>, CallError> {
-        Ok(self.request_of(&self.installation(root)?)?)
+        Ok(self.request_of(&self.installation(root)?, &[])?.request.0)
     }
 
     /// Installs the vendor's answer to a [`request`](Self::request), in binary or text form.
@@ -59,21 +64,34 @@ impl Store {
     pub fn deactivate_offline(&self, product: &str) -> Result<Vec<u8>, CallError> {
         let path = self.only_file_with(product)?;
         self.end(&path, product)?;
-        Ok(self.request_of(&path)?)
+        Ok(self.request_of(&path, &[])?.request.0)
     }
 
-    pub(super) fn request_of(&self, path: &Path) -> Result<Vec<u8>, Failure> {
+    /// `roots` are all that the vendor has or had.
+    pub(super) fn request_of(&self, path: &Path, roots: &[VendorRoot]) -> Result<CheckIn, Failure> {
         self.update(path, |state, keys| {
             let dir = path.parent().unwrap_or(path);
-            let host = fingerprint(state.on_drive, dir).map_err(|why| not_opened(path, &why))?;
+            let host =
+                self.host.fingerprint(state.on_drive, dir).map_err(|why| not_opened(path, &why))?;
             let drive = || name_of(dir.parent().unwrap_or(dir)).to_owned();
             let machine = Machine {
                 id: host.id(&state.root),
-                name: if state.on_drive { drive() } else { whoami::hostname().unwrap_or_default() },
+                name: if state.on_drive { drive() } else { self.host.name().unwrap_or_default() },
                 nonce: state.nonce,
                 licenses: state.entries.iter().map(Entry::state).collect(),
             };
-            Ok(keys.request(machine).encode())
+            let mut room = PACKAGE_BYTES_MAX;
+            let packages = state.entries.iter().rev().map_while(|entry| {
+                room = room.checked_sub(entry.package.len())?;
+                Some(File(entry.package.clone()))
+            });
+            let others = roots.iter().rev().filter(|root| root.key != state.root.key);
+            Ok(CheckIn {
+                request: File(keys.request(machine).encode()),
+                packages: packages.collect(),
+                other_ids: others.take(8).map(|root| host.id(root)).collect(),
+                deactivating: Vec::new(),
+            })
         })
     }
 
@@ -88,7 +106,13 @@ impl Store {
         self.edit(path, Save::Anywhere, |state, keys| {
             state.portal = portal.or(state.portal.take());
             let before = serials(state);
+            let nonce = state.nonce;
             state.accept(keys, &Answer::decode(answer).map_err(rejected)?)?;
+            // Users who cannot write the file each have a copy, and are no cloned machines.
+            if state.nonce != nonce && !is_read_only(path.parent().unwrap_or(path)) {
+                let id = Seeded::from_system().map_or(0, |random| random.bits());
+                state.nonce = Machine::chain(&nonce, id, state.nonce);
+            }
             Ok(serials(state) != before)
         })
     }
@@ -129,7 +153,10 @@ impl Store {
                     return Err(entry.refusal(Reason::LocalInUse, why));
                 }
                 state.entries[index].phase = Phase::Deactivated;
+                // The start of the nonce is its place in the chain, which only an answer changes.
+                let nonce = state.nonce;
                 state.next_nonce(keys);
+                state.nonce[..20].copy_from_slice(&nonce[..20]);
             }
             Ok(())
         })

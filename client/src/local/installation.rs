@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use license::local::Keys;
+use license::traits::Trait;
 use serde::{Deserialize, Serialize};
 use trine_host::{Fingerprint, HostError};
 
@@ -88,9 +89,31 @@ impl State {
     }
 }
 
-/// Of this machine, or of the drive that holds `path`.
-pub(super) fn fingerprint(on_drive: bool, path: &Path) -> Result<Fingerprint, HostError> {
-    if on_drive { Fingerprint::drive(path) } else { Fingerprint::machine() }
+/// The machine that a store is on, if that is not the real one.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Host(Option<(String, Fingerprint)>);
+
+impl Host {
+    pub(crate) fn new(name: &str, traits: Vec<Trait>) -> Self {
+        Self(Some((name.to_owned(), Fingerprint::of_traits(traits))))
+    }
+
+    pub(crate) fn name(&self) -> Option<String> {
+        self.0.as_ref().map_or_else(|| whoami::hostname().ok(), |it| Some(it.0.clone()))
+    }
+
+    /// Of the machine, or of the drive that holds `path`.
+    pub(crate) fn fingerprint(
+        &self,
+        on_drive: bool,
+        path: &Path,
+    ) -> Result<Fingerprint, HostError> {
+        match &self.0 {
+            _ if on_drive => Fingerprint::drive(path),
+            Some((_, given)) => Ok(given.clone()),
+            None => Fingerprint::machine(),
+        }
+    }
 }
 
 pub(super) fn not_opened(path: &Path, error: &HostError) -> Failure {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use common::code::Code;
 use common::exit::Exit;
 use serde::{Deserialize, Serialize};
-use trine_activation::{Activate, CheckIn, File};
+use trine_activation::{CheckIn, File};
 
 use super::activation::not_installed;
 use super::entry::Phase;
@@ -66,10 +66,26 @@ impl Store {
     pub async fn activate(&self, ticket: &str, portal: &Portal) -> Result<Vec<License>, CallError> {
         let ticket = ticket_code(ticket)?;
         let client = portal.client()?;
-        let root = root_of(&client, &client.vendor_root().await.map_err(failed)?)?;
-        let path = self.run(move |store| store.installation(&root)).await?;
-        let activate = Activate { ticket, request: self.send(&path).await? };
-        let answer = client.activate(&activate).await.map_err(failed)?.license;
+        let roots = roots_of(&client).await?;
+        let redeem = async |is_kept: bool| {
+            let roots = roots.clone();
+            let request = self.run(move |store| {
+                let path = store.installation(store.root_among(&roots, is_kept))?;
+                Ok::<_, Failure>((store.request_of(&path, &roots)?, path))
+            });
+            let (request, path) = request.await?;
+            let answer = client.activate_machine(&ticket, &request).await.map_err(failed)?;
+            Ok::<_, Failure>((path, answer.license))
+        };
+        let (path, answer) = match redeem(true).await {
+            Err(failure)
+                if Code::find(failure.reason.as_str(), &failure.message)
+                    == Some(Code::RootReplaced) =>
+            {
+                redeem(false).await?
+            }
+            redeemed => redeemed?,
+        };
         Ok(self.receive(&path, answer, &portal.at(client.moved_to())).await?)
     }
 
@@ -105,8 +121,9 @@ impl Store {
     /// another machine. `portal` is as for [`sync`](Self::sync).
     ///
     /// # Errors
-    /// A program is using the license, or the portal cannot be reached. The license then stays
-    /// usable, except after [`CallError::Unknown`]. The call can be repeated.
+    /// A program is using the license, or the portal cannot be reached or would free no place.
+    /// The license then stays usable, except after [`CallError::Unknown`]. The call can be
+    /// repeated.
     pub async fn deactivate(
         &self,
         product: &str,
@@ -114,14 +131,26 @@ impl Store {
     ) -> Result<(), CallError> {
         let name = product.to_owned();
         let path = self.run(move |store| store.only_file_with(&name)).await?;
-        // Offline, this fails while the license is still usable.
-        self.check_in(&path, portal).await?;
+        // Offline, or if no place would be freed, this fails while the license is still usable.
+        self.check_in_before(&path, portal, Some(product.to_owned())).await?;
         let (file, name) = (path.clone(), product.to_owned());
         self.run(move |store| store.end(&file, &name)).await?;
         self.check_in(&path, portal).await.map(drop).map_err(|failure| {
             let message = format!("{}; repeat the deactivation", failure.message);
             CallError::Unknown(Failure { outcome: Outcome::Unknown, message, ..failure })
         })
+    }
+
+    /// The newest of a vendor's roots that this store accepts. With `is_kept`, one under which
+    /// the machine has licenses comes first, so that its programs need not know the newest.
+    fn root_among<'a>(&self, roots: &'a [VendorRoot], is_kept: bool) -> &'a VendorRoot {
+        let files: Vec<_> = self.files().iter().filter_map(|path| read(path).ok()).collect();
+        let is_used = |root: &VendorRoot| {
+            let own = files.iter().filter(|it| it.state.root.key == root.key);
+            own.flat_map(|it| &it.state.entries).any(|it| it.phase == Phase::Active)
+        };
+        let best = roots.iter().max_by_key(|root| (self.is_for(root), is_kept && is_used(root)));
+        best.expect("a portal names at least one root")
     }
 
     /// The files that open here, have licenses, and have a portal to ask.
@@ -160,23 +189,43 @@ impl Store {
         path: &Path,
         portal: Option<&Portal>,
     ) -> Result<Vec<License>, Failure> {
+        self.check_in_before(path, portal, None).await
+    }
+
+    /// A check-in that announces the deactivation of a product or license.
+    async fn check_in_before(
+        &self,
+        path: &Path,
+        portal: Option<&Portal>,
+        ending: Option<String>,
+    ) -> Result<Vec<License>, Failure> {
         let file = path.to_owned();
-        let saved = self.run(move |store| store.update(&file, |state, _| Ok(state.portal.clone())));
-        let portal = portal.cloned().or(saved.await?).ok_or_else(no_portal)?;
-        let (answer, portal) = self.ask(path, &portal).await?;
+        let saved = self.run(move |store| {
+            store.update(&file, |state, _| {
+                let entries = state.entries.iter().filter(|it| it.phase == Phase::Active);
+                let ending =
+                    entries.filter(|it| ending.as_ref().is_some_and(|name| it.is_named(name)));
+                Ok((state.portal.clone(), ending.map(|it| it.license.to_string()).collect()))
+            })
+        });
+        let (saved, deactivating) = saved.await?;
+        let portal = portal.cloned().or(saved).ok_or_else(no_portal)?;
+        let (answer, portal) = self.ask(path, &portal, deactivating).await?;
         self.receive(path, answer, &portal).await
     }
 
     /// The answer, and the portal to save with it.
-    async fn ask(&self, path: &Path, portal: &Portal) -> Result<(File, Portal), Failure> {
-        let (check_in, client) = (CheckIn { request: self.send(path).await? }, portal.client()?);
+    async fn ask(
+        &self,
+        path: &Path,
+        portal: &Portal,
+        deactivating: Vec<String>,
+    ) -> Result<(File, Portal), Failure> {
+        let file = path.to_owned();
+        let request = self.run(move |store| store.request_of(&file, &[])).await?;
+        let (check_in, client) = (CheckIn { deactivating, ..request }, portal.client()?);
         let answer = client.check_in(&check_in).await.map_err(failed)?.license;
         Ok((answer, portal.at(client.moved_to())))
-    }
-
-    async fn send(&self, path: &Path) -> Result<File, Failure> {
-        let path = path.to_owned();
-        self.run(move |store| store.request_of(&path)).await.map(File)
     }
 
     /// Installs an answer, and reports any new revision, so that the portal shows it as delivered.
@@ -192,7 +241,7 @@ impl Store {
         };
         // If this fails, the next sync reports it.
         if accept(answer).await?
-            && let Ok((answer, _)) = self.ask(path, portal).await
+            && let Ok((answer, _)) = self.ask(path, portal, Vec::new()).await
         {
             let _ = accept(answer).await;
         }
@@ -216,7 +265,9 @@ pub(crate) fn ticket_code(typed: &str) -> Result<String, Failure> {
 }
 
 /// A license stays with the root under which it was activated, even if the vendor replaces that.
-async fn roots_of(portal: &trine_activation::Portal) -> Result<Vec<VendorRoot>, Failure> {
+pub(crate) async fn roots_of(
+    portal: &trine_activation::Portal,
+) -> Result<Vec<VendorRoot>, Failure> {
     portal.vendor_roots().await.map_err(failed)?.iter().map(|file| root_of(portal, file)).collect()
 }
 

@@ -9,7 +9,7 @@ use std::{fmt, io};
 
 use license::local::Keys;
 
-use super::installation::{self, Installation, State, damaged, fingerprint, not_opened};
+use super::installation::{self, Host, Installation, State, damaged, not_opened};
 use super::{invalid, refused};
 use crate::clock::{BootClock, Clock, Moment, StoreClock};
 use crate::error::{CallError, Failure, Outcome, Reason};
@@ -39,6 +39,7 @@ pub struct Store {
     /// Unless empty, only these vendors' files exist.
     roots: Vec<VendorRoot>,
     pub(crate) clock: StoreClock,
+    pub(super) host: Host,
     cache: Arc<Mutex<Cache>>,
 }
 
@@ -67,9 +68,9 @@ impl Store {
     /// The store in `dir`, for licenses that are bound to this machine.
     pub fn at(dir: impl Into<PathBuf>) -> Self {
         let dir = absolute(dir.into());
-        let (dir_mode, on_drive, searches_drives, roots, clock, cache) = Default::default();
+        let (dir_mode, on_drive, searches_drives, roots, clock, host, cache) = Default::default();
         let (own_dir, dirs) = (dir.join(OWN_DIR), vec![dir]);
-        Self { dirs, own_dir, dir_mode, on_drive, searches_drives, roots, clock, cache }
+        Self { dirs, own_dir, dir_mode, on_drive, searches_drives, roots, clock, host, cache }
     }
 
     /// The store that all users of this machine read, for an installer that runs as root. That is
@@ -125,7 +126,14 @@ impl Store {
         Self { clock: StoreClock::new(clock), ..self }
     }
 
-    fn is_for(&self, root: &VendorRoot) -> bool {
+    /// Takes the machine to have this name and these traits.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn host(self, name: &str, traits: Vec<license::traits::Trait>) -> Self {
+        Self { host: Host::new(name, traits), ..self }
+    }
+
+    pub(super) fn is_for(&self, root: &VendorRoot) -> bool {
         self.roots.is_empty() || self.roots.iter().any(|pinned| pinned.key == root.key)
     }
 
@@ -189,7 +197,8 @@ impl Store {
         if self.on_drive {
             require_drive(place)?;
         }
-        let host = fingerprint(self.on_drive, place).map_err(|why| not_opened(place, &why))?;
+        let host =
+            self.host.fingerprint(self.on_drive, place).map_err(|why| not_opened(place, &why))?;
         create_dir(dir, self.dir_mode).map_err(|error| failed(dir, &error))?;
         let _lock = Lock::of_store(dir)?;
         for path in self.files() {
@@ -276,7 +285,7 @@ impl Store {
         let (keys, resealed) = match cached {
             Some(keys) => (keys, None),
             None => {
-                let host = fingerprint(on_drive, path.parent().unwrap_or(path));
+                let host = self.host.fingerprint(on_drive, path.parent().unwrap_or(path));
                 let opened = host.and_then(|host| host.open(&file.sealed));
                 let opened = opened.map_err(|why| not_opened(path, &why))?;
                 let keys = Arc::new(Keys::of(&opened.container));
@@ -403,7 +412,7 @@ fn create_dir(dir: &Path, dir_mode: Option<u32>) -> io::Result<()> {
     Ok(())
 }
 
-fn is_read_only(dir: &Path) -> bool {
+pub(super) fn is_read_only(dir: &Path) -> bool {
     dir.is_dir() && tempfile::tempfile_in(dir).is_err()
 }
 

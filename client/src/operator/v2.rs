@@ -75,6 +75,21 @@ impl Operator {
         let (old_root, new_root) = (old.to_owned(), new.to_owned());
         call!(self, cluster.rotate_root(v2::RotateRootRequest { old_root, new_root }))
     }
+
+    /// The firms with their roots and portals. Empty if the leader runs release 0.1.2 or older.
+    #[doc(hidden)]
+    pub async fn list_firms(&self) -> Result<v2::ListFirmsReply, CallError> {
+        match call!(self, cluster.list_firms(v2::ListFirmsRequest {})) {
+            Err(error) if error.reason() == Reason::UnknownCall => Ok(Default::default()),
+            reply => reply,
+        }
+    }
+
+    /// Records the portal that updates a firm's licenses. Needs feature level 4.
+    #[doc(hidden)]
+    pub async fn record_portal(&self, portal: v2::RecordPortalRequest) -> Result<(), CallError> {
+        call!(self, cluster.record_portal(portal)).map(drop)
+    }
 }
 
 fn cluster(connection: Connection) -> ClusterClient<Connection> {

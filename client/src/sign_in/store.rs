@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use license::local::MachineId;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use trine_activation::sign_in::Account;
@@ -13,7 +14,7 @@ use crate::connect::Proxy;
 use crate::endpoints::Endpoint;
 use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::identity::Bearer;
-use crate::local::invalid;
+use crate::local::{Host, blocking, invalid, roots_of};
 use crate::offline::{self, data_dir, path_in};
 use crate::random::{Random as _, Seeded};
 
@@ -27,6 +28,7 @@ const SECRET_FILE: &str = "device.secret";
 pub struct Store {
     dir: PathBuf,
     machine: Option<String>,
+    host: Host,
     pub(crate) proxy: Option<Proxy>,
 }
 
@@ -66,7 +68,14 @@ impl Record {
 impl Store {
     /// The store in `dir`, which the first sign-in creates.
     pub fn at(dir: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), machine: None, proxy: None }
+        Self { dir: dir.into(), machine: None, host: Host::default(), proxy: None }
+    }
+
+    /// Takes the machine to have this name and these traits.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn host(self, name: &str, traits: Vec<license::traits::Trait>) -> Self {
+        Self { host: Host::new(name, traits), ..self }
     }
 
     /// `TRINE_SIGN_IN_DIR`, or else `trine/sign-ins` in the user's data directory.
@@ -136,8 +145,14 @@ impl Store {
     }
 
     pub(super) fn device_name(&self) -> String {
-        let name = self.machine.clone().or_else(|| whoami::hostname().ok());
+        let name = self.machine.clone().or_else(|| self.host.name());
         name.as_deref().unwrap_or("unnamed").chars().take(NAME_CHARS_MAX).collect()
+    }
+
+    /// Salted with the portal's first root, which never changes. A sign-in works without it.
+    pub(super) async fn machine_id(&self, portal: &trine_activation::Portal) -> Option<MachineId> {
+        let (host, root) = (self.host.clone(), roots_of(portal).await.ok()?.swap_remove(0));
+        blocking(move || Some(host.fingerprint(false, Path::new("")).ok()?.id(&root))).await
     }
 
     /// Differs between portals, so that one cannot pose as this device at another, and between

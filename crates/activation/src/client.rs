@@ -76,6 +76,12 @@ impl Portal {
         Some(normal(&self.target().url)).filter(|url| *url != self.url)
     }
 
+    /// Its present address, and the CA that was given.
+    #[doc(hidden)]
+    pub fn settings(&self) -> (String, Option<&str>) {
+        (normal(&self.target().url), self.ca.as_deref())
+    }
+
     /// The normal form of a portal's address.
     #[doc(hidden)]
     pub fn address(address: &str) -> Result<String, Failure> {
@@ -87,14 +93,16 @@ impl Portal {
         self.send(self.request(Method::GET, "vendor.root")).await
     }
 
-    /// The vendor's root files, including those that it has replaced.
+    /// The vendor's root files, including those that it has replaced. Never empty; newest last.
     #[doc(hidden)]
     pub async fn vendor_roots(&self) -> Result<Vec<Vec<u8>>, Failure> {
         match self.call::<Roots>(self.request(Method::GET, "roots")).await {
-            Ok(Roots { roots }) => Ok(roots.into_iter().map(|file| file.0).collect()),
+            Ok(Roots { roots }) if !roots.is_empty() => {
+                Ok(roots.into_iter().map(|file| file.0).collect())
+            }
             Err(failure) if failure.exit() == Exit::Unreachable => Err(failure),
-            // Release 0.1.2 lacks the route.
-            Err(_) => Ok(vec![self.vendor_root().await?]),
+            // Release 0.1.2 lacks the route. A portal without a key says so on the other one.
+            _ => Ok(vec![self.vendor_root().await?]),
         }
     }
 
@@ -103,16 +111,25 @@ impl Portal {
         self.call(self.post("activate").json(activate)).await
     }
 
-    /// Redeems a ticket for all its products. The license is one package or a bundle.
+    /// Redeems a ticket for all its products, under the root with this fingerprint. The license
+    /// is one package or a bundle.
     #[doc(hidden)]
-    pub async fn activate_all(&self, activate: &Activate) -> Result<Activated, Failure> {
-        self.call(self.post("activate?bundle=true").json(activate)).await
+    pub async fn activate_all(&self, body: &Activate, root: &str) -> Result<Activated, Failure> {
+        self.call(self.post(&format!("activate?bundle=true&root={root}")).json(body)).await
     }
 
-    /// Gives up a cluster's ticket. The offers are revocations.
+    /// Redeems a ticket on a machine.
     #[doc(hidden)]
-    pub async fn deactivate(&self, deactivate: &Deactivate) -> Result<Offers, Failure> {
-        self.call(self.post("deactivate").json(deactivate)).await
+    pub async fn activate_machine(&self, ticket: &str, it: &CheckIn) -> Result<Activated, Failure> {
+        let mut body = serde_json::json!(it);
+        body["ticket"] = ticket.into();
+        self.call(self.post("activate").json(&body)).await
+    }
+
+    /// Gives up a cluster's ticket. The offers are revocations under this root.
+    #[doc(hidden)]
+    pub async fn deactivate(&self, body: &Deactivate, root: &str) -> Result<Offers, Failure> {
+        self.call(self.post(&format!("deactivate?root={root}")).json(body)).await
     }
 
     /// Reports a machine's node-locked licenses, and fetches their current revisions.
@@ -123,16 +140,26 @@ impl Portal {
 
     /// Fetches the cluster's current licenses.
     pub async fn sync(&self, contact: &Contact) -> Result<Offers, Failure> {
-        let (mut licenses, mut after) = (Vec::new(), String::new());
+        Ok(Offers { licenses: self.sync_under(contact, "").await?.licenses })
+    }
+
+    /// All pages of the same, signed under the root with this fingerprint if the portal can.
+    #[doc(hidden)]
+    pub async fn sync_under(&self, contact: &Contact, root: &str) -> Result<OfferPage, Failure> {
+        let (mut all, mut after) = (OfferPage::default(), String::new());
         // A portal of release 0.1.1 ignores `after` and sends all.
         for _ in 0..PAGES_MAX {
-            let route = format!("sync?after={after}");
+            let route = format!("sync?root={root}&after={after}");
             let page: OfferPage = self.call(self.post(&route).json(contact)).await?;
-            licenses.extend(page.licenses);
+            all.licenses.extend(page.licenses);
+            if let Some(boundaries) = page.boundaries_ms {
+                all.boundaries_ms.get_or_insert_default().extend(boundaries);
+            }
+            let listed = all.licenses.len().max(all.boundaries_ms.as_ref().map_or(0, Vec::len));
             match page.next {
-                Some(next) if licenses.len() <= OFFERS_MAX => after = next,
+                Some(next) if listed <= OFFERS_MAX => after = next,
                 Some(_) => break,
-                None => return Ok(Offers { licenses }),
+                None => return Ok(all),
             }
         }
         Err(self.invalid_reply("its list of licenses does not end"))

@@ -3,12 +3,13 @@
 use std::fmt;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use license::local::MachineId;
 use license::product::WallTime;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A receipt is a signed report for this period, in which no cluster ran. It shows which
 /// revision of a license is in force, and discloses no usage.
-pub const RECEIPT_PERIOD: (WallTime, WallTime) = (WallTime(0), WallTime(1));
+pub const RECEIPT_PERIOD: (WallTime, WallTime) = license::report::RECEIPT_PERIOD;
 
 /// The contents of a file, in base64.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,12 +57,21 @@ pub struct Activated {
 }
 
 /// The body of `POST /site/v1/check-in`. The reply is an [`Activated`] with a machine's answer.
+/// A machine also sends these fields with an [`Activate`].
 #[doc(hidden)]
 #[derive(Debug, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct CheckIn {
     /// The file from `trine local request`.
     pub request: File,
+    /// Its newest license files, from which a restored portal learns what it has lost.
+    #[serde(default)]
+    pub packages: Vec<File>,
+    /// The machine's ids under the vendor's other roots.
+    #[serde(default)]
+    pub other_ids: Vec<MachineId>,
+    /// The licenses that it is about to give up. The portal refuses if that would free no place.
+    #[serde(default)]
+    pub deactivating: Vec<String>,
 }
 
 /// The body of `POST /site/v1/deactivate`.
@@ -104,6 +114,10 @@ pub struct OfferPage {
     /// The `after` of the next page; absent on the last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
+    /// When a price, item or customer of these tickets changed. No usage report should span
+    /// such a time. Present if the portal takes reports by license.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boundaries_ms: Option<Vec<WallTime>>,
 }
 
 /// What the portal has of one license.

@@ -20,4 +20,5 @@ pub mod settling;
 #[doc(hidden)]
 pub mod single_server;
 pub mod stale_groups;
+mod syncing;
 mod virtual_ip;

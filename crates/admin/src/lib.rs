@@ -29,6 +29,10 @@ pub mod authority;
 #[doc(hidden)]
 pub mod call;
 #[doc(hidden)]
+pub mod installed;
+#[doc(hidden)]
+pub mod progress;
+#[doc(hidden)]
 pub mod receipts;
 #[doc(hidden)]
 pub mod renewal;
@@ -38,5 +42,7 @@ pub mod roots;
 pub mod summary;
 #[doc(hidden)]
 pub mod support;
+#[doc(hidden)]
+pub mod sync;
 #[doc(hidden)]
 pub mod world;

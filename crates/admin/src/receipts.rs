@@ -15,12 +15,14 @@ pub struct Signer<'a> {
     connection: &'a Connection,
     /// The nodes read their history once for all products of a job.
     jobs: BTreeMap<(i64, i64), u64>,
+    /// Whether usage reports are divided among the licenses.
+    pub(crate) by_license: bool,
 }
 
 impl<'a> Signer<'a> {
     /// Sends nothing yet.
     pub fn new(connection: &'a Connection) -> Self {
-        Self { connection, jobs: BTreeMap::new() }
+        Self { connection, jobs: BTreeMap::new(), by_license: false }
     }
 
     /// A receipt for the revision in force.
@@ -49,7 +51,8 @@ impl<'a> Signer<'a> {
         let (product, license) = (product.to_owned(), license.to_owned());
         // A job that fails is not used again.
         let job = self.jobs.remove(&(from_ms, to_ms)).unwrap_or(0);
-        let mut request = SignReportRequest { product, license, from_ms, to_ms, job };
+        let by_license = self.by_license && WallTime(to_ms) != RECEIPT_PERIOD.1;
+        let mut request = SignReportRequest { product, license, from_ms, to_ms, job, by_license };
         loop {
             let reply = self.connection.operator().sign_report(&request).await;
             let reply = reply.map_err(|error| self.connection.unread(&error))?;

@@ -46,7 +46,7 @@ pub struct Opened {
 }
 
 /// The traits of this machine or of a drive. They are the same for every user.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Fingerprint {
     /// What a container is sealed to, and the vendor is told.
     traits: Traits,
@@ -93,6 +93,12 @@ impl Fingerprint {
             ));
         }
         Ok(Self::of(shown, true))
+    }
+
+    /// The fingerprint of a machine with these traits.
+    #[doc(hidden)]
+    pub fn of_traits(shown: Vec<Trait>) -> Self {
+        Self::of(shown, false)
     }
 
     fn of(shown: Vec<Trait>, is_drive: bool) -> Self {

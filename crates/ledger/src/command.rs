@@ -17,7 +17,7 @@ use std::fmt;
 #[doc(hidden)]
 pub use account::{AccountChange, AccountCommand, AccountToken, LicenseUse};
 pub use devices::{DeviceCommand, DeviceItem, DeviceOrder, DeviceRefusal};
-pub use firm::{FirmRefusal, RemoveLicense, RotateRoot};
+pub use firm::{FirmRefusal, RecordPortal, RemoveLicense, RotateRoot};
 use license::build::Level;
 use license::container::{NodeTerm, SignedHeartbeat};
 use license::product::{
@@ -179,6 +179,9 @@ pub enum Command {
     /// Changes an account.
     #[doc(hidden)]
     Account(Box<AccountCommand>),
+    /// Records a firm's portal.
+    #[doc(hidden)]
+    RecordPortal(Box<RecordPortal>),
 }
 
 /// Who forms the cluster, and whom it trusts.

@@ -210,6 +210,10 @@ impl Ledger {
             Command::RemoveNamedUser(body) => return done(self.remove_named_user(body, entry)),
             Command::Device(body) => return done(self.change_devices(body, entry)),
             Command::Account(body) => return done(self.change_account(body, entry)),
+            Command::RecordPortal(body) => {
+                self.record_portal(body);
+                return Outcome::Done;
+            }
             Command::RecordAction(body) => {
                 self.record_action(body, entry);
                 return Outcome::Done;

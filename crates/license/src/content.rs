@@ -57,11 +57,16 @@ struct Delivery {
 }
 
 impl ContentKey {
-    pub(crate) fn derive(firm_secret: &[u8], product: &ProductName) -> Self {
+    /// The seed of a firm's content keys. Its signing key cannot be computed from it.
+    pub(crate) fn seed(firm_secret: &[u8]) -> Secret {
+        Zeroizing::new(Hkdf::<Sha256>::extract(None, firm_secret).0.into())
+    }
+
+    pub(crate) fn derive(seed: &Secret, product: &ProductName) -> Self {
         // About one output in 2^32 is not a P-256 scalar.
         let candidate = |attempt: u8| {
             let info = [b"trine content key v1\0", &[attempt][..], product.as_str().as_bytes()];
-            let secret = derive(firm_secret, &info);
+            let secret = expand(seed, &info);
             Some(Self { public: frost::public_half(&secret)?, secret })
         };
         (0..=u8::MAX).find_map(candidate).expect("one of 256 hashes is below the group order")
@@ -203,9 +208,12 @@ fn part_cipher(share: &Secret, firm: &PublicKey) -> ChaCha20Poly1305 {
 }
 
 pub(crate) fn derive(secret: &[u8], info: &[&[u8]]) -> Secret {
+    expand(&ContentKey::seed(secret), info)
+}
+
+fn expand(seed: &Secret, info: &[&[u8]]) -> Secret {
     let mut key = Zeroizing::new([0; 32]);
-    Hkdf::<Sha256>::new(None, secret)
-        .expand_multi_info(info, key.as_mut())
-        .expect("HKDF-SHA256 yields 32 bytes");
+    let hkdf = Hkdf::<Sha256>::from_prk(seed.as_slice()).expect("a seed has 32 bytes");
+    hkdf.expand_multi_info(info, key.as_mut()).expect("HKDF-SHA256 yields 32 bytes");
     key
 }

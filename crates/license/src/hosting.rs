@@ -7,13 +7,16 @@ use serde::{Deserialize, Serialize};
 use crate::codec;
 use crate::model::{DAY_MS, InvalidModel, Model};
 use crate::product::WallTime;
-use crate::terms::{Counting, Terms};
+use crate::terms::{Counting, Extension, Terms};
 
 /// The empty extension that allows a single server. Ignoring it grants less.
 pub const SERVER_TAG: u16 = 18;
 /// The critical extension that holds a node-locked license's [`Placement`]. No feature level
 /// enforces it, so no cluster or server installs such a license.
 pub const LOCAL_TAG: u16 = 27;
+
+/// The extension with the issuer's note. It changes nothing that the license allows.
+const NOTE_TAG: u16 = 44;
 
 /// What sent a request, or where a license may run.
 ///
@@ -230,6 +233,18 @@ impl Terms {
     /// Where the license may run.
     pub fn hosting(&self) -> Hosting {
         self.placement().hosting
+    }
+
+    /// What a portal wrote into the license, to read it back after a restore.
+    #[doc(hidden)]
+    pub fn note(&self) -> Option<&[u8]> {
+        self.extension(NOTE_TAG)
+    }
+
+    /// Stores a note, unless it is too long for a term.
+    #[doc(hidden)]
+    pub fn set_note(&mut self, note: Vec<u8>) {
+        self.set_extension(NOTE_TAG, Some(note).filter(|it| it.len() <= Extension::VALUE_MAX));
     }
 
     /// Stores the placement.

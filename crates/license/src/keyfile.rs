@@ -104,7 +104,7 @@ pub(crate) fn import(
     Ok(secret)
 }
 
-fn decrypt(pem: &str, passphrase: &[u8]) -> Option<SigningKey> {
+pub(crate) fn decrypt(pem: &str, passphrase: &[u8]) -> Option<SigningKey> {
     let (label, document) = SecretDocument::from_pem(pem).ok()?;
     EncryptedPrivateKeyInfoRef::validate_pem_label(label).ok()?;
     let encrypted = EncryptedPrivateKeyInfoRef::try_from(document.as_bytes()).ok()?;

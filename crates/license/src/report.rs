@@ -17,7 +17,7 @@ pub use self::series::{Finding, Issue, check_quotas, check_series};
 use crate::device::GroupSignature;
 use crate::key::{self, Bytes};
 use crate::package::{License, Package, PackageRefusal};
-use crate::product::WallTime;
+use crate::product::{LicenseId, WallTime};
 use crate::share::{self, Commitment, Nonces, Share, SignRefusal, SignatureShare};
 use crate::terms::Terms;
 use crate::trust::VendorRoot;
@@ -29,6 +29,10 @@ pub const MAGIC: &[u8] = b"TRINEU\x01\x00";
 pub const REPORTS_MAX: usize = 5_000;
 /// Longest file, in bytes.
 pub const LENGTH_MAX: usize = 8 << 20;
+
+/// The period of a receipt, in which no cluster ran.
+#[doc(hidden)]
+pub const RECEIPT_PERIOD: (WallTime, WallTime) = (WallTime(0), WallTime(1));
 
 const DOMAIN: &[u8] = b"trine signed report v1\0";
 
@@ -56,13 +60,16 @@ pub enum Body {
     Usage(Usage),
     /// The use of a device quota.
     Devices(Devices),
+    /// The use of each license that had any. Peaks are those of the whole product.
+    #[doc(hidden)]
+    Licenses(Vec<(LicenseId, Usage)>),
 }
 
 impl Body {
     /// The name of its kind.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Usage(_) => "usage",
+            Self::Usage(_) | Self::Licenses(_) => "usage",
             Self::Devices(_) => "devices",
         }
     }
@@ -94,6 +101,21 @@ pub struct Usage {
 }
 
 impl Statement {
+    /// Makes the receipt of a revocation name the seats that stay borrowed, and their last end.
+    /// It uses two fields that a receipt leaves empty, so that every release can verify it.
+    #[doc(hidden)]
+    pub fn set_borrowed(&mut self, seats: u64, until: WallTime) {
+        self.body = Body::Usage(Usage { borrowed: seats, ..Usage::default() });
+        self.incomplete_before = Some(until);
+    }
+
+    /// What [`set_borrowed`](Self::set_borrowed) stored in a receipt.
+    #[doc(hidden)]
+    pub fn borrowed(&self) -> Option<(u64, WallTime)> {
+        let Body::Usage(Usage { borrowed: seats @ 1.., .. }) = self.body else { return None };
+        Some((seats, self.incomplete_before.filter(|_| (self.from, self.to) == RECEIPT_PERIOD)?))
+    }
+
     /// One share's part of the signature. The caller must have computed the statement
     /// itself, and have opened `share` from the license file `package`.
     ///
@@ -166,6 +188,9 @@ pub struct Report {
     pub terms: Terms,
     /// What it signed.
     pub statement: Statement,
+    /// The license file.
+    #[doc(hidden)]
+    pub package: Vec<u8>,
 }
 
 /// Verifies every report in `file` under one of `roots`.
@@ -218,7 +243,8 @@ fn read(
         file = body.strip_prefix(&*codec::body(&envelope)).ok_or(ReportError::Malformed)?;
         let package = Package::decode(envelope.package).map_err(ReportError::Package)?;
         check(&envelope, &package)?;
-        reports.push(Report { terms: package.statement.terms, statement: envelope.statement });
+        let (terms, package) = (package.statement.terms, envelope.package.to_vec());
+        reports.push(Report { terms, statement: envelope.statement, package });
     }
     Ok(reports)
 }

@@ -141,6 +141,9 @@ impl fmt::Debug for RootKey {
 pub struct Vendor {
     certificate: FirmCertificate,
     secret: SigningKey,
+    /// The seed of the content keys, if it is that of an earlier firm key. It is stored like a
+    /// key, in a second block of the key file.
+    inherited_seed: Option<SigningKey>,
 }
 
 impl Vendor {
@@ -157,7 +160,30 @@ impl Vendor {
         trust::check_name(vendor)?;
         let secret = SigningKey::generate_from_rng(rng);
         let certificate = root.certify(firm, vendor, PublicKey::of(&secret));
-        Ok(Self { certificate, secret })
+        Ok(Self { certificate, secret, inherited_seed: None })
+    }
+
+    /// Draws a firm key that replaces the one in `pem`, and keeps its content keys.
+    ///
+    /// # Errors
+    /// When the passphrase is wrong.
+    #[doc(hidden)]
+    pub fn replace<R: CryptoRng>(
+        root: &RootKey,
+        old: &FirmCertificate,
+        (pem, passphrase): (&str, &[u8]),
+        rng: &mut R,
+    ) -> Result<Self, KeyRefusal> {
+        let open = |pem| keyfile::decrypt(pem, passphrase).ok_or(KeyRefusal::DoesNotOpen);
+        let seed = match split_key_file(pem) {
+            (_, Some(seed)) => open(seed)?,
+            // About one seed in 2^32 is no valid key. Its vendor must replace the root.
+            (key, None) => SigningKey::from_slice(seed_of(&open(key)?).as_slice())
+                .map_err(|_| KeyRefusal::NotWritten)?,
+        };
+        let secret = SigningKey::generate_from_rng(rng);
+        let certificate = root.certify(old.firm(), old.vendor(), PublicKey::of(&secret));
+        Ok(Self { certificate, secret, inherited_seed: Some(seed) })
     }
 
     /// The root's certificate of this firm.
@@ -203,10 +229,11 @@ impl Vendor {
         Ok(self.sign(statement))
     }
 
-    /// The key of a product's protected files. It is derived from the firm key, so it
+    /// The key of a product's protected files. It is derived from the first firm key, so it
     /// is the same for all customers and needs no backup of its own.
     pub fn content_key(&self, product: &ProductName) -> ContentKey {
-        ContentKey::derive(&Zeroizing::new(self.secret.to_bytes()), product)
+        let inherited = self.inherited_seed.as_ref().map(|it| Zeroizing::new(it.to_bytes().into()));
+        ContentKey::derive(&inherited.unwrap_or_else(|| seed_of(&self.secret)), product)
     }
 
     fn check(&self, request: &ClusterRequest, terms: &Terms) -> Result<(), IssueRefusal> {
@@ -273,7 +300,11 @@ impl Vendor {
         passphrase: &[u8],
         rng: &mut R,
     ) -> Result<Zeroizing<String>, KeyRefusal> {
-        keyfile::export(&self.secret, passphrase, cost, rng)
+        let mut pem = keyfile::export(&self.secret, passphrase, cost, rng)?;
+        if let Some(seed) = &self.inherited_seed {
+            pem.push_str(&keyfile::export(seed, passphrase, cost, rng)?);
+        }
+        Ok(pem)
     }
 
     /// Opens an exported firm key.
@@ -285,9 +316,23 @@ impl Vendor {
         pem: &str,
         passphrase: &[u8],
     ) -> Result<Self, KeyRefusal> {
-        let secret = keyfile::import(pem, passphrase, certificate.key(), certificate.vendor())?;
-        Ok(Self { certificate, secret })
+        let (key, seed) = split_key_file(pem);
+        let secret = keyfile::import(key, passphrase, certificate.key(), certificate.vendor())?;
+        let seed = seed.map(|pem| keyfile::decrypt(pem, passphrase).ok_or(KeyRefusal::DoesNotOpen));
+        Ok(Self { certificate, secret, inherited_seed: seed.transpose()? })
     }
+}
+
+/// The block with the key, and the block with an inherited seed.
+fn split_key_file(pem: &str) -> (&str, Option<&str>) {
+    match pem.match_indices("-----BEGIN ").nth(1) {
+        Some((second, _)) => (&pem[..second], Some(&pem[second..])),
+        None => (pem, None),
+    }
+}
+
+fn seed_of(firm_key: &SigningKey) -> frost::Secret {
+    ContentKey::seed(&Zeroizing::new(firm_key.to_bytes()))
 }
 
 impl fmt::Debug for Vendor {

@@ -23,4 +23,4 @@ pub use report::{Cell, Consumer, Point, Product, Report};
 pub use table::{Table, View, WEEKDAYS};
 pub use tally::denials::is_fallback;
 pub use tally::{Groups, report};
-pub use totals::{Totals, usage_by_pool};
+pub use totals::{PoolUsage, Totals, usage_by_pool};

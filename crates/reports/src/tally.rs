@@ -20,7 +20,6 @@ use ledger::time::ClusterTime;
 use ledger::usage::detail::Detail;
 use ledger::usage::{Fact, Held};
 use license::product::{LicenseId, ProductName};
-use license::report::Usage;
 
 use self::accounts::{Accounts, Kind, NONE, OTHERS, ROWS_MAX};
 use self::chart::{Calendar, Slot};
@@ -32,6 +31,7 @@ use crate::history::{History, Lease, Period};
 use crate::query::{Query, user_name};
 use crate::report::{Product, Report};
 use crate::scan::{Coverage, Moment, Reader, scan};
+use crate::totals::PoolUsage;
 
 /// Names the groups that a caller belongs to.
 pub type Groups<'a> = &'a (dyn Fn(&Subject, &Requester) -> Vec<&'a str> + Sync);
@@ -139,12 +139,18 @@ impl Reader for Tally<'_> {
             (_, Some(Detail::EmergencyEnded { license })) => {
                 self.update(license, |it| it.in_emergency = false);
             }
-            (_, Some(Detail::UnitsConsumed { product, subject, requester, units, .. }))
-                if at.within =>
-            {
+            (
+                _,
+                Some(Detail::UnitsConsumed { product, license, subject, requester, units, .. }),
+            ) if at.within => {
                 let caller = Caller { subject, holder: None, requester, project: None };
                 let Some(accounts) = self.accounts_of(product, &caller) else { return };
                 add(&mut self.counts(product).units, *units);
+                if let Some(it) =
+                    self.pools.get_mut(product).and_then(|it| it.licenses.get_mut(license))
+                {
+                    add(&mut it.share.units, *units);
+                }
                 accounts
                     .into_iter()
                     .for_each(|row| add(&mut self.accounts.rows[row].units, *units));
@@ -234,6 +240,7 @@ impl<'a> Tally<'a> {
             pool.demand.request(ahead + taken);
         }
         add(&mut pool.wait_ms, waited_ms.unwrap_or(0));
+        pool.licenses.entry(lease.seat.license).and_modify(|it| it.share.granted += 1);
         let counts = &mut pool.counts;
         counts.granted += 1;
         counts.waited += waited;
@@ -362,8 +369,9 @@ impl<'a> Tally<'a> {
         }
     }
 
-    pub(crate) fn into_totals(self) -> BTreeMap<ProductName, Usage> {
-        self.pools.into_iter().map(|(name, pool)| (name, pool.totals(self.clock))).collect()
+    pub(crate) fn into_totals(self) -> BTreeMap<ProductName, PoolUsage> {
+        let totals = |pool: &Pool| (pool.totals(self.clock), pool.totals_by_license(self.clock));
+        self.pools.iter().map(|(name, pool)| (name.clone(), totals(pool))).collect()
     }
 
     fn into_report(mut self, coverage: &Coverage) -> Report {

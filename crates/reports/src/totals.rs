@@ -5,13 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::failure::Failure;
-use license::product::{ProductName, WallTime};
+use license::product::{LicenseId, ProductName, WallTime};
 use license::report::{Body, Statement, Usage};
 
 use crate::history::{History, Period};
 use crate::query::Query;
 use crate::scan::{Coverage, scan};
 use crate::tally::Tally;
+
+/// A pool's totals, and those of each license that was used.
+#[doc(hidden)]
+pub type PoolUsage = (Usage, Vec<(LicenseId, Usage)>);
 
 /// Every product's totals for a past period. Later records do not change them, so nodes
 /// agree however far each has applied the log.
@@ -20,7 +24,7 @@ pub struct Totals {
     from: WallTime,
     to: WallTime,
     coverage: Coverage,
-    products: Arc<BTreeMap<ProductName, Usage>>,
+    products: Arc<BTreeMap<ProductName, PoolUsage>>,
 }
 
 impl Totals {
@@ -40,9 +44,16 @@ impl Totals {
     /// The statement about one product.
     pub fn statement(&self, product: &ProductName) -> Statement {
         let Coverage { epoch, incomplete_before, observed_ms, .. } = self.coverage;
-        let usage = self.products.get(product).cloned().unwrap_or_default();
+        let usage = self.products.get(product).map(|it| it.0.clone()).unwrap_or_default();
         let body = Body::Usage(Usage { observed_ms, ..usage });
         Statement { from: self.from, to: self.to, epoch, incomplete_before, body }
+    }
+
+    /// The same, divided among the product's licenses.
+    #[doc(hidden)]
+    pub fn statement_by_license(&self, product: &ProductName) -> Statement {
+        let licenses = self.products.get(product).map(|it| it.1.clone()).unwrap_or_default();
+        Statement { body: Body::Licenses(licenses), ..self.statement(product) }
     }
 }
 
@@ -52,7 +63,7 @@ pub async fn usage_by_pool(
     history: &mut impl History,
     from: WallTime,
     to: WallTime,
-) -> Result<BTreeMap<ProductName, Usage>, Failure> {
+) -> Result<BTreeMap<ProductName, PoolUsage>, Failure> {
     Ok(add_up(history, from, to).await?.1)
 }
 
@@ -60,7 +71,7 @@ async fn add_up(
     history: &mut impl History,
     from: WallTime,
     to: WallTime,
-) -> Result<(Coverage, BTreeMap<ProductName, Usage>), Failure> {
+) -> Result<(Coverage, BTreeMap<ProductName, PoolUsage>), Failure> {
     let query = Query { window: Duration::ZERO, points: 2, ..Query::default() };
     let mut tally = Tally::new(&query, None).without_charts();
     let coverage = scan(history, Period { from: Some(from), to: Some(to) }, 0, &mut tally).await?;

@@ -5,6 +5,7 @@ mod directory;
 mod forward;
 mod keys;
 mod owner;
+mod syncing;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -74,6 +75,8 @@ pub struct ServeArgs {
     /// Also serve /livez, /readyz and /metrics, in plain HTTP
     #[arg(long, value_name = "IP:PORT")]
     health: Option<SocketAddr>,
+    #[command(flatten)]
+    syncing: syncing::SyncArgs,
     /// Exit when stdin closes, for use by a parent process
     #[arg(long, hide = true)]
     while_stdin_open: bool,
@@ -126,10 +129,10 @@ impl ServeArgs {
             let hangups = process::reload_wishes()?;
             if !is_grown {
                 let growing = CancellationToken::new();
-                let serving = async |target| {
+                let serving = async |target: Target| {
                     let announcing = async {
-                        announce(call, &dir, &state, target).await?;
-                        std::future::pending().await
+                        announce(call, &dir, &state, target.clone()).await?;
+                        Ok(self.syncing.keep_syncing(call, &target).await)
                     };
                     tokio::select! {
                         () = &mut ending => Ok(true),

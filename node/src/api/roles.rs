@@ -112,6 +112,8 @@ pub const CALLS: &[Call] = &[
     call(CLUSTER_V2, "RotateRoot", OPERATORS),
     call(CLUSTER_V2, "ListValidity", OPERATORS),
     call(CLUSTER_V2, "Status", OPERATORS),
+    call(CLUSTER_V2, "ListFirms", OPERATORS),
+    call(CLUSTER_V2, "RecordPortal", OPERATORS),
     call(DIAGNOSTICS, "ListBalancers", OPERATORS),
     call(DIAGNOSTICS, "GetLog", OPERATORS),
     call(BACKUPS, "GetRecovery", OPERATORS),

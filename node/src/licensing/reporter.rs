@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use license::product::WallTime;
-use license::report::Statement;
+use license::report::{RECEIPT_PERIOD, Statement};
 use license::share::{Commitment, Nonces};
 use reports::Totals;
 use tokio::sync::{Semaphore, watch};
@@ -101,7 +101,7 @@ impl reporter_server::Reporter for Reporter {
         &self,
         request: Request<PrepareReportRequest>,
     ) -> Result<Response<PrepareReportReply>, Status> {
-        let PrepareReportRequest { scope, from_ms, to_ms } = request.into_inner();
+        let PrepareReportRequest { scope, from_ms, to_ms, by_license } = request.into_inner();
         let (scope, shares) = (scope.unwrap_or_default(), &self.witness.shares);
         let edition = shares::edition(&scope.license, scope.serial)?;
         self.witness.applied(scope.index).await?;
@@ -114,7 +114,18 @@ impl reporter_server::Reporter for Reporter {
         let (pages_read, pages) = *job.progress.borrow();
         let mut reply = PrepareReportReply { pages_read, pages, ..Default::default() };
         let Some(totals) = job.totals.borrow().clone() else { return Ok(Response::new(reply)) };
-        let statement = totals.map_err(refuse)?.statement(&opened.license.terms().pool());
+        let (totals, terms) = (totals.map_err(refuse)?, opened.license.terms());
+        let mut statement = match by_license {
+            true => totals.statement_by_license(&terms.pool()),
+            false => totals.statement(&terms.pool()),
+        };
+        if (statement.from, statement.to) == RECEIPT_PERIOD
+            && terms.is_revocation()
+            && let Some((seats, end)) = self.witness.view.look(|it| it.borrowed_of(terms.license))
+        {
+            // Rounded up, because two nodes read their ledgers at slightly different times.
+            statement.set_borrowed(seats, WallTime((end.0 / 60_000 + 1) * 60_000));
+        }
 
         let share = opened.share().map_err(refuse)?;
         let (nonces, commitment) = share.commit(&mut shares.rng()).map_err(refuse)?;

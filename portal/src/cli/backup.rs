@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::db;
 use crate::domain::Actor;
-use crate::portal::Portal;
+use crate::portal::{Portal, system_clock};
 
 #[derive(Args)]
 pub(crate) struct Backup {
@@ -32,7 +32,8 @@ impl Backup {
         dir: &Path,
         url: Option<&str>,
     ) -> Result<(String, Value), Failure> {
-        let contents = db::backup(dir, url, &self.file, Existing::forced(self.force)).await?;
+        let contents =
+            db::backup(dir, url, &self.file, Existing::forced(self.force), system_clock()).await?;
         // Opening an older database would upgrade it under the portal that is serving it.
         if contents.has_current_schema()
             && let Err(failure) = record(dir, url, "portal.backup", json!(contents)).await
@@ -57,7 +58,7 @@ impl Restore {
         dir: &Path,
         url: Option<&str>,
     ) -> Result<(String, Value), Failure> {
-        let contents = db::restore(dir, url, &self.file).await?;
+        let contents = db::restore(dir, url, &self.file, system_clock()).await?;
         let recorded = record(dir, url, "portal.restore", json!(contents)).await;
         recorded.map_err(|failure| {
             Failure::failed(format!("the backup was restored, but: {}", failure.message()))

@@ -8,6 +8,7 @@ use common::dates::show_date;
 use common::failure::Failure;
 use common::files::{self, Existing};
 use futures_util::TryStreamExt;
+use license::product::WallTime;
 use serde::Serialize;
 use serde_json::Value;
 use sqlx::{Column, Row};
@@ -40,6 +41,7 @@ pub(crate) async fn backup(
     url: Option<&str>,
     path: &Path,
     existing: Existing,
+    now: WallTime,
 ) -> Result<Contents, Failure> {
     files::must_be_new("backup", path, existing)?;
     let mut connection = Source::new(dir, url)?.open().await?;
@@ -52,7 +54,7 @@ pub(crate) async fn backup(
     let sql = format!("SELECT MAX(version) FROM {MIGRATIONS_TABLE}");
     let schema: i64 =
         connection.fetch(&sql, &[]).await.map_err(failed)?[0].try_get(0).map_err(failed)?;
-    let created_at = show_date(crate::portal::now());
+    let created_at = show_date(now);
     let mut contents =
         Contents { created_at: created_at.clone(), schema: schema as usize, rows: 0 };
     let tables = tables_of(contents.schema).await?;
@@ -94,6 +96,7 @@ pub(crate) async fn restore(
     dir: &Path,
     url: Option<&str>,
     path: &Path,
+    _now: WallTime,
 ) -> Result<Contents, Failure> {
     // Check all of the file before the target is even created.
     let mut reader = Reader::open(path)?;

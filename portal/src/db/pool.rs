@@ -1,103 +1,149 @@
-//! A connection pool in which every wait has a timeout.
+//! Pooled connections, and transactions in which every wait has a timeout.
 //!
-//! sqlx's pool pings a returned connection without one, so each lost reply would take one of
-//! its connections for good.
+//! sqlx's own pool pings a returned connection without a timeout, so each lost reply would take
+//! one of its connections for good.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use deadpool::managed::{self, Metrics, Object, PoolError, RecycleError, RecycleResult};
 use serde_json::Value;
 use sqlx::any::AnyRow;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::connection::{Access, Connection, Source, within};
 
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Covers the wait for a free connection, and connecting.
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(50);
 const PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// A new connection follows the database's address to another server.
+const AGE_MAX: Duration = Duration::from_mins(5);
+/// The SQLSTATE of a write on a standby.
+const READ_ONLY: &str = "25006";
 
-pub(super) struct Pool {
+/// Makes and checks the connections of all pools of one database.
+#[derive(Clone)]
+pub(super) struct Manager {
     source: Source,
-    size: u32,
+    /// Rises when the server turns out to be gone or a standby. No older connection is reused.
+    generation: Arc<AtomicU64>,
+}
+
+impl Manager {
+    pub(super) fn new(source: Source) -> Self {
+        Self { source, generation: Arc::default() }
+    }
+
+    fn distrust_connections(&self) {
+        self.generation.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl managed::Manager for Manager {
+    type Type = (Connection, u64);
+    type Error = sqlx::Error;
+
+    async fn create(&self) -> sqlx::Result<Self::Type> {
+        let generation = self.generation.load(Ordering::Relaxed);
+        Ok((self.source.connect().await?, generation))
+    }
+
+    async fn recycle(&self, it: &mut Self::Type, metrics: &Metrics) -> RecycleResult<sqlx::Error> {
+        if matches!(self.source, Source::Sqlite(_)) {
+            return Ok(());
+        }
+        if metrics.age() > AGE_MAX || it.1 != self.generation.load(Ordering::Relaxed) {
+            return Err(RecycleError::message("it may lead to the wrong server"));
+        }
+        Ok(within(PING_TIMEOUT, it.0.ping()).await.inspect_err(|_| self.distrust_connections())?)
+    }
+}
+
+/// Invariant: no connection in it is in a transaction or awaits a reply.
+#[derive(Clone)]
+pub(super) struct Pool {
+    connections: managed::Pool<Manager>,
     /// For each statement.
     timeout: Duration,
-    permits: Arc<Semaphore>,
-    /// Invariant: none of these is in a transaction or awaits a reply.
-    idle: Mutex<Vec<Connection>>,
 }
 
 impl Pool {
-    pub(super) fn new(source: Source, size: u32, timeout: Duration) -> Arc<Self> {
-        let permits = Semaphore::new(size as usize).into();
-        Arc::new(Self { source, size, timeout, permits, idle: Mutex::default() })
+    pub(super) fn new(manager: Manager, size: usize, timeout: Duration) -> Self {
+        let connections = managed::Pool::builder(manager).max_size(size).build();
+        Self { connections: connections.expect("it has no timeouts of its own"), timeout }
     }
 
-    pub(super) async fn begin(self: &Arc<Self>, access: Access) -> sqlx::Result<Transaction> {
-        let permit = self.permits(1).await?;
-        let connection = self.connection().await?;
-        let begin = connection.begin_statement(access);
-        let mut transaction = Transaction { pool: self.clone(), held: Some((connection, permit)) };
-        transaction.execute(begin).await?;
-        Ok(transaction)
+    pub(super) async fn begin(&self, access: Access) -> sqlx::Result<Transaction> {
+        let object = tokio::time::timeout(QUEUE_TIMEOUT, self.connections.get()).await;
+        let object =
+            object.map_err(|_| sqlx::Error::PoolTimedOut)?.map_err(|error| match error {
+                PoolError::Backend(error) => error,
+                _ => sqlx::Error::PoolClosed,
+            })?;
+        let (begin, mut held) = (object.0.begin_statement(access), Held(Some(object)));
+        within(self.timeout, held.connection().execute(begin)).await?;
+        Ok(Transaction { pool: self.clone(), held: Some(held) })
     }
 
-    /// Waits for running transactions first.
+    pub(super) fn is_idle(&self) -> bool {
+        let status = self.connections.status();
+        status.available == status.size && status.waiting == 0
+    }
+
     pub(super) async fn close(&self) {
-        let _all = self.permits(self.size).await;
-        self.permits.close();
-        let idle = std::mem::take(&mut *self.idle());
-        futures_util::future::join_all(idle.into_iter().map(Connection::close)).await;
+        let idle = self.connections.retain(|_, _| false).removed;
+        self.connections.close();
+        futures_util::future::join_all(idle.into_iter().map(|it| it.0.close())).await;
+    }
+}
+
+/// Dropping it closes the connection, which rolls back.
+struct Held(Option<Object<Manager>>);
+
+impl Held {
+    fn connection(&mut self) -> &mut Connection {
+        &mut self.0.as_mut().expect("it is taken only at the end").0
     }
 
-    async fn permits(&self, count: u32) -> sqlx::Result<OwnedSemaphorePermit> {
-        let permits = self.permits.clone().acquire_many_owned(count);
-        let permits = tokio::time::timeout(QUEUE_TIMEOUT, permits).await;
-        permits.map_err(|_| sqlx::Error::PoolTimedOut)?.map_err(|_| sqlx::Error::PoolClosed)
+    /// Ends the transaction. The connection returns to its pool only if that succeeds.
+    async fn finish(mut self, statement: &'static str, timeout: Duration) -> sqlx::Result<()> {
+        within(timeout, self.connection().execute(statement)).await?;
+        drop(self.0.take());
+        Ok(())
     }
+}
 
-    async fn connection(&self) -> sqlx::Result<Connection> {
-        let idle = self.idle().pop();
-        if let Some(mut connection) = idle
-            && within(PING_TIMEOUT, connection.ping()).await.is_ok()
-        {
-            return Ok(connection);
-        }
-        self.source.connect().await
-    }
-
-    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+impl Drop for Held {
+    fn drop(&mut self) {
+        drop(self.0.take().map(Object::take));
     }
 }
 
 /// Dropping it rolls back.
 pub(crate) struct Transaction {
-    pool: Arc<Pool>,
-    /// Taken out while a statement runs. A statement that times out or is canceled therefore
-    /// closes its connection, which rolls back too.
-    held: Option<(Connection, OwnedSemaphorePermit)>,
+    pool: Pool,
+    /// Taken out while a statement runs, so one that times out or is canceled drops it.
+    held: Option<Held>,
 }
 
 impl Transaction {
     pub(super) async fn fetch(&mut self, sql: &str, args: &[Value]) -> sqlx::Result<Vec<AnyRow>> {
         let mut held = self.take()?;
-        let fetch = async { Ok(held.0.fetch(sql, args).await) };
+        let fetch = async { Ok(held.connection().fetch(sql, args).await) };
         let rows = within(self.pool.timeout, fetch).await?;
         self.held = Some(held);
-        rows
+        rows.inspect_err(|error| {
+            if error.as_database_error().and_then(|it| it.code()).as_deref() == Some(READ_ONLY) {
+                self.pool.connections.manager().distrust_connections();
+            }
+        })
     }
 
     pub(super) async fn commit(mut self) -> sqlx::Result<()> {
-        finish(self.pool.clone(), self.take()?, "COMMIT").await
+        self.take()?.finish("COMMIT", self.pool.timeout).await
     }
 
-    async fn execute(&mut self, statements: &'static str) -> sqlx::Result<()> {
-        let mut held = self.take()?;
-        within(self.pool.timeout, held.0.execute(statements)).await?;
-        self.held = Some(held);
-        Ok(())
-    }
-
-    fn take(&mut self) -> sqlx::Result<(Connection, OwnedSemaphorePermit)> {
+    fn take(&mut self) -> sqlx::Result<Held> {
         self.held.take().ok_or(sqlx::Error::Io(std::io::ErrorKind::NotConnected.into()))
     }
 }
@@ -106,18 +152,7 @@ impl Drop for Transaction {
     fn drop(&mut self) {
         if let (Some(held), Ok(runtime)) = (self.held.take(), tokio::runtime::Handle::try_current())
         {
-            runtime.spawn(finish(self.pool.clone(), held, "ROLLBACK"));
+            runtime.spawn(held.finish("ROLLBACK", self.pool.timeout));
         }
     }
-}
-
-/// Ends a transaction. The connection is kept only if that succeeds.
-async fn finish(
-    pool: Arc<Pool>,
-    (mut connection, _permit): (Connection, OwnedSemaphorePermit),
-    statement: &'static str,
-) -> sqlx::Result<()> {
-    within(pool.timeout, connection.execute(statement)).await?;
-    pool.idle().push(connection);
-    Ok(())
 }

@@ -38,7 +38,7 @@ impl Portal {
     pub(crate) async fn start_sign_in(
         &self,
         client: Client,
-        SignInRequest { mut name, key, ticket }: SignInRequest,
+        SignInRequest { mut name, key, ticket, .. }: SignInRequest,
     ) -> Result<SignInStarted> {
         let mut checks = Checks::default();
         checks.line("name", &mut name);

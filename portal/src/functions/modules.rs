@@ -66,7 +66,7 @@ impl Tx {
         let sha256 = hex::encode(digest(&SHA256, bytes));
         // An editor may have saved the text format as UTF-16, or with a byte order mark.
         let bytes = if bytes.starts_with(b"\0asm") { bytes.into() } else { input::to_utf8(bytes) };
-        let functions = tokio::task::block_in_place(|| Program::compile(&bytes)?.check());
+        let functions = crate::portal::compute(|| Program::compile(&bytes)?.check());
         let functions = functions.map_err(|why| Error::field("content", why))?;
         let mut row = json!({
             "product": product, "content": File(bytes.into()), "sha256": sha256,

@@ -17,7 +17,7 @@ use super::connection::{Connection, describe};
 use super::queue::Progress;
 use crate::domain::Actor;
 use crate::error::{Error, Result};
-use crate::portal::{Portal, now};
+use crate::portal::Portal;
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 const REFRESH_MS: i64 = 3_600_000;
@@ -43,7 +43,7 @@ impl Cluster {
 }
 
 impl Portal {
-    pub(super) async fn check_cluster(&self, id: i64) -> Result<()> {
+    pub(crate) async fn check_cluster(&self, id: i64) -> Result<()> {
         let cluster = self.read(&Actor::portal()).await?.cluster(id).await?;
         let (error, warning) = match self.inspect(&cluster).await {
             Ok(warning) => (None, warning),
@@ -78,12 +78,12 @@ impl Portal {
             return Err(Error::Conflict(why.into()));
         }
         let mut warning = self.refresh(cluster, &connection, &status).await?;
-        if cluster.usage_until_ms < now().0 - USAGE_MS
+        if cluster.usage_until_ms < self.now().0 - USAGE_MS
             && let Err(error) = self.collect_usage(cluster.id).await
         {
             warning = Some(format!("The portal cannot read its usage: {}", describe(error)));
         }
-        if cluster.certificate_ends_at < show_date(now().plus_millis(EXPIRY_WARNING_MS)) {
+        if cluster.certificate_ends_at < show_date(self.now().plus_millis(EXPIRY_WARNING_MS)) {
             let end = &cluster.certificate_ends_at;
             warning = Some(format!("The operator certificate expires at {end}. Renew it."));
         }
@@ -101,14 +101,14 @@ impl Portal {
         let known = cluster.license_request()?.as_ref().map(directory::containers);
         let is_member = |it: &String| status.nodes.iter().any(|node| node.container == *it);
         let is_outdated = known.as_ref().is_none_or(|known| !known.iter().all(is_member));
-        let is_recent = cluster.refreshed_at > Some(show_date(now().plus_millis(-REFRESH_MS)));
+        let is_recent = cluster.refreshed_at > Some(show_date(self.now().plus_millis(-REFRESH_MS)));
         let mut fields = json!({"cluster": status.cluster_id, "epoch": epoch});
         let mut warning = None;
         let mut has_changed = epoch != cluster.epoch;
         if is_outdated {
             match operator.request_license().await {
                 Ok(reply) => {
-                    let request = directory::decode_request(&reply.request, now())
+                    let request = directory::decode_request(&reply.request, self.now())
                         .map_err(|why| Error::Conflict(why.message().into()))?;
                     has_changed |= known != Some(directory::containers(&request));
                     fields["request"] = json!(File(reply.request));
@@ -138,7 +138,7 @@ impl Portal {
             fields["certificate_ends_at"] = json!(certificate_end(&renewed));
         }
         if cluster.cluster.is_none() {
-            fields["usage_until_ms"] = json!(status.wall_floor_ms.unwrap_or(now().0));
+            fields["usage_until_ms"] = json!(status.wall_floor_ms.unwrap_or(self.now().0));
         }
         let mut tx = self.write(&Actor::portal()).await?;
         let stored = tx.cluster(cluster.id).await?;

@@ -11,7 +11,7 @@ use wire::v2::ListSeatsRequest;
 
 use crate::domain::{Actor, Filter};
 use crate::error::{Error, Result};
-use crate::portal::{Portal, now};
+use crate::portal::Portal;
 
 /// One page, oldest first.
 #[derive(Default, Serialize, ToSchema)]
@@ -65,7 +65,8 @@ impl Portal {
                 seats: checkout.count,
                 borrowed: checkout.borrowed,
                 since: show_date(WallTime(
-                    (now().0 - cluster_time.saturating_sub(seat.since_ms) as i64) / 1_000 * 1_000,
+                    (self.now().0 - cluster_time.saturating_sub(seat.since_ms) as i64) / 1_000
+                        * 1_000,
                 )),
             }
         });

@@ -37,7 +37,7 @@ pub(super) struct Claim<'a> {
 
 impl Portal {
     /// Syncs one due account of a cluster, or of none for 0. Returns whether there was one.
-    pub(super) async fn sync_next(&self, cluster: i64) -> Result<bool> {
+    pub(crate) async fn sync_next(&self, cluster: i64) -> Result<bool> {
         let (mut tx, id) = (self.write(&Actor::portal()).await?, web::secret::random());
         let Some(account) = tx.claim_account(cluster, &id).await? else { return Ok(false) };
         tx.commit().await?;

@@ -9,6 +9,7 @@ use common::failure::Failure;
 use common::files;
 use license::product::LicenseId;
 use license::trust::{FirmCertificate, VendorRoot};
+use license::vendor::Vendor;
 use serde::Serialize;
 use serde_json::json;
 use trine_activation::File;
@@ -88,9 +89,14 @@ impl Import {
         let root =
             root.ok_or_else(|| Failure::usage("vendor.root is not the root of firm.cert"))?;
         let passphrase = self.passphrase.read()?;
-        let encrypted =
-            dir.open(&passphrase)?.export(passphrase.as_bytes(), &mut system_randomness());
-        let encrypted = encrypted.map_err(Failure::usage)?;
+        let mut encrypted =
+            input::to_pem(&files::read_raw("firm key", &dir.firm_key(), FILE_BYTES_MAX)?);
+        if Vendor::import(certificate.clone(), &encrypted, passphrase.as_bytes()).is_err() {
+            // The directory also opens with the passphrase as release 0.1.0 read it.
+            let exported =
+                dir.open(&passphrase)?.export(passphrase.as_bytes(), &mut system_randomness());
+            encrypted = exported.map_err(Failure::usage)?.to_string();
+        }
 
         let mut tx = portal.write(actor).await?;
         if let Some(current) = tx.firm_keys().await?.pop() {
@@ -113,7 +119,7 @@ impl Import {
         }
         let row = json!({
             "root": File(root_file), "certificate": File(certificate.encode()),
-            "encrypted_key": *encrypted,
+            "encrypted_key": encrypted,
         });
         let id = tx.insert("firm_keys", row).await?;
         tx.audit("firm_key.import", id, json!({"root": root.fingerprint()})).await?;

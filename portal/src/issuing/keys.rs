@@ -67,7 +67,7 @@ impl Signer {
             || Vendor::import(certificate, &key.encrypted_key, self.passphrase.as_bytes());
         let vendor = opened
             .entry(key.id)
-            .or_insert_with(|| tokio::task::block_in_place(decrypt).ok().map(Arc::new));
+            .or_insert_with(|| crate::portal::compute(decrypt).ok().map(Arc::new));
         let locked =
             "The firm key is locked. The vendor must restart the portal with its passphrase.";
         vendor.clone().ok_or(Error::Conflict(locked.into()))
@@ -98,7 +98,7 @@ impl Signer {
     fn cipher(&self, salt: &[u8]) -> Option<(LessSafeKey, Nonce)> {
         let (mut key, passphrase) = (Zeroizing::new([0; 32]), self.passphrase.as_bytes());
         let derive = || Argon2::default().hash_password_into(passphrase, salt, key.as_mut_slice());
-        tokio::task::block_in_place(derive).ok()?;
+        crate::portal::compute(derive).ok()?;
         let key = UnboundKey::new(&CHACHA20_POLY1305, key.as_slice()).ok()?;
         Some((LessSafeKey::new(key), Nonce::assume_unique_for_key([0; 12])))
     }

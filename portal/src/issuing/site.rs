@@ -80,8 +80,8 @@ async fn check_in(
     client: Client,
     body: Body,
 ) -> Result<Json<Activated>> {
-    let CheckIn { request } = read_json(body, REQUEST_BYTES_MAX).await?;
-    let request = read_request(&request)?;
+    let CheckIn { request, .. } = read_json(body, REQUEST_BYTES_MAX).await?;
+    let request = read_request(&request, portal.now())?;
     let mut tx = portal.write(&actor(client)).await?;
     let license = File(tx.check_in(&request).await?);
     tx.commit().await?;
@@ -143,7 +143,7 @@ async fn sync(
     let Contact { cluster, containers, request } = read_json(body, REQUEST_BYTES_MAX).await?;
     check_containers(&containers)?;
     // An unusable request does not hold up updates for containers that are already known.
-    let request = request.and_then(|file| read_request(&file).ok());
+    let request = request.and_then(|file| read_request(&file, portal.now()).ok());
     let request = request.filter(|request| request.cluster().to_string() == cluster);
     let containers = request.as_ref().map_or(containers, vendor::directory::containers);
     let (site, mut licenses) = (actor(client), Vec::new());

@@ -38,7 +38,7 @@ impl Verified {
     fn new(file: &[u8], roots: &[VendorRoot]) -> Result<Self> {
         let file = File(input::to_binary(file).map_err(refuse)?.into());
         // Anyone may upload, and each receipt keeps a copy of its file.
-        let listed = tokio::task::block_in_place(|| report::read_unverified(&file.0));
+        let listed = crate::portal::compute(|| report::read_unverified(&file.0));
         let listed = listed.map_err(refuse)?;
         let receipts =
             listed.iter().filter(|it| (it.statement.from, it.statement.to) == RECEIPT_PERIOD);
@@ -48,7 +48,7 @@ impl Verified {
                  Send several files, or use `trine license sync --send-reports`."
             )));
         }
-        let reports = tokio::task::block_in_place(|| report::verify(&file.0, roots));
+        let reports = crate::portal::compute(|| report::verify(&file.0, roots));
         Ok(Self { reports: reports.map_err(refuse)?, file })
     }
 }

@@ -13,7 +13,6 @@ use super::visit::{Reply, Visit, query};
 use crate::domain::{Day, List};
 use crate::error::{Error, parse};
 use crate::money;
-use crate::portal::now;
 use crate::reports::{Kind, TOTAL};
 
 pub(super) const FIRST: &str = "/reports/sales";
@@ -38,7 +37,7 @@ pub(super) async fn show(Path(slug): Path<String>, visit: Visit) -> Reply {
     let kind: Kind = parse(slug.as_str().into()).map_err(|_| Error::NotFound("report"))?;
     // All time is soon more than a report holds.
     if kind == Kind::Sales && visit.uri.query().is_none() {
-        let month = &Day::of(now()).to_string()[..7];
+        let month = &Day::of(visit.portal.now()).to_string()[..7];
         return Ok(Redirect::to(&format!("{FIRST}?from={month}-01")).into_response());
     }
     let mut parameters: BTreeMap<String, String> = query(&visit.uri)?;

@@ -230,6 +230,7 @@ impl Cluster {
             | Command::RevokeToken(_)
             | Command::RevokeCertificate(_)
             | Command::RecordAction(_)
+            | Command::RecordPortal(_)
             | Command::SetRetention(_)
             | Command::Trust(_)
             | Command::Distrust(_) => {}

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use admin::connection::until_interrupted;
+use admin::progress::Progress;
 use clap::Args;
 use common::failure::Failure;
 use common::files::Existing;
@@ -16,7 +17,6 @@ use trine_device::output::{Totals, Writer};
 use super::format::FormatArgs;
 use super::ids::{CsvArgs, NotationArgs, Sample};
 use super::source::Source;
-use crate::commands::progress::Progress;
 use crate::commands::{Call, product_name};
 
 /// Count a device and write its license

@@ -1,6 +1,7 @@
 //! `trine device status` and `list`: the stock and the devices counted.
 
 use admin::connection::Connection;
+use admin::progress::Progress;
 use admin::terminal::{Cell, Page, Tone};
 use clap::Args;
 use common::dates::show_date;
@@ -13,7 +14,6 @@ use wire::v2::{DeviceQuota, ListDevicesRequest};
 use super::ids::NotationArgs;
 use super::source::connect;
 use super::{kind, signer};
-use crate::commands::progress::Progress;
 use crate::commands::{Call, product_name};
 
 /// Show the stock of each quota, and what stations hold

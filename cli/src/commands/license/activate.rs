@@ -2,6 +2,8 @@
 
 use admin::activation::{self, Root};
 use admin::connection::Connection;
+use admin::doctor::single_server;
+use admin::installed::Installed;
 use admin::receipts::Signer;
 use clap::Args;
 use common::exit::Exit;
@@ -9,15 +11,14 @@ use common::failure::Failure;
 use serde::Serialize;
 
 use super::Call;
-use super::install::Installed;
 use super::portal::PortalArgs;
 
 /// Redeem a ticket: request the license from the vendor's portal and install it
 ///
 /// All three nodes must be up. A ticket belongs to the first cluster that redeems it. That
 /// cluster may repeat the command and gets the same license, or new shares if a node was
-/// replaced. A suite's ticket installs all its products. Use `trine license sync` for later
-/// updates, and `trine license deactivate` to move the ticket.
+/// replaced. A suite's ticket installs all its products. A single server then fetches updates by
+/// itself; for a cluster, see `trine license sync`. `trine license deactivate` moves the ticket.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -73,6 +74,9 @@ impl Activate {
         let installed = Installed::await_all(call, connection, &revisions).await;
         let installed = installed.map_err(|failure| failure.after(&lines.join("; ")))?;
 
+        let status = operator.status_without_licenses().await;
+        let needs_sync = redeemed.iter().any(|it| it.is_dated)
+            && status.is_ok_and(|it| single_server::address(&it).is_none() || it.level < 4);
         let (mut signer, mut licenses) = (Signer::new(connection), Vec::new());
         for ((redeemed, installed), done) in redeemed.into_iter().zip(installed).zip(lines) {
             let sent = redeemed.confirm(&mut signer, &portal).await;
@@ -88,6 +92,12 @@ impl Activate {
                 if let Some(reason) = &license.installed.reason {
                     page.line(format_args!("It does not serve: {reason}"));
                 }
+            }
+            if needs_sync {
+                page.line(format_args!(
+                    "To get renewals, run once: sudo trine license sync --install-service --portal {}",
+                    portal.settings().0
+                ));
             }
         })?;
         Ok(Exit::Done)

@@ -1,22 +1,19 @@
-//! Applies one change to many licenses, and waits for its effect.
+//! Applies one change to many licenses.
 
 use std::cell::Cell;
-use std::time::Duration;
 
+use admin::progress::Progress;
 use admin::summary;
 use common::exit::Exit;
 use common::failure::Failure;
 use futures_util::{StreamExt as _, future, stream};
-use tokio::time::{Instant, sleep};
 
 use super::Call;
-use crate::commands::progress::Progress;
 
 /// Nodes apply changes one after the other, so a renewal waits behind at most this many.
 const IN_FLIGHT: usize = 8;
 /// The most refused licenses that an error names.
 const NAMED_MAX: usize = 1_000;
-const PAUSE_MIN: Duration = Duration::from_millis(50);
 
 /// What became of the changes.
 pub(super) struct Batch<T> {
@@ -78,32 +75,5 @@ impl<T> Batch<T> {
         Err(Failure::refused(cause.reason(), message)
             .with_exit(cause.exit())
             .next("afterwards, run the same command again; repeating it is safe"))
-    }
-}
-
-/// Repeats `look` until it counts no license that is still waiting, or until that count has
-/// not fallen for `patience`. Returns its last result.
-pub(super) async fn settle<T>(
-    call: &Call,
-    (step, total): (&'static str, usize),
-    patience: Duration,
-    look: impl AsyncFn() -> Result<(T, usize), Failure>,
-) -> Result<(T, usize), Failure> {
-    let (mut fewest, mut deadline) = (total, Instant::now() + patience);
-    let progress = (total > 1).then(|| Progress::new(call));
-    loop {
-        let began = Instant::now();
-        let (seen, waiting) = look().await?;
-        if waiting < fewest {
-            (fewest, deadline) = (waiting, Instant::now() + patience);
-        }
-        if waiting == 0 || began >= deadline {
-            return Ok((seen, waiting));
-        }
-        if let Some(progress) = &progress {
-            progress.set(step, total.saturating_sub(waiting) as u64, total as u64);
-        }
-        // Listing takes the leader's time, so it is left alone twice as long.
-        sleep(PAUSE_MIN.max(began.elapsed() * 2)).await;
     }
 }

@@ -1,6 +1,6 @@
 //! The flags that name a vendor's portal.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use common::failure::Failure;
@@ -20,8 +20,11 @@ pub(super) struct PortalArgs {
 
 impl PortalArgs {
     pub(super) fn open(&self) -> Result<Portal, Failure> {
-        let ca =
-            self.portal_ca.as_ref().map(|path| files::read_raw("CA file", path, FILE_BYTES_MAX));
-        Portal::new(&self.portal, ca.transpose()?.map(|ca| input::to_pem(&ca)).as_deref())
+        open(&self.portal, self.portal_ca.as_deref())
     }
+}
+
+pub(super) fn open(url: &str, ca: Option<&Path>) -> Result<Portal, Failure> {
+    let ca = ca.map(|path| files::read_raw("CA file", path, FILE_BYTES_MAX));
+    Portal::new(url, ca.transpose()?.map(|ca| input::to_pem(&ca)).as_deref())
 }

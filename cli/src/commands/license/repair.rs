@@ -78,7 +78,8 @@ pub(crate) async fn repair(
         left.retain(|id| ordered.contains(id));
         Ok((some_of(&left), left.len()))
     };
-    let settled = batch::settle(call, ("Repairing", ordered.len()), REPAIR_MAX, look).await;
+    let settled =
+        admin::installed::settle(call, ("Repairing", ordered.len()), REPAIR_MAX, look).await;
     batch.check("accepted for repair")?;
     match settled? {
         (_, 0) => Ok(nodes),

@@ -73,8 +73,7 @@ impl Report {
         let (from_ms, to_ms) = (self.from.0, self.to.map_or_else(now, |to| to.0));
 
         let (mut file, mut job, progress) = (Vec::new(), 0, Progress::new(call));
-        let (total, signed) =
-            (products.len() as u64, crate::commands::progress::Progress::new(call));
+        let (total, signed) = (products.len() as u64, admin::progress::Progress::new(call));
         for (done, product) in (0..).zip(products) {
             if done > 0 {
                 signed.set("Signing", done, total);

@@ -4,6 +4,7 @@
 //! loses nothing.
 
 use common::failure::Failure;
+use license::local::MachineId;
 use serde::{Deserialize, Serialize};
 
 use super::Portal;
@@ -18,6 +19,9 @@ pub struct SignInRequest {
     pub key: String,
     /// A ticket's code, which needs no approval.
     pub ticket: Option<String>,
+    /// Under the portal's first root. By it, a reinstalled computer gets its place back.
+    #[serde(default)]
+    pub machine: Option<MachineId>,
 }
 
 /// The reply to a [`SignInRequest`].

@@ -4,7 +4,7 @@ use license::product::WallTime;
 
 use super::finding::Finding;
 use super::observations::Observations;
-use super::{backups, credentials, direct, stale_groups, virtual_ip};
+use super::{backups, credentials, direct, stale_groups, syncing, virtual_ip};
 use crate::connection::Connection;
 
 /// Their findings, unsorted.
@@ -21,6 +21,7 @@ pub async fn findings(connection: &Connection, seen: &Observations, now: WallTim
     if seen.cluster.is_ok() {
         findings.extend(stale_groups::findings(connection).await);
         findings.extend(backups::findings(connection).await);
+        findings.extend(syncing::findings(connection, seen).await);
     }
     findings
 }

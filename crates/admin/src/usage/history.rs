@@ -13,7 +13,7 @@ use ledger::usage::Held;
 use ledger::usage::audit::Charged;
 use license::product::{LicenseId, ProductName, WallTime};
 use license::report::Usage;
-use reports::{Extent, History, Lease, Period, Query, Report};
+use reports::{Extent, History, Lease, Period, PoolUsage, Query, Report};
 use tokio::time::Instant;
 use trine_client::Operator;
 use wire::v1;
@@ -55,6 +55,17 @@ pub async fn usage_by_pool(
     from: WallTime,
     to: WallTime,
 ) -> Result<BTreeMap<ProductName, Usage>, Failure> {
+    let pools = usage_by_license(operator, from, to).await?;
+    Ok(pools.into_iter().map(|(pool, (usage, _))| (pool, usage)).collect())
+}
+
+/// The same, with the use of each license.
+#[doc(hidden)]
+pub async fn usage_by_license(
+    operator: &Operator,
+    from: WallTime,
+    to: WallTime,
+) -> Result<BTreeMap<ProductName, PoolUsage>, Failure> {
     reports::usage_by_pool(&mut Cluster { operator, progress: &|_, _| {}, last: None }, from, to)
         .await
 }

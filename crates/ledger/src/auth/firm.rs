@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use license::product::{FirmCode, LicenseId};
+use license::product::{FirmCode, LicenseId, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::bound::check_table;
-use crate::command::{FirmRefusal, Refusal, RotateRoot};
+use crate::command::{FirmRefusal, RecordPortal, Refusal, RotateRoot};
 use crate::ledger::Ledger;
 use crate::level::Level;
 use crate::limits::FIRM_ROOTS_MAX;
@@ -40,6 +40,23 @@ impl Ledger {
     pub fn firm_roots(&self) -> impl Iterator<Item = (FirmCode, [u8; 32])> + '_ {
         let bindings = self.state.tagged.firm_roots.iter();
         bindings.filter(|(_, binding)| binding.active).map(|(key, _)| *key)
+    }
+
+    /// A firm's portal, and the date of its last sync or else of its first activation.
+    #[doc(hidden)]
+    pub fn portal_of(&self, firm: FirmCode) -> Option<&(RecordPortal, Option<WallTime>)> {
+        self.state.tagged.portals.get(&firm)
+    }
+
+    pub(crate) fn record_portal(&mut self, body: &RecordPortal) {
+        if body.fits() && self.firm_roots().any(|(firm, _)| firm == body.firm) {
+            // An activation does not show that anything syncs.
+            let known = self.portal_of(body.firm).filter(|_| !body.synced);
+            let (synced, date) =
+                known.map_or((body.synced, self.wall()), |(known, date)| (known.synced, *date));
+            let record = RecordPortal { synced, ..body.clone() };
+            self.state.tagged.portals.insert(body.firm, (record, date));
+        }
     }
 
     /// Whether `offered` may sign for the firm: it is bound to it, or no root is yet.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use license::product::{LicenseId, NodeId};
+use license::product::{LicenseId, NodeId, WallTime};
 
 use crate::command::ShareState;
 use crate::event::Event;
@@ -25,6 +25,22 @@ pub(crate) struct LicenseStanding {
 }
 
 impl Ledger {
+    /// The borrowed seats of a license, and the date on which the last of them ends.
+    #[doc(hidden)]
+    pub fn borrowed_of(&self, license: LicenseId) -> Option<(u64, WallTime)> {
+        let pool = self.index.pools.get(&self.terms(license)?.pool())?;
+        let (mut seats, mut deadline) = (0, None);
+        for (lease, _) in pool.pinned.keys().filter_map(|(_, id)| self.state.lease(*id)) {
+            for (_, count) in lease.parts().filter(|it| it.0 == license && lease.is_borrowed()) {
+                (seats, deadline) = (seats + u64::from(count), Some(lease.deadline));
+            }
+        }
+        Some((
+            seats,
+            crate::time::wall::moved_on(self.wall()?, deadline?.millis_since(self.clock())),
+        ))
+    }
+
     /// A removed license counts as expired.
     pub(crate) fn service(&self, id: LicenseId) -> Service {
         let Some(indexed) = self.index.standing.get(&id) else { return Service::Expired };

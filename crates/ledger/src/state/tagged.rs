@@ -14,7 +14,7 @@ use license::report::Statement;
 
 use crate::accounts::tokens::Access;
 use crate::auth::firm::{Binding, Root};
-use crate::command::{Action, Blob, LeaseId};
+use crate::command::{Action, Blob, LeaseId, RecordPortal};
 use crate::devices::store::Page;
 use crate::devices::{Account, StationDraw};
 use crate::level::Level;
@@ -131,6 +131,8 @@ tables! {
     41, Level::THREE, consumers: LeaseId => AccountName;
     /// The feature bits that each live or queued request needs, if any.
     50, Level::FOUR, needed_features: LeaseId => u32;
+    /// Each firm's portal, and the date of its last sync or else of its first activation.
+    51, Level::FOUR, portals: FirmCode => (RecordPortal, Option<WallTime>);
 }
 
 #[cfg(test)]

@@ -42,7 +42,25 @@ pub struct LicenseState {
     pub deactivated: bool,
 }
 
+/// Starts a nonce whose next 8 bytes are the id of the nonce before it.
+const CHAINED: [u8; 4] = *b"TRNC";
+
 impl Machine {
+    /// The nonce that follows `nonce` once it is answered. With a random `id`, two copies of one
+    /// installation send different chains of ids, by which a portal tells them apart.
+    #[doc(hidden)]
+    pub fn chain(nonce: &[u8; 32], id: u64, mut next: [u8; 32]) -> [u8; 32] {
+        next[..20].copy_from_slice(&[&CHAINED, &nonce[12..20], &id.to_be_bytes()].concat());
+        next
+    }
+
+    /// The id of the previous nonce, if this one is chained, and the id of this one.
+    #[doc(hidden)]
+    pub fn link(&self) -> (Option<String>, String) {
+        let previous = self.nonce.starts_with(&CHAINED).then(|| hex::encode(&self.nonce[4..12]));
+        (previous, hex::encode(&self.nonce[12..20]))
+    }
+
     pub(super) fn within_limits(mut self) -> Self {
         self.name.retain(|letter| !letter.is_control());
         self.name.truncate(self.name.floor_char_boundary(LABEL_MAX));
@@ -144,6 +162,12 @@ impl MachineId {
     /// Whether it is a machine or a drive.
     pub fn hosting(&self) -> Hosting {
         if self.drive { Hosting::Drive } else { Hosting::Machine }
+    }
+
+    /// Changes with any trait.
+    #[doc(hidden)]
+    pub fn digest(&self) -> String {
+        hex::encode(short_hash(&[&codec::body(self)]))
     }
 
     /// Whether it is salted with this firm's root.

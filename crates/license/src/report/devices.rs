@@ -104,7 +104,7 @@ impl Statement {
     pub fn devices(&self) -> Option<&Devices> {
         match &self.body {
             Body::Devices(devices) => Some(devices),
-            Body::Usage(_) => None,
+            Body::Usage(_) | Body::Licenses(_) => None,
         }
     }
 }

@@ -67,7 +67,7 @@ pub fn check_series(
     to: Option<WallTime>,
 ) -> Vec<Finding> {
     let mut series = BTreeMap::<_, Vec<&Statement>>::new();
-    for Report { terms, statement } in reports {
+    for Report { terms, statement, .. } in reports {
         // Usage is reported for a product, and devices for each license.
         let key = (terms.cluster, terms.pool(), statement.devices().map(|_| terms.license));
         series.entry(key).or_default().push(statement);
@@ -107,7 +107,7 @@ pub fn check_quotas(reports: &[Report]) -> Vec<Finding> {
     let mut seen: BTreeSet<_> =
         reports.clone().map(|(it, _)| (it.terms.cluster, it.terms.license)).collect();
     let mut findings = Vec::new();
-    for (Report { terms, statement }, devices) in reports {
+    for (Report { terms, statement, .. }, devices) in reports {
         let missing = devices.other_quotas.iter().filter(|it| seen.insert((terms.cluster, **it)));
         findings.extend(missing.map(|_| Finding {
             cluster: terms.cluster,

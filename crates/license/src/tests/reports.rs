@@ -55,7 +55,8 @@ fn a_changed_or_truncated_report_is_refused() {
 #[test]
 fn a_series_shows_gaps_overlaps_restores_and_missing_records() {
     let terms = World::new(1).terms();
-    let of = |from, to| Report { terms: terms.clone(), statement: statement(from, to) };
+    let of =
+        |from, to| Report { terms: terms.clone(), statement: statement(from, to), package: vec![] };
     let check = |reports: &[Report]| -> Vec<_> {
         let found = report::check_series(reports, Some(WallTime(0)), Some(WallTime(30)));
         found.iter().map(|it| (it.issue, it.from.0, it.to.0)).collect()
@@ -88,6 +89,7 @@ fn a_chain_of_device_reports_shows_gaps_forks_truncation_and_excess() {
         (devices.closing.issued, devices.closing.excess) = (issued, excess);
         let period = statement(devices.number.into(), (devices.number + 1).into());
         Report {
+            package: vec![],
             terms: terms.clone(),
             statement: Statement { body: Body::Devices(devices), ..period },
         }

@@ -45,6 +45,17 @@ pub(super) struct License {
     model: Model,
     seats: u64,
     used: u64,
+    pub(super) share: Share,
+}
+
+/// One license's part of the product's totals.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Share {
+    pub(super) granted: u64,
+    pub(super) units: u64,
+    seats: Gauge,
+    beyond_own: Gauge,
+    emergency: Gauge,
 }
 
 fn capacity<'a>(licenses: impl Iterator<Item = &'a License>) -> Option<u64> {
@@ -60,8 +71,9 @@ impl Pool {
             Some(Detail::License(detail)) => (detail.model, detail.emergency_end.is_some()),
             _ => Default::default(),
         };
-        let (used, seats) = (self.licenses.get(&license).map_or(0, |it| it.used), seats.into());
-        let state = License { service, in_emergency, counting, model, seats, used };
+        let known = self.licenses.get(&license).map(|it| (it.used, it.share));
+        let ((used, share), seats) = (known.unwrap_or_default(), seats.into());
+        let state = License { service, in_emergency, counting, model, seats, used, share };
         self.licenses.insert(license, state);
         self.measure_excess(now);
     }
@@ -103,7 +115,13 @@ impl Pool {
     /// Updates the overdraft and emergency seats.
     pub(super) fn measure_excess(&mut self, now: Clock) {
         let (mut emergency, mut allowed, mut used) = (0, 0, 0);
-        for license in self.licenses.values() {
+        for license in self.licenses.values_mut() {
+            let License { used: own, seats, in_emergency, ref mut share, .. } = *license;
+            share.seats.set(own, now);
+            share
+                .beyond_own
+                .set(own.saturating_sub(seats).min(license.model.overdraft.into()), now);
+            share.emergency.set(own * u64::from(in_emergency), now);
             if license.in_emergency {
                 emergency += license.used;
             } else {
@@ -143,6 +161,26 @@ impl Pool {
             emergency_grants: self.counts.emergency_grants,
             emergency_ms: self.emergency.at(now).total,
         }
+    }
+
+    /// The licenses that were used. The overdraft goes to the one that exceeded its seats most.
+    pub(super) fn totals_by_license(&self, now: Clock) -> Vec<(LicenseId, Usage)> {
+        let Usage { observed_ms, peak_seats, overdraft_ms, .. } = self.totals(now);
+        let most = self.licenses.iter().max_by_key(|(_, it)| it.share.beyond_own.at(now).total);
+        let used = self.licenses.iter().filter_map(|(id, License { share, .. })| {
+            let usage = Usage {
+                observed_ms,
+                peak_seats,
+                granted: share.granted,
+                units: share.units,
+                seat_ms: share.seats.at(now).total,
+                overdraft_ms: most.filter(|it| it.0 == id).map_or(0, |_| overdraft_ms),
+                emergency_ms: share.emergency.at(now).total,
+                ..Usage::default()
+            };
+            ([usage.granted, usage.units, usage.seat_ms] != [0; 3]).then_some((*id, usage))
+        });
+        used.collect()
     }
 
     pub(super) fn finish(self, now: Clock) -> Product {

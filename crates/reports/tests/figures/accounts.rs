@@ -36,6 +36,6 @@ fn a_report_of_one_account_has_nothing_of_another() {
     assert_eq!(Vec::from_iter(report.users.iter().map(|it| it.name.as_str())), ["acct:acme/ann"]);
 
     let all = reports::usage_by_pool(site, date(0), date(2)).now_or_never().unwrap().unwrap();
-    let peaks = all.iter().map(|(pool, usage)| (pool.as_str(), usage.peak_seats));
+    let peaks = all.iter().map(|(pool, usage)| (pool.as_str(), usage.0.peak_seats));
     assert_eq!(Vec::from_iter(peaks), [("acme/cad", 1), ("beta/cad", 2)]);
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use common::dates::show_date;
 use ledger::Ledger;
 use ledger::command::{Action, Command, Refusal};
+use ledger::level::Level;
 use license::product::{ProductName, WallTime};
 use tonic::{Request, Response, Status};
 use wire::v2::{self, reports_server};
@@ -24,7 +25,8 @@ impl reports_server::Reports for Cluster {
         request: Request<v2::SignReportRequest>,
     ) -> Result<Response<v2::SignReportReply>, Status> {
         let (by, person) = (self.operator(&request)?, changes::person(request.metadata()));
-        let v2::SignReportRequest { product, from_ms, to_ms, job, license } = request.into_inner();
+        let v2::SignReportRequest { product, from_ms, to_ms, job, license, by_license } =
+            request.into_inner();
         let product = convert::pool(&product).map_err(|no| self.answers.tell(no))?;
         let (from, to) = (WallTime(from_ms), WallTime(to_ms));
         if from >= to {
@@ -51,7 +53,8 @@ impl reports_server::Reports for Cluster {
             let action = Action { by, person, action: "request-report".to_owned(), detail };
             reply.job = self.command(Command::RecordAction(action)).await?.log_id.index;
         } else {
-            let collected = self.reporter.collect(edition, (from, to), job).await;
+            let by_license = by_license && self.read(|it| it.level() >= Level::FOUR).await?.1;
+            let collected = self.reporter.collect(edition, (from, to), job, by_license).await;
             match collected.map_err(|why| self.answers.tell(error::not_signed(&product, &why)))? {
                 Collected::Signed(report) => reply.report = report,
                 Collected::Progress { pages_read, pages } => {

@@ -1,9 +1,11 @@
-//! `trine.v2.Cluster`: the paged status, license dates and removal, and the vendor roots of firms.
+//! `trine.v2.Cluster`: the paged status, license dates and removal, and the roots and portals of firms.
+
+use std::collections::BTreeMap;
 
 use ledger::Ledger;
-use ledger::command::{Command, RemoveLicense, RotateRoot};
+use ledger::command::{Command, RecordPortal, RemoveLicense, RotateRoot};
 use license::key::fingerprint;
-use license::product::LicenseId;
+use license::product::{FirmCode, LicenseId};
 use tonic::{Request, Response, Status};
 use wire::v2::{self, cluster_server};
 
@@ -78,6 +80,46 @@ impl cluster_server::Cluster for Cluster {
         let reply = self.command(Command::RotateRoot(rotate)).await?;
         tracing::info!(%by, old_root, new_root, ?firms, "vendor root rotated");
         Ok(Response::new(v2::RotateRootReply { envelope: envelope(&reply), firms }))
+    }
+
+    async fn list_firms(
+        &self,
+        request: Request<v2::ListFirmsRequest>,
+    ) -> Result<Response<v2::ListFirmsReply>, Status> {
+        self.operator(&request)?;
+        Ok(Response::new(self.read(firms).await?.1))
+    }
+
+    async fn record_portal(
+        &self,
+        request: Request<v2::RecordPortalRequest>,
+    ) -> Result<Response<v2::RecordPortalReply>, Status> {
+        self.operator(&request)?;
+        let v2::RecordPortalRequest { firm, url, ca, synced } = request.into_inner();
+        let record = RecordPortal { firm: FirmCode(firm), url, ca, synced };
+        if !record.fits() {
+            return Err(self.invalid("a portal's address has 1 to 2,048 bytes, and its CA 32 KiB"));
+        }
+        let reply = self.command(Command::RecordPortal(record.into())).await?;
+        Ok(Response::new(v2::RecordPortalReply { envelope: envelope(&reply) }))
+    }
+}
+
+fn firms(ledger: &Ledger) -> v2::ListFirmsReply {
+    let mut firms = BTreeMap::<_, v2::Firm>::new();
+    for (firm, root) in ledger.firm_roots() {
+        let listed = firms.entry(firm).or_default();
+        listed.firm = firm.0;
+        listed.roots.push(fingerprint(&root));
+        if let Some((RecordPortal { url, ca, synced, .. }, date)) = ledger.portal_of(firm).cloned()
+        {
+            listed.portal = Some(v2::RecordPortalRequest { firm: firm.0, url, ca, synced });
+            listed.contact_ms = date.map(|date| date.0);
+        }
+    }
+    v2::ListFirmsReply {
+        firms: firms.into_values().collect(),
+        date_ms: ledger.wall().map(|it| it.0),
     }
 }
 

@@ -54,6 +54,7 @@ pub(super) fn may_be_forwarded(command: &Command) -> bool {
         | Command::Device(_)
         | Command::Account(_)
         | Command::RecordAction(_)
+        | Command::RecordPortal(_)
         | Command::RotateRoot(_)
         | Command::RemoveLicense(_) => false,
     }

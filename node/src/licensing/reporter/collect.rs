@@ -54,9 +54,10 @@ impl Reporter {
         edition: Edition,
         (from, to): (WallTime, WallTime),
         index: u64,
+        by_license: bool,
     ) -> Result<Collected, String> {
         let scope = Some(Scope { license: edition.0.to_string(), serial: edition.1.0, index });
-        let request = &PrepareReportRequest { scope, from_ms: from.0, to_ms: to.0 };
+        let request = &PrepareReportRequest { scope, from_ms: from.0, to_ms: to.0, by_license };
         let mut replies = FuturesUnordered::new();
         for (node, _) in self.witness.shares.signers(edition) {
             replies.push(async move { (node, call!(self, node, prepare_report, request.clone())) });

@@ -25,7 +25,7 @@ use pki::{Authority, ContainerSubject, Pem, UnixTime, Validity};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::io::DuplexStream;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 use tonic::Request;
 use tonic::transport::{Channel, Endpoint};
@@ -47,6 +47,9 @@ pub(crate) struct Doors {
     pub(crate) clients: Knocker,
     pub(crate) peers: Knocker,
     pub(crate) metrics: Arc<Metrics>,
+    /// Ends the node.
+    #[allow(dead_code, reason = "the portal's model test restores servers")]
+    pub(crate) stop: Arc<Notify>,
 }
 
 /// A listener at which the test says who knocks.
@@ -145,7 +148,7 @@ pub(crate) fn limits() -> Limits {
 
 fn validity() -> Validity {
     let from = UnixTime::since_unix_epoch(Duration::from_secs(STARTED - 60));
-    Validity::starting(from, Duration::from_secs(24 * 3_600))
+    Validity::starting(from, Duration::from_secs(20 * 365 * 24 * 3_600))
 }
 
 /// Runs three nodes, not formed into a cluster.
@@ -156,20 +159,30 @@ pub(crate) fn nodes() -> Vec<Doors> {
 /// The same, with these limits at their doors.
 pub(crate) fn nodes_within(limits: Limits) -> Vec<Doors> {
     let authority = Authority::create("works", validity()).expect("an authority");
+    let container = |_| Container::create(ActId(7), &mut UnwrapErr(rand::rngs::SysRng));
+    nodes_of(limits, &authority, [(); 3].map(container), Arc::new(SinceStart(Instant::now())))
+}
+
+/// The same, with these containers and this clock.
+pub(crate) fn nodes_of(
+    limits: Limits,
+    authority: &Authority,
+    containers: [Container; 3],
+    clock: Arc<dyn Clock>,
+) -> Vec<Doors> {
     let houses = Arc::new(OnceLock::new());
-    let started = Instant::now();
-    let all: Vec<Doors> =
-        (1..=3).map(|id| node(id, limits, &authority, houses.clone(), started)).collect();
+    let start = |(id, it)| node((id, it), limits, authority, houses.clone(), clock.clone());
+    let all: Vec<Doors> = (1..).zip(containers).map(start).collect();
     assert!(houses.set(all.clone()).is_ok(), "built once");
     all
 }
 
 fn node(
-    id: u64,
+    (id, container): (u64, Container),
     limits: Limits,
     authority: &Authority,
     houses: Arc<OnceLock<Vec<Doors>>>,
-    started: Instant,
+    clock: Arc<dyn Clock>,
 ) -> Doors {
     let (knock_clients, clients) = mpsc::channel(1);
     let (knock_peers, peers) = mpsc::channel(1);
@@ -189,11 +202,10 @@ fn node(
         data: None,
         proxies: Vec::new(),
     };
-    let container = Container::create(ActId(7), &mut UnwrapErr(rand::rngs::SysRng));
     let chain = certify(authority, &container, id);
     let metrics = Arc::new(Metrics::new("memory"));
     let world = World {
-        clock: Arc::new(SinceStart(started)),
+        clock,
         entropy: Arc::new(Seeded(Mutex::new(StdRng::seed_from_u64(id)))),
         boot: [1; 16],
         disk: Platter::new().open(),
@@ -207,11 +219,13 @@ fn node(
         certificates: Certificates::none(),
         onlooker: Box::new(drop),
     };
+    let stop = Arc::<Notify>::default();
+    let stopped = stop.clone().notified_owned();
     tokio::spawn(seeded(id, async move {
-        let ended = node::node::run(setup, world, std::future::pending()).await;
-        panic!("node-{id} ended: {ended:?}");
+        let ended = node::node::run(setup, world, stopped).await;
+        assert!(ended.is_ok(), "node-{id} ended: {ended:?}");
     }));
-    Doors { clients: knock_clients, peers: knock_peers, metrics }
+    Doors { clients: knock_clients, peers: knock_peers, metrics, stop }
 }
 
 fn certify(authority: &Authority, container: &Container, node: u64) -> Vec<Vec<u8>> {

@@ -101,6 +101,7 @@ table! {
     Command::RecordAction(_) => "RecordAction" Nobody,
     Command::Device(_) => "Device" Nobody,
     Command::Account(_) => "Account" Nobody,
+    Command::RecordPortal(_) => "RecordPortal" Nobody,
 }
 
 /// The same command in this subject's name.

@@ -23,7 +23,7 @@ impl Portal {
     pub(super) async fn start(vendor: Arc<(RootKey, Vendor)>, clock: Arc<impl Clock>) -> Self {
         let packages = Arc::<Mutex<BTreeMap<_, Vec<u8>>>>::default();
         let (root, latest) = (vendor.0.root_file(), packages.clone());
-        let answer = post(async move |Json(CheckIn { request })| {
+        let answer = post(async move |Json(CheckIn { request, .. })| {
             let (request, latest) = (ClusterRequest::decode(&request.0).unwrap(), latest.lock());
             let (machine, latest) = (request.machine().unwrap(), latest.unwrap());
             let known = machine.licenses.iter().filter(|it| latest.contains_key(&it.license));

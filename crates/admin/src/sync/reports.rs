@@ -13,14 +13,15 @@ const DAY_MS: i64 = 86_400_000;
 /// Most reports of one kind for one license in a round. The next round sends more.
 const REPORTS_MAX: usize = 64;
 
-#[derive(Debug, Args)]
-pub(super) struct ReportArgs {
+/// Which reports the operator allows.
+#[derive(Debug, Clone, Args)]
+pub struct ReportArgs {
     /// Send these signed reports, at most once a day [default: none]
     #[arg(long, value_enum, value_name = "KINDS", value_delimiter = ',', num_args = 0..=1, default_missing_value = "usage,production")]
     send_reports: Vec<Kind>,
-    /// Report up to this moment, without waiting for the end of the UTC day
-    #[arg(long, requires = "send_reports")]
-    until_now: bool,
+    /// Whether to report up to this moment, without waiting for the end of the UTC day.
+    #[arg(skip)]
+    pub until_now: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -29,6 +30,15 @@ enum Kind {
     Usage,
     /// Counts of licensed devices
     Production,
+}
+
+impl ReportArgs {
+    /// The flag that allows the same reports, or nothing.
+    pub fn flag(&self) -> String {
+        let kinds = self.send_reports.iter().filter_map(ValueEnum::to_possible_value);
+        let kinds: Vec<_> = kinds.map(|it| it.get_name().to_owned()).collect();
+        if kinds.is_empty() { String::new() } else { format!("--send-reports={}", kinds.join(",")) }
+    }
 }
 
 impl Round<'_> {
@@ -51,7 +61,10 @@ impl Round<'_> {
             && is_open(terms, offer.usage_from_ms)
             && self.reported.insert(synced.product.clone())
         {
-            for period in periods(offer.usage_from_ms, self.due_until()).take(REPORTS_MAX) {
+            let (from, until) = (offer.usage_from_ms, self.due_until());
+            let inner = self.boundaries.iter().copied().filter(|it| from < *it && *it < until);
+            let ends: Vec<_> = [from].into_iter().chain(inner).chain([until]).collect();
+            for period in ends.windows(2).flat_map(|it| periods(it[0], it[1])).take(REPORTS_MAX) {
                 let report = self.signer.report(&synced.product, &synced.license, period).await?;
                 self.upload(report, synced).await?;
             }
