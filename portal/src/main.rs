@@ -16,6 +16,8 @@ mod outbox;
 mod pages;
 mod portal;
 mod reports;
+#[cfg(test)]
+mod tests;
 
 use std::process::ExitCode;
 

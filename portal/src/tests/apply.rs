@@ -1,0 +1,707 @@
+//! Takes one step, in the real system and in the model.
+//!
+//! The model follows each command that reports success, and the checks then show whether it did
+//! what it said. A command that a paying user needs must succeed.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use admin::activation;
+use admin::installed::Installed;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use trine_client::borrow;
+
+use super::cluster::Cluster;
+use super::model::{
+    ACCOUNTS, BORROW_DAYS, Borrow, CONTACT_DAYS, Device, GRACE_DAYS, SERVERS, Sale,
+};
+use super::steps::{Extra, Holder, Kind, Plan, Step};
+use super::time::{is_leap_free, show_day};
+use super::vendor::{STAFF, Vendor};
+use super::world::{CLONES, FIRM, World, promise, sale_of};
+use crate::portal::Client;
+
+const SALES_MAX: usize = 5;
+
+impl World {
+    /// Returns the sales that it touched, or `None` if it did not apply or was refused.
+    pub(super) async fn apply(&mut self, step: Step) -> Option<Vec<usize>> {
+        use Step::*;
+        // The portal dates a change of price, item or customer to the second.
+        let is_dated = matches!(step, Price(..) | ChangeItem(_) | Transfer(_) | Restore(..));
+        sleep(Duration::from_secs(is_dated.into())).await;
+        let known: Vec<_> =
+            (0..self.tickets.len()).filter(|it| !self.model.sales[*it].is_lost).collect();
+        let touched = match step {
+            Sell(kind, plan, customer, extras) => {
+                vec![self.sell(kind, plan, customer, extras).await?]
+            }
+            Seats(it, _)
+            | Machines(it, _)
+            | End(it, _)
+            | Refill(it)
+            | Renew(it)
+            | PayThrough(it, _)
+            | Correct(it, _)
+            | Cancel(it)
+            | Resume(it)
+            | Suspend(it)
+            | Reinstate(it)
+            | Revoke(it)
+            | ChangeItem(it)
+            | Transfer(it)
+            | NewCode(it)
+            | Assign(it, _) => {
+                let sale = pick(&known, it)?;
+                self.change(sale, step).await.map(|()| vec![sale])?
+            }
+            Activate(it, _)
+            | Deactivate(it, _)
+            | Free(it, _)
+            | Move(it)
+            | Consume(it, ..)
+            | Borrow(it, _) => {
+                let sale = pick(&known, it)?;
+                self.use_ticket(sale, step).await.map(|()| vec![sale])?
+            }
+            _ => self.other(step).await.map(|()| known)?,
+        };
+        self.settle(matches!(step, Days(_) | Resync(_) | ReplaceRoot)).await;
+        // No site learns of these, so a restore would forget them.
+        let is_private = is_dated
+            || matches!(step, Assign(..) | NewCode(_) | Invite(..) | RemoveUser(..))
+            || matches!(
+                step,
+                JoinOrLeave(..) | MoveAccount(_) | ReplaceKey | ReplaceRoot | ChangeOver(_)
+            );
+        if is_private && self.backup.is_some() && !matches!(step, Restore(..)) {
+            self.back_up().await;
+        }
+        Some(touched)
+    }
+
+    async fn sell(
+        &mut self,
+        kind: Kind,
+        plan: Plan,
+        customer: usize,
+        extras: [Extra; 2],
+    ) -> Option<usize> {
+        let (index, mut sale) =
+            (self.tickets.len(), Sale::new(kind, plan, customer, &extras, self.model.today));
+        (index < SALES_MAX).then_some(())?;
+        self.start_vendor(sale.vendor()).await;
+        if sale.is_hosted() && self.hosting.is_empty() {
+            self.add_hosting_cluster().await;
+            if self.backup.is_some() {
+                self.back_up().await;
+            }
+        }
+        let moves = if extras.contains(&Extra::NoMoves) { 0 } else { 2 };
+        let mut terms = match kind {
+            Kind::Server => json!({"hosting": "server", "borrow": "60d", "moves": moves}),
+            Kind::Team => json!({"hosted": "enterprise", "borrow": "60d"}),
+            Kind::Personal => json!({"hosted": "personal"}),
+            _ => json!({"hosting": "machine", "machines": sale.machines, "moves": moves}),
+        };
+        (terms["seats"], terms["units"]) = (json!(sale.terms.seats), json!(sale.terms.units));
+        (terms["feature_map"], terms["trial_days"]) =
+            (json!(1 << index), json!(sale.terms.trial_days));
+        if sale.needs_contact {
+            (terms["contact_every"], terms["copies"]) =
+                (json!(format!("{CONTACT_DAYS}d")), json!(1));
+        }
+        match sale.plan {
+            Plan::Paid | Plan::Auto => terms["subscription"] = json!("anniversary"),
+            _ => terms["expiration"] = json!(sale.terms.end.map(show_day)),
+        }
+        if sale.plan == Plan::Paid {
+            (terms["renew_on_payment"], terms["grace_days"]) = (json!(true), json!(GRACE_DAYS));
+        }
+        let user = self.user_ids.get(&(customer, 0)).filter(|_| kind == Kind::Personal);
+        sale.holder = user.map_or(Holder::Nobody, |_| Holder::Person(0));
+        let body = json!({
+            "product_id": sale.item + 1, "customer_id": customer + 1, "user_id": user, "terms": terms,
+            "reference": format!("order-of-customer-{customer}"),
+        });
+        let ticket = self.vendors[&sale.vendor()].must("POST tickets", body).await;
+        let mut earlier = self.tickets.iter().zip(&self.model.sales);
+        let is_reused =
+            earlier.any(|(old, it)| old["id"] == ticket["id"] && it.vendor() == sale.vendor());
+        promise!(P5, !is_reused, "a new buyer gets the id of another's ticket");
+        self.tickets.push(ticket);
+        self.model.sales.push(sale);
+        Some(index)
+    }
+
+    /// What the vendor's staff do to a ticket.
+    pub(super) async fn change(&mut self, index: usize, step: Step) -> Option<()> {
+        use Step::*;
+        let (today, ticket) = (self.model.today, &self.tickets[index]);
+        let (mut sale, none) = (self.model.sales[index].clone(), json!({}));
+        let was_valid = sale.is_valid(today);
+        let (route, body) = match step {
+            Seats(_, seats) => {
+                sale.terms.seats = seats;
+                ("PATCH ", json!({"terms": {"seats": seats}}))
+            }
+            Machines(_, machines) => {
+                sale.machines = machines;
+                ("PATCH ", json!({"terms": {"machines": machines}}))
+            }
+            End(_, days) if sale.plan == Plan::Trial => {
+                sale.terms.trial_days = Some(days);
+                ("PATCH ", json!({"terms": {"trial_days": days}}))
+            }
+            End(_, days) => {
+                sale.terms.end = Some(today + days);
+                ("PATCH ", json!({"terms": {"expiration": show_day(today + days)}}))
+            }
+            Refill(_) => {
+                sale.terms.units = Some(sale.terms.units? + 400);
+                ("POST /refill", json!({"units": 400}))
+            }
+            Renew(_) => {
+                is_leap_free(sale.paid.max(today)).then(|| sale.pay(None, today))?;
+                ("POST /renew", none)
+            }
+            PayThrough(_, days) => {
+                sale.pay(Some(today + days), today);
+                ("POST /renew", json!({"paid_through": show_day(today + days)}))
+            }
+            Correct(_, days) => {
+                (sale.paid, sale.terms.end > Some(today)).1.then_some(())?;
+                sale.paid = today + days;
+                sale.schedule(today);
+                ("POST /renew", json!({"paid_through": show_day(sale.paid), "correction": "typo"}))
+            }
+            Cancel(_) | Resume(_) => {
+                let is_canceled = matches!(step, Cancel(_));
+                if std::mem::replace(&mut sale.is_canceled, is_canceled) != is_canceled {
+                    sale.schedule(today);
+                    sale.renew_if_due(today);
+                }
+                (if is_canceled { "POST /cancel" } else { "POST /resume" }, none)
+            }
+            Suspend(_) | Reinstate(_) => {
+                sale.terms.is_stopped = matches!(step, Suspend(_));
+                (if sale.terms.is_stopped { "POST /suspend" } else { "POST /reinstate" }, none)
+            }
+            Revoke(_) => {
+                (sale.terms.is_stopped, sale.is_revoked) = (true, true);
+                ("POST /revoke", none)
+            }
+            ChangeItem(_) => {
+                let mut terms = ticket["terms"].clone();
+                terms["units"] = json!(sale.terms.units.map(|_| 50));
+                (sale.item, sale.terms.units) = (1 - sale.item, sale.terms.units.map(|it| it + 50));
+                ("POST /item", json!({"product_id": sale.item + 1, "terms": terms}))
+            }
+            Transfer(_) => {
+                (sale.customer, sale.holder) = (1 - sale.customer, Holder::Nobody);
+                ("POST /customer", json!({"customer_id": sale.customer + 1}))
+            }
+            NewCode(_) => ("POST /code", none),
+            Assign(_, holder) => {
+                (sale.is_hosted() && std::mem::replace(&mut sale.holder, holder) != holder)
+                    .then_some(())?;
+                let body = match holder {
+                    Holder::Nobody => none,
+                    Holder::Person(person) => {
+                        json!({"user_id": self.user_ids.get(&(sale.customer, person))?})
+                    }
+                    Holder::Group => json!({"group_id": sale.customer + 1}),
+                };
+                ("PUT /assignment", body)
+            }
+            _ => unreachable!(),
+        };
+        let route = route.replace(' ', &format!(" tickets/{}", ticket["id"]));
+        let outcome = self.seller(index).call(STAFF, &route, body).await;
+        let is_payment = matches!(step, Renew(_) | PayThrough(..)) && sale.plan == Plan::Paid;
+        let must = was_valid && (is_payment || matches!(step, Refill(_)));
+        promise!(P1, outcome.is_ok() || !must, "a payment is refused: {outcome:?}");
+        outcome.ok()?;
+        if matches!(step, Transfer(_) | NewCode(_) | Assign(..)) {
+            self.model.end_code(index);
+        }
+        self.model.sales[index] = sale;
+        Some(())
+    }
+
+    /// What happens to a ticket at a site.
+    async fn use_ticket(&mut self, index: usize, step: Step) -> Option<()> {
+        use Step::*;
+        let (sale, ticket) = (self.model.sales[index].clone(), self.tickets[index].clone());
+        let (Activate(_, number)
+        | Deactivate(_, number)
+        | Free(_, number)
+        | Borrow(_, number)
+        | Move(number)
+        | Consume(_, number, _)) = step
+        else {
+            unreachable!()
+        };
+        let site = match step {
+            Activate(..) if sale.kind == Kind::Server => SERVERS + number % 2,
+            Activate(..) => number,
+            _ if sale.is_hosted() => {
+                let devices = self.model.devices.iter().filter(|it| !it.is_wiped);
+                let entitled = devices.filter(|it| self.model.is_entitled(it, index));
+                pick(&entitled.map(|it| it.machine).collect::<Vec<_>>(), number)?
+            }
+            _ => pick(&self.model.active_sites(index), number)?,
+        };
+        // A lost machine is freed while it is offline.
+        if !sale.is_hosted() && !(sale.is_local() && matches!(step, Free(..))) {
+            self.clones.remove(&site).inspect(|_| self.remove_clones(site));
+            if self.model.offline.remove(&site) {
+                self.sync(site).await;
+            }
+        }
+        let place = self.model.places.get(&(index, site)).cloned().unwrap_or_default();
+        let has_move = ticket["moves_used"].as_u64() < ticket["terms"]["moves"].as_u64();
+        let (code, used) = (ticket["code"].as_str()?, self.model.used.get(&(index, site)));
+        let used = json!({"used": {"units": used.map(|it| *it.min(&sale.terms.units.unwrap()))}});
+        let portal = trine_activation::Portal::new(&self.seller(index).url, None).unwrap();
+        match step {
+            Consume(.., units) => return self.consume(index, site, units).await,
+            Borrow(..) => return self.borrow(index, site).await,
+            Activate(..) if sale.is_hosted() => {
+                let person = if let Holder::Person(it) = sale.holder { Some(it) } else { None };
+                return self.sign_in(site, (sale.customer, person), Some(index)).await;
+            }
+            Activate(..) => return self.activate(index, site, has_move).await,
+            _ if sale.is_hosted() || place.may_be_missing => return None,
+            Deactivate(..) if sale.is_local() => {
+                let (store, installed) = (self.store(site, 0), place.held.and(Some(())));
+                let mut own = store.status().into_iter().map(|it| it.license);
+                let license =
+                    installed.and(own.find(|it| self.licenses.get(it) == Some(&index)))?;
+                let done = self.attempt(async || store.deactivate(&license, None).await).await;
+                let must = has_move || !place.was_reinstalled;
+                promise!(P1, done.is_ok() || !must, "a machine cannot give up its place: {done:?}");
+                done.ok()?;
+                self.model.places.get_mut(&(index, site))?.held = None;
+            }
+            Deactivate(..) => {
+                let connection = &self.servers[&site].connection;
+                let deactivate = async || {
+                    activation::deactivate(&self.call, connection, &portal, code.into()).await
+                };
+                let done = self.attempt(deactivate).await;
+                let must = has_move && sale.terms.units.is_none();
+                promise!(P1, done.is_ok() || !must, "a server cannot give up its ticket: {done:?}");
+                done.ok()?;
+            }
+            Move(_) => {
+                _ = self
+                    .seller(index)
+                    .call(STAFF, &format!("POST tickets/{}/move", ticket["id"]), used)
+                    .await
+                    .ok()?
+            }
+            _ => {
+                let route =
+                    format!("POST activations/{}/free", self.activations(index).await[&site]["id"]);
+                let (caller, body) =
+                    if sale.is_local() { (sale.customer, json!({})) } else { (STAFF, used) };
+                self.seller(index).call(caller, &route, body).await.ok()?;
+                let own =
+                    self.model.borrows.iter_mut().filter(|it| (it.sale, it.site) == (index, site));
+                own.for_each(|it| it.is_written_off = true);
+            }
+        }
+        self.model.places.get_mut(&(index, site))?.is_active = false;
+        Some(())
+    }
+
+    pub(super) async fn activate(
+        &mut self,
+        index: usize,
+        site: usize,
+        has_move: bool,
+    ) -> Option<()> {
+        if site >= SERVERS && !self.servers.contains_key(&site) {
+            self.servers.insert(site, Cluster::form(&self.time).await);
+        }
+        let (code, address) = (self.tickets[index]["code"].as_str()?, self.address(index));
+        let portal = trine_activation::Portal::new(&self.seller(index).url, None).unwrap();
+        let done = match self.servers.get(&site) {
+            None => self
+                .attempt(async || self.store(site, 0).activate(code, &address).await)
+                .await
+                .map(drop),
+            Some(Cluster { connection, .. }) => {
+                let activate = async || {
+                    let (root, operator) =
+                        (activation::root(connection, &portal, None).await?, connection.operator());
+                    let redeemed =
+                        activation::redeem(connection, &operator, &portal, code.into(), root)
+                            .await?;
+                    let revisions: Vec<_> =
+                        redeemed.into_iter().map(|it| (it.license, it.serial)).collect();
+                    Installed::await_all(&self.call, connection, &revisions).await.map(drop)
+                };
+                self.attempt(activate).await
+            }
+        };
+        let must = self.model.must_activate(index, site, has_move);
+        promise!(P1, done.is_ok() || !must, "a paid ticket cannot be activated: {done:?}");
+        done.ok()?;
+        let before = self.model.active_sites(index).len();
+        self.model.activated(index, site);
+        let most = before.max(self.model.sales[index].machines);
+        promise!(
+            P2,
+            self.model.active_sites(index).len() <= most,
+            "one site too many is activated"
+        );
+        Some(())
+    }
+
+    /// Signs in with a ticket's code, or else by approval.
+    async fn sign_in(
+        &mut self,
+        machine: usize,
+        user: (usize, Option<usize>),
+        code: Option<usize>,
+    ) -> Option<()> {
+        let (customer, person) = user;
+        let (is_approved, codes) = (code.is_none(), BTreeSet::from_iter(code));
+        let devices = self.model.signed_in(Device {
+            machine,
+            customer,
+            person,
+            is_approved,
+            codes,
+            is_wiped: false,
+        });
+        let (store, vendor, is_done) = (self.sign_ins(machine), self.vendor(), Cell::new(false));
+        let address = trine_client::local::Portal::new(&vendor.url);
+        let sign_in = async || -> Result<_, Box<dyn std::error::Error>> {
+            if let Some(index) = code {
+                return Ok(store
+                    .with_ticket(&address, self.tickets[index]["code"].as_str().unwrap())
+                    .await?);
+            }
+            let (pending, portal) = (store.begin(&address).await?, vendor.portal());
+            let actor = portal.actor(self.user_ids[&(customer, person.unwrap())]).await?;
+            let mut tx = portal.write(&actor).await?;
+            let applicant = portal
+                .applicant(&mut tx, Client(Ipv4Addr::LOCALHOST.into()), &pending.user_code)
+                .await?;
+            tx.approve_sign_in(&applicant).await?;
+            tx.commit().await?;
+            Ok(pending.wait().await?)
+        };
+        let background = async {
+            while !is_done.get() {
+                sleep(Duration::from_millis(20)).await;
+                self.work(false).await;
+            }
+        };
+        let (done, ()) =
+            tokio::join!(async { (self.attempt(sign_in).await, is_done.set(true)).0 }, background);
+        let must = self.model.must_sign_in(&devices, code);
+        promise!(P1, done.is_ok() || !must, "a paying user cannot sign in: {done:?}");
+        done.ok().map(|_| self.model.devices = devices)
+    }
+
+    /// The units used of each license at a site.
+    async fn counters(&self, index: usize, site: usize) -> BTreeMap<String, i64> {
+        let mut counters = BTreeMap::new();
+        if self.model.sales[index].is_local() {
+            let licenses = self.store(site, 0).status().into_iter();
+            return licenses.map(|it| (it.license, -(it.units_left.unwrap_or(0) as i64))).collect();
+        }
+        for cluster in self.hosting.values().chain(self.servers.values()) {
+            for license in cluster.operator().list_terms().await.unwrap().licenses {
+                *counters.entry(license.license).or_default() += license.units_used as i64;
+            }
+        }
+        counters
+    }
+
+    async fn consume(&mut self, index: usize, site: usize, units: u64) -> Option<()> {
+        let (sale, before) = (self.model.sales[index].clone(), self.counters(index, site).await);
+        let left = sale.terms.units?.saturating_sub(self.model.units_used(index, site));
+        let done = self.client(index, site).await.consume("cad", units).send().await;
+        let is_certain = match self.model.places.get(&(index, site)) {
+            Some(place) => !place.is_successor && *self.model.seats_at(index, site).start() > 0,
+            None => sale.kind == Kind::Team && *self.model.hosted_seats(index).start() > 0,
+        };
+        let must = is_certain && units <= left && !sale.lacks_records;
+        promise!(P1, done.is_ok() || !must, "{units} of {left} units left are refused: {done:?}");
+        done.ok()?;
+        for cluster in self.hosting.values().chain(self.servers.values()) {
+            for license in cluster.operator().list_licenses().await.unwrap().licenses {
+                self.licenses.insert(license.id, sale_of(&json!(license.feature_map)));
+            }
+        }
+        let mut total = 0;
+        for (license, after) in self.counters(index, site).await {
+            let Ok(units @ 1..) = u64::try_from(after - before[&license]) else { continue };
+            let (index, today) = (self.licenses[&license], self.model.today);
+            let (sale, site) =
+                (self.model.sales[index].clone(), if sale.is_hosted() { ACCOUNTS } else { site });
+            self.model.consumed(index, site, units);
+            total += units;
+            if sale.is_hosted() {
+                self.model.sales[index].first_use.get_or_insert(today);
+            }
+            let fits = Some(self.model.units_used(index, site)) <= sale.terms.units;
+            promise!(
+                P2,
+                fits || sale.lacks_records || sale.is_lost,
+                "more units are used than were sold"
+            );
+            promise!(P4, sale.is_valid(today) || sale.is_lost, "an ended ticket gives units");
+        }
+        promise!(P3, total == units, "{units} units were taken, and {total} counted");
+        Some(())
+    }
+
+    async fn borrow(&mut self, sale: usize, site: usize) -> Option<()> {
+        let (kind, customer) = (self.model.sales[sale].kind, self.model.sales[sale].customer);
+        matches!(kind, Kind::Server | Kind::Team).then_some(())?;
+        let dir = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
+        let (client, store) =
+            (self.client(sale, site).await, borrow::Store::at(dir).clock(self.time.clone()));
+        let request = borrow::Borrow::new("cad", Duration::from_hours(24 * BORROW_DAYS as u64));
+        client.borrow(&request.features(1 << sale), &store).await.ok()?;
+        let site = if kind == Kind::Team { ACCOUNTS + customer } else { site };
+        // A borrow never outlasts its license.
+        let Sale { terms, first_use, .. } = &self.model.sales[sale];
+        let trial_end = terms.trial_days.map(|days| first_use.unwrap_or(self.model.today) + days);
+        let end =
+            terms.end.into_iter().chain(trial_end).fold(self.model.today + BORROW_DAYS, i64::min);
+        self.model.borrows.push(Borrow {
+            sale,
+            site,
+            end,
+            is_returned: false,
+            is_written_off: false,
+        });
+        self.borrowed.push((client, store));
+        Some(())
+    }
+
+    /// Returns the borrows that `is_due` selects by their position and state.
+    pub(super) async fn give_back(&mut self, is_due: impl Fn(usize, &Borrow) -> bool) {
+        let live = self.model.borrows.iter_mut().filter(|it| !it.is_returned).enumerate();
+        for ((number, borrow), (client, store)) in live.zip(std::mem::take(&mut self.borrowed)) {
+            if is_due(number, borrow) && client.return_borrowed("cad", &store).await.is_ok() {
+                borrow.is_returned = true;
+            } else {
+                self.borrowed.push((client, store));
+            }
+        }
+    }
+
+    pub(super) fn remove_clones(&self, machine: usize) {
+        (1..=CLONES).for_each(|copy| _ = std::fs::remove_dir_all(self.home(machine, copy)));
+    }
+
+    /// The steps that name no ticket.
+    async fn other(&mut self, step: Step) -> Option<()> {
+        use Step::*;
+        let vendor = self.vendor();
+        let account = async |customer: usize| {
+            vendor.list(STAFF, &format!("accounts?customer_id={}", customer + 1)).await.pop()
+        };
+        let user = |customer: usize, person: usize, disabled: bool| {
+            let email = format!("person-{person}@example.com");
+            json!({"email": email, "role": "customer-user", "customer_id": customer + 1, "disabled": disabled})
+        };
+        match step {
+            Price(item, royalty) => {
+                vendor
+                    .must(&format!("PUT products/{}", item + 1), Vendor::item(item, royalty))
+                    .await;
+                self.model.prices[0][item] = royalty;
+            }
+            Invite(customer, person) => {
+                let route = self
+                    .user_ids
+                    .get(&(customer, person))
+                    .map_or("POST users".into(), |id| format!("PUT users/{id}"));
+                let added = vendor.call(customer, &route, user(customer, person, false)).await;
+                promise!(P5, added.is_ok(), "a customer cannot invite a person: {added:?}");
+                self.user_ids.insert((customer, person), added.ok()?["id"].as_i64()?);
+                self.model.users.insert((customer, person));
+            }
+            RemoveUser(customer, person) => {
+                let route = format!("PUT users/{}", self.user_ids.get(&(customer, person))?);
+                vendor.call(customer, &route, user(customer, person, true)).await.unwrap();
+                self.model.users.remove(&(customer, person));
+                self.model
+                    .devices
+                    .retain(|it| (it.customer, it.person) != (customer, Some(person)));
+            }
+            JoinOrLeave(customer, person) => {
+                let path = format!(
+                    "groups/{}/members/{}",
+                    customer + 1,
+                    self.user_ids.get(&(customer, person))?
+                );
+                let is_member = self.model.members.contains(&(customer, person));
+                let method = if is_member { "DELETE" } else { "PUT" };
+                vendor.call(customer, &format!("{method} {path}"), json!({})).await.unwrap();
+                _ = self.model.members.insert((customer, person))
+                    || self.model.members.remove(&(customer, person));
+            }
+            Approve(customer, person, machine) => {
+                self.user_ids.get(&(customer, person))?;
+                return self.sign_in(machine, (customer, Some(person)), None).await;
+            }
+            SignOut(number) | RemoveDevice(number) => {
+                let devices = self.model.devices.iter().filter(|it| !it.is_wiped);
+                let machine = pick(&devices.map(|it| it.machine).collect::<Vec<_>>(), number)?;
+                if matches!(step, SignOut(_)) {
+                    // The portal has acted even if its reply is lost.
+                    let _ = self.sign_ins(machine).sign_out(&vendor.url).await;
+                } else {
+                    let customer = self.model.device_on(machine)?.customer;
+                    let newest =
+                        vendor.list(customer, &format!("devices?q=machine-{machine}")).await;
+                    let newest = newest
+                        .iter()
+                        .max_by_key(|it| (it["signed_in_at"].as_str(), it["id"].as_i64()))?;
+                    vendor
+                        .call(customer, &format!("DELETE devices/{}", newest["id"]), json!({}))
+                        .await
+                        .unwrap();
+                }
+                self.model.devices.retain(|it| it.machine != machine || it.is_wiped);
+            }
+            Reinstall(machine) => {
+                std::fs::remove_dir_all(self.home(machine, 0)).ok()?;
+                self.clones.remove(&machine).inspect(|_| self.remove_clones(machine));
+                for (_, place) in self.model.places.iter_mut().filter(|(key, _)| key.1 == machine) {
+                    place.was_reinstalled |= place.held.take().is_some();
+                }
+                self.model.devices.iter_mut().for_each(|it| it.is_wiped |= it.machine == machine);
+            }
+            CloneMachine(number) => {
+                let places = self
+                    .model
+                    .places
+                    .iter()
+                    .filter(|(key, it)| key.1 < SERVERS && it.held.is_some());
+                let machine = pick(&places.map(|(key, _)| key.1).collect::<Vec<_>>(), number)?;
+                (!self.clones.contains_key(&machine)).then_some(())?;
+                for copy in (1..=CLONES).map(|copy| self.home(machine, copy).join("local")) {
+                    std::fs::create_dir_all(&copy).unwrap();
+                    for file in self.home(machine, 0).join("local").read_dir().unwrap().flatten() {
+                        let _ = std::fs::copy(file.path(), copy.join(file.file_name()));
+                    }
+                }
+                self.clones.insert(machine, Vec::new());
+            }
+            MoveAccount(customer) => {
+                let account = account(customer).await?;
+                // A move waits for borrowed seats, and leaves lost tickets behind.
+                self.give_back(|_, it| it.site == ACCOUNTS + customer).await;
+                self.model
+                    .borrows
+                    .iter()
+                    .all(|it| it.is_returned || it.site != ACCOUNTS + customer)
+                    .then_some(())?;
+                if self.hosting.len() < 2 {
+                    self.add_hosting_cluster().await;
+                }
+                let target = self.hosting.keys().find(|id| account["cluster_id"] != **id)?;
+                let route = format!("POST accounts/{}/move", account["id"]);
+                self.vendor().must(&route, json!({"cluster_id": target})).await;
+            }
+            Resync(customer) => {
+                let account = account(customer).await?;
+                vendor.must(&format!("POST accounts/{}/sync", account["id"]), json!({})).await;
+                vendor
+                    .must(&format!("POST clusters/{}/sync", account["cluster_id"]), json!({}))
+                    .await;
+            }
+            ReplaceKey => vendor.new_firm_key().await,
+            ReplaceRoot => self.vendors.get_mut(&0)?.new_root(FIRM).await,
+            ChangeOver(number) => {
+                let ((new, file), old) = vendor.roots.split_last().filter(|it| !it.1.is_empty())?;
+                if let Some(account) = account(number % 2).await {
+                    vendor.must(&format!("POST accounts/{}/root", account["id"]), json!({})).await;
+                }
+                if let Some(operator) =
+                    self.servers.get(&(SERVERS + number % 2)).map(Cluster::operator)
+                {
+                    operator.add_trust(file.clone()).await.unwrap();
+                    for (old, _) in old {
+                        operator
+                            .rotate_root(&old.fingerprint(), &hex::encode(new.key.digest()))
+                            .await
+                            .unwrap();
+                    }
+                }
+            }
+            Offline(site) => self.model.offline.insert(site).then_some(())?,
+            LoseReply(after) => {
+                vendor.replies_until_loss.store(i64::from(after) + 1, Ordering::Relaxed)
+            }
+            Return(number) => {
+                let number = number.checked_rem(self.borrowed.len())?;
+                self.give_back(|position, _| position == number).await;
+            }
+            Days(days) => {
+                let today = Some(self.model.today + days).filter(|it| is_leap_free(*it + 31))?;
+                // Cluster time does not skip, so a return takes the place of a borrow's end.
+                self.give_back(|_, it| it.end <= today).await;
+                self.model.borrows.retain(|it| !(it.is_returned && it.site >= ACCOUNTS));
+                self.time.skip(days).await;
+                self.model.today = today;
+                self.model.sales.iter_mut().for_each(|it| it.renew_if_due(today));
+            }
+            Backup => self.back_up().await,
+            Restore(sale, seats) => self.restore(sale, seats).await?,
+            BackupServer(number) | RestoreServer(number) => {
+                let site = pick(&self.servers.keys().copied().collect::<Vec<_>>(), number)?;
+                self.give_back(|_, it| it.site == site).await;
+                if matches!(step, RestoreServer(_)) {
+                    return self.restore_server(site).await;
+                }
+                self.server_backups.insert(site, self.servers[&site].backup().await);
+            }
+            _ => unreachable!(),
+        }
+        Some(())
+    }
+
+    /// A ticket's activations that are in use, by site.
+    pub(super) async fn activations(&self, sale: usize) -> BTreeMap<usize, Value> {
+        let (path, mut found) =
+            (format!("tickets/{}/activations", self.tickets[sale]["id"]), BTreeMap::new());
+        for activation in self.seller(sale).list(STAFF, &path).await {
+            if activation["ended_at"].is_null() {
+                let mut site =
+                    activation["name"].as_str().and_then(|it| it["machine-".len()..].parse().ok());
+                for (number, server) in
+                    self.servers.iter().filter(|_| site.is_none()).collect::<Vec<_>>()
+                {
+                    let id = server.operator().status_without_licenses().await.unwrap().cluster_id;
+                    site = site.or((activation["cluster"] == id).then_some(*number));
+                }
+                promise!(
+                    P1,
+                    found.insert(site.unwrap(), activation).is_none(),
+                    "one site takes two places"
+                );
+            }
+        }
+        found
+    }
+}
+
+fn pick(among: &[usize], number: usize) -> Option<usize> {
+    Some(among[number.checked_rem(among.len())?])
+}

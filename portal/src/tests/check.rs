@@ -1,0 +1,256 @@
+//! The six promises.
+//!
+//! P1: whoever has paid can work. P2: nobody works beyond what was sold. P3: use is charged once,
+//! to the license that served it, at the price of that moment. P4: ended access ends. P5: customers
+//! and vendors see nothing of each other. P6: what is shown is true.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::Value;
+use trine_client::{Client, Options, Reason};
+
+use super::model::{CONTACT_DAYS, SERVERS};
+use super::steps::Kind;
+use super::vendor::STAFF;
+use super::world::{CLONES, World, promise};
+
+impl World {
+    pub(super) async fn check(&mut self) {
+        for sale in 0..self.tickets.len() {
+            match self.model.sales[sale].is_hosted() {
+                true => self.check_devices(sale).await,
+                false => self.check_sites(sale).await,
+            }
+            if !self.model.sales[sale].is_lost {
+                self.check_ticket(sale).await;
+            }
+        }
+        self.check_privacy().await;
+    }
+
+    /// Takes up to `most` seats of a sale's license, and gives them back. With `must_call`, it
+    /// also checks that a remote function runs, or that it does not.
+    async fn count(
+        &mut self,
+        client: &Client,
+        sale: usize,
+        most: u64,
+        must_call: Option<bool>,
+    ) -> u64 {
+        let mut seats = Vec::new();
+        self.refusal.clear();
+        while (seats.len() as u64) < most {
+            let mut seat = client.acquire("cad").features(1 << sale).send().await;
+            // The nodes prove their shares of a new license with their next heartbeats.
+            if seat.as_ref().is_err_and(|error| error.reason() == Reason::SharesMissing) {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                seat = client.acquire("cad").features(1 << sale).send().await;
+            }
+            let Ok(seat) = seat.map_err(|error| self.refusal = error.to_string()) else { break };
+            self.licenses.insert(seat.grant().license.clone(), sale);
+            seats.push(seat);
+        }
+        if let Some((seat, must_call)) = seats.first().zip(must_call) {
+            let portal = self.address(sale);
+            let called =
+                self.attempt(async || seat.call(Some(&portal), "reverse", b"ab").await).await;
+            promise!(P1, called.is_ok() || !must_call, "a remote function is refused: {called:?}");
+            promise!(
+                P4,
+                called.is_err() || must_call,
+                "a remote function runs after its ticket's end"
+            );
+        }
+        let count = seats.len() as u64;
+        for seat in seats {
+            seat.release().await.unwrap();
+        }
+        count
+    }
+
+    async fn check_sites(&mut self, index: usize) {
+        let (sale, today) = (self.model.sales[index].clone(), self.model.today);
+        let places: Vec<_> =
+            self.model.places_of(index).map(|(site, it)| (site, it.clone())).collect();
+        for (site, place) in places {
+            let allowed = self.model.seats_at(index, site);
+            // Only an offline site still has a seat after its ticket's end.
+            let is_trial = sale.terms.trial_days.is_some();
+            let calls = self.model.offline.contains(&site) && !sale.is_lost && !is_trial;
+            let must_call = calls.then_some(sale.is_valid(today) && place.is_active);
+            let client = self.client(index, site).await;
+            let seats = self.count(&client, index, allowed.end() + 1, must_call).await;
+            let what =
+                format!("site {site} grants {seats} seats of ticket {index}, not {allowed:?}");
+            promise!(P1, seats >= *allowed.start(), "a site lacks seats: {what}: {}", self.refusal);
+            let may_be_older = place.may_be_missing && sale.is_lost;
+            promise!(
+                P4,
+                seats == 0 || *allowed.end() > 0 || may_be_older,
+                "a site goes on: {what}"
+            );
+            promise!(
+                P2,
+                seats <= *allowed.end() || may_be_older,
+                "a site has too many seats: {what}"
+            );
+            if place.is_active && place.held.is_some() && !sale.is_lost && site < SERVERS {
+                self.check_clones(index, site).await;
+            }
+        }
+    }
+
+    /// The portal tells copies apart in their second sync, and knows in the third that both run.
+    async fn check_clones(&mut self, index: usize, site: usize) {
+        let Some(&[_, second, _, ..]) = self.clones.get(&site).map(Vec::as_slice) else { return };
+        let copies = self.activations(index).await[&site]["copies"].as_array().map_or(0, Vec::len);
+        promise!(P6, copies == 1 + CLONES, "cloned machines are not listed: {copies}");
+        let sale = &self.model.sales[index];
+        if sale.needs_contact && second + CONTACT_DAYS <= self.model.today {
+            let options = Options::without_server().local_licenses(Some(self.store(site, CLONES)));
+            let client = self.application(sale.vendor(), options).await;
+            promise!(
+                P2,
+                self.count(&client, index, 1, None).await == 0,
+                "a cloned machine goes on"
+            );
+        }
+    }
+
+    async fn check_devices(&mut self, index: usize) {
+        if self.model.sales[index].is_lost {
+            return;
+        }
+        let (allowed, is_personal) =
+            (self.model.hosted_seats(index), self.model.sales[index].kind == Kind::Personal);
+        let mut working = 0;
+        for machine in 0..SERVERS {
+            if self.sign_ins(machine).list().is_empty() {
+                continue;
+            }
+            let is_entitled =
+                self.model.device_on(machine).is_some_and(|it| self.model.is_entitled(it, index));
+            // All of a person's programs share one seat.
+            let most = if is_personal || working > 0 { 1 } else { allowed.end() + 1 };
+            let client = self.client(index, machine).await;
+            let seats = self.count(&client, index, most, None).await;
+            let what =
+                format!("machine {machine} gets {seats} seats of ticket {index}, not {allowed:?}");
+            promise!(P4, seats == 0 || is_entitled, "a device without a right works: {what}");
+            promise!(P2, seats <= *allowed.end(), "a device gets too many seats: {what}");
+            let is_enough = seats >= most.min(*allowed.start()) || is_personal;
+            promise!(
+                P1,
+                is_enough || !is_entitled,
+                "a device lacks seats: {what}: {}",
+                self.refusal
+            );
+            if seats > 0 {
+                working += 1;
+                self.model.sales[index].first_use.get_or_insert(self.model.today);
+                let customer = self.model.sales[index].customer;
+                let listed =
+                    self.vendor().list(customer, &format!("devices?q=machine-{machine}")).await;
+                promise!(P6, !listed.is_empty(), "a device that takes seats is not listed");
+            }
+        }
+        let entitled = self.model.devices.iter().filter(|it| self.model.is_entitled(it, index));
+        let (wiped, most) =
+            (entitled.clone().filter(|it| it.is_wiped).count(), self.model.devices_max(index));
+        let least =
+            entitled.count().min(most).saturating_sub(wiped) * usize::from(*allowed.start() > 0);
+        promise!(
+            P1,
+            working >= least,
+            "a personal license lacks devices: {working} of {least} work: {}",
+            self.refusal
+        );
+        promise!(P2, working <= most, "a personal license is on {working} devices");
+    }
+
+    async fn check_ticket(&self, index: usize) {
+        let (sale, status) = (&self.model.sales[index], &self.tickets[index]["status"]);
+        let is_shown_valid = status == "active" || status == "canceled";
+        promise!(
+            P6,
+            is_shown_valid == sale.is_valid(self.model.today),
+            "a ticket is wrongly shown as {status}"
+        );
+        if !sale.is_hosted() {
+            let listed: Vec<_> = self.activations(index).await.into_keys().collect();
+            let active = self.model.active_sites(index);
+            promise!(
+                P6,
+                listed == active,
+                "the wrong sites take places: {listed:?}, not {active:?}"
+            );
+        }
+    }
+
+    async fn check_privacy(&self) {
+        for (customer, other) in [(0, "customer-1"), (1, "customer-0")] {
+            let mut seen = Vec::new();
+            for path in ["tickets", "users", "devices", "reports/sales"] {
+                seen.extend(self.vendor().list(customer, path).await);
+            }
+            let seen = Value::from(seen).to_string();
+            promise!(P5, !seen.contains(other), "a customer sees the other's order or name");
+        }
+        for (&(sale, site), place) in &self.model.places {
+            let owner = self.model.sales[sale].customer;
+            if place.customer != owner
+                && !self.model.sales[sale].is_lost
+                && !self.model.was_restored
+            {
+                let mut name = format!("machine-{site}");
+                if let Some(server) = self.servers.get(&site) {
+                    name = server.operator().status_without_licenses().await.unwrap().cluster_id;
+                }
+                let path = format!("tickets/{}", self.tickets[sale]["id"]);
+                let mut seen = self.seller(sale).list(owner, &format!("{path}/activations")).await;
+                seen.extend(
+                    self.seller(sale).call(owner, &format!("GET {path}"), Value::Null).await,
+                );
+                promise!(
+                    P5,
+                    !Value::from(seen).to_string().contains(&name),
+                    "a customer sees the other's site"
+                );
+            }
+        }
+    }
+
+    /// Sites report whole days, so this follows a change of day.
+    pub(super) async fn check_bills(&self) {
+        for (number, vendor) in &self.vendors {
+            let (mut billed, mut total) = (BTreeMap::<_, (u64, u64)>::new(), 0);
+            for row in vendor.list(STAFF, "reports/royalties").await {
+                let key = (row["ticket_id"].as_i64(), row["customer"].as_str().unwrap().to_owned());
+                let (sum, units) = (billed.entry(key).or_default(), row["units"].as_u64().unwrap());
+                *sum = (sum.0 + units, sum.1 + row["amount"].as_u64().unwrap_or(0));
+                total += units;
+            }
+            let usage = vendor.list(STAFF, "reports/usage").await;
+            let used: u64 = usage.iter().map(|row| row["units"].as_u64().unwrap()).sum();
+            promise!(P3, used == total, "two reports differ: {used} and {total} units");
+            let sales = self.model.sales.iter().enumerate();
+            for (index, sale) in sales.filter(|(_, it)| it.vendor() == *number && !it.is_lost) {
+                let is_late =
+                    self.model.places_of(index).any(|it| self.model.offline.contains(&it.0));
+                for customer in 0..2 {
+                    let key = (self.tickets[index]["id"].as_i64(), format!("customer-{customer}"));
+                    let billed = billed.get(&key).copied().unwrap_or_default();
+                    let due =
+                        self.model.charges.get(&(index, customer)).copied().unwrap_or_default();
+                    let may_be_less = (is_late || sale.lacks_records) && billed.0 < due.0;
+                    promise!(
+                        P3,
+                        billed == due || may_be_less,
+                        "a bill is wrong: ticket {index} has {billed:?}, not {due:?}"
+                    );
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The model test of a license's life. CONTRIBUTING.md says how to run more seeds.
+
+mod apply;
+mod check;
+mod cluster;
+mod model;
+mod restore;
+mod steps;
+mod time;
+mod vendor;
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike as _;
+
+use self::steps::Step;
+use self::world::World;
+
+/// What the runs have covered.
+#[derive(Default)]
+struct Coverage {
+    /// How often one kind of step followed another on the same ticket.
+    pairs: BTreeMap<(String, String), u64>,
+    customer_days: i64,
+}
+
+/// Runs a script and a last day. Returns the broken promise, and how many steps led to it.
+fn run(script: &[Step], coverage: &Mutex<Coverage>) -> Result<(), (String, usize)> {
+    let (runtime, mut taken) = (time::runtime(), 0);
+    let life = async {
+        let (mut world, mut lives) = (World::new().await, BTreeMap::<_, BTreeSet<_>>::new());
+        for &step in script.iter().chain(&[Step::Days(1)]) {
+            taken += 1;
+            tracing::info!("{step:?}");
+            let touched = world.apply(step).await;
+            if touched.is_none() {
+                world.settle(false).await;
+            }
+            world.check().await;
+            if matches!(step, Step::Days(_)) && touched.is_some() {
+                world.check_bills().await;
+            }
+            for sale in touched.unwrap_or_default() {
+                let (earlier, pairs) =
+                    (lives.entry(sale).or_default(), &mut coverage.lock().unwrap().pairs);
+                earlier.iter().for_each(|it: &String| {
+                    *pairs.entry((it.clone(), step.name())).or_default() += 1
+                });
+                earlier.insert(step.name());
+            }
+        }
+        let customers = BTreeSet::from_iter(world.model.sales.iter().map(|it| it.customer));
+        coverage.lock().unwrap().customer_days += world.model.today * customers.len() as i64;
+    };
+    let outcome = catch_unwind(AssertUnwindSafe(|| runtime.block_on(Box::pin(life))));
+    time::release();
+    let text =
+        |it: Box<dyn std::any::Any + Send>| it.downcast().map_or("a panic".to_owned(), |it| *it);
+    outcome.map_err(|panic| (text(panic), taken.min(script.len())))
+}
+
+/// The promise and what was broken, without the figures.
+fn headline(failure: &str) -> String {
+    failure.split(": ").take(2).collect::<Vec<_>>().join(": ")
+}
+
+/// Leaves out steps for as long as the same promise breaks in the same way.
+fn shrink(mut script: Vec<Step>, mut failure: String) -> String {
+    for size in [8, 3, 1, 1] {
+        let mut end = script.len();
+        while let Some(start) = end.checked_sub(size) {
+            let shorter = [&script[..start], &script[end..]].concat();
+            if let Err((again, taken)) = run(&shorter, &Mutex::default())
+                && headline(&again) == headline(&failure)
+            {
+                (script, failure) = (shorter[..taken].to_vec(), again);
+            }
+            end = start.min(script.len());
+        }
+    }
+    format!("{failure}\n{script:?}")
+}
+
+#[test]
+fn random_lives_keep_the_six_promises() {
+    let filter = tracing_subscriber::EnvFilter::try_from_default_env();
+    let _ = filter.map(|it| tracing_subscriber::fmt().with_env_filter(it).try_init());
+    let seeds = std::env::var("TRINE_LIFE_SEEDS").ok();
+    let (first, end) = seeds.as_deref().unwrap_or("0..12").split_once("..").expect("FIRST..END");
+    let range = first.parse::<u64>().unwrap()..end.parse().unwrap();
+    let (left, coverage, failures) =
+        (Mutex::new(range.clone()), Mutex::default(), Mutex::new(BTreeMap::new()));
+    let work = || {
+        while let Some(seed) = { left.lock().unwrap().next() } {
+            let script = steps::script(seed);
+            let Err((failure, taken)) = run(&script, &coverage) else { continue };
+            println!("seed {seed}: {failure}");
+            if failures.lock().unwrap().insert(headline(&failure), seed).is_none() {
+                println!("seed {seed}, shrunk: {}", shrink(script[..taken].to_vec(), failure));
+            }
+        }
+    };
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| {
+        for _ in 0..threads {
+            std::thread::Builder::new().stack_size(64 << 20).spawn_scoped(scope, work).unwrap();
+        }
+    });
+    let (failures, Coverage { pairs, customer_days }) =
+        (failures.into_inner().unwrap(), coverage.into_inner().unwrap());
+    assert!(failures.is_empty(), "the seeds of each failure: {failures:#?}");
+
+    let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
+    let seconds = (usage.user_time() + usage.system_time()).num_milliseconds() as f64 / 1_000.0;
+    let years = customer_days as f64 / 365.0;
+    println!("{years:.0} customer years, {:.2} CPU seconds each", seconds / years);
+    let names = BTreeSet::from_iter(range.flat_map(steps::script).map(|it| it.name()));
+    for first in &names {
+        let counts = names
+            .iter()
+            .map(|then| (pairs.get(&(first.clone(), then.clone())).unwrap_or(&0), then));
+        let rarest: Vec<_> = BTreeSet::from_iter(counts).into_iter().take(6).collect();
+        println!("rarest after {first}: {rarest:?}");
+    }
+}

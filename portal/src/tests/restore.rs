@@ -1,0 +1,164 @@
+//! Restores of the portal and of a server. The model forgets only what no surviving part knows.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::model::{ACCOUNTS, Sale, Terms};
+use super::steps::{Plan, Step};
+use super::time::parse_day;
+use super::vendor::STAFF;
+use super::world::{World, promise};
+
+impl World {
+    pub(super) async fn back_up(&mut self) {
+        self.vendor().backup().await;
+        let accounts = self.vendor().list(STAFF, "accounts").await;
+        let customers = accounts.iter().map(|it| it["customer_id"].clone()).collect();
+        self.backup = Some((self.tickets.len(), customers));
+    }
+
+    pub(super) async fn restore(&mut self, changed: usize, seats: u64) -> Option<()> {
+        let (sold, with_account) = self.backup.clone()?;
+        self.model.offline.clear();
+        self.clones.keys().for_each(|machine| self.remove_clones(*machine));
+        self.clones.clear();
+        self.settle(false).await;
+        self.vendors.get_mut(&0)?.restore().await;
+        self.model.was_restored = true;
+        self.model.sales[sold..].iter_mut().for_each(|it| it.is_lost |= it.vendor() == 0);
+        self.model.devices.retain(|it| with_account.contains(&json!(it.customer + 1)));
+        let is_ours =
+            |it: &usize| self.model.sales[*it].vendor() == 0 && !self.model.sales[*it].is_lost;
+        let kept: Vec<_> = (0..sold).filter(is_ours).collect();
+
+        if let Some(&sale) = changed.checked_rem(kept.len()).map(|it| &kept[it]) {
+            let stored = self
+                .vendor()
+                .must(&format!("GET tickets/{}", self.tickets[sale]["id"]), json!({}))
+                .await;
+            if stored["terms"]["seats"] != seats {
+                self.change(sale, Step::Seats(sale, seats)).await;
+            }
+        }
+        // As the manual says.
+        for cluster in self.hosting.keys() {
+            self.vendor().must(&format!("POST clusters/{cluster}/sync"), json!({})).await;
+        }
+        // What one site tells the portal reaches the others in the second round.
+        self.settle(true).await;
+        self.settle(false).await;
+        for sale in kept {
+            self.reread(sale).await;
+        }
+        (0..ACCOUNTS).for_each(|site| self.model.synced(site));
+        self.reread_devices().await;
+        Some(())
+    }
+
+    async fn reread(&mut self, index: usize) {
+        let (before, today) = (self.model.sales[index].clone(), self.model.today);
+        let mut after = read(&before, &self.tickets[index], today);
+        let is_witnessed = before.is_hosted()
+            || self
+                .model
+                .places_of(index)
+                .any(|(_, it)| it.is_active && it.held.is_some() && !it.may_be_missing);
+        // A cancellation that leaves the end as it is reaches no site.
+        let may_be_later = before.plan == Plan::Auto && before.is_canceled;
+        if is_witnessed && before.is_valid(today) {
+            let end = if may_be_later { after.terms.end } else { before.terms.end };
+            let kept = Terms { end, ..before.terms };
+            promise!(P1, after.terms == kept, "a restore changes {kept:?} to {:?}", after.terms);
+        } else if is_witnessed
+            && before.terms.is_stopped
+            && before.terms.end.is_none_or(|end| today < end)
+        {
+            promise!(P4, !after.is_valid(today), "a restore lifts a suspension or revocation");
+        }
+        after.lacks_records |= before.is_local();
+        if !before.is_hosted() {
+            let listed = self.activations(index).await;
+            for (&(_, site), place) in self.model.places.range_mut((index, 0)..(index + 1, 0)) {
+                let (was, is) = (place.is_active, listed.contains_key(&site));
+                if place.held.is_some() && !place.may_be_missing {
+                    promise!(
+                        P1,
+                        is || !was,
+                        "a restore takes the place of a site that has the license"
+                    );
+                    promise!(
+                        P4,
+                        was || !is,
+                        "a restore gives a place back to a site that has left"
+                    );
+                }
+                // The portal has not heard that the license is gone from there.
+                place.was_reinstalled |= place.held.is_none();
+                place.is_active = is;
+            }
+        }
+        self.model.sales[index] = after;
+    }
+
+    /// A cluster does not know how a device signed in, so it keeps just the licenses that it has.
+    async fn reread_devices(&mut self) {
+        let listed = self.vendor().list(STAFF, "devices").await;
+        for index in 0..self.model.devices.len() {
+            let device = &self.model.devices[index];
+            let own =
+                listed.iter().filter(|it| it["name"] == format!("machine-{}", device.machine));
+            let newest = own.max_by_key(|it| it["signed_in_at"].as_str());
+            if newest.is_some_and(|it| it["approved"] == false) {
+                let sales =
+                    (0..self.tickets.len()).filter(|it| self.model.is_entitled(device, *it));
+                let codes = BTreeSet::from_iter(sales);
+                (self.model.devices[index].codes, self.model.devices[index].is_approved) =
+                    (codes, false);
+            }
+        }
+    }
+
+    pub(super) async fn restore_server(&mut self, site: usize) -> Option<()> {
+        let backup = self.server_backups.get(&site)?;
+        let restored = self.servers.remove(&site)?.restore(backup).await;
+        self.servers.insert(site, restored);
+        self.model.offline.remove(&site);
+        let here: Vec<_> =
+            self.model.places.keys().filter(|it| it.1 == site).map(|it| it.0).collect();
+        for &sale in &here {
+            self.model.sales[sale].lacks_records = true;
+            self.model.places.get_mut(&(sale, site))?.may_be_missing = true;
+        }
+        self.sync(site).await;
+        // As the manual says, tickets from after the backup are activated again.
+        for sale in here {
+            if self.model.places[&(sale, site)].is_active && !self.model.sales[sale].is_lost {
+                self.activate(sale, site, true).await;
+            }
+        }
+        Some(())
+    }
+}
+
+/// A sale as the portal has it.
+fn read(before: &Sale, ticket: &Value, today: i64) -> Sale {
+    let (terms, is_revoked) = (&ticket["terms"], ticket["status"] == "revoked");
+    let mut sale = Sale {
+        terms: Terms {
+            seats: terms["seats"].as_u64().unwrap(),
+            units: terms["units"].as_u64(),
+            end: parse_day(&terms["expiration"]),
+            trial_days: terms["trial_days"].as_i64(),
+            is_stopped: is_revoked || !ticket["suspended_on"].is_null(),
+        },
+        machines: terms["machines"].as_u64().unwrap_or(1) as usize,
+        is_canceled: !ticket["canceled_on"].is_null(),
+        paid: parse_day(&ticket["ends_on"]).unwrap_or(0),
+        is_revoked,
+        ..before.clone()
+    };
+    sale.schedule(today);
+    sale.renewal = parse_day(&ticket["due_on"]).unwrap_or(sale.renewal);
+    sale
+}

@@ -1,0 +1,209 @@
+//! The steps of a license's life, and random scripts of them.
+//!
+//! A ticket is named by its position among those sold so far, and a site by its position among
+//! those that fit the step. Both wrap around, so every part of a script is a script too.
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+const STEPS: usize = 36;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Machine,
+    /// For a machine, from a second vendor whose product has the same name.
+    OtherVendor,
+    Server,
+    Team,
+    Personal,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Plan {
+    Forever,
+    /// For 100 days.
+    Fixed,
+    /// For 30 days from the first use.
+    Trial,
+    /// Renewed each year on payment, with 10 days of grace.
+    Paid,
+    /// Renews itself each year.
+    Auto,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extra {
+    Plain,
+    /// 1,000 units.
+    Units,
+    /// The item without a royalty.
+    Gratis,
+    NoMoves,
+    TwoMachines,
+    /// A contact every 30 days, and one copy of each machine.
+    Contact,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Holder {
+    Nobody,
+    Person(usize),
+    Group,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Step {
+    /// To a customer.
+    Sell(Kind, Plan, usize, [Extra; 2]),
+    // The first number of these is a ticket.
+    Seats(usize, u64),
+    Machines(usize, usize),
+    /// Ends it, or its trial, in so many days.
+    End(usize, i64),
+    Refill(usize),
+    Renew(usize),
+    PayThrough(usize, i64),
+    Correct(usize, i64),
+    Cancel(usize),
+    Resume(usize),
+    Suspend(usize),
+    Reinstate(usize),
+    Revoke(usize),
+    ChangeItem(usize),
+    Transfer(usize),
+    NewCode(usize),
+    Assign(usize, Holder),
+    Move(usize),
+    // A ticket and a site. A hosted ticket is activated by signing in with its code.
+    Activate(usize, usize),
+    Deactivate(usize, usize),
+    Free(usize, usize),
+    Consume(usize, usize, u64),
+    /// One seat, for 30 days.
+    Borrow(usize, usize),
+    Return(usize),
+    /// An item's royalty.
+    Price(usize, u64),
+    // A customer, a person and perhaps a machine.
+    Invite(usize, usize),
+    RemoveUser(usize, usize),
+    JoinOrLeave(usize, usize),
+    Approve(usize, usize, usize),
+    // A machine.
+    SignOut(usize),
+    RemoveDevice(usize),
+    Reinstall(usize),
+    CloneMachine(usize),
+    // A customer's account.
+    MoveAccount(usize),
+    Resync(usize),
+    ReplaceKey,
+    ReplaceRoot,
+    /// A server and a customer's account change over to the newest root.
+    ChangeOver(usize),
+    /// Four machines and two servers. Any step at a site brings it online.
+    Offline(usize),
+    /// The portal's reply after so many others.
+    LoseReply(u32),
+    Days(i64),
+    Backup,
+    /// Restores the portal, and gives a ticket so many seats before any site is heard from.
+    Restore(usize, u64),
+    BackupServer(usize),
+    RestoreServer(usize),
+}
+
+impl Step {
+    pub(super) fn name(&self) -> String {
+        format!("{self:?}").split('(').next().unwrap().to_owned()
+    }
+}
+
+/// Each script leaves out some kinds of tickets and steps, so that the others meet often.
+pub(super) fn script(seed: u64) -> Vec<Step> {
+    let random = &mut StdRng::seed_from_u64(seed);
+    let all = [Kind::Machine, Kind::Server, Kind::Team, Kind::Personal];
+    let mut kinds = vec![all[seed as usize % 4]; 3];
+    kinds.push([Kind::OtherVendor, kinds[0], all[random.random_range(0..4)]][seed as usize % 3]);
+    let is_hosted = kinds.iter().any(|it| matches!(it, Kind::Team | Kind::Personal));
+    let has = |kind| u32::from(kinds.contains(&kind));
+    let wanted = [1, u32::from(is_hosted), has(Kind::Machine), has(Kind::Server)];
+    let first = choices(random, &kinds, wanted);
+    // Sales and activations come first in the list, and are never left out.
+    let weights: Vec<_> = (first.iter().enumerate())
+        .map(|(index, it)| it.0 * u32::from(index < 3 || random.random_bool(0.55)))
+        .collect();
+    let mut script = vec![Step::Invite(0, 0), first[0].1, first[1].1];
+    while script.len() < STEPS {
+        let mut left = random.random_range(0..weights.iter().sum::<u32>());
+        let index =
+            weights.iter().position(|it| left.checked_sub(*it).map(|it| left = it).is_none());
+        script.push(choices(random, &kinds, wanted)[index.unwrap()].1);
+    }
+    script
+}
+
+/// Every step with random arguments, and its weight.
+fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, Step)> {
+    use {Extra::*, Plan::*, Step::*};
+    fn any<T: Copy>(random: &mut StdRng, of: &[T]) -> T {
+        of[random.random_range(0..of.len())]
+    }
+    let [_, hosted, machine, server] = wanted;
+    let (ticket, site) = (any(random, &[0, 0, 0, 1, 1, 2, 3]), random.random_range(0..4));
+    let (customer, person) = (any(random, &[0, 0, 0, 1]), any(random, &[0, 0, 0, 1, 2]));
+    let (seats, days) = (random.random_range(1..4), any(random, &[1, 1, 2, 9, 25, 40, 100, 190]));
+    let plan = any(random, &[Forever, Fixed, Trial, Paid, Paid, Auto]);
+    let extras = [Plain, Units, Units, Gratis, NoMoves, TwoMachines, Contact];
+    let extras = [any(random, &extras), any(random, &extras)];
+    let holder = any(random, &[Holder::Nobody, Holder::Person(person), Holder::Group]);
+    let shared = (hosted + server).min(1);
+    vec![
+        (5, Sell(any(random, kinds), plan, customer, extras)),
+        (14, Activate(ticket, site)),
+        (8, Days(days)),
+        (2, Seats(ticket, seats)),
+        (2 * machine, Machines(ticket, seats as usize)),
+        (3, End(ticket, days)),
+        (3, Refill(ticket)),
+        (2, Renew(ticket)),
+        (2, PayThrough(ticket, days * 3)),
+        (2, Correct(ticket, days - 20)),
+        (2, Cancel(ticket)),
+        (1, Resume(ticket)),
+        (2, Suspend(ticket)),
+        (3, Reinstate(ticket)),
+        (1, Revoke(ticket)),
+        (2, ChangeItem(ticket)),
+        (2, Transfer(ticket)),
+        (2, NewCode(ticket)),
+        (3 * hosted, Assign(ticket, holder)),
+        (3 * server, Move(ticket)),
+        (6 * (machine + server).min(1), Deactivate(ticket, site)),
+        (2 * (machine + server).min(1), Free(ticket, site)),
+        (8, Consume(ticket, site, any(random, &[1, 300, 500, 900]))),
+        (6 * shared, Borrow(ticket, site)),
+        (2 * shared, Return(site)),
+        (2, Price(customer, seats * 70)),
+        (4 * hosted, Invite(any(random, &[0, 1]), person)),
+        (2 * hosted, RemoveUser(customer, person)),
+        (3 * hosted, JoinOrLeave(customer, person)),
+        (10 * hosted, Approve(customer, person, site)),
+        (2 * hosted, SignOut(site)),
+        (3 * hosted, RemoveDevice(site)),
+        (5 * (machine + hosted).min(1), Reinstall(site)),
+        (3 * machine, CloneMachine(site)),
+        (hosted, MoveAccount(customer)),
+        (hosted, Resync(customer)),
+        (1, ReplaceKey),
+        (1, ReplaceRoot),
+        (2 * shared, ChangeOver(site)),
+        (3 * machine, Offline(site)),
+        (3 * server, Offline(4 + site % 2)),
+        (3, LoseReply(seats as u32 - 1)),
+        (3, Backup),
+        (4, Restore(ticket, seats)),
+        (2 * server, BackupServer(site)),
+        (2 * server, RestoreServer(site)),
+    ]
+}
