@@ -1,14 +1,13 @@
 //! The JSON API for shops and ERP systems. One request is one transaction.
 
 mod hosting;
-pub(crate) mod idempotency;
+mod idempotency;
 mod openapi;
 mod outbound;
 mod reports;
 mod routes;
 mod sign_in;
 
-use axum::body::{Body, Bytes};
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
@@ -16,10 +15,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, on};
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use self::idempotency::IdempotencyKey;
+pub(crate) use self::openapi::document;
+use crate::body::{json_object, read_body};
 use crate::db::Tx;
 use crate::domain::{Actor, Filter, Scope};
 use crate::error::{Error, Result, parse};
@@ -59,7 +59,7 @@ pub(crate) fn router(portal: Portal) -> Router {
         .merge(crate::functions::routes())
         .merge(crate::issuing::site::routes())
         .route("/healthz", get(health))
-        .route("/v1/openapi.json", get(async || Json(openapi::document())))
+        .route("/v1/openapi.json", get(async || Json(document())))
         .route("/v1/{*unknown}", any(async || Error::NotFound("route; see /v1/openapi.json")));
     for operation in all_operations() {
         let method = operation.method.clone().try_into().expect("a standard method");
@@ -142,22 +142,6 @@ impl Operation {
         };
         Ok(Call { id: id("{id}"), user_id: id("{user_id}"), filter: parse(filter)?, body })
     }
-}
-
-/// The input of a route that is not an [`Operation`].
-pub(crate) async fn read_json<T: DeserializeOwned>(body: Body, bytes_max: usize) -> Result<T> {
-    parse(json_object(&read_body(body, bytes_max).await?)?)
-}
-
-async fn read_body(body: Body, bytes_max: usize) -> Result<Bytes> {
-    let too_long = |_| Error::field("body", format!("Send at most {} KiB.", bytes_max >> 10));
-    axum::body::to_bytes(body, bytes_max).await.map_err(too_long)
-}
-
-fn json_object(body: &[u8]) -> Result<Value> {
-    serde_json::from_slice(&input::to_utf8(body))
-        .map(Value::Object)
-        .map_err(|error| Error::field("body", format!("Send a JSON object: {error}.")))
 }
 
 /// The holder of the request's API key.

@@ -30,6 +30,7 @@ mod activations;
 mod actor;
 mod allowed;
 mod audit;
+mod borrows;
 mod branding;
 mod calendar;
 mod catalog;
@@ -43,6 +44,7 @@ mod lifecycle;
 mod mail;
 mod messages;
 mod overview;
+mod payments;
 mod query;
 mod sales;
 mod sign_in;
@@ -54,8 +56,8 @@ mod users;
 mod webhooks;
 
 pub(crate) use self::{
-    activations::*, actor::*, audit::*, branding::*, calendar::*, catalog::*, changes::*,
-    credentials::*, customers::*, devices::*, groups::*, keys::*, lifecycle::*, mail::*,
-    messages::*, overview::*, query::*, sales::*, sign_in::*, subscriptions::*, terms::*,
-    tickets::*, users::*, webhooks::*,
+    activations::*, actor::*, audit::*, borrows::*, branding::*, calendar::*, catalog::*,
+    changes::*, credentials::*, customers::*, devices::*, groups::*, keys::*, lifecycle::*,
+    mail::*, messages::*, overview::*, payments::*, query::*, sales::*, sign_in::*,
+    subscriptions::*, terms::*, tickets::*, users::*, webhooks::*,
 };

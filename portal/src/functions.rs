@@ -23,9 +23,9 @@ use self::modules::Stored;
 pub(crate) use self::modules::{MODULE_BYTES_MAX, Module, ModuleInput};
 use self::runtime::Program;
 use self::scheduler::Scheduler;
-use crate::api::read_json;
+use crate::body::read_json;
 use crate::db::Tx;
-use crate::domain::{Actor, Status};
+use crate::domain::{ActivationState, Actor, Status, cluster_spelling};
 use crate::error::{Error, Result};
 use crate::portal::{Client, Portal};
 
@@ -136,29 +136,42 @@ impl Tx {
     async fn require_serving(&mut self, proof: &Verified) -> Result<()> {
         #[derive(Deserialize)]
         struct Sold {
-            status: Status,
-            revoked: bool,
+            activation_id: i64,
+            product: String,
         }
         let terms = proof.terms();
-        let sql = "SELECT t.status, r.revoked_flag FROM revisions r \
-            JOIN tickets t ON t.id = r.ticket_id WHERE r.cluster = $1 AND r.license = $2 \
-            ORDER BY r.id DESC LIMIT 1";
+        let sql = "SELECT activation_id, product FROM revisions WHERE cluster = $1 AND license = $2 LIMIT 1";
         let args = json!([terms.cluster.to_string(), terms.license.to_string()]);
         let checkout = &proof.claim().checkout;
         let in_emergency = checkout.emergency && terms.model().emergencies > 0;
-        let ends = [terms.expiration.filter(|_| !in_emergency), checkout.end];
-        let (code, state) = match self.first(sql, args).await? {
-            Some(Sold { status: Status::Suspended, .. }) => {
-                (Code::LicenseSuspended, "is suspended")
-            }
-            Some(Sold { status: Status::Revoked, .. }) => (Code::LicenseRevoked, "is revoked"),
-            Some(Sold { revoked: true, .. }) => {
-                (Code::LicenseRevoked, "has ended on this server or machine")
-            }
-            _ if ends.into_iter().flatten().any(|end| end <= self.now) => {
-                (Code::LicenseExpired, "has expired")
-            }
-            _ => return Ok(()),
+        let (mut end, mut refusal) = (terms.expiration, None);
+        // The site may not have heard of a change to its ticket.
+        if let Some(Sold { activation_id, product }) = self.first(sql, args).await? {
+            let site = self.activation(activation_id).await?;
+            let ticket = self.ticket(site.ticket_id).await?;
+            let (sold, model) = ticket.sold()?;
+            let first_use = site.used.get(&product).and_then(|it| it.first_use);
+            let trial = first_use
+                .zip(model.usage_period_ms)
+                .map(|(start, ms)| start.plus_millis(ms as i64));
+            end = [end, sold.expiration_ms, trial].into_iter().flatten().min();
+            let has_it = site.state == ActivationState::Active
+                && ticket.products().any(|name| cluster_spelling(name) == product);
+            refusal = match ticket.status {
+                Status::Revoked => Some((Code::LicenseRevoked, "is revoked")),
+                _ if ticket.is_stopped() => Some((Code::LicenseSuspended, "is suspended")),
+                _ if !has_it => Some((Code::LicenseRevoked, "has ended on this server or machine")),
+                _ => None,
+            };
+        }
+        let has_ended = [end.filter(|_| !in_emergency), checkout.end]
+            .into_iter()
+            .flatten()
+            .any(|end| end <= self.now);
+        let Some((code, state)) =
+            refusal.or(has_ended.then_some((Code::LicenseExpired, "has expired")))
+        else {
+            return Ok(());
         };
         let why = format!("License {} {state}. Contact the vendor.", terms.license);
         Err(Error::Forbidden(why).because(code))

@@ -11,6 +11,7 @@ mod connection;
 mod holders;
 mod moves;
 mod queue;
+mod recovery;
 mod sync;
 mod tokens;
 mod usage;

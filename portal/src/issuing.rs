@@ -3,12 +3,15 @@
 //! Changing a ticket signs nothing. Whenever a license is fetched, the ticket's terms are
 //! compared with its latest revision, and an update is signed if they differ.
 
+mod billing;
 mod clusters;
+mod copies;
 mod delivery;
 mod hosted;
 mod import;
 mod keys;
 mod machines;
+mod recovery;
 mod revisions;
 pub(crate) mod site;
 mod upload;
@@ -16,11 +19,12 @@ mod upload;
 use common::code::Code;
 use common::dates::show_date;
 use common::failure::Failure;
+use license::local::MachineId;
 use license::product::WallTime;
 use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
-use trine_activation::{Activated, File};
+use trine_activation::{Activated, CheckIn, File};
 use utoipa::ToSchema;
 
 pub(crate) use self::hosted::{HostedLicense, Installed};
@@ -29,9 +33,7 @@ pub(crate) use self::keys::{Passphrase, Signer};
 use self::revisions::Issued;
 pub(crate) use self::upload::Upload;
 use crate::db::Tx;
-use crate::domain::{
-    Activation, ActivationState, Hosting, Right, Status, Ticket, among, cluster_spelling,
-};
+use crate::domain::{Activation, ActivationState, Hosting, Right, Ticket, among, cluster_spelling};
 use crate::error::{Error, Result};
 use crate::portal::{Client, Portal};
 
@@ -47,6 +49,9 @@ pub(crate) struct ActivationInput {
     /// request that lists a deactivated license is only a receipt.
     #[serde(default)]
     pub reactivate: bool,
+    /// Signs under the vendor's newest root. Otherwise a cluster keeps the root that it has.
+    #[serde(default)]
+    pub newest_root: bool,
 }
 
 impl Portal {
@@ -57,24 +62,26 @@ impl Portal {
         &self,
         client: Client,
         code: &str,
-        request: &File,
-        takes_bundle: bool,
+        body: &CheckIn,
+        (takes_bundle, root): (bool, Option<&str>),
     ) -> Result<Activated> {
         let id = self.ticket_with_code(client, code).await?;
-        let request = read_request(request, self.now())?;
+        let request = read_request(&body.request, self.now())?;
+        self.recover_from_machine(&request, body).await?;
         let mut tx = self.write(&site::actor(client)).await?;
         let ticket = tx.current_ticket(id).await?;
         if ticket.is_stopped() {
-            return Err(ended(&ticket));
+            return Err(ticket.ended());
         }
-        let site = tx.bind(&ticket, &request, true).await?;
+        let mut site = tx.bind(&ticket, &request, &body.other_ids, true).await?;
+        site.root_key = tx.key_under(root).await?;
         tx.record_contact(&[site.id]).await?;
         let activated = if takes_bundle || site.kind.is_local() {
             tx.license_file(&site, Some(&request), false).await?
         } else {
             let issued = tx.issue_all(&site, Some(&request), false).await?;
             let next = issued.iter().find(|it| it.is_awaited).or(issued.first());
-            Activated { license: next.ok_or_else(|| ended(&ticket))?.package.clone() }
+            Activated { license: next.ok_or_else(|| ticket.ended())?.package.clone() }
         };
         // A license leaves the portal only after it is on record.
         tx.commit().await?;
@@ -122,7 +129,8 @@ impl Tx {
             self.actor.require_right(Right::Create, ticket.product_group_id)?;
         }
         let request = read_request(&input.request, self.now)?;
-        let site = self.bind(&ticket, &request, input.reactivate).await?;
+        let mut site = self.bind(&ticket, &request, &[], input.reactivate).await?;
+        site.root_key = self.key_under(None).await?.filter(|_| input.newest_root);
         let activated = self.license_file(&site, Some(&request), input.containers_gone).await?;
         Ok((site, activated))
     }
@@ -134,12 +142,17 @@ impl Tx {
             return Err(Error::Conflict(why.into()));
         }
         let site = self.activations_in_use(id).await?.pop().ok_or_else(revisions::needs_request)?;
-        self.license_file(&site, None, false).await
+        self.activation_license(site.id).await
     }
 
     /// The licenses for the ticket's present terms and the site's latest request.
     pub(crate) async fn activation_license(&mut self, id: i64) -> Result<Activated> {
         let site = self.activation(id).await?;
+        if !self.sees_site(&site).await? {
+            let why =
+                "The ticket's previous customer activated this site. Upload a request from it.";
+            return Err(Error::Conflict(why.into()));
+        }
         self.license_file(&site, None, false).await
     }
 
@@ -147,15 +160,18 @@ impl Tx {
         &mut self,
         ticket: &Ticket,
         request: &ClusterRequest,
+        other_ids: &[MachineId],
         reactivate: bool,
     ) -> Result<Activation> {
         ticket.require_not_hosted()?;
         vendor::hosting::check(ticket.terms.placement().hosting, request)
             .map_err(|why| refused(why).because(Code::HostingMismatch))?;
-        match request.machine() {
-            Some(_) => self.bind_machine(ticket, request, reactivate).await,
-            None => self.bind_cluster(ticket, request, reactivate).await,
-        }
+        let site = match request.machine() {
+            Some(_) => self.bind_machine(ticket, request, other_ids, reactivate).await?,
+            None => self.bind_cluster(ticket, request, reactivate).await?,
+        };
+        self.update("activations", site.id, json!({"owner_id": ticket.customer_id})).await?;
+        Ok(site)
     }
 
     async fn add_activation(
@@ -167,6 +183,7 @@ impl Tx {
         let row = json!({
             "ticket_id": ticket.id, "customer_id": ticket.customer_id, "cluster": cluster,
             "kind": kind, "state": ActivationState::Active, "activated_at": show_date(self.now),
+            "owner_id": ticket.customer_id, "opened_ms": self.now,
         });
         let id = self.insert("activations", row).await?;
         self.activation(id).await
@@ -244,15 +261,6 @@ fn read_request(File(file): &File, now: WallTime) -> Result<ClusterRequest> {
     let binary = input::to_binary(file).map_err(|why| Error::field("request", why))?;
     vendor::directory::decode_request(&binary, now)
         .map_err(|why| Error::field("request", why.message()))
-}
-
-pub(crate) fn ended(ticket: &Ticket) -> Error {
-    let (code, remedy) = match ticket.status {
-        Status::Suspended => (Code::LicenseSuspended, "to reinstate it"),
-        Status::Expired => (Code::LicenseExpired, "to renew it"),
-        _ => (Code::LicenseRevoked, "for a new one"),
-    };
-    Error::conflict(code, format!("This ticket is {}. Ask the vendor {remedy}.", ticket.status))
 }
 
 /// A request that the ticket's terms do not allow.

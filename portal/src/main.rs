@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod body;
 mod cli;
 mod db;
 mod domain;

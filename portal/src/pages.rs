@@ -87,6 +87,7 @@ fn private() -> Router<Portal> {
         .route("/accounts", get(hosting::list))
         .route("/accounts/{id}", get(hosting::show))
         .route("/accounts/{id}/sync", form(hosting::sync))
+        .route("/accounts/{id}/root", form(hosting::change_root))
         .route("/accounts/{id}/move", form(hosting::start_move))
         .route("/clusters", get(clusters::list))
         .route("/clusters/new", form(clusters::edit))

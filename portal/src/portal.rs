@@ -118,7 +118,7 @@ impl Portal {
         loop {
             let mut tx = self.write(&Actor::portal()).await?;
             let tickets = tx.advance_due_tickets().await?;
-            crate::api::idempotency::expire(&mut tx).await?;
+            tx.expire_idempotency_keys().await?;
             tx.expire_messages().await?;
             tx.commit().await?;
             self.written.send_replace(Instant::now());

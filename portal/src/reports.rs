@@ -23,7 +23,7 @@ pub(crate) const TOTAL: &str = "Total in minor units of ";
 
 const TICKETS: &str = "tickets t JOIN customers c ON c.id = t.customer_id \
                        JOIN products p ON p.id = t.product_id";
-/// Each signed report `r`, with the customer and item that its ticket had when it arrived.
+/// Each signed report `r`, with the customer and item that its ticket had at its end.
 const OWNERS: &str = "JOIN customers c ON c.id = COALESCE(r.customer_id, t.customer_id) \
                       JOIN products p ON p.id = COALESCE(r.product_id, t.product_id)";
 /// Each line of a subscription's periods.
@@ -199,9 +199,10 @@ impl Tx {
         days: [Day; 2],
     ) -> Result<Vec<Value>> {
         let select = format!(
-            "SELECT r.name AS reseller, {NAMES}, t.id AS ticket_id, t.reference, l.booked_on, \
-             l.kind, l.status, l.seats, l.seats_before, s.starts_on, s.ends_on, s.renewed_on \
-             FROM {PERIODS}"
+            "SELECT r.name AS reseller, {NAMES}, t.id AS ticket_id, l.booked_on, \
+             l.kind, l.status, l.seats, l.seats_before, s.starts_on, s.ends_on, s.renewed_on, \
+             CASE WHEN {} THEN t.reference END AS reference FROM {PERIODS}",
+            self.actor.visible_customers("t.ordered_by"),
         );
         self.rows_where(&self.actor.visible_sales(), selection, &select, rest, json!(days)).await
     }
@@ -278,7 +279,9 @@ impl Tx {
             "SELECT c.name, f.message FROM {TICKETS} JOIN findings f ON f.ticket_id = t.id"
         );
         let rest = format!(
-            "f.series LIKE '{series}' AND f.to_ms > $1 AND f.from_ms < $2 ORDER BY c.name, f.id"
+            "f.series LIKE '{series}' AND f.to_ms > $1 AND f.from_ms < $2 AND EXISTS (SELECT 1 \
+             FROM reports WHERE series = f.series AND from_ms <= f.to_ms AND {}) ORDER BY c.name, f.id",
+            self.actor.visible_customers("customer_id"),
         );
         let rows = self.report_rows(selection, &select, &rest, json!(selection.period)).await?;
         Ok(rows

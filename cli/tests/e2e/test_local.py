@@ -402,3 +402,23 @@ def test_a_full_disk_refuses_units_and_keeps_the_license(vendor, user):
     assert user.error("units", "consume", "full", 1, via=full)["reason"] == "LOCAL_STORE"
     assert user.files() == before
     user.uses("full", via=full)
+
+
+def test_a_new_firm_key_keeps_the_pinned_root_and_protected_files(tmp_path):
+    vendor, old, new = Vendor(tmp_path / "vendor"), User(tmp_path / "a"), User(tmp_path / "b")
+    script, passphrase = tmp_path / "solver", tmp_path / "passphrase"
+    script.write_text("#!/bin/sh\necho solved\n")
+    passphrase.write_text("another long passphrase")
+    vendor.run("vendor", "protect", script, "--dir", vendor.keys, "--product", "cad")
+    vendor.license(old, "cad")
+    before = [(vendor.keys / name).read_bytes() for name in ("vendor.root", "firm.cert")]
+
+    vendor.run("vendor", "replace-key", "--dir", vendor.keys, "--new-passphrase-file", passphrase)
+    assert vendor.root.read_bytes() == before[0]
+    assert (vendor.keys / "firm.cert").read_bytes() != before[1]
+    vendor.env["TRINE_VENDOR_PASSPHRASE"] = passphrase.read_text()
+    vendor.run("vendor", "replace-key", "--dir", vendor.keys)
+    vendor.license(new, "cad")
+    for user in (old, new):
+        done = user.run("run", "cad", *vendor.pin, "--protected", "--", f"{script}.protected")
+        assert done.stdout == "solved\n"

@@ -17,7 +17,7 @@ use trine_client::Endpoint;
 
 use crate::check::{Check, Checker, cannot_check};
 use crate::delivery::DestinationArgs;
-use crate::message::Message;
+use crate::message::{Format, Message};
 use crate::state::{State, StateDir};
 use crate::tracker::Timing;
 use crate::usage::Thresholds;
@@ -145,8 +145,9 @@ impl Run {
                 state.outbox.push(&message);
                 let site = &destinations.site;
                 // A closed log must not stop the messages either.
-                let _ =
-                    call.console.result(&message.json(site), |it| it.line(message.subject(site)));
+                let _ = call
+                    .console
+                    .result(&message.json(site, Format::Json), |it| it.line(message.subject(site)));
             }
             save(&state);
             let began = Instant::now();

@@ -13,7 +13,7 @@ use send::{Undelivered, webhook};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::message::Message;
+use crate::message::{Format, Message};
 
 /// The webhook's name among the mail addresses. Its URL may be a secret.
 const WEBHOOK: &str = "webhook";
@@ -49,6 +49,15 @@ pub(crate) struct DestinationArgs {
     )]
     #[arg(requires = "webhook")]
     webhook_secret: Option<String>,
+    /// The body that the webhook's receiver expects
+    #[arg(
+        long,
+        value_enum,
+        value_name = "FORMAT",
+        env = "TRINE_NOTIFY_WEBHOOK_FORMAT",
+        default_value_t
+    )]
+    webhook_format: Format,
     /// The name that each subject line starts with
     #[arg(long, value_name = "NAME", env = "TRINE_NOTIFY_SITE", default_value = "Trine")]
     site: String,
@@ -60,6 +69,7 @@ pub(crate) struct Destinations {
     pub(crate) site: String,
     smtp: Option<Smtp>,
     webhook: String,
+    format: Format,
     secrets: Vec<String>,
 }
 
@@ -111,7 +121,14 @@ impl DestinationArgs {
             return Err(invalid("--site", "use at most 64 bytes"));
         }
         let webhook = url.map(String::from).unwrap_or_default();
-        Ok(Destinations { names, site: self.site, smtp, webhook, secrets })
+        Ok(Destinations {
+            names,
+            site: self.site,
+            smtp,
+            webhook,
+            format: self.webhook_format,
+            secrets,
+        })
     }
 }
 
@@ -127,8 +144,16 @@ impl Destinations {
                 smtp.send(&message.id, name, &message.subject(&self.site), &message.text()).await
             }
             _ => {
-                let (body, now) = (message.json(&self.site).to_string(), call.world.wall_time());
-                webhook::post(&self.webhook, &self.secrets, &message.id, now.0 / 1_000, &body).await
+                let (body, now) =
+                    (message.json(&self.site, self.format).to_string(), call.world.wall_time());
+                webhook::post_and_quote(
+                    &self.webhook,
+                    &self.secrets,
+                    (&message.id, now.0 / 1_000),
+                    &body,
+                    true,
+                )
+                .await
             }
         }
     }

@@ -6,6 +6,17 @@ use serde_json::{Value, json};
 
 use crate::tracker::{Change, Condition};
 
+#[derive(Debug, Clone, Copy, Default, clap::ValueEnum)]
+pub(crate) enum Format {
+    /// All fields, for your own receiver, Slack or Mattermost
+    #[default]
+    Json,
+    /// Only the text, for Google Chat
+    GoogleChat,
+    /// An Adaptive Card, for a Microsoft Teams workflow
+    Teams,
+}
+
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Message {
     /// The same in every attempt, so that a receiver can drop a repeat.
@@ -61,17 +72,28 @@ impl Message {
         }
     }
 
-    pub(crate) fn json(&self, site: &str) -> Value {
+    pub(crate) fn json(&self, site: &str, format: Format) -> Value {
         // Chat services show `text`, and read angle brackets as links and mentions.
-        let text = format!("{}\n{}", self.subject(site), self.text());
-        let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-        json!({
-            "type": self.change,
-            "timestamp": self.date,
-            "site": site,
-            "text": text,
-            "data": self.condition,
-        })
+        let plain = format!("{}\n{}", self.subject(site), self.text());
+        let text = plain.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+        match format {
+            Format::Json => json!({
+                "type": self.change,
+                "timestamp": self.date,
+                "site": site,
+                "text": text,
+                "data": self.condition,
+            }),
+            Format::GoogleChat => json!({"text": plain.replace('<', "‹").replace('>', "›")}),
+            Format::Teams => {
+                // Unlike a TextBlock, a TextRun is not read as Markdown.
+                let line = |text| json!({"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": text}]});
+                let body: Vec<_> = plain.lines().filter(|it| !it.is_empty()).map(line).collect();
+                let card = json!({"type": "AdaptiveCard", "version": "1.2", "body": body});
+                let kind = "application/vnd.microsoft.card.adaptive";
+                json!({"type": "message", "attachments": [{"contentType": kind, "content": card}]})
+            }
+        }
     }
 }
 

@@ -9,8 +9,16 @@ use url::Url;
 
 use super::Undelivered;
 
-/// For the whole exchange. lettre limits only the time to connect.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// For the greeting and login. lettre limits only the time to connect.
+const GREETING_TIMEOUT: Duration = Duration::from_secs(30);
+/// RFC 5321, 4.5.3.2.6. A server that scans the mail has it already, so a retry would double it.
+const MAIL_TIMEOUT: Duration = Duration::from_mins(10);
+/// The longest time that one attempt takes.
+#[doc(hidden)]
+pub const ATTEMPT_MAX: Duration = MAIL_TIMEOUT.saturating_add(GREETING_TIMEOUT);
+/// The enhanced status codes for the recipient or the content (RFC 3463, RFC 7505).
+const FINAL_CODES: [&str; 8] =
+    ["5.1.1", "5.1.2", "5.1.3", "5.1.6", "5.1.10", "5.2.1", "5.2.3", "5.3.4"];
 const URL_FORMS: &str = "the mail server must be smtp://USER:PASSWORD@HOST for STARTTLS, \
     smtps://USER:PASSWORD@HOST for TLS, or smtp://HOST?tls=none without a password";
 
@@ -72,12 +80,52 @@ impl Smtp {
             .header(ContentType::TEXT_PLAIN)
             .body(text.to_owned())
             .map_err(|error| Undelivered::new(error, None))?;
-        let sent = tokio::time::timeout(TIMEOUT, self.transport.send(message)).await;
-        let sent = sent.map_err(|_| Undelivered::new("no reply in 30 s", Some(Duration::ZERO)))?;
-        sent.map(drop).map_err(|error| {
-            // 53x refuses the login, not this mail. The operator can correct that.
-            let is_login = error.status().is_some_and(|code| code.to_string().starts_with("53"));
-            Undelivered::new(&error, (is_login || !error.is_permanent()).then_some(Duration::ZERO))
+        // lettre does not say how far it got, so a silent server is found out first.
+        let greeted = within(GREETING_TIMEOUT, self.transport.test_connection()).await?;
+        greeted.map_err(|error| Undelivered::new(error, Some(Duration::ZERO)))?;
+        within(MAIL_TIMEOUT, self.transport.send(message)).await?.map(drop).map_err(|error| {
+            let is_final =
+                error.status().is_some_and(|code| is_final(code.into(), &error.to_string()));
+            Undelivered::new(&error, (!is_final).then_some(Duration::ZERO))
         })
+    }
+}
+
+async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Undelivered> {
+    let silent =
+        |_| Undelivered::new(format!("no reply in {} s", limit.as_secs()), Some(Duration::ZERO));
+    tokio::time::timeout(limit, work).await.map_err(silent)
+}
+
+/// Whether a reply refuses this recipient or content. The operator can correct a refusal of the
+/// sender, the login or the day's volume.
+fn is_final(code: u16, text: &str) -> bool {
+    let is_enhanced = |word: &&str| word.starts_with("5.") && word.split('.').count() == 3;
+    match text.split_whitespace().find(is_enhanced) {
+        Some(enhanced) => FINAL_CODES.contains(&enhanced) || enhanced.starts_with("5.6."),
+        None => (550..=553).contains(&code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_a_refused_recipient_or_content_is_final() {
+        for (code, text, is_final) in [
+            (550, "5.1.1 No such user", true),
+            (550, "No such user", true),
+            (552, "5.3.4 Too large", true),
+            (550, "5.7.30 Basic authentication is not supported", false),
+            (550, "5.4.5 Daily sending limit exceeded", false),
+            (553, "5.1.8 Bad sender", false),
+            (535, "Wrong password", false),
+            (451, "4.1.1 Later", false),
+        ] {
+            assert_eq!(
+                super::is_final(code, &format!("error ({code}): {text}")),
+                is_final,
+                "{text}"
+            );
+        }
     }
 }

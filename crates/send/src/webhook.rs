@@ -47,6 +47,19 @@ pub async fn post(
     unix_seconds: i64,
     body: &str,
 ) -> Result<(), Undelivered> {
+    post_and_quote(url, secrets, (id, unix_seconds), body, false).await
+}
+
+/// Like [`post`]. With `quotes`, a refusal includes the start of the reply. A portal does not
+/// ask for that, so that its webhooks cannot be used to read other servers.
+#[doc(hidden)]
+pub async fn post_and_quote(
+    url: &str,
+    secrets: &[String],
+    (id, unix_seconds): (&str, i64),
+    body: &str,
+    quotes: bool,
+) -> Result<(), Undelivered> {
     let signed = format!("{id}.{unix_seconds}.{body}");
     let signatures: Result<Vec<_>, _> = secrets.iter().map(|it| sign(it, &signed)).collect();
     let signatures = signatures.map_err(|error| Undelivered::temporary(&error))?;
@@ -59,7 +72,7 @@ pub async fn post(
     if !signatures.is_empty() {
         request = request.header("webhook-signature", signatures.join(" "));
     }
-    let reply = request.send().await.map_err(|it| Undelivered::temporary(&it.without_url()))?;
+    let mut reply = request.send().await.map_err(|it| Undelivered::temporary(&it.without_url()))?;
     let status = reply.status();
     if status.is_success() {
         return Ok(());
@@ -67,7 +80,19 @@ pub async fn post(
     let seconds = reply.headers().get(header::RETRY_AFTER);
     let seconds = seconds.and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or(0);
     let retry_after = (status != StatusCode::GONE).then_some(Duration::from_secs(seconds));
-    Err(Undelivered::new(format!("the receiver answered {status}"), retry_after))
+    let mut reason = format!("the receiver answered {status}");
+    if quotes && let Ok(Some(start)) = reply.chunk().await {
+        let start = String::from_utf8_lossy(&start).replace(char::is_control, " ");
+        // A receiver may repeat its address, which is a secret.
+        let secret = Url::parse(url)
+            .map(|it| it[url::Position::BeforePath..].to_owned())
+            .unwrap_or_default();
+        let words = start.split_whitespace().filter(|word| {
+            !secret.split(['/', '?', '&', '=']).any(|part| part.len() > 4 && word.contains(part))
+        });
+        reason = words.fold(reason + ":", |reason, word| reason + " " + word);
+    }
+    Err(Undelivered::new(reason, retry_after))
 }
 
 fn sign(secret: &str, content: &str) -> Result<String, base64::DecodeError> {

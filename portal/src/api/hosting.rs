@@ -39,6 +39,8 @@ operations! { |call|
     get_account: GET "/v1/accounts/{id}", TicketsRead => OK Account, account(call.id);
     /// Send an account's licenses and devices to its cluster again
     sync_account: POST "/v1/accounts/{id}/sync", TicketsWrite => OK Account, sync_account(call.id);
+    /// Issue an account's licenses under the vendor's newest root
+    change_account_root: POST "/v1/accounts/{id}/root", Access => OK Account, change_account_root(call.id);
     /// Move an account to another cluster
     move_account: POST "/v1/accounts/{id}/move" (AccountMove),
         Access => OK Account, move_account(call.id);

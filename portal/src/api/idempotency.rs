@@ -8,7 +8,6 @@ use crate::db::Tx;
 use crate::error::{Error, Result};
 
 pub(super) const HEADER: &str = "Idempotency-Key";
-const KEPT_DAYS: i64 = 30;
 
 pub(super) struct IdempotencyKey {
     name: String,
@@ -53,9 +52,4 @@ impl IdempotencyKey {
         });
         tx.insert("idempotency_keys", row).await.map(drop)
     }
-}
-
-pub(crate) async fn expire(tx: &mut Tx) -> Result<()> {
-    let oldest = tx.today().plus(-KEPT_DAYS);
-    tx.execute("DELETE FROM idempotency_keys WHERE created_on < $1", json!([oldest])).await
 }

@@ -19,7 +19,7 @@ pub(super) fn describe<T: ToSchema>(schemas: &mut Schemas) -> Value {
     json!({"$ref": format!("#/components/schemas/{}", T::name())})
 }
 
-pub(super) fn document() -> Value {
+pub(crate) fn document() -> Value {
     // Routes with handlers of their own are described by utoipa.
     let mut document = json!(reports::Document::openapi().merge_from(hosting::Document::openapi()));
     document["info"] = json!({"title": "Trine portal", "version": env!("CARGO_PKG_VERSION")});

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::{OpenApi, ToSchema};
 
-use super::{BODY_BYTES_MAX, Caller, read_json};
+use super::{BODY_BYTES_MAX, Caller};
+use crate::body::read_json;
 use crate::domain::Scope;
 use crate::error::{Error, Problem, Result, parse};
 use crate::portal::Portal;

@@ -160,9 +160,9 @@ operations! { |call|
     /// Give a ticket to another customer, with a new code
     transfer_ticket: POST "/v1/tickets/{id}/customer" (TransferInput),
         TicketsWrite => OK Ticket, transfer_ticket(call.id);
-    /// Replace a ticket's code
+    /// Replace a ticket's code; devices that signed in with it lose the ticket
     replace_code: POST "/v1/tickets/{id}/code", TicketsWrite => OK Ticket, replace_code(call.id);
-    /// Renew a subscription that renews on payment, or that has lapsed
+    /// Renew a subscription that renews on payment or has lapsed, or correct its last day
     renew_ticket: POST "/v1/tickets/{id}/renew" (Payment),
         TicketsWrite => OK Ticket, renew_ticket(call.id);
     /// Stop a license at the site's next contact, until it is reinstated
@@ -197,7 +197,7 @@ operations! { |call|
     list_activations: GET "/v1/tickets/{id}/activations" [],
         TicketsRead => OK Activation, activations(call.id, &call.filter);
     /// Get an activation
-    get_activation: GET "/v1/activations/{id}", TicketsRead => OK Activation, activation(call.id);
+    get_activation: GET "/v1/activations/{id}", TicketsRead => OK Activation, shown_activation(call.id);
     /// Fetch the license of one cluster or machine
     fetch_activation_license: POST "/v1/activations/{id}/license",
         TicketsWrite => OK Activated, activation_license(call.id);

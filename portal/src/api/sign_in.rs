@@ -7,11 +7,11 @@ use axum::routing::post;
 use axum::{Json, Router};
 use trine_activation::sign_in::{DeviceCode, SignInStarted, SignInStatus};
 
-use super::read_json;
+use crate::body::read_json;
 use crate::error::Result;
 use crate::portal::{Client, Portal};
 
-const BYTES_MAX: usize = 4 << 10;
+const BYTES_MAX: usize = 16 << 10;
 
 pub(super) fn routes() -> Router<Portal> {
     Router::new()

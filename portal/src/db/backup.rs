@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::path::Path;
 
-use common::dates::show_date;
+use common::dates::{parse_date, show_date};
 use common::failure::Failure;
 use common::files::{self, Existing};
 use futures_util::TryStreamExt;
@@ -21,6 +21,9 @@ const MIGRATIONS_TABLE: &str = "_sqlx_migrations";
 /// The size at which an INSERT takes no further row.
 const INSERT_TEXTS: usize = 500;
 const INSERT_BYTES: usize = 1 << 20;
+/// A restore skips so many ids, and so many for each second since the backup. Shops, links and
+/// webhooks still know the ids of the rows that were lost.
+const IDS_SKIPPED: (i64, i64) = (10_000, 10);
 
 #[derive(Serialize)]
 pub(crate) struct Contents {
@@ -96,7 +99,7 @@ pub(crate) async fn restore(
     dir: &Path,
     url: Option<&str>,
     path: &Path,
-    _now: WallTime,
+    now: WallTime,
 ) -> Result<Contents, Failure> {
     // Check all of the file before the target is even created.
     let mut reader = Reader::open(path)?;
@@ -118,7 +121,9 @@ pub(crate) async fn restore(
     }
     let rows = load(&mut reader, &tables, &mut connection).await?;
     connection.resume_foreign_keys(&foreign_keys).await.map_err(failed)?;
-    connection.advance_sequences().await.map_err(failed)?;
+    let age_ms = parse_date(&reader.created_at).map_or(0, |then| (now.0 - then.0).max(0));
+    let skipped = IDS_SKIPPED.0 + IDS_SKIPPED.1 * (age_ms / 1_000);
+    connection.advance_sequences(&tables, skipped).await.map_err(failed)?;
     connection.execute("COMMIT").await.map_err(failed)?;
     connection.close().await;
     Ok(Contents { created_at: reader.created_at, schema: reader.schema, rows })

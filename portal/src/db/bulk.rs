@@ -62,16 +62,24 @@ impl Connection {
         self.run_each(statements).await
     }
 
-    /// Makes new ids follow those that were inserted. SQLite does so by itself.
-    pub(super) async fn advance_sequences(&mut self) -> sqlx::Result<()> {
+    /// Makes new ids follow those that were inserted, after a gap.
+    pub(super) async fn advance_sequences(
+        &mut self,
+        tables: &[String],
+        gap: i64,
+    ) -> sqlx::Result<()> {
         if self.is_sqlite() {
-            return Ok(());
+            self.execute("DELETE FROM sqlite_sequence").await?;
         }
-        let sql = "SELECT format('SELECT setval(pg_get_serial_sequence(%1$L, %2$L), MAX(%2$I)) \
-                   FROM %1$I', table_name, column_name) FROM information_schema.columns \
-                   WHERE table_schema = current_schema() AND column_default LIKE 'nextval(%'";
-        let statements = self.texts(sql).await?;
-        self.run_each(&statements).await
+        for table in tables {
+            let last = format!("COALESCE(MAX(id), 0) + {gap}");
+            let sql = match self.is_sqlite() {
+                true => format!("INSERT INTO sqlite_sequence SELECT '{table}', {last}"),
+                false => format!("SELECT setval(pg_get_serial_sequence('{table}', 'id'), {last})"),
+            };
+            self.fetch(&format!("{sql} FROM {table}"), &[]).await?;
+        }
+        Ok(())
     }
 
     async fn run_each(&mut self, statements: &[String]) -> sqlx::Result<()> {

@@ -54,7 +54,9 @@ impl Source {
             let file = OpenOptions::new().create(true).append(true).mode(0o600).open(&path);
             let absolute = file.and_then(|_| path.canonicalize());
             let absolute = absolute.map_err(|error| Failure::writing("database", &path, &error))?;
-            return Ok(Self::Sqlite(SqliteConnectOptions::new().filename(absolute).into()));
+            // The portal has more statements than the default cache of 100 holds.
+            let options = SqliteConnectOptions::new().statement_cache_capacity(500);
+            return Ok(Self::Sqlite(options.filename(absolute).into()));
         };
         if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
             return Err(Failure::usage("--database must be postgres://USER@HOST/DATABASE")

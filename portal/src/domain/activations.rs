@@ -6,6 +6,7 @@ use common::code::Code;
 use common::dates::show_date;
 use license::hosting::Used;
 use license::local::MachineId;
+use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use trine_activation::File;
@@ -34,7 +35,8 @@ pub(crate) const IN_USE: &str = "state IN ('active', 'leaving')";
 pub(crate) struct Activation {
     pub id: i64,
     pub ticket_id: i64,
-    /// The cluster id. For a machine, the id of its latest installation.
+    /// The cluster id. For a machine, the id of its latest installation. Empty for a customer if
+    /// the ticket's previous customer activated it.
     pub cluster: String,
     pub kind: Hosting,
     /// The name that a machine or drive gave.
@@ -46,9 +48,16 @@ pub(crate) struct Activation {
     pub activated_at: String,
     pub contact_at: Option<String>,
     pub ended_at: Option<String>,
-    /// The customer at the time.
+    /// The clones or installations of a machine that are in use at the same time.
+    pub copies: Vec<MachineCopy>,
+    /// The customer who last activated the ticket here.
     #[serde(skip_serializing)]
-    pub customer_id: i64,
+    pub owner_id: i64,
+    #[serde(skip_serializing)]
+    pub opened_ms: WallTime,
+    /// A firm key under the root that the site asks for. It is not stored.
+    #[serde(skip)]
+    pub root_key: Option<i64>,
     #[serde(skip_serializing)]
     pub uses_move: bool,
     #[serde(skip_serializing)]
@@ -67,6 +76,16 @@ pub(crate) struct Activation {
     /// A machine's latest request.
     #[serde(skip_serializing)]
     pub request: Option<File>,
+}
+
+/// One clone or installation of a machine.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+pub(crate) struct MachineCopy {
+    pub name: String,
+    pub first_contact_at: String,
+    pub contact_at: String,
+    /// It is beyond the ticket's `copies`, and stops when its contact interval ends.
+    pub refused: bool,
 }
 
 /// For a cluster whose ticket has totals. The next cluster gets the rest.
@@ -121,7 +140,36 @@ impl Tx {
     ) -> Result<List<Activation>> {
         self.ticket(ticket).await?;
         let select = Select::new("SELECT * FROM activations t", "TRUE");
-        select.and("ticket_id = ?", ticket).page(self, filter).await
+        let mut sites: List<Activation> =
+            select.and("ticket_id = ?", ticket).page(self, filter).await?;
+        for site in &mut sites.items {
+            self.redact_activation(site).await?;
+        }
+        Ok(sites)
+    }
+
+    /// An activation as the actor may see it.
+    pub(crate) async fn shown_activation(&mut self, id: i64) -> Result<Activation> {
+        let mut site = self.activation(id).await?;
+        self.redact_activation(&mut site).await.map(|()| site)
+    }
+
+    /// False for the site of a ticket's previous customer.
+    pub(crate) async fn sees_site(&mut self, site: &Activation) -> Result<bool> {
+        let sql = format!(
+            "SELECT id FROM customers WHERE id = $1 AND {}",
+            self.actor.visible_customers("id")
+        );
+        Ok(self.actor.is_vendor() || self.number(&sql, json!([site.owner_id])).await?.is_some())
+    }
+
+    /// Such a site is still listed, so that its place can be freed.
+    async fn redact_activation(&mut self, site: &mut Activation) -> Result<()> {
+        if !self.sees_site(site).await? {
+            (site.cluster, site.account, site.copies) = Default::default();
+            site.name = Some("Activated by the previous customer".into());
+        }
+        Ok(())
     }
 
     pub(crate) async fn activation(&mut self, id: i64) -> Result<Activation> {
@@ -143,7 +191,7 @@ impl Tx {
     pub(crate) async fn move_ticket(&mut self, id: i64, input: MoveInput) -> Result<Ticket> {
         let ticket = self.current_ticket(id).await?;
         self.actor.require_manager()?;
-        let cluster = self.activations_in_use(id).await?.pop().filter(|_| ticket.cluster.is_some());
+        let cluster = self.activations_in_use(id).await?.pop().filter(|_| ticket.site.is_some());
         let none = "No cluster or server has this ticket. Deactivate or free a machine instead.";
         let cluster = cluster.ok_or(Error::Conflict(none.into()))?;
         let by_vendor = self.actor.moves_freely(&ticket);
@@ -173,7 +221,8 @@ impl Tx {
         self.ticket(ticket.id).await
     }
 
-    /// Ends an activation without proof. The site gets a revocation if it is heard from again.
+    /// Ends an activation without proof, and writes off its borrowed seats. The site gets a
+    /// revocation if it is heard from again.
     pub(crate) async fn free_activation(
         &mut self,
         id: i64,
@@ -188,6 +237,7 @@ impl Tx {
             super::permit(self.actor.is_vendor(), "the vendor; ask them to record the loss")?;
             self.actor.require_right(Right::Create, ticket.product_group_id)?;
             self.record_spent(&ticket, &activation, input).await?;
+            self.forget_borrows(ticket.id, id).await?;
         }
         if activation.is_in_use() {
             if !by_vendor {
@@ -197,7 +247,7 @@ impl Tx {
             self.end_activation(&mut activation, ActivationState::Freed).await?;
             self.summarize_delivery(ticket.id).await?;
         }
-        self.activation(id).await
+        self.shown_activation(id).await
     }
 
     pub(crate) async fn end_activation(

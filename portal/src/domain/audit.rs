@@ -37,6 +37,17 @@ impl Tx {
         self.audit_as(self.actor.name.clone(), action, id, detail).await
     }
 
+    /// Like [`Self::audit`], unless the log has this entry already.
+    pub(crate) async fn audit_once(&mut self, action: &str, id: i64, detail: Value) -> Result<()> {
+        let sql =
+            "SELECT id FROM audit_log WHERE subject = $1 AND action = $2 AND detail_json = $3";
+        let subject = format!("{}/{id}", action.split('.').next().unwrap_or_default());
+        match self.number(sql, json!([subject, action, detail])).await? {
+            Some(_) => Ok(()),
+            None => self.audit(action, id, detail).await,
+        }
+    }
+
     pub(super) async fn audit_as(
         &mut self,
         actor: String,

@@ -159,7 +159,7 @@ impl Tx {
     }
 
     /// A seller of the suite needs no rights in the groups of these.
-    pub(super) async fn included_products(&mut self, suite: &Product) -> Result<Vec<Included>> {
+    pub(crate) async fn included_products(&mut self, suite: &Product) -> Result<Vec<Included>> {
         #[derive(Deserialize)]
         struct Row {
             name: String,

@@ -95,13 +95,14 @@ impl Tx {
         Ok(after)
     }
 
-    /// Sites keep their licenses and updates, which do not depend on the code.
+    /// Sites keep their licenses and updates. Devices that signed in with the code lose the ticket.
     pub(crate) async fn replace_code(&mut self, id: i64) -> Result<Ticket> {
         self.ticket(id).await?;
         self.actor.require_manager()?;
         self.update("tickets", id, json!({"code": new_code()?})).await?;
         self.audit("ticket.replace_code", id, json!({})).await?;
         let ticket = self.ticket(id).await?;
+        self.end_access_by_code(&ticket).await?;
         self.host_ticket(&ticket).await?;
         self.announce_ticket(&ticket).await?;
         Ok(ticket)

@@ -26,18 +26,23 @@ pub(crate) struct Invitation {
 }
 
 impl Portal {
+    /// Signs in if the password is that of one user, or of the chosen `user`. Otherwise the person must
+    /// choose among the users that are returned.
     pub(crate) async fn log_in(
         &self,
         client: Client,
-        email: &str,
-        password: &str,
-    ) -> Result<Actor> {
-        let actor = self.check_password(client, email, password).await?;
-        let actor = actor.ok_or(Error::Unauthorized("The email or password is wrong.".into()))?;
-        let mut tx = self.write(&actor).await?;
-        tx.audit("user.log_in", actor.user.id, json!({"address": client.0})).await?;
-        tx.commit().await?;
-        Ok(actor)
+        (email, password): (&str, &str),
+        user: Option<i64>,
+    ) -> Result<Vec<Actor>> {
+        let mut actors = self.check_password(client, email, password).await?;
+        actors.retain(|actor| user.is_none_or(|id| id == actor.user.id));
+        if let [actor] = actors.as_slice() {
+            let mut tx = self.write(actor).await?;
+            tx.audit("user.log_in", actor.user.id, json!({"address": client.0})).await?;
+            tx.commit().await?;
+        }
+        let wrong = Error::Unauthorized("The email or password is wrong.".into());
+        if actors.is_empty() { Err(wrong) } else { Ok(actors) }
     }
 
     /// A user's present role and rights.
@@ -50,13 +55,18 @@ impl Portal {
         self.read(&Actor::portal()).await?.invited(token).await
     }
 
-    pub(crate) async fn accept_invitation(&self, token: &str, password: &str) -> Result<Actor> {
+    pub(crate) async fn accept_invitation(
+        &self,
+        token: &str,
+        password: &str,
+        removes_devices: bool,
+    ) -> Result<Actor> {
         let actor = self.invited(token).await?;
         let hash = self.hash_password(password).await?;
         let mut tx = self.write(&actor).await?;
         // Another request may have used the link meanwhile.
         tx.invited(token).await?;
-        tx.commit_password(hash).await
+        tx.commit_password(hash, removes_devices).await
     }
 
     pub(crate) async fn change_password(
@@ -65,11 +75,13 @@ impl Portal {
         client: Client,
         current: &str,
         password: &str,
+        removes_devices: bool,
     ) -> Result<Actor> {
         let checked = self.check_password(client, &actor.user.email, current).await?;
+        let checked = checked.iter().find(|it| it.user.id == actor.user.id);
         checked.ok_or(Error::field("current", "This is not your current password."))?;
         let hash = self.hash_password(password).await?;
-        self.write(actor).await?.commit_password(hash).await
+        self.write(actor).await?.commit_password(hash, removes_devices).await
     }
 
     /// The first administrator's address and a link for them, until one can sign in.
@@ -89,37 +101,40 @@ impl Portal {
         Ok(Some((email, invitation)))
     }
 
+    /// The users who have this address and password.
     async fn check_password(
         &self,
         client: Client,
         email: &str,
         password: &str,
-    ) -> Result<Option<Actor>> {
+    ) -> Result<Vec<Actor>> {
         let (email, password) = (normal_email(email), password.to_owned());
-        let mut tx = self.read(&Actor::portal()).await?;
-        let user = match tx.user_id(&email).await? {
-            Some(id) => Some(tx.user(id).await?).filter(|user| !user.disabled),
-            None => None,
-        };
-        drop(tx);
+        let mut users = self.read(&Actor::portal()).await?.users_with(&email).await?;
+        users.retain(|user| !user.disabled && user.has_password);
         let logins = self.logins.clone();
         // The limit is checked in turn, so that parallel guesses cannot all pass it.
         self.with_argon2(move |argon2| {
             logins.check(client)?;
             logins.check(&email)?;
-            let hash = user.as_ref().and_then(|user| user.password_hash.as_deref());
-            match hash.map(PasswordHash::new).transpose().map_err(Error::internal)? {
-                Some(hash) if argon2.verify_password(password.as_bytes(), &hash).is_ok() => {
-                    return Ok(user.map(Actor::new));
-                }
-                Some(_) => {}
+            if users.is_empty() {
                 // An unknown address takes as long as a known one.
-                None => _ = std::hint::black_box(argon2.hash_password(password.as_bytes())),
+                _ = std::hint::black_box(argon2.hash_password(password.as_bytes()));
             }
-            tracing::warn!(address = %client.0, user = user.map(|it| it.id), "wrong password");
-            logins.fail(client);
-            logins.fail(&email);
-            Ok(None)
+            let (first, mut actors) = (users.first().map(|user| user.id), Vec::new());
+            // A customer can set its own user's password, and so try it on the others.
+            for user in users.into_iter().filter(|it| logins.check(("user", it.id)).is_ok()) {
+                let hash = PasswordHash::new(user.password_hash.as_deref().unwrap_or_default());
+                match argon2.verify_password(password.as_bytes(), &hash.map_err(Error::internal)?) {
+                    Ok(()) => actors.push(Actor::new(user)),
+                    Err(_) => logins.fail(("user", user.id)),
+                }
+            }
+            if actors.is_empty() {
+                tracing::warn!(address = %client.0, user = first, "wrong password");
+                logins.fail(client);
+                logins.fail(&email);
+            }
+            Ok(actors)
         })
         .await
     }
@@ -179,8 +194,8 @@ impl Tx {
 
     /// Invites an administrator, who is created or enabled if necessary.
     pub(crate) async fn recover_admin(&mut self, email: &str) -> Result<Invitation> {
-        let user = match self.user_id(email).await? {
-            Some(id) => self.managed_user(id).await?,
+        let user = match self.seller_with(email).await? {
+            Some(user) => self.managed_user(user.id).await?,
             None => {
                 self.save_user(None, parse(json!({"email": email, "role": Role::Admin}))?).await?
             }
@@ -206,8 +221,12 @@ impl Tx {
         self.enabled_actor(user.ok_or(Error::Unauthorized(message.into()))?).await
     }
 
-    async fn commit_password(mut self, hash: String) -> Result<Actor> {
+    /// Whoever knew the old password may have signed in a device.
+    async fn commit_password(mut self, hash: String, removes_devices: bool) -> Result<Actor> {
         let user = self.actor.user.id;
+        if removes_devices {
+            self.end_devices_of(user).await?;
+        }
         self.update("users", user, json!({"password_hash": hash})).await?;
         self.withdraw_links(user).await?;
         self.audit("user.set_password", user, json!({})).await?;

@@ -1,6 +1,7 @@
 //! Devices that are signed in, and the hosted tickets that each may use.
 
 use common::dates::show_date;
+use license::local::MachineId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use utoipa::ToSchema;
@@ -9,8 +10,11 @@ use super::{Assignment, Filter, Hosted, List, Select, Ticket, UserInput};
 use crate::db::Tx;
 use crate::error::{Error, Result, parse};
 
-/// How many devices may use a personal license.
+/// How many devices a person has for each personal license of one item.
 const PERSONAL_DEVICES_MAX: usize = 3;
+/// A device's uid starts with so much of its key's digest, by which a restored portal knows it.
+pub(super) const UID_KEY_CHARS: usize = 16;
+pub(crate) const UID_CHARS: usize = 24;
 
 const DEVICES: &str = r#"SELECT t.*, c.name AS customer, u.email AS "user" FROM devices t
     JOIN customers c ON c.id = t.customer_id LEFT JOIN users u ON u.id = t.user_id"#;
@@ -40,6 +44,8 @@ pub(crate) struct Device {
     pub sent_epoch: Option<u64>,
     #[serde(skip_serializing)]
     pub removed_at: Option<String>,
+    #[serde(skip_serializing)]
+    pub machine: Option<MachineId>,
 }
 
 impl Tx {
@@ -78,12 +84,38 @@ impl Tx {
     }
 
     /// The ids of the devices that may use a ticket while it is valid, in the order they got it.
+    /// Superseded ones come last.
     pub(crate) async fn ticket_devices(&mut self, ticket: &Ticket) -> Result<Vec<i64>> {
         let mut devices = self.entitled_devices(ticket, "TRUE").await?;
         if ticket.terms.hosted == Some(Hosted::Personal) {
-            devices.truncate(PERSONAL_DEVICES_MAX);
+            devices.truncate(self.personal_places(ticket).await?);
         }
         Ok(devices)
+    }
+
+    pub(super) async fn personal_places(&mut self, ticket: &Ticket) -> Result<usize> {
+        let sql = r#"SELECT COUNT(*) FROM tickets WHERE customer_id = $1 AND user_id = $2
+            AND product_id = $3 AND status IN ('active', 'canceled')
+            AND terms_json LIKE '%"hosted":"personal"%'"#;
+        let args = json!([ticket.customer_id, ticket.user_id.unwrap_or(0), ticket.product_id]);
+        Ok(PERSONAL_DEVICES_MAX * self.number(sql, args).await?.unwrap_or(0).max(1) as usize)
+    }
+
+    /// Puts a device ahead of its user's earlier ones on the same computer. They are not removed,
+    /// because one computer can also have two home directories.
+    pub(super) async fn supersede_devices(&mut self, device: &Device) -> Result<()> {
+        let Some(machine) = &device.machine else { return Ok(()) };
+        let sql = format!(
+            "{DEVICES} WHERE t.customer_id = $1 AND COALESCE(t.user_id, 0) = $2 AND t.id <> $3 \
+             AND t.removed_at IS NULL AND t.superseded_flag = 0"
+        );
+        let args = json!([device.customer_id, device.user_id.unwrap_or(0), device.id]);
+        for other in self.all::<Device>(&sql, args).await? {
+            if other.machine.is_some_and(|known| known.is_same(machine)) {
+                self.update("devices", other.id, json!({"superseded": true})).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Those that meet an SQL condition, without the limit of a personal license.
@@ -101,10 +133,13 @@ impl Tx {
         };
         let valid = format!("d.customer_id = $2 AND d.removed_at IS NULL AND {condition}");
         let sql = format!(
-            "SELECT id FROM (SELECT d.id AS id, d.approved_ms AS since FROM devices d \
+            "SELECT id FROM (SELECT d.id AS id, d.approved_ms AS since, d.superseded_flag AS late \
+             FROM devices d \
              WHERE {valid} AND d.approved_flag = 1 AND {users} \
-             UNION SELECT d.id, s.added_ms FROM device_tickets s JOIN devices d ON d.id = s.device_id \
-             WHERE {valid} AND s.ticket_id = $1) AS entitled GROUP BY id ORDER BY MIN(since), id"
+             UNION SELECT d.id, s.added_ms, d.superseded_flag FROM device_tickets s \
+             JOIN devices d ON d.id = s.device_id \
+             WHERE {valid} AND s.ticket_id = $1) AS entitled GROUP BY id \
+             ORDER BY MIN(late), MIN(since), id"
         );
         self.column(&sql, json!([ticket.id, ticket.customer_id])).await
     }
@@ -146,6 +181,30 @@ impl Tx {
             "may_cancel": user.may_cancel, "may_revoke": user.may_revoke, "disabled": true,
         }))?;
         self.save_user(Some(id), input).await.map(drop)
+    }
+
+    /// Records a device that only its cluster knows, after a restore of the portal. Its token does
+    /// not say how it signed in, so it keeps just the tickets that it has.
+    pub(crate) async fn adopt_device(
+        &mut self,
+        customer: i64,
+        uid: &str,
+        user: Option<&str>,
+    ) -> Result<i64> {
+        let sql = "SELECT id FROM users WHERE customer_id = $1 AND $2 IN (email, 'user-' || id)";
+        let row = json!({
+            "uid": uid, "customer_id": customer, "key_digest": uid[..UID_KEY_CHARS],
+            "user_id": self.number(sql, json!([customer, user.unwrap_or_default()])).await?,
+            "approved": false, "name": "Signed in after the portal's backup", "address": "",
+            "token_digest": uid, "signed_in_at": show_date(self.now),
+        });
+        self.insert("devices", row).await
+    }
+
+    pub(crate) async fn give_ticket(&mut self, device: i64, ticket: i64) -> Result<()> {
+        let sql = "INSERT INTO device_tickets (device_id, ticket_id, added_ms) VALUES ($1, $2, $3) \
+                   ON CONFLICT (ticket_id, device_id) DO NOTHING";
+        self.execute(sql, json!([device, ticket, self.now])).await
     }
 
     /// Enabling the user again does not bring them back.

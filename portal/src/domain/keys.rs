@@ -11,6 +11,7 @@ use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 use crate::portal::Portal;
 
+const IDEMPOTENCY_DAYS: i64 = 30;
 const SELECT: &str =
     "SELECT t.*, u.email AS \"user\" FROM api_keys t JOIN users u ON u.id = t.user_id";
 
@@ -78,6 +79,11 @@ impl Tx {
         let id = self.insert("api_keys", row).await?;
         self.audit("key.create", id, json!(input)).await?;
         Ok(NewKey { id, secret: key })
+    }
+
+    pub(crate) async fn expire_idempotency_keys(&mut self) -> Result<()> {
+        let oldest = self.today().plus(-IDEMPOTENCY_DAYS);
+        self.execute("DELETE FROM idempotency_keys WHERE created_on < $1", json!([oldest])).await
     }
 
     pub(crate) async fn delete_key(&mut self, id: i64) -> Result<()> {

@@ -168,7 +168,20 @@ impl Refill {
         Self { units: terms.units, devices: terms.devices, emergencies: terms.emergencies }
     }
 
-    fn add_to(&self, terms: &mut Terms) -> Result<()> {
+    /// The totals that are above those of `other`, by how much.
+    pub(crate) fn less(self, other: Self) -> Self {
+        let more = |own: Option<u64>, other: Option<u64>| {
+            own?.checked_sub(other.unwrap_or(0)).filter(|it| *it > 0)
+        };
+        let emergencies = more(self.emergencies.map(u64::from), other.emergencies.map(u64::from));
+        Self {
+            units: more(self.units, other.units),
+            devices: more(self.devices, other.devices),
+            emergencies: emergencies.map(|it| it as u32),
+        }
+    }
+
+    pub(crate) fn add_to(&self, terms: &mut Terms) -> Result<()> {
         let (mut checks, before) = (Checks::default(), terms.clone());
         for (field, total, more) in
             [("units", &mut terms.units, self.units), ("devices", &mut terms.devices, self.devices)]

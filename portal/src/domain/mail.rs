@@ -59,19 +59,21 @@ impl Portal {
         self.resets.fail(client);
         let mut tx = self.write(&Actor::portal()).await?;
         tx.require_mailer()?;
-        let Some(id) = tx.user_id(email).await? else { return Ok(()) };
-        let user = tx.user(id).await?;
-        if user.disabled || !user.has_password || !tx.may_reset(id).await? {
-            return Ok(());
+        for user in tx.users_with(email).await? {
+            if user.disabled || !user.has_password || !tx.may_reset(user.id).await? {
+                continue;
+            }
+            let vendor = tx.vendor_name().await?;
+            let role =
+                user.customer.as_ref().map_or(String::new(), |it| format!(", as a user of {it}"));
+            let text = format!(
+                "Somebody asked to reset your password for the license portal of {vendor}{role}. \
+                 If that was not you, ignore this mail.\n\nThis link works once, for an hour:\n\n"
+            );
+            tx.queue_link(&user, RESET_HOURS, format!("Reset your password for {vendor}"), text)
+                .await?;
+            tx.audit("user.request_reset", user.id, json!({"address": client.0})).await?;
         }
-        let vendor = tx.vendor_name().await?;
-        let text = format!(
-            "Somebody asked to reset your password for the license portal of {vendor}. If that \
-             was not you, ignore this mail.\n\nThis link works once, for an hour:\n\n"
-        );
-        tx.queue_link(&user, RESET_HOURS, format!("Reset your password for {vendor}"), text)
-            .await?;
-        tx.audit("user.request_reset", id, json!({"address": client.0})).await?;
         tx.commit().await
     }
 

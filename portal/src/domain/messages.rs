@@ -155,16 +155,18 @@ impl Tx {
         destination: Destination,
         count: usize,
     ) -> Result<Vec<Claimed>> {
-        let destination = match destination {
-            Destination::Mail => "webhook_id IS NULL".to_owned(),
-            Destination::Webhook(id) => format!("webhook_id = {id}"),
+        let (destination, seconds) = match destination {
+            Destination::Mail => {
+                ("webhook_id IS NULL".to_owned(), send::mail::ATTEMPT_MAX.as_secs() as i64)
+            }
+            Destination::Webhook(id) => (format!("webhook_id = {id}"), 0),
         };
         let sql = format!(
             "UPDATE messages SET due_at = $2, attempts = attempts + 1 WHERE id IN \
              (SELECT id FROM messages WHERE {destination} AND due_at <= $1 \
              ORDER BY due_at, id LIMIT {count}) RETURNING *"
         );
-        let args = json!([self.after(0), self.after(CLAIM_SECONDS)]);
+        let args = json!([self.after(0), self.after(seconds + CLAIM_SECONDS)]);
         let mut batch: Vec<Claimed> = self.all(&sql, args).await?;
         for message in &mut batch {
             if let (Some(user), Some(hours)) = (message.user_id, message.link_hours) {

@@ -100,11 +100,13 @@ impl Tx {
         );
         let unconfirmed = self.all(&sql, json!([])).await?;
 
+        let owners = self.actor.visible_customers("a.owner_id");
         let sql = format!(
             "SELECT t.customer_id, a.cluster, COUNT(*) AS tickets, MAX(a.contact_at) AS contact_at, \
              (SELECT name FROM customers WHERE id = t.customer_id) AS customer \
              FROM activations a JOIN tickets t ON t.id = a.ticket_id \
              WHERE a.state = 'active' AND a.contact_at < $1 AND a.kind IN ('cluster', 'server') \
+             AND {owners} \
              AND (t.status || '') IN ('active', 'canceled') AND ({visible}) \
              GROUP BY t.customer_id, a.cluster ORDER BY MAX(a.contact_at) DESC LIMIT {rows_max}"
         );

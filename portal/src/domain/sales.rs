@@ -120,13 +120,14 @@ impl Tx {
         let customer: Value =
             self.first(sql, json!([ticket.customer_id])).await?.unwrap_or_default();
         let actor = if line.is_automatic { Actor::portal().name } else { self.actor.name.clone() };
+        let order = ticket.reference.as_ref().filter(|_| ticket.ordered_by == ticket.customer_id);
         let row = json!({
             "booked_on": line.day.unwrap_or(self.today()), "kind": line.kind,
             "ticket_id": ticket.id, "product_id": ticket.product_id, "item": ticket.item,
             "customer_id": ticket.customer_id, "customer": ticket.customer,
             "customer_reference": customer["reference"],
             "reseller_id": ticket.reseller_id, "reseller": ticket.reseller,
-            "reference": line.reference.as_ref().or(ticket.reference.as_ref()),
+            "reference": line.reference.as_ref().or(order),
             "quantity": line.quantity.0, "unit": line.quantity.1, "units": line.added.units,
             "devices": line.added.devices, "emergencies": line.added.emergencies,
             "starts_on": line.period.map(|it| it.0), "ends_on": line.period.map(|it| it.1),

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use common::code::Code;
 use common::dates::show_date;
+use license::local::MachineId;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
-use trine_activation::File;
+use serde_json::{Value, json};
 use trine_activation::sign_in::{Account, SignInRequest, SignInStarted, SignInStatus};
 use web::secret;
 
-use super::{Actor, Device, Ticket};
+use super::{Actor, Device, Ticket, UID_CHARS, UID_KEY_CHARS};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 use crate::portal::{Client, Portal};
@@ -32,13 +32,24 @@ pub(crate) struct Applicant {
     pub address: String,
     key_digest: String,
     token_digest: String,
+    machine: Option<MachineId>,
+}
+
+impl Applicant {
+    fn row(&self) -> Value {
+        let mut row = json!(self);
+        if let (None, Some(fields)) = (&self.machine, row.as_object_mut()) {
+            fields.remove("machine");
+        }
+        row
+    }
 }
 
 impl Portal {
     pub(crate) async fn start_sign_in(
         &self,
         client: Client,
-        SignInRequest { mut name, key, ticket, .. }: SignInRequest,
+        SignInRequest { mut name, key, ticket, machine }: SignInRequest,
     ) -> Result<SignInStarted> {
         let mut checks = Checks::default();
         checks.line("name", &mut name);
@@ -50,6 +61,7 @@ impl Portal {
             address: client.0.to_string(),
             key_digest: secret::hash(&key),
             token_digest: secret::hash(&device_code),
+            machine,
         };
         let ticket = match ticket {
             Some(code) => Some(self.ticket_with_code(client, &code).await?),
@@ -81,7 +93,7 @@ impl Portal {
             return Ok(SignInStatus::Pending);
         };
         let products = tx.device_products(&device).await?;
-        drop(tx);
+        let vendor_root = tx.root_of(location.firm_key_id).await?;
         Ok(SignInStatus::SignedIn(Account {
             user: device.user.unwrap_or_default(),
             customer: device.customer,
@@ -89,7 +101,7 @@ impl Portal {
             products,
             hosts: location.address,
             ca: location.ca,
-            vendor_root: File(self.vendor_root().await?),
+            vendor_root,
         }))
     }
 
@@ -147,7 +159,7 @@ impl Tx {
         while self.number(&format!("{sql} WHERE user_code = $1"), json!([code])).await? > Some(0) {
             code = new_code()?;
         }
-        let mut row = json!(applicant);
+        let mut row = applicant.row();
         (row["user_code"], row["denied"]) = (json!(code), json!(false));
         row["network"] = json!(network);
         row["expires_at"] = self.after(EXPIRES_IN_SECONDS.into()).into();
@@ -187,7 +199,7 @@ impl Tx {
                 "This ticket is not hosted. Activate it on a machine or a server.",
             )
         } else if !ticket.is_valid() {
-            return Err(crate::issuing::ended(&ticket));
+            return Err(ticket.ended());
         } else if ticket.group_id.is_some() {
             // Otherwise a member who was removed could come back.
             (
@@ -211,13 +223,18 @@ impl Tx {
         ticket: Option<i64>,
     ) -> Result<()> {
         let mut known = self.device_with("key_digest", &applicant.key_digest).await?;
+        let prefix = &applicant.key_digest[..UID_KEY_CHARS];
+        if known.is_none() {
+            known = self.device_with("key_digest", prefix).await?;
+        }
         if let Some(other) = known.take_if(|it| {
             it.customer_id != customer || it.user_id.zip(user).is_some_and(|(old, new)| old != new)
         }) {
             self.end_device(&other).await?;
         }
-        let mut row = json!(applicant);
+        let mut row = applicant.row();
         row["signed_in_at"] = show_date(self.now).into();
+        (row["sent_hash"], row["superseded"]) = (Value::Null, json!(false));
         row["user_id"] = json!(user.or(known.as_ref().and_then(|it| it.user_id)));
         let was_approved = known.as_ref().is_some_and(|it| it.approved);
         row["approved"] = json!(ticket.is_none() || was_approved);
@@ -228,16 +245,17 @@ impl Tx {
             Some(known) => self.update("devices", known.id, row).await.map(|()| known.id)?,
             None => {
                 self.require_room_for_device(customer, user).await?;
-                (row["uid"], row["customer_id"]) = (json!(secret::random()[..16]), json!(customer));
+                row["uid"] =
+                    format!("{prefix}{}", &secret::random()[UID_KEY_CHARS..UID_CHARS]).into();
+                row["customer_id"] = customer.into();
                 self.insert("devices", row).await?
             }
         };
         if let Some(ticket) = ticket {
-            let sql = "INSERT INTO device_tickets (device_id, ticket_id, added_ms) VALUES ($1, $2, $3) \
-                       ON CONFLICT (ticket_id, device_id) DO NOTHING";
-            self.execute(sql, json!([id, ticket, self.now.0])).await?;
+            self.give_ticket(id, ticket).await?;
         }
         let device = self.device(id).await?;
+        self.supersede_devices(&device).await?;
         self.require_license(&device, ticket).await?;
         self.audit("device.sign_in", id, json!(device)).await?;
         self.request_sync(customer).await
@@ -268,13 +286,16 @@ impl Tx {
         let is_wanted = |it: &Ticket| ticket.is_none_or(|id| id == it.id);
         if !usable.iter().any(is_wanted) {
             return Err(match full.into_iter().find(is_wanted) {
-                Some(Ticket { product, .. }) => Error::conflict(
-                    Code::TooManyDevices,
-                    format!(
-                        "The personal license for {product} is on three devices already. Sign out \
-                     on one, or remove one under Devices in the portal."
-                    ),
-                ),
+                Some(ticket) => {
+                    let places = self.personal_places(&ticket).await?;
+                    let why = format!(
+                        "The personal license for {} is on {} devices already. Sign out on one, \
+                         or remove one under Devices in the portal.",
+                        ticket.product,
+                        if places == 3 { "three".into() } else { places.to_string() },
+                    );
+                    Error::conflict(Code::TooManyDevices, why)
+                }
                 None => {
                     let why = "You have no hosted license. Ask your administrator to assign one.";
                     Error::conflict(Code::NoHostedLicense, why)

@@ -40,7 +40,7 @@ impl Tx {
     /// Creates an account, or takes over the one with the person's address.
     async fn link_account(&mut self, person: &Identity, role: Role) -> Result<i64> {
         let Identity { name, issuer, subject, .. } = person;
-        let id = match self.user_id(name).await? {
+        let id = match self.seller_with(name).await?.map(|user| user.id) {
             Some(id) => {
                 // Some providers let users choose any name, and an address can pass to a successor.
                 let sql = "SELECT id FROM users WHERE id = $1 AND sso_issuer = $2";

@@ -1,15 +1,20 @@
 //! The periods of a subscription: renewal, cancellation and expiry.
 //!
-//! `periods` holds the present state. Reports read `period_lines`, to which lines are only added.
+//! `periods` holds the present state. Reports read `period_lines`, to which lines are added. Only a
+//! correction takes a period back.
 
+use common::dates::{parse_date, show_date};
 use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::{Actor, Booking, Day, Filter, LineKind, List, Right, Schedule, Select, Status, Ticket};
+use super::{
+    Activation, Actor, Booking, Day, Filter, LineKind, List, Right, Schedule, Select, Status,
+    Ticket, cluster_spelling,
+};
 use crate::db::Tx;
-use crate::error::{Checks, Error, Result};
+use crate::error::{Error, Result};
 
 /// One period of a subscription. Both days are inclusive.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -23,53 +28,15 @@ pub(crate) struct Period {
     pub seats: Option<u32>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Payment {
-    /// Your invoice or payment number. A number that has renewed this ticket changes nothing.
-    pub reference: Option<String>,
-}
-
 impl Tx {
     pub(crate) async fn periods(&mut self, ticket: i64, filter: &Filter) -> Result<List<Period>> {
         self.ticket(ticket).await?;
-        let select = Select::new("SELECT * FROM periods t", "TRUE");
+        // A ticket's new customer does not see the periods that ended under the previous one.
+        let customers = self.actor.visible_customers("customer_id");
+        let visible =
+            format!("EXISTS (SELECT 1 FROM period_lines WHERE period_id = t.id AND {customers})");
+        let select = Select::new("SELECT * FROM periods t", &visible);
         select.and("ticket_id = ?", ticket).page(self, filter).await
-    }
-
-    /// Adds one period: after the last, or from today if the subscription has lapsed.
-    pub(crate) async fn renew_ticket(&mut self, id: i64, mut payment: Payment) -> Result<Ticket> {
-        let mut ticket = self.unrevoked_ticket(Right::Create, id).await?;
-        let ((schedule, end), today) = (ticket.subscription()?, self.today());
-        let mut checks = Checks::default();
-        checks.optional_line("reference", &mut payment.reference);
-        checks.finish()?;
-        let paid = "SELECT MIN(id) FROM periods WHERE ticket_id = $1 AND payment = $2";
-        if let Some(reference) = &payment.reference
-            && self.number(paid, json!([id, reference])).await?.is_some()
-        {
-            return Ok(ticket);
-        }
-        let start = if ticket.status == Status::Expired {
-            (ticket.starts_on, ticket.canceled_on) = (today, None);
-            today
-        } else if ticket.terms.renew_on_payment != Some(true) {
-            let why = "This subscription renews automatically. If it is canceled, resume it.";
-            return Err(Error::Conflict(why.into()));
-        } else if end > today.plus(3_660) {
-            return Err(Error::Conflict("This subscription is paid for over ten years.".into()));
-        } else {
-            end.plus(1)
-        };
-        ticket.status = ticket.running_status();
-        let period = self.add_period(&mut ticket, schedule, start, Some(today)).await?;
-        self.update("periods", period, json!({"payment": payment.reference})).await?;
-        let detail = json!({"ends_on": ticket.ends_on, "reference": payment.reference});
-        self.audit("ticket.renew", id, detail).await?;
-        let mut line = Booking::of(LineKind::Renewal, &ticket, 1);
-        (line.period, line.reference) = (ticket.ends_on.map(|end| (start, end)), payment.reference);
-        self.book(&ticket, line).await?;
-        self.advance(ticket).await
     }
 
     /// Lets a subscription run out. After the deadline it has renewed, and runs out a period later.
@@ -101,14 +68,17 @@ impl Tx {
     /// A ticket after any renewal or expiry that is due. Needs a write transaction.
     pub(crate) async fn current_ticket(&mut self, id: i64) -> Result<Ticket> {
         let ticket = self.ticket(id).await?;
-        let is_due = ticket.due_on.is_some_and(|due| due <= self.today());
+        let is_due = ticket.due_on.is_some_and(|due| due <= self.today())
+            || ticket.due_ms.is_some_and(|due| due <= self.now);
         if is_due { self.advance(ticket).await } else { Ok(ticket) }
     }
 
-    /// Renews or expires up to 100 tickets, and returns their number.
+    /// Renews or expires up to 200 tickets, and returns their number.
     pub(crate) async fn advance_due_tickets(&mut self) -> Result<usize> {
         let sql = "SELECT id FROM tickets WHERE due_on <= $1 ORDER BY due_on LIMIT 100";
-        let due = self.column(sql, json!([self.today()])).await?;
+        let mut due = self.column(sql, json!([self.today()])).await?;
+        let sql = "SELECT id FROM tickets WHERE due_ms <= $1 ORDER BY due_ms LIMIT 100";
+        due.extend(self.column::<i64>(sql, json!([self.now])).await?);
         for id in &due {
             self.current_ticket(*id).await?;
         }
@@ -130,7 +100,7 @@ impl Tx {
 
     /// Applies all that is due and stores the ticket. A late renewal gets the date on which
     /// it was due, so downtime does not change a bill.
-    pub(super) async fn advance(&mut self, mut ticket: Ticket) -> Result<Ticket> {
+    pub(crate) async fn advance(&mut self, mut ticket: Ticket) -> Result<Ticket> {
         let today = self.today();
         let schedule = ticket.terms.schedule().filter(|_| ticket.renews_automatically());
         while let Some(due) = ticket.due_on.filter(|due| *due <= today) {
@@ -148,20 +118,44 @@ impl Tx {
             let detail = json!({"due_on": due, "ends_on": ticket.ends_on});
             self.audit_as(Actor::portal().name, action, ticket.id, detail).await?;
         }
+        let trial_end = self.hosted_trial_end(&ticket).await?;
+        if let Some(end) = trial_end.filter(|end| *end <= self.now) {
+            (ticket.status, ticket.due_on) = (Status::Expired, None);
+            let detail = json!({"due_on": Day::of(end), "ends_on": null});
+            self.audit_as(Actor::portal().name, "ticket.expire", ticket.id, detail).await?;
+        }
+        ticket.borrowed.retain(|it| it.until > show_date(self.now));
+        let ends = ticket.borrowed.iter().filter_map(|it| parse_date(&it.until).ok());
+        ticket.due_ms = ends.chain(trial_end.filter(|end| *end > self.now)).min();
         ticket.cancel_by = schedule.and(ticket.due_on).map(|due| due.plus(-1));
         let fields = json!({
             "terms": ticket.terms, "status": ticket.status, "starts_on": ticket.starts_on,
             "ends_on": ticket.ends_on, "cancel_by": ticket.cancel_by, "due_on": ticket.due_on,
             "canceled_on": ticket.canceled_on, "revoked_on": ticket.revoked_on,
-            "suspended_on": ticket.suspended_on,
+            "suspended_on": ticket.suspended_on, "borrowed": ticket.borrowed, "due_ms": ticket.due_ms,
         });
         self.update("tickets", ticket.id, fields).await?;
         self.update_delivery(&mut ticket).await?;
         Ok(ticket)
     }
 
+    /// When the usage period of a running hosted ticket ends, once each of its products was used.
+    pub(crate) async fn hosted_trial_end(&mut self, ticket: &Ticket) -> Result<Option<WallTime>> {
+        if ticket.terms.hosted.is_none()
+            || matches!(ticket.status, Status::Expired | Status::Revoked)
+        {
+            return Ok(None);
+        }
+        let Some(period) = ticket.sold()?.1.usage_period_ms else { return Ok(None) };
+        let sql = "SELECT * FROM activations WHERE ticket_id = $1 ORDER BY id DESC LIMIT 1";
+        let site: Option<Activation> = self.first(sql, json!([ticket.id])).await?;
+        let first_use = |name: &String| site.as_ref()?.used.get(&cluster_spelling(name))?.first_use;
+        let starts: Option<Vec<_>> = ticket.products().map(first_use).collect();
+        Ok(starts.into_iter().flatten().max().map(|start| start.plus_millis(period as i64)))
+    }
+
     /// Returns the period's id.
-    async fn add_period(
+    pub(super) async fn add_period(
         &mut self,
         ticket: &mut Ticket,
         schedule: Schedule,
@@ -223,7 +217,7 @@ impl Ticket {
     }
 
     /// Sets the day on which a subscription renews or expires, as agreed on the day `agreed`.
-    pub(super) fn reschedule(&mut self, agreed: Day) {
+    pub(crate) fn reschedule(&mut self, agreed: Day) {
         let Some((schedule, end)) = self.terms.schedule().zip(self.ends_on) else { return };
         self.due_on = Some(if self.renews_automatically() {
             // The end has passed if a subscription becomes automatic in its grace period.
@@ -245,7 +239,7 @@ impl Ticket {
         renewed_on.max(created_on.unwrap_or(renewed_on))
     }
 
-    fn subscription(&self) -> Result<(Schedule, Day)> {
+    pub(super) fn subscription(&self) -> Result<(Schedule, Day)> {
         let message = "This ticket is not a subscription. Change its terms, or revoke it.";
         self.terms.schedule().zip(self.ends_on).ok_or(Error::Conflict(message.into()))
     }

@@ -112,6 +112,8 @@ optional_terms! {
     moves: u32,
     /// A node-locked license stops this long after its last contact with the portal.
     contact_every: String,
+    /// How many clones or installations of one machine may run: 1 to 50, by default any number.
+    copies: u32,
     /// Counted from the first use.
     trial_days: u32,
     activation: String,
@@ -145,7 +147,7 @@ optional_terms! {
 
 impl Terms {
     /// These terms with `changes`, in which null removes a term.
-    pub(super) fn patched(&self, changes: Map<String, Value>) -> Result<Self> {
+    pub(crate) fn patched(&self, changes: Map<String, Value>) -> Result<Self> {
         let mut terms = json!(self);
         for (name, value) in changes {
             terms[name] = value;
@@ -190,7 +192,7 @@ impl Terms {
     }
 
     /// Validates the terms, so that a ticket that was sold can also be issued.
-    pub(super) fn sold(&self) -> Result<(Sold, Model)> {
+    pub(crate) fn sold(&self) -> Result<(Sold, Model)> {
         let mut checks = Checks::default();
         self.check_numbers(&mut checks);
         self.check_combinations(&mut checks);
@@ -291,6 +293,7 @@ impl Terms {
             ("years", self.years.map(u64::from), 1, 10),
             ("grace_days", self.grace_days.map(u64::from), 0, 90),
             ("machines", self.machines.map(u64::from), 1, 1_000),
+            ("copies", self.copies.map(u64::from), 1, 50),
             ("moves", self.moves.map(u64::from), 0, 10_000),
             ("trial_days", self.trial_days.map(u64::from), 1, 3_660),
             ("named_users", self.named_users.map(u64::from), 1, 100_000),
@@ -355,6 +358,8 @@ impl Terms {
             let is_shared = self.hosted == Some(Hosted::Personal) && self.seats > Some(1);
             refuse("seats", is_shared, "A personal license has one seat.");
         }
+        let stray = self.copies.is_some() && self.contact_every.is_none();
+        refuse("copies", stray, "A copy stops only if the ticket also requires regular contact.");
         let stray = self.devices_per_user.is_some() && self.named_users.is_none();
         refuse("devices_per_user", stray, "This applies only to named users.");
         let stray = self.development == Some(true) && self.devices.is_none();

@@ -1,13 +1,15 @@
 //! Selling, finding and assigning tickets. A ticket has one license, or those of a suite.
 
+use common::code::Code;
 use common::dates::show_date;
 use license::model::Model;
+use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 use vendor::directory::Sold;
 
-use super::{Booking, Day, Filter, Included, LineKind, List, Refill, Select, Terms};
+use super::{Booking, Borrowed, Day, Filter, Included, LineKind, List, Refill, Select, Terms};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 
@@ -52,7 +54,10 @@ pub(crate) struct Ticket {
     pub terms: Terms,
     pub status: Status,
     pub delivery: Delivery,
+    /// Null for a customer if the ticket's previous customer activated it.
     pub cluster: Option<String>,
+    /// Seats that stay borrowed from a site that has given up the ticket. Others get fewer.
+    pub borrowed: Vec<Borrowed>,
     /// When its cluster or one of its machines was last heard from.
     pub last_contact_at: Option<String>,
     /// How many of its `moves` the customer has made.
@@ -68,6 +73,16 @@ pub(crate) struct Ticket {
     pub revoked_on: Option<Day>,
     /// The day on which it renews or expires.
     pub due_on: Option<Day>,
+    /// When a borrow or a hosted trial ends.
+    #[serde(skip_serializing)]
+    pub due_ms: Option<WallTime>,
+    /// `cluster`, whoever may see it.
+    #[serde(skip_serializing)]
+    pub site: Option<String>,
+    #[serde(skip_serializing)]
+    pub ordered_by: i64,
+    #[serde(skip_serializing)]
+    pub adopted_ms: WallTime,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -124,13 +139,23 @@ impl Ticket {
         matches!(self.status, Status::Active | Status::Canceled)
     }
 
+    /// The refusal of a ticket that is not valid.
+    pub(crate) fn ended(&self) -> Error {
+        let (code, remedy) = match self.status {
+            Status::Suspended => (Code::LicenseSuspended, "to reinstate it"),
+            Status::Expired => (Code::LicenseExpired, "to renew it"),
+            _ => (Code::LicenseRevoked, "for a new one"),
+        };
+        Error::conflict(code, format!("This ticket is {}. Ask the vendor {remedy}.", self.status))
+    }
+
     /// Whether its sites are due a revocation.
     pub(crate) fn is_stopped(&self) -> bool {
         self.status == Status::Revoked || self.suspended_on.is_some()
     }
 
     /// Its status, unless it is expired or revoked.
-    pub(super) fn running_status(&self) -> Status {
+    pub(crate) fn running_status(&self) -> Status {
         match (self.suspended_on, self.canceled_on) {
             (Some(_), _) => Status::Suspended,
             (None, Some(_)) => Status::Canceled,
@@ -141,9 +166,15 @@ impl Ticket {
 
 impl Tx {
     fn select_tickets(&self) -> Select {
+        // A ticket's new customer sees neither the order nor the cluster of the previous one.
+        let [is_buyer, is_owner] =
+            ["t.ordered_by", "owner_id"].map(|it| self.actor.visible_customers(it));
         // Subqueries, unlike joins, leave the planner no way but an index of tickets.
         Select::new(
-            r#"SELECT t.*,
+            &format!(
+                r#"SELECT t.*, t.cluster AS site, CASE WHEN {is_buyer} THEN reference END AS reference,
+            (SELECT MAX(cluster) FROM activations
+                WHERE ticket_id = t.id AND cluster = t.cluster AND {is_owner}) AS cluster,
             (SELECT name FROM products WHERE id = t.product_id) AS product,
             (SELECT code FROM products WHERE id = t.product_id) AS product_code,
             (SELECT item FROM products WHERE id = t.product_id) AS item,
@@ -154,9 +185,15 @@ impl Tx {
                 WHERE ticket_id = t.id AND state IN ('active', 'leaving')) AS last_contact_at,
             (SELECT email FROM users WHERE id = t.user_id) AS "user",
             (SELECT name FROM customer_groups WHERE id = t.group_id) AS "group"
-            FROM tickets t"#,
+            FROM tickets t"#
+            ),
             &self.actor.visible_tickets(),
         )
+    }
+
+    /// An SQL condition on `tickets t`: `?` is its order number, and the actor may know that.
+    fn has_order(&self) -> String {
+        format!("t.reference = ? AND {}", self.actor.visible_customers("t.ordered_by"))
     }
 
     /// Tickets with this code, or else this reference, or else this in their customer's name.
@@ -167,9 +204,10 @@ impl Tx {
             return Ok(select.and("t.id = ?", id));
         }
         let visible = self.actor.visible_tickets();
-        let sql = format!("SELECT id FROM tickets t WHERE reference = $1 AND {visible} LIMIT 1");
+        let has_order = self.has_order().replace('?', "$1");
+        let sql = format!("SELECT id FROM tickets t WHERE {has_order} AND {visible} LIMIT 1");
         if self.number(&sql, json!([text])).await?.is_some() {
-            return Ok(select.and("t.reference = ?", text));
+            return Ok(select.and(&self.has_order(), text));
         }
         let few = Filter { q: Some(text.into()), limit: Some(20), ..Filter::default() };
         let customers = self.customers(&few).await?;
@@ -198,7 +236,7 @@ impl Tx {
             .and(product, filter.product_id)
             .and("t.reseller_id = ?", filter.reseller_id)
             .and("t.group_id = ?", filter.group_id)
-            .and("t.reference = ?", &filter.reference)
+            .and(&self.has_order(), &filter.reference)
             .and(status, filter.status)
             .page(self, filter)
             .await
@@ -266,7 +304,7 @@ impl Tx {
         row["reseller_id"] = json!(customer.reseller_id);
         row["starts_on"] = json!(input.starts_on.unwrap_or(self.today()));
         let detail = row.clone();
-        row["code"] = new_code()?.into();
+        (row["code"], row["ordered_by"]) = (new_code()?.into(), customer.id.into());
         row["created_at"] = show_date(self.now).into();
         let id = self.insert("tickets", row).await?;
         self.audit("ticket.create", id, detail).await?;

@@ -140,8 +140,29 @@ impl Tx {
         self.select_users().get(self, "user", id).await
     }
 
+    /// The users with this address: one for each of its customers, after any of the vendor's.
+    pub(super) async fn users_with(&mut self, email: &str) -> Result<Vec<User>> {
+        let (select, filter) = (self.select_users(), Filter::default());
+        let mut users: Vec<User> =
+            select.and("t.email = ?", normal_email(email)).page(self, &filter).await?.items;
+        users.sort_by_key(|user| user.customer_id);
+        Ok(users)
+    }
+
+    /// The vendor's or a reseller's user with this address.
+    pub(super) async fn seller_with(&mut self, email: &str) -> Result<Option<User>> {
+        Ok(self.users_with(email).await?.into_iter().find(|user| user.customer_id.is_none()))
+    }
+
+    /// The user whom an administrator means by an address.
     pub(crate) async fn user_id(&mut self, email: &str) -> Result<Option<i64>> {
-        self.number("SELECT id FROM users WHERE email = $1", json!([normal_email(email)])).await
+        match self.users_with(email).await?.as_slice() {
+            [User { customer_id: Some(_), .. }, _, ..] => {
+                let why = "Several customers have this address. Send `user_id` to the API instead.";
+                Err(Error::field("email", why))
+            }
+            users => Ok(users.first().map(|user| user.id)),
+        }
     }
 
     pub(crate) async fn first_admin(&mut self) -> Result<Option<i64>> {
@@ -173,8 +194,21 @@ impl Tx {
                 self.product_group(*group).await.map_err(|it| it.at(field))?;
             }
         }
-        self.require_unique("users", id, "email", &input.email).await?;
-        let id = self.save("user", id, json!(input)).await?;
+        // Each customer has its own user for an address, and learns nothing of the others.
+        let customer = input.customer_id.map_or(String::new(), |id| format!(" {id}"));
+        let key = format!("{}{customer}", input.email);
+        let taken = self.require_unique("users", id, "login_key", &key).await;
+        taken.map_err(|error| match error {
+            Error::Invalid(errors) => Error::field("email", &errors[0].message),
+            other => other,
+        })?;
+        let mut row = json!(input);
+        row["login_key"] = key.into();
+        let (action, id) = match id {
+            Some(id) => self.update("users", id, row).await.map(|()| ("user.update", id))?,
+            None => ("user.create", self.insert("users", row).await?),
+        };
+        self.audit(action, id, json!(input)).await?;
         if let Some(customer) = input.customer_id {
             self.request_sync(customer).await?;
         }

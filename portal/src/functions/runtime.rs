@@ -9,7 +9,10 @@ use wasmi::{
 
 const MEMORY_BYTES_MAX: usize = 64 << 20;
 const TABLE_ELEMENTS_MAX: usize = 100_000;
-/// For a start function, when a module is checked.
+/// Nested calls, and the bytes of their locals and operands. wasmi keeps both on the heap.
+const DEPTH_MAX: usize = 50_000;
+const STACK_BYTES_MAX: usize = 16 << 20;
+/// For a start function and constructors, when a module is checked.
 const CHECK_FUEL: u64 = 10_000_000;
 
 /// A compiled module. It has an engine of its own, because an engine never frees code.
@@ -21,6 +24,7 @@ impl Program {
         let mut config = Config::default();
         // Lazy compilation would charge the first call more fuel than later ones.
         config.consume_fuel(true).compilation_mode(CompilationMode::Eager);
+        config.set_max_recursion_depth(DEPTH_MAX).set_max_stack_height(STACK_BYTES_MAX);
         let module = Module::new(&Engine::new(&config), bytes);
         module.map(Self).map_err(|why| format!("This is not a valid WebAssembly module: {why}"))
     }
@@ -85,6 +89,10 @@ impl Program {
         store.limiter(|limits| limits);
         store.set_fuel(fuel)?;
         let instance = Instance::new(&mut store, &self.0, &[])?;
+        // C, C++ and Go put their constructors here.
+        if let Some(initialize) = instance.get_func(&store, "_initialize") {
+            initialize.typed::<(), ()>(&store)?.call(&mut store, ())?;
+        }
         Ok((store, instance))
     }
 

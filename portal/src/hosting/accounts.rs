@@ -26,6 +26,8 @@ pub(crate) struct Account {
     pub message: Option<String>,
     /// The last sync that succeeded.
     pub synced_at: Option<String>,
+    /// Whether its licenses are under a root that the vendor has replaced since.
+    pub has_old_root: bool,
     #[serde(skip_serializing)]
     pub(super) leaving: bool,
     #[serde(skip_serializing)]
@@ -53,6 +55,7 @@ pub(crate) struct Location {
     pub address: String,
     /// PEM; `None` for a public certificate.
     pub ca: Option<String>,
+    pub firm_key_id: Option<i64>,
 }
 
 impl Tx {
@@ -60,6 +63,8 @@ impl Tx {
         let sql = "SELECT t.*, (SELECT name FROM customers WHERE id = t.customer_id) AS customer, \
             (SELECT name FROM clusters WHERE id = t.cluster_id) AS cluster, \
             (SELECT name FROM clusters WHERE id = t.next_cluster_id) AS next_cluster, \
+            (SELECT COUNT(*) FROM firm_keys WHERE id = t.firm_key_id AND root <> \
+            (SELECT root FROM firm_keys ORDER BY id DESC LIMIT 1)) AS has_old_root_flag, \
             CASE WHEN failures > 0 THEN 'failed' WHEN next_cluster_id IS NOT NULL THEN 'moving' \
             WHEN synced_version < version THEN 'pending' ELSE 'active' END AS status FROM accounts t";
         Select::new(sql, &self.actor.visible_customers("t.customer_id"))
@@ -106,7 +111,7 @@ impl Tx {
 
     /// `None` until the customer has an account on a cluster. It checks no rights.
     pub(crate) async fn location(&mut self, customer: i64) -> Result<Option<Location>> {
-        let sql = "SELECT c.address, \
+        let sql = "SELECT c.address, a.firm_key_id, \
                    CASE WHEN c.public_certificate_flag = 0 THEN c.ca END AS ca \
                    FROM accounts a JOIN clusters c ON c.id = a.cluster_id WHERE a.customer_id = $1";
         self.first(sql, json!([customer])).await
@@ -130,6 +135,17 @@ impl Tx {
         permit(self.actor.is_vendor(), "the vendor")?;
         self.resend_devices(account.customer_id).await?;
         self.audit("account.sync", id, json!({})).await?;
+        self.account(id).await
+    }
+
+    /// Has its licenses issued again under the vendor's newest root.
+    pub(crate) async fn change_account_root(&mut self, id: i64) -> Result<Account> {
+        self.actor.require_admin()?;
+        let account = self.account(id).await?;
+        let sql = "UPDATE accounts SET firm_key_id = (SELECT MAX(id) FROM firm_keys) WHERE id = $1";
+        self.execute(sql, json!([id])).await?;
+        self.request_sync(account.customer_id).await?;
+        self.audit("account.change_root", id, json!({})).await?;
         self.account(id).await
     }
 

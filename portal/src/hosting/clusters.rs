@@ -58,8 +58,6 @@ pub(crate) struct Cluster {
     pub(super) usage_until_ms: i64,
     #[serde(skip_serializing)]
     pub(super) usage_next_ms: i64,
-    #[serde(skip_serializing)]
-    pub(super) report_file_id: i64,
 }
 
 #[derive(Deserialize, ToSchema)]

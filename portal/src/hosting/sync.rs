@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use license::hosting::Used;
+use license::package::Package;
 use license::product::WallTime;
-use trine_client::Operator;
-use wire::v2::{self, LicenseUse};
+use trine_client::{CallError, Operator};
+use wire::v2::{self, Holder, LicenseUse, ListSeatsRequest};
 
 use super::Cluster;
 use super::connection::describe;
@@ -54,7 +55,13 @@ impl Claim<'_> {
         let known = tx.hosted_licenses(name, &cluster_id).await?;
         tx.commit().await?;
 
-        let mut installed = licenses(&operator.get_account(name).await?);
+        let account = operator.get_account(name).await?;
+        let (known, mut installed) = match self.recover(&operator, &account, &known).await? {
+            true => {
+                (self.read().await?.hosted_licenses(name, &cluster_id).await?, licenses(&account))
+            }
+            false => (known, licenses(&account)),
+        };
         mark_unknown_revocations(&operator, &known, &mut installed).await?;
         let mut problem = None;
         let mut note = |ticket: i64, error: Error| {
@@ -68,7 +75,7 @@ impl Claim<'_> {
             };
             let packages = issue.await.map_err(|error| note(site.ticket_id, error));
             for package in packages.unwrap_or_default() {
-                if let Err(error) = operator.install_license(package.0).await {
+                if let Err(error) = self.install_package(&operator, package.0).await? {
                     let is_outage = error.reason().is_outage();
                     note(site.ticket_id, error.into());
                     if is_outage {
@@ -78,8 +85,12 @@ impl Claim<'_> {
             }
         }
 
-        let installed = licenses(&operator.get_account(name).await?);
+        let account = operator.get_account(name).await?;
         let known = self.read().await?.hosted_licenses(name, &cluster_id).await?;
+        let mut installed = licenses(&account);
+        if account.borrowed > 0 && known.iter().any(|it| !it.is_active()) {
+            self.add_borrows(&operator, &mut installed).await?;
+        }
         let mut allowed = Vec::new();
         for license in known.iter().filter(|it| it.is_active()) {
             let Some(own) = installed.get(&license.license) else { continue };
@@ -104,14 +115,64 @@ impl Claim<'_> {
         tx.commit().await?;
         problem.map_or(Ok(()), |first| Err(Error::Conflict(first)))
     }
+
+    /// A cluster binds a firm to one root. The vendor's own cluster gets all that its accounts use.
+    async fn install_package(
+        &self,
+        operator: &Operator,
+        file: Vec<u8>,
+    ) -> Result<Result<(), CallError>> {
+        let outcome = operator.install_license(file.clone()).await.map(drop);
+        let mut tx = match &outcome {
+            Err(error) if !error.reason().is_outage() => self.read().await?,
+            _ => return Ok(outcome),
+        };
+        let (roots, files) = (tx.vendor_roots().await?, tx.root_files().await?);
+        drop(tx);
+        let own = roots.iter().position(|it| Some(it.key.digest()) == Package::claimed_root(&file));
+        let Some(own) = own.filter(|_| roots.len() > 1) else { return Ok(outcome) };
+        operator.add_trust(files[own].0.clone()).await?;
+        for other in roots.iter().filter(|it| it.key != roots[own].key) {
+            // This fails for a root that the cluster does not know.
+            let _ = operator.rotate_root(&other.fingerprint(), &roots[own].fingerprint()).await;
+        }
+        Ok(operator.install_license(file).await.map(drop))
+    }
+
+    async fn add_borrows(&self, operator: &Operator, installed: &mut Licenses) -> Result<()> {
+        let (operator, mut next) = (operator.account(&self.account.name), Some(0));
+        while let Some(cursor) = next {
+            let request = ListSeatsRequest { borrowed_only: true, cursor, ..Default::default() };
+            let page = operator.list_holders(&request).await?;
+            for Holder { seat, checkout, .. } in page.holders {
+                let (seat, now) =
+                    (seat.unwrap_or_default(), page.as_of.map_or(0, |it| it.stamp_ms));
+                let end = self.portal.now().plus_millis(seat.until_ms.saturating_sub(now) as i64);
+                if let Some(own) = installed.get_mut(&seat.license) {
+                    let (seats, until) = own.borrowed.unwrap_or((0, end));
+                    own.borrowed = Some((
+                        seats + checkout.map_or(1, |it| u64::from(it.count)),
+                        until.max(end),
+                    ));
+                }
+            }
+            next = page.next;
+        }
+        Ok(())
+    }
 }
 
 pub(super) fn licenses(account: &v2::Account) -> Licenses {
     let installed = account.licenses.iter().map(|it| {
         let used = it.used.unwrap_or_default();
         let used = Used::new(used.units, used.first_use_ms.map(WallTime));
-        let state =
-            Installed { serial: it.serial, used, is_removed: it.removed, is_revoked: false };
+        let state = Installed {
+            serial: it.serial,
+            used,
+            is_removed: it.removed,
+            is_revoked: false,
+            borrowed: None,
+        };
         (it.license.clone(), state)
     });
     installed.collect()

@@ -3,7 +3,8 @@
 //! The cluster may know more than a restored portal. So a token changes only if its device has
 //! changed since the portal last sent it, and unknown tokens and licenses stay. A token that the
 //! cluster took and no longer has was removed, unless the cluster has been restored since or
-//! has no token of the account at all, as after the account's removal or a jump of its date.
+//! has no token of the account at all, as after the account's removal or a jump of its date. So an
+//! account whose devices are all removed keeps one token that allows nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,6 +24,7 @@ use crate::issuing::HostedLicense;
 const DAY_MS: i64 = 24 * 3_600_000;
 const LIFETIME_MS: i64 = 365 * DAY_MS;
 const EXTEND_AFTER_MS: i64 = 30 * DAY_MS;
+const PLACEHOLDER: &str = "no-devices";
 
 impl Claim<'_> {
     /// `known` has every license that the portal has issued to this account on this cluster.
@@ -38,7 +40,7 @@ impl Claim<'_> {
         let present = operator.list_account_tokens(name).await?;
         let mut tx = self.read().await?;
         let mut licenses = BTreeMap::<i64, Vec<String>>::new();
-        for HostedLicense { ticket_id, license, .. } in allowed {
+        for HostedLicense { ticket_id, license, .. } in &allowed {
             let ticket = tx.ticket(*ticket_id).await?;
             // A ticket may have gone to another customer during this sync.
             if ticket.customer_id == customer {
@@ -54,13 +56,33 @@ impl Claim<'_> {
         drop(tx);
 
         let uids: BTreeSet<_> = devices.iter().map(|it| it.uid.as_str()).collect();
-        let (mut by_device, mut wanted) = (BTreeMap::new(), Vec::new());
+        let (mut by_device, mut wanted, mut placeholder) = (BTreeMap::new(), Vec::new(), None);
+        // The tickets of a token that are not among these licenses.
+        let further = |token: &AccountToken, own: &[String]| {
+            let others = allowed
+                .iter()
+                .filter(|it| token.licenses.contains(&it.license) && !own.contains(&it.license));
+            others.map(|it| it.ticket_id).collect::<Vec<_>>()
+        };
+        let extended = |token: &AccountToken| {
+            let is_old = token.expires_ms < expires_ms - EXTEND_AFTER_MS;
+            AccountToken {
+                expires_ms: if is_old { expires_ms } else { token.expires_ms },
+                ..token.clone()
+            }
+        };
         for token in &present {
             let subject = Subject::parse(&token.subject).map_err(Error::internal)?;
             match subject.device().and_then(|uid| uids.get(uid)) {
                 Some(uid) => drop(by_device.insert(*uid, token)),
                 None if subject.user().is_some_and(|user| disabled.contains(user)) => {}
-                None => wanted.push(token.clone()),
+                None if subject.device() == Some(PLACEHOLDER) => {
+                    placeholder = Some(extended(token))
+                }
+                None => {
+                    self.adopt_token(token, None, further(token, &[]), cluster.epoch).await?;
+                    wanted.push(token.clone());
+                }
             }
         }
         let (mut sent, mut any_missing, mut lost) = (Vec::new(), false, Vec::new());
@@ -83,9 +105,11 @@ impl Claim<'_> {
                 wanted.push(own);
                 sent.push((device.id, json!({"sent_hash": hash, "sent_epoch": cluster.epoch})));
             } else if let Some(there) = there {
-                let is_old = there.expires_ms < expires_ms - EXTEND_AFTER_MS;
-                let expires_ms = if is_old { expires_ms } else { there.expires_ms };
-                wanted.push(AccountToken { expires_ms, ..there.clone() });
+                let tickets = further(there, &own.licenses);
+                if there.digest != own.digest {
+                    self.adopt_token(there, Some(device), tickets, cluster.epoch).await?;
+                }
+                wanted.push(extended(there));
             } else if present.is_empty() {
                 lost.push(own);
             }
@@ -93,6 +117,17 @@ impl Claim<'_> {
         // Beside other tokens, the next sync would take these for removed.
         if !wanted.is_empty() {
             wanted.extend(lost);
+        } else if lost.is_empty() && !(devices.is_empty() && present.is_empty()) {
+            let subject =
+                Subject::in_account(&account, None, PLACEHOLDER).map_err(Error::internal)?;
+            let digest = hex::decode(web::secret::random()).map_err(Error::internal)?;
+            let new = AccountToken {
+                subject: subject.to_string(),
+                digest,
+                expires_ms,
+                ..Default::default()
+            };
+            wanted.push(placeholder.unwrap_or(new));
         }
         wanted.sort_by(|one, other| one.subject.cmp(&other.subject));
         if wanted != present {

@@ -1,9 +1,12 @@
 //! Copies the usage of hosted accounts from each cluster's history into the billing reports.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use license::product::WallTime;
+use license::hosting::Used;
+use license::product::{LicenseId, ProductName, WallTime};
 use license::report::Usage;
+use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -17,7 +20,7 @@ use crate::portal::Portal;
 const REPORT_WAIT: Duration = Duration::from_secs(3);
 /// Reports keep the portal collecting for at most one part in so many.
 const REST_FACTOR: u32 = 10;
-const POOLS_AT_ONCE: usize = 200;
+const LICENSES_AT_ONCE: usize = 200;
 
 impl Portal {
     /// Fetches the latest usage for a report. Hold no transaction.
@@ -40,7 +43,7 @@ impl Portal {
         let _ = tokio::time::timeout(REPORT_WAIT, tokio::spawn(collect)).await;
     }
 
-    /// Stores a cluster's usage up to its date, in steps that end at midnight.
+    /// Stores a cluster's usage up to its date, in steps that end at midnight or with a price.
     ///
     /// A step's end is fixed before it begins, so any process can repeat or finish it.
     pub(super) async fn collect_usage(&self, id: i64) -> Result<()> {
@@ -51,17 +54,15 @@ impl Portal {
         let operator = self.connect(&cluster).await?.operator();
         let date = operator.status_without_licenses().await?.wall_floor_ms.unwrap_or(0);
         while let Some((from, to)) = self.next_usage_step(id, WallTime(date)).await? {
-            let pools = admin::usage::usage_by_pool(&operator, from, to).await;
+            let pools = admin::usage::usage_by_license(&operator, from, to).await;
             let pools = pools.map_err(|why| Error::Conflict(why.message().into()))?;
-            let is_used = |usage: &Usage| usage.granted + usage.seat_ms + usage.units > 0;
-            let pools: Vec<_> = pools.iter().filter(|(_, usage)| is_used(usage)).collect();
-            for chunk in pools.chunks(POOLS_AT_ONCE) {
+            let licenses =
+                pools.iter().flat_map(|(pool, it)| it.1.iter().map(move |it| (pool, it)));
+            let licenses: Vec<_> = licenses.filter(|(pool, _)| pool.account().is_some()).collect();
+            for chunk in licenses.chunks(LICENSES_AT_ONCE) {
                 let mut tx = self.write(&Actor::portal()).await?;
-                for (pool, usage) in chunk {
-                    if let Some(account) = pool.account() {
-                        let product = pool.bare().to_string();
-                        tx.add_usage(&cluster, account, &product, (from, to), usage).await?;
-                    }
+                for (pool, (license, usage)) in chunk {
+                    tx.add_usage(&cluster, (pool, *license), (from, to), usage).await?;
                 }
                 tx.commit().await?;
             }
@@ -84,6 +85,7 @@ impl Portal {
         let (from, mut to) = (WallTime(cluster.usage_until_ms), WallTime(cluster.usage_next_ms));
         if to <= from {
             to = date.min(Day::of(from).plus(1).start());
+            to = tx.next_sale_change(from).await?.map_or(to, |change| change.min(to));
             tx.update("clusters", id, json!({"usage_next_ms": to})).await?;
             tx.commit().await?;
         }
@@ -95,18 +97,38 @@ impl Tx {
     async fn add_usage(
         &mut self,
         cluster: &Cluster,
-        account: &str,
-        product: &str,
+        (pool, license): (&ProductName, LicenseId),
         period: (WallTime, WallTime),
         usage: &Usage,
     ) -> Result<()> {
-        if usage.units > 0 {
-            // A sync records each license's units, in case the cluster is lost.
-            let sql = "UPDATE accounts SET due_ms = $2 WHERE name = $1 AND due_ms > $2";
-            self.execute(sql, json!([account, self.now])).await?;
+        let (account, product) = (pool.account().unwrap_or_default(), pool.bare().to_string());
+        let sql = "SELECT r.ticket_id, a.used_json FROM revisions r JOIN activations a ON a.id = r.activation_id \
+                   WHERE r.cluster = $1 AND r.license = $2 AND a.account = $3 LIMIT 1";
+        let args = json!([cluster.cluster, license.to_string(), account]);
+        // The account's sync names a license that has no ticket.
+        let Some(Site { ticket_id, used }) = self.first(sql, args).await? else { return Ok(()) };
+        if usage.units > 0
+            || usage.granted > 0 && used.get(&product).is_none_or(|it| it.first_use.is_none())
+        {
+            // A sync records each license's units, in case the cluster is lost, and a trial's start.
+            let sql = r#"UPDATE accounts SET due_ms = $2 WHERE name = $1 AND due_ms > $2
+                AND EXISTS (SELECT 1 FROM tickets WHERE id = $3 AND (terms_json LIKE '%"units":%'
+                OR terms_json LIKE '%"trial_days":%' OR terms_json LIKE '%"usage_period":%'))"#;
+            self.execute(sql, json!([account, self.now, ticket_id])).await?;
         }
-        let series = format!("hosted/{account}/{}/{product}", cluster.id);
-        self.add_hosted_usage(&series, cluster.report_file_id, (account, product), period, usage)
-            .await
+        // Release 0.1.2 kept one series for a product, and may have begun this step.
+        let whole = format!("hosted/{account}/{}/{product}", cluster.id);
+        let series = format!("{whole}/{license}");
+        let sql = "SELECT id FROM reports WHERE series IN ($1, $2) AND to_ms >= $3 LIMIT 1";
+        if self.number(sql, json!([whole, series, period.1])).await?.is_some() {
+            return Ok(());
+        }
+        self.add_unsigned_usage(&series, (ticket_id, &product), period, usage.clone()).await
     }
+}
+
+#[derive(Deserialize)]
+struct Site {
+    ticket_id: i64,
+    used: BTreeMap<String, Used>,
 }

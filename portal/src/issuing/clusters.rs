@@ -7,7 +7,6 @@ use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::ended;
 use super::revisions::{HOLDINGS, Holding};
 use crate::db::Tx;
 use crate::domain::{Activation, ActivationState, Hosting, Refill, Ticket, cluster_spelling};
@@ -22,8 +21,8 @@ impl Tx {
         reactivate: bool,
     ) -> Result<Activation> {
         let cluster = request.cluster().to_string();
-        match &ticket.cluster {
-            None if !ticket.is_valid() => return Err(ended(ticket)),
+        match &ticket.site {
+            None if !ticket.is_valid() => return Err(ticket.ended()),
             Some(other) if *other != cluster => {
                 return Err(Error::conflict(
                     Code::TicketInUse,
@@ -35,14 +34,23 @@ impl Tx {
         }
         let site =
             self.cluster_activation(ticket, &cluster, Hosting::of(request.hosting())).await?;
-        let active =
-            json!({"state": ActivationState::Active, "ended_at": null, "uses_move": false});
-        if ticket.cluster.is_none() {
+        let active = json!({"state": ActivationState::Active, "ended_at": null, "uses_move": false, "opened_ms": self.now});
+        if ticket.site.is_none() {
             self.update("activations", site.id, active).await?;
             self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
             let spent = self.spent_elsewhere(ticket, site.id).await?;
             self.update("activations", site.id, json!({"spent_before": spent})).await?;
             self.continue_trial(ticket, site.id).await?;
+            self.forget_borrows(ticket.id, site.id).await?;
+            if let Some(borrowed) = ticket.borrowed_elsewhere(site.id).max_by_key(|it| &it.until)
+                && ticket.due_at(&self.activation(site.id).await?)?.is_empty()
+            {
+                let why = format!(
+                    "{borrowed} None is left. Return them there and run `trine license sync`, or \
+                     activate the ticket after that time."
+                );
+                return Err(Error::conflict(Code::TicketInUse, why));
+            }
         } else if site.state == ActivationState::Leaving && reactivate {
             self.update("activations", site.id, active).await?;
             self.audit("ticket.withdraw_move", ticket.id, json!({"cluster": cluster})).await?;
@@ -68,7 +76,7 @@ impl Tx {
     }
 
     /// The ticket's present or earlier activation on a cluster, or else a new one.
-    async fn cluster_activation(
+    pub(super) async fn cluster_activation(
         &mut self,
         ticket: &Ticket,
         cluster: &str,

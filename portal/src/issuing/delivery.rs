@@ -66,6 +66,13 @@ impl Ticket {
             due.model.units = None;
             all.push(due);
         }
+        all.retain_mut(|due| {
+            let product = due.product();
+            let borrowed = self.borrowed_elsewhere(site.id).filter(|it| it.product == product);
+            let (sold, borrowed) = (due.sold.seats, borrowed.map(|it| it.seats).sum::<u64>());
+            due.sold.seats = u64::from(sold).saturating_sub(borrowed) as u32;
+            due.sold.seats > 0 || sold == 0
+        });
         // A hosted cluster is told the use after the installation.
         for due in all.iter_mut().filter(|_| site.account.is_none()) {
             due.placement.used = site.used.get(&due.product()).copied().unwrap_or_default();

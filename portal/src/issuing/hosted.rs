@@ -5,15 +5,13 @@ use std::collections::BTreeMap;
 use common::dates::show_date;
 use license::hosting::Used;
 use license::product::WallTime;
-use license::report::{Body, Statement, Usage};
 use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
 use trine_activation::File;
 
-use super::upload::figures;
 use crate::db::Tx;
-use crate::domain::{Activation, ActivationState, Day, Delivery, Hosting, IN_USE, Status};
+use crate::domain::{Activation, ActivationState, Delivery, Hosting, IN_USE, Status};
 use crate::error::{Error, Result};
 
 /// A license as its cluster has it.
@@ -24,6 +22,8 @@ pub(crate) struct Installed {
     pub is_removed: bool,
     /// Set only for a revision that the portal does not know.
     pub is_revoked: bool,
+    /// Its borrowed seats, and their last end. Set only for a license that no longer serves.
+    pub borrowed: Option<(u64, WallTime)>,
 }
 
 /// A license that the portal has issued to an account.
@@ -76,6 +76,9 @@ impl Tx {
         account: &str,
         request: &ClusterRequest,
     ) -> Result<Vec<Activation>> {
+        let sql = "UPDATE accounts SET firm_key_id = (SELECT MAX(id) FROM firm_keys) \
+                   WHERE name = $1 AND firm_key_id IS NULL";
+        self.execute(sql, json!([account])).await?;
         // A license cannot change its account, so a ticket that changed hands gets a new one.
         let sql = "UPDATE activations SET state = 'leaving' WHERE account = $1 AND state = 'active' \
                    AND (SELECT customer_id FROM tickets WHERE id = ticket_id) <> $2";
@@ -106,7 +109,11 @@ impl Tx {
         request: &ClusterRequest,
         installed: &BTreeMap<String, Installed>,
     ) -> Result<Vec<File>> {
-        let site = self.activation(site).await?;
+        let mut site = self.activation(site).await?;
+        // A restored portal may have lost a change of root, which never goes back.
+        let sql = "SELECT MAX(id) FROM firm_keys WHERE id IN (SELECT firm_key_id FROM accounts \
+                   WHERE name = $1 UNION SELECT firm_key_id FROM revisions WHERE activation_id = $2)";
+        site.root_key = self.number(sql, json!([site.account, site.id])).await?;
         let (ticket, mut packages) = (self.current_ticket(site.ticket_id).await?, Vec::new());
         for product in self.products_at(&ticket, &site).await? {
             if self.history(&site, &product).await?.is_empty() {
@@ -158,7 +165,7 @@ impl Tx {
         Ok(packages)
     }
 
-    /// Keeps what each license has used, for the next cluster.
+    /// Keeps what each license has used, for the next cluster, and learns when trials and borrows end.
     pub(crate) async fn record_hosted_use(
         &mut self,
         known: &[HostedLicense],
@@ -170,6 +177,19 @@ impl Tx {
                 let mut used = self.activation(license.activation_id).await?.used;
                 used.insert(license.product.clone(), license.used().merge(own.used));
                 self.update("activations", license.activation_id, json!({"used": used})).await?;
+            }
+            if !license.is_active() {
+                let site = (license.ticket_id, license.activation_id);
+                self.record_borrows(site, &license.product, own.borrowed, false).await?;
+            } else if own.used.first_use.is_some() {
+                let ticket = self.ticket(license.ticket_id).await?;
+                if self
+                    .hosted_trial_end(&ticket)
+                    .await?
+                    .is_some_and(|end| ticket.due_ms.is_none_or(|it| end < it))
+                {
+                    self.advance(ticket).await?;
+                }
             }
         }
         Ok(())
@@ -195,6 +215,11 @@ impl Tx {
                     self.update("revisions", last.id, confirmed).await?;
                     self.audit("ticket.confirm", site.ticket_id, json!({"serial": serial})).await?;
                 }
+                if site.state == ActivationState::Leaving {
+                    let borrowed = own.and_then(|it| it.borrowed);
+                    self.record_borrows((site.ticket_id, site.id), &last.product, borrowed, true)
+                        .await?;
+                }
             }
             let ticket = self.ticket(site.ticket_id).await?;
             self.check_receipts(&ticket, site.clone()).await?;
@@ -204,64 +229,5 @@ impl Tx {
             }
         }
         Ok(())
-    }
-
-    /// Adds a period within one day to that day's row of `series`, unless it has it already.
-    pub(crate) async fn add_hosted_usage(
-        &mut self,
-        series: &str,
-        file_id: i64,
-        (account, product): (&str, &str),
-        (from, to): (WallTime, WallTime),
-        usage: &Usage,
-    ) -> Result<()> {
-        #[derive(Deserialize)]
-        struct Row {
-            id: i64,
-            ticket_id: i64,
-            statement: Statement,
-        }
-        let sql = "SELECT id, ticket_id, statement_json FROM reports WHERE series = $1 \
-                   ORDER BY to_ms DESC LIMIT 1";
-        let last: Option<Row> = self.first(sql, json!([series])).await?;
-        // Seats are pooled by product. As with signed reports, units go to a ticket that sells them.
-        let sql = format!(
-            r#"SELECT a.* FROM activations a JOIN tickets t ON t.id = a.ticket_id WHERE account = $1
-            AND EXISTS (SELECT 1 FROM revisions WHERE activation_id = a.id AND product = $2)
-            ORDER BY {IN_USE} DESC, t.status IN ('active', 'canceled') DESC,
-            t.terms_json LIKE '%"units":%' DESC, a.id DESC LIMIT 1"#
-        );
-        let site: Option<Activation> = self.first(&sql, json!([account, product])).await?;
-        let is_new = last.as_ref().is_none_or(|last| last.statement.to < to);
-        let Some(site) = site.filter(|_| is_new) else { return Ok(()) };
-        let last = last.filter(|it| {
-            it.ticket_id == site.ticket_id && Day::of(it.statement.from) == Day::of(from)
-        });
-        let (mut from, mut sum) = (from, usage.clone());
-        if let Some(Statement { from: start, body: Body::Usage(old), .. }) =
-            last.as_ref().map(|it| &it.statement)
-        {
-            from = *start;
-            sum = Usage {
-                granted: sum.granted + old.granted,
-                peak_seats: sum.peak_seats.max(old.peak_seats),
-                seat_ms: sum.seat_ms.saturating_add(old.seat_ms),
-                overdraft_ms: sum.overdraft_ms.saturating_add(old.overdraft_ms),
-                units: sum.units.saturating_add(old.units),
-                ..Usage::default()
-            };
-        }
-        let statement =
-            Statement { from, to, epoch: 0, incomplete_before: None, body: Body::Usage(sum) };
-        let mut row = figures(&statement)?;
-        (row["from_ms"], row["to_ms"], row["statement"]) =
-            (json!(from), json!(to), json!(statement));
-        if let Some(last) = last {
-            return self.update("reports", last.id, row).await;
-        }
-        (row["file_id"], row["series"]) = (json!(file_id), json!(series));
-        self.add_sale_columns(&mut row, site.ticket_id, product, product).await?;
-        row["customer_id"] = json!(site.customer_id);
-        self.insert("reports", row).await.map(drop)
     }
 }

@@ -14,8 +14,9 @@ use serde::Serialize;
 use serde_json::json;
 use trine_activation::File;
 use vendor::directory::{FILE_BYTES_MAX, LogLine, VendorDir, system_randomness};
+use vendor::passphrase::{self, Typing};
 
-use super::Passphrase;
+use super::{Passphrase, Signer};
 use crate::db::Tx;
 use crate::domain::{
     Actor, CustomerInput, Hosting, LineKind, NameInput, ProductInput, Refill, Status, Terms,
@@ -30,9 +31,12 @@ const PRODUCT_GROUP: &str = "Imported";
 pub(crate) struct Import {
     /// The directory from `trine vendor init`
     vendor_dir: PathBuf,
-    /// Sign with this directory's key from now on, after replacing your root
+    /// Sign with this directory's key from now on, after replacing your firm key or root
     #[arg(long)]
     replace_key: bool,
+    /// File with the portal's previous passphrase, if this directory has another
+    #[arg(long, value_name = "FILE")]
+    old_passphrase_file: Option<PathBuf>,
     #[command(flatten)]
     passphrase: Passphrase,
 }
@@ -56,9 +60,20 @@ impl Import {
             let key = (line.entry.cluster.clone(), LicenseId::parse(&line.entry.license)?);
             licenses.entry(key).or_default().push(line);
         }
-        let root_fingerprint = self.store_key(&dir, portal, actor).await?;
+        let passphrase = self.passphrase.read()?;
+        let root_fingerprint = self.store_key(&dir, &passphrase, portal, actor).await?;
+        let mut warnings = Vec::new();
+        if self.replace_key || self.old_passphrase_file.is_some() {
+            let old = self
+                .old_passphrase_file
+                .as_deref()
+                .map(|it| passphrase::find(Some(it), Typing::Once));
+            let (old, mut tx) = (old.transpose()?.map(Signer::new), portal.write(actor).await?);
+            warnings = tx.change_passphrase(old.as_ref(), &Signer::new(passphrase)).await?;
+            tx.commit().await?;
+        }
         let (mut imported, total) =
-            (Imported { root_fingerprint, ..Imported::default() }, licenses.len());
+            (Imported { root_fingerprint, warnings, ..Imported::default() }, licenses.len());
         // One transaction for each license, so that a running portal is not held up.
         for (done, ((cluster, license), mut lines)) in (1..).zip(licenses) {
             lines.sort_by_key(|line| line.entry.serial);
@@ -79,6 +94,7 @@ impl Import {
     async fn store_key(
         &self,
         dir: &VendorDir,
+        passphrase: &str,
         portal: &Portal,
         actor: &Actor,
     ) -> Result<String, Failure> {
@@ -88,13 +104,12 @@ impl Import {
         let root = VendorRoot::decode(&root_file).ok().filter(|root| certificate.verify(root));
         let root =
             root.ok_or_else(|| Failure::usage("vendor.root is not the root of firm.cert"))?;
-        let passphrase = self.passphrase.read()?;
         let mut encrypted =
             input::to_pem(&files::read_raw("firm key", &dir.firm_key(), FILE_BYTES_MAX)?);
         if Vendor::import(certificate.clone(), &encrypted, passphrase.as_bytes()).is_err() {
             // The directory also opens with the passphrase as release 0.1.0 read it.
             let exported =
-                dir.open(&passphrase)?.export(passphrase.as_bytes(), &mut system_randomness());
+                dir.open(passphrase)?.export(passphrase.as_bytes(), &mut system_randomness());
             encrypted = exported.map_err(Failure::usage)?.to_string();
         }
 
@@ -114,7 +129,7 @@ impl Import {
             }
             if !self.replace_key {
                 return Err(Failure::usage("the portal has another key for this firm")
-                    .next("if you have replaced your root, add --replace-key"));
+                    .next("if you have replaced your firm key or root, add --replace-key"));
             }
         }
         let row = json!({

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use argon2::Argon2;
 use clap::Args;
 use common::failure::Failure;
+use futures_util::future::OptionFuture;
+use license::package::Package;
 use license::request::ClusterRequest;
 use license::trust::{FirmCertificate, VendorRoot};
 use license::vendor::Vendor;
@@ -15,11 +17,12 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::sync::Mutex;
 use trine_activation::File;
+use vendor::directory::system_randomness;
 use vendor::passphrase::{self, Typing};
 use zeroize::Zeroizing;
 
 use crate::db::Tx;
-use crate::domain::Actor;
+use crate::domain::{Activation, Actor};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
 
@@ -48,7 +51,13 @@ pub(super) struct StoredKey {
     pub id: i64,
     pub root: File,
     pub certificate: File,
-    encrypted_key: String,
+    pub encrypted_key: String,
+}
+
+impl StoredKey {
+    pub(super) fn root(&self) -> Result<VendorRoot> {
+        VendorRoot::decode(&self.root.0).map_err(Error::internal)
+    }
 }
 
 /// Decrypts stored keys, also one that is imported while the portal runs.
@@ -60,6 +69,10 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
+    pub(super) fn new(passphrase: Zeroizing<String>) -> Self {
+        Self { passphrase, ..Self::default() }
+    }
+
     pub(super) async fn open(&self, key: &StoredKey) -> Result<Arc<Vendor>> {
         let mut opened = self.opened.lock().await;
         let certificate = FirmCertificate::decode(&key.certificate.0).map_err(Error::internal)?;
@@ -109,7 +122,7 @@ impl Portal {
     pub(crate) async fn unlock(&mut self, passphrase: &Passphrase) -> Result<(), Failure> {
         let key = self.read(&Actor::portal()).await?.firm_keys().await?.pop();
         if key.is_some() || passphrase.is_given() {
-            self.signer = Arc::new(Signer { passphrase: passphrase.read()?, ..Signer::default() });
+            self.signer = Arc::new(Signer::new(passphrase.read()?));
         }
         let Some(key) = key else {
             tracing::warn!("tickets cannot be activated before `trine-portal import VENDOR_DIR`");
@@ -143,21 +156,119 @@ impl Tx {
         self.signer.open(&key).await.map(drop)
     }
 
-    /// The latest key. A machine's installation knows only one root, so it stays with that.
-    pub(super) async fn firm_key_for(&mut self, request: &ClusterRequest) -> Result<StoredKey> {
-        if let Some(machine) = request.machine() {
-            let fits = |key: &StoredKey| {
-                FirmCertificate::decode(&key.certificate.0).is_ok_and(|it| machine.id.is_for(&it))
-            };
-            if let Some(key) = self.firm_keys().await?.into_iter().rfind(fits) {
-                return Ok(key);
+    /// The key that signs for each root, newest root last. Replaced keys are left out.
+    pub(super) async fn current_keys(&mut self) -> Result<Vec<StoredKey>> {
+        let mut keys = self.firm_keys().await?;
+        keys.reverse();
+        keys.dedup_by(|older, newer| older.root == newer.root);
+        keys.reverse();
+        Ok(keys)
+    }
+
+    /// The root of a firm key; by default the newest.
+    pub(crate) async fn root_of(&mut self, key: Option<i64>) -> Result<File> {
+        let named = self.firm_keys().await?.into_iter().find(|it| Some(it.id) == key);
+        Ok(match named {
+            Some(key) => key.root,
+            None => self.firm_key().await?.root,
+        })
+    }
+
+    /// A key under the root with this fingerprint. Earlier releases name none, and expect the newest.
+    pub(super) async fn key_under(&mut self, fingerprint: Option<&str>) -> Result<Option<i64>> {
+        let keys = self.current_keys().await?;
+        let is_named =
+            |key: &&StoredKey| key.root().is_ok_and(|it| Some(&*it.fingerprint()) == fingerprint);
+        Ok(keys.iter().rfind(is_named).or(keys.last()).map(|key| key.id))
+    }
+
+    /// The key under the root that a site has or asks for. A new site gets the newest root.
+    pub(super) async fn firm_key_for(
+        &mut self,
+        site: &Activation,
+        request: &ClusterRequest,
+    ) -> Result<StoredKey> {
+        let mut keys = self.current_keys().await?;
+        let sql = "SELECT firm_key_id FROM revisions WHERE cluster = $1 AND firm_key_id IS NOT NULL \
+                   AND (SELECT owner_id FROM activations WHERE id = activation_id) = $2 \
+                   ORDER BY id DESC LIMIT 1";
+        let known = match site.root_key {
+            None if keys.len() > 1 => {
+                self.number(sql, json!([site.cluster, site.owner_id])).await?
             }
+            asked => asked,
+        };
+        let root = self.root_of(known).await?;
+        let fits = |key: &StoredKey| match request.machine() {
+            Some(machine) => {
+                FirmCertificate::decode(&key.certificate.0).is_ok_and(|it| machine.id.is_for(&it))
+            }
+            None => key.root == root,
+        };
+        if let Some(key) = keys.extract_if(.., |key| fits(key)).last()
+            // An earlier root's passphrase may be lost.
+            && (request.machine().is_some() || self.signer.open(&key).await.is_ok())
+        {
+            return Ok(key);
         }
         self.firm_key().await
     }
 
-    pub(crate) async fn vendor_roots(&mut self) -> Result<Vec<VendorRoot>> {
-        let keys = self.firm_keys().await?;
-        keys.iter().map(|key| VendorRoot::decode(&key.root.0).map_err(Error::internal)).collect()
+    /// The key that signed a package, unless it was replaced. A thief may have a replaced key.
+    pub(super) async fn current_key_of(&mut self, package: &Package) -> Result<Option<StoredKey>> {
+        let (certificate, keys) =
+            (package.claimed_certificate().encode(), self.current_keys().await?);
+        Ok(keys.into_iter().rfind(|key| key.certificate.0 == certificate))
     }
+
+    /// Newest last.
+    pub(crate) async fn vendor_roots(&mut self) -> Result<Vec<VendorRoot>> {
+        self.current_keys().await?.iter().map(StoredKey::root).collect()
+    }
+
+    /// The files of the same.
+    pub(crate) async fn root_files(&mut self) -> Result<Vec<File>> {
+        Ok(self.current_keys().await?.into_iter().map(|key| key.root).collect())
+    }
+
+    /// Moves the keys that stay in use from the `old` passphrase to the `new` one. Returns a
+    /// warning for each that neither opens.
+    pub(super) async fn change_passphrase(
+        &mut self,
+        old: Option<&Signer>,
+        new: &Signer,
+    ) -> Result<Vec<String>> {
+        let mut locked = Vec::new();
+        for key in self.current_keys().await? {
+            if new.open(&key).await.is_ok() {
+                continue;
+            }
+            let Some(Ok(vendor)) = OptionFuture::from(old.map(|old| old.open(&key))).await else {
+                locked.push(format!("the firm key under the root {}", key.root()?.fingerprint()));
+                continue;
+            };
+            let pem = vendor.export(new.passphrase.as_bytes(), &mut system_randomness());
+            let fields = json!({"encrypted_key": pem.map_err(Error::internal)?.as_str()});
+            self.update("firm_keys", key.id, fields).await?;
+        }
+        let sql = "SELECT id, name, encrypted_key FROM clusters";
+        for OperatorKey { id, name, encrypted_key } in self.all(sql, json!([])).await? {
+            if let Some(key) = old.and_then(|old| old.decrypt(&encrypted_key)) {
+                self.update("clusters", id, json!({"encrypted_key": new.encrypt(&key)?})).await?;
+            } else if new.decrypt(&encrypted_key).is_none() {
+                locked.push(format!("the operator key of the cluster {name}"));
+            }
+        }
+        let warn = |key| {
+            format!("this passphrase does not open {key}; import again with --old-passphrase-file")
+        };
+        Ok(locked.into_iter().map(warn).collect())
+    }
+}
+
+#[derive(Deserialize)]
+struct OperatorKey {
+    id: i64,
+    name: String,
+    encrypted_key: File,
 }

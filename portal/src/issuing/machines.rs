@@ -12,15 +12,17 @@ use license::local::{LicenseState, Machine, MachineId};
 use license::product::LicenseSerial;
 use license::request::ClusterRequest;
 use serde_json::json;
-use trine_activation::File;
+use trine_activation::{CheckIn, File};
 
-use super::ended;
+use super::copies;
 use crate::db::Tx;
 use crate::domain::{Activation, ActivationState, Hosting, IN_USE, Ticket};
 use crate::error::{Error, Result};
 
 /// Keeps serials, which a machine states, within what the database stores.
 const SERIAL_MAX: u64 = u32::MAX as u64;
+/// How many ids under other roots count, and how many traits each may have.
+const OTHER_IDS_MAX: (usize, usize) = (8, 64);
 
 impl Tx {
     /// The activation for the machine that sent `request`. Without `reactivate`, a request
@@ -29,9 +31,11 @@ impl Tx {
         &mut self,
         ticket: &Ticket,
         request: &ClusterRequest,
+        other_ids: &[MachineId],
         reactivate: bool,
     ) -> Result<Activation> {
         let (machine, cluster) = (machine_of(request)?, request.cluster().to_string());
+        let ids = &ids_of(machine, other_ids);
         let mut known = self.installations(&cluster).await?;
         let known = match known.iter().position(|it| it.ticket_id == ticket.id) {
             Some(index) => {
@@ -45,19 +49,15 @@ impl Tx {
             None => None,
         };
         if !ticket.is_valid() {
-            return Err(ended(ticket));
+            return Err(ticket.ended());
         }
         let is_new_installation = known.is_none();
-        if self.firm_key_for(request).await?.id != self.firm_key().await?.id {
-            let why = "The vendor has replaced this root. Make the request with its new root file.";
-            return Err(Error::field("request", why).because(Code::RootReplaced));
-        }
         let same = match known {
             Some(site) => Some(site),
-            None => self.same_machines(&machine.id, "a.ticket_id = $1", ticket.id).await?.pop(),
+            None => self.same_machines(ids, "a.ticket_id = $1", ticket.id).await?.pop(),
         };
         if !same.as_ref().is_some_and(Activation::is_in_use) {
-            self.make_place(ticket, &machine.id).await?;
+            self.make_place(ticket, ids).await?;
         }
         let mut site = match same {
             Some(site) => site,
@@ -83,13 +83,20 @@ impl Tx {
             site.first_serial = own.iter().map(|it| it.serial.0).fold(signed, u64::max) + 1;
         }
         if is_new_installation || is_reopened {
-            self.inherit_use(ticket, &mut site, &machine.id, is_reopened).await?;
+            self.inherit_use(ticket, &mut site, ids, is_reopened).await?;
         }
         if is_new_installation && ticket.terms.units.is_some() {
             self.write_off_unreported_units(ticket, &site).await?;
         }
         if is_new_installation && ticket.terms.emergencies > Some(0) {
             self.limit_emergencies(ticket, &mut site).await?;
+        }
+        if is_reopened {
+            self.update("activations", site.id, json!({"opened_ms": self.now, "chains": []}))
+                .await?;
+        }
+        if !self.admit_copy(ticket, &site, machine).await? {
+            return Err(copies::too_many());
         }
         let fields = json!({
             "state": site.state, "ended_at": null, "uses_move": false,
@@ -100,19 +107,67 @@ impl Tx {
         Ok(site)
     }
 
-    /// Records a machine's state for all its tickets, and returns the answer.
-    pub(super) async fn check_in(&mut self, request: &ClusterRequest) -> Result<Vec<u8>> {
-        machine_of(request)?;
-        let mut sites = Vec::new();
-        for site in self.installations(&request.cluster().to_string()).await? {
-            let ticket = self.current_ticket(site.ticket_id).await?;
-            sites.push(self.hear_from(&ticket, site, request).await?.0);
-        }
-        if sites.is_empty() {
+    /// The activation for an installation that a restored portal does not know.
+    pub(super) async fn lost_machine(
+        &mut self,
+        ticket: &Ticket,
+        request: &ClusterRequest,
+        body: &CheckIn,
+    ) -> Result<Activation> {
+        let (machine, cluster) = (machine_of(request)?, request.cluster().to_string());
+        let ids = ids_of(machine, &body.other_ids);
+        let mut site = match self.same_machines(&ids, "a.ticket_id = $1", ticket.id).await?.pop() {
+            Some(site) => site,
+            None => self.add_activation(ticket, &cluster, Hosting::of(request.hosting())).await?,
+        };
+        self.store_fingerprint(&mut site, &machine.id).await.map(|()| site)
+    }
+
+    /// Records a machine's state for all its tickets, and returns the answer. There is none for
+    /// a copy that is one too many for all of them.
+    pub(super) async fn check_in(
+        &mut self,
+        request: &ClusterRequest,
+        deactivating: &[String],
+    ) -> Result<Option<Vec<u8>>> {
+        let (machine, mut sites) = (machine_of(request)?, Vec::new());
+        let known = self.installations(&request.cluster().to_string()).await?;
+        if known.is_empty() {
             let why = "The portal knows no license of this machine. Activate a ticket on it.";
             return Err(Error::conflict(Code::NotActivated, why));
         }
-        self.answer(&sites, request).await
+        for site in known {
+            let ticket = self.current_ticket(site.ticket_id).await?;
+            let (site, _) = self.hear_from(&ticket, site, request).await?;
+            self.check_deactivation(&ticket, &site, deactivating).await?;
+            if !site.is_in_use() || self.admit_copy(&ticket, &site, machine).await? {
+                sites.push(site);
+            }
+        }
+        if sites.is_empty() { Ok(None) } else { self.answer(&sites, request).await.map(Some) }
+    }
+
+    /// Keeps a machine from giving up a license whose place would stay taken.
+    async fn check_deactivation(
+        &mut self,
+        ticket: &Ticket,
+        site: &Activation,
+        licenses: &[String],
+    ) -> Result<()> {
+        if licenses.is_empty() || !site.is_in_use() || ticket.moves_left() > 0 {
+            return Ok(());
+        }
+        let latest = self.latest_revisions(site).await?;
+        if latest.iter().any(|it| licenses.contains(&it.line.entry.license))
+            && self.has_other_installation(site).await?
+        {
+            return Err(Error::conflict(
+                Code::MovesExhausted,
+                "An earlier installation on this machine was not deactivated, and the ticket has no \
+                 moves left. The license stays here. Ask the vendor to free the machine.",
+            ));
+        }
+        Ok(())
     }
 
     /// The current packages of these activations, and a confirmation of the contact.
@@ -144,7 +199,7 @@ impl Tx {
                 }
             }
         }
-        let key = self.firm_key_for(request).await?;
+        let key = self.firm_key_for(&sites[0], request).await?;
         let vendor = self.signer.open(&key).await?;
         Ok(vendor::hosting::answer(&vendor, request, &packages, states, self.now))
     }
@@ -165,7 +220,9 @@ impl Tx {
             let used = site.used.entry(last.product.clone()).or_default();
             // A first use in the future would prolong the trial of each later installation.
             let first_use = state.used.first_use.map(|date| date.min(self.now));
+            let units = state.used.units.saturating_sub(used.units);
             *used = used.merge(Used::new(state.used.units, first_use));
+            self.add_machine_units(&site, &last.product, units).await?;
             // An older deactivation was followed by another activation.
             given_up |= state.deactivated && state.serial.0 >= site.first_serial;
             kept |= !state.deactivated && !last.revoked;
@@ -284,12 +341,12 @@ impl Tx {
     /// The activations `a` of this machine that meet `condition`, those in use last.
     async fn same_machines(
         &mut self,
-        id: &MachineId,
+        ids: &[&MachineId],
         condition: &str,
         value: impl serde::Serialize,
     ) -> Result<Vec<Activation>> {
         let mut args = vec![json!(value)];
-        args.extend(id.hashes().into_iter().map(|hash| json!(hash)));
+        args.extend(ids.iter().flat_map(|id| id.hashes()).map(|hash| json!(hash)));
         let hashes: String = (2..=args.len()).map(|index| format!(", ${index}")).collect();
         // Cloned systems can share one trait by the thousand, so the best matches come first.
         let sql = format!(
@@ -298,7 +355,9 @@ impl Tx {
              ON m.activation_id = a.id WHERE {condition} ORDER BY m.shared DESC, a.id DESC LIMIT 100"
         );
         let mut found: Vec<Activation> = self.all(&sql, args.into()).await?;
-        found.retain(|site| site.machine.as_ref().is_some_and(|known| known.is_same(id)));
+        found.retain(|site| {
+            site.machine.as_ref().is_some_and(|known| ids.iter().any(|id| known.is_same(id)))
+        });
         found.reverse();
         found.sort_by_key(Activation::is_in_use);
         Ok(found)
@@ -306,14 +365,16 @@ impl Tx {
 
     /// Requires a free place. A machine with a new TPM can no longer deactivate, so it takes
     /// over its own place. That uses a move, because a cloned virtual machine looks the same.
-    async fn make_place(&mut self, ticket: &Ticket, id: &MachineId) -> Result<()> {
+    async fn make_place(&mut self, ticket: &Ticket, ids: &[&MachineId]) -> Result<()> {
         let sql = format!("SELECT COUNT(*) FROM activations WHERE ticket_id = $1 AND {IN_USE}");
         let places = ticket.terms.machines();
         if self.number(&sql, json!([ticket.id])).await? < Some(places.into()) {
             return Ok(());
         }
         let mut in_use = self.activations_in_use(ticket.id).await?.into_iter();
-        let own = in_use.find(|it| it.machine.as_ref().is_some_and(|known| known.has_new_tpm(id)));
+        let own = in_use.find(|it| {
+            it.machine.as_ref().is_some_and(|known| ids.iter().any(|id| known.has_new_tpm(id)))
+        });
         let Some(mut own) = own else {
             return Err(Error::conflict(
                 Code::ActivationsExhausted,
@@ -337,12 +398,17 @@ impl Tx {
         &mut self,
         ticket: &Ticket,
         site: &mut Activation,
-        id: &MachineId,
+        ids: &[&MachineId],
         is_reopened: bool,
     ) -> Result<()> {
         let mut earlier = vec![site.clone()];
-        // Each machine that left passes its use on once, to a machine that takes a place.
-        if site.machine.is_none() || (is_reopened && site.has_successor) {
+        // Each of the ticket's machines has its own trial and units. Once all are given out, a
+        // machine that left passes its use on to the next.
+        let sql = "SELECT COUNT(*) FROM activations WHERE ticket_id = $1 AND id <> $2 \
+                   AND has_successor_flag = 0";
+        let given = self.number(sql, json!([ticket.id, site.id])).await?;
+        let takes_over = site.machine.is_none() || (is_reopened && site.has_successor);
+        if takes_over && given >= Some(ticket.terms.machines().into()) {
             let sql = format!(
                 "SELECT * FROM activations WHERE ticket_id = $1 AND id <> $2 AND NOT {IN_USE} \
                  AND has_successor_flag = 0 ORDER BY ended_at, id LIMIT 1"
@@ -358,7 +424,7 @@ impl Tx {
             let had_trial = "EXISTS (SELECT 1 FROM revisions WHERE activation_id = a.id \
                              AND product = $1 AND line_json LIKE '%\"trial\":true%')";
             let trials = match due.model.trial {
-                true => self.same_machines(id, had_trial, &product).await?,
+                true => self.same_machines(ids, had_trial, &product).await?,
                 false => Vec::new(),
             };
             // A new activation has no fingerprint yet, and nothing to pass on.
@@ -400,6 +466,12 @@ fn machine_of(request: &ClusterRequest) -> Result<&Machine> {
         return Err(Error::field("request", "A license in the request has a serial above 2^32."));
     }
     Ok(machine)
+}
+
+/// A machine has another id under each of the vendor's roots.
+fn ids_of<'a>(machine: &'a Machine, others: &'a [MachineId]) -> Vec<&'a MachineId> {
+    let others = others.iter().filter(|id| id.hashes().len() <= OTHER_IDS_MAX.1);
+    [&machine.id].into_iter().chain(others.take(OTHER_IDS_MAX.0)).collect()
 }
 
 fn state_of(machine: &Machine, license: &str) -> Option<LicenseState> {

@@ -36,8 +36,8 @@ pub(super) struct Revision {
     /// The site keeps it until the ticket changes.
     pub lost: Option<(u64, i64)>,
     pub revoked: bool,
-    firm_key_id: Option<i64>,
-    request: Option<File>,
+    pub firm_key_id: Option<i64>,
+    pub request: Option<File>,
 }
 
 /// One license at one site.
@@ -161,7 +161,8 @@ impl Tx {
         if stored.as_ref().is_some_and(|stored| imitates(request, stored)) {
             return Err(Error::field("request", "A container has another container's serial."));
         }
-        let (containers, key) = (directory::containers(request), self.firm_key_for(request).await?);
+        let (containers, key) =
+            (directory::containers(request), self.firm_key_for(site, request).await?);
         let (lost_serial, lost_issued_ms) =
             last.and_then(|last| last.lost).unwrap_or((0, i64::MAX));
         if let Some(last @ Revision { package: Some(package), line, .. }) = last
@@ -206,6 +207,7 @@ impl Tx {
         } else if revoked {
             terms.revoke();
         }
+        terms.set_note(self.note(ticket, site).await?);
         let (package, line) =
             directory::sign(&vendor, request, terms, gone).map_err(super::refused)?;
         let package = File(package.encode());

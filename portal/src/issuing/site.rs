@@ -1,7 +1,7 @@
 //! The routes that `trine license` and `trine local` call. They need no login: a ticket's
 //! code, a cluster's identifiers or a signature authorizes each.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::body::Body;
 use axum::extract::{Query, State};
@@ -12,15 +12,14 @@ use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
 use trine_activation::{
-    Activate, Activated, CheckIn, Contact, Deactivate, File, Offer, OfferPage, Offers, Roots,
-    Uploaded,
+    Activated, CheckIn, Contact, Deactivate, File, Offer, OfferPage, Offers, Roots, Uploaded,
 };
 
 use super::read_request;
 use super::revisions::{HOLDINGS, Holding, needs_request};
-use crate::api::read_json;
+use crate::body::read_json;
 use crate::db::Tx;
-use crate::domain::{Actor, Day, MoveInput};
+use crate::domain::{Activation, Actor, Day, MoveInput};
 use crate::error::{Error, Result};
 use crate::portal::{Client, Portal};
 
@@ -28,17 +27,30 @@ const REQUEST_BYTES_MAX: usize = 256 << 10;
 /// A page of offers ends with the product that reaches this many licenses.
 const PAGE_LICENSES: usize = 500;
 
+/// The query of any route.
 #[derive(Deserialize)]
-struct Accepts {
+struct Wishes {
     /// The client installs all licenses of a suite at once.
     #[serde(default)]
     bundle: bool,
+    /// The last product of the previous page; empty for the first, and absent for all.
+    after: Option<String>,
+    /// The fingerprint of the vendor root that the cluster accepts.
+    root: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Paging {
-    /// The last product of the previous page; empty for the first, and absent for all.
-    after: Option<String>,
+struct Activate {
+    ticket: String,
+    #[serde(flatten)]
+    rest: CheckIn,
+}
+
+/// What a cluster says of itself.
+struct Caller<'a> {
+    containers: &'a [String],
+    request: Option<&'a ClusterRequest>,
+    root_key: Option<i64>,
 }
 
 pub(crate) fn routes() -> Router<Portal> {
@@ -61,18 +73,17 @@ async fn vendor_root(State(portal): State<Portal>) -> Result<Vec<u8>> {
 }
 
 async fn roots(State(portal): State<Portal>) -> Result<Json<Roots>> {
-    let keys = portal.read(&Actor::portal()).await?.firm_keys().await?;
-    Ok(Json(Roots { roots: keys.into_iter().map(|key| key.root).collect() }))
+    Ok(Json(Roots { roots: portal.read(&Actor::portal()).await?.root_files().await? }))
 }
 
 async fn activate(
     State(portal): State<Portal>,
     client: Client,
-    Query(accepts): Query<Accepts>,
+    Query(wishes): Query<Wishes>,
     body: Body,
 ) -> Result<Json<Activated>> {
-    let Activate { ticket, request } = read_json(body, REQUEST_BYTES_MAX).await?;
-    portal.redeem(client, &ticket, &request, accepts.bundle).await.map(Json)
+    let Activate { ticket, rest } = read_json(body, REQUEST_BYTES_MAX).await?;
+    portal.redeem(client, &ticket, &rest, (wishes.bundle, wishes.root.as_deref())).await.map(Json)
 }
 
 async fn check_in(
@@ -80,18 +91,20 @@ async fn check_in(
     client: Client,
     body: Body,
 ) -> Result<Json<Activated>> {
-    let CheckIn { request, .. } = read_json(body, REQUEST_BYTES_MAX).await?;
-    let request = read_request(&request, portal.now())?;
+    let body: CheckIn = read_json(body, REQUEST_BYTES_MAX).await?;
+    let request = read_request(&body.request, portal.now())?;
+    portal.recover_from_machine(&request, &body).await?;
     let mut tx = portal.write(&actor(client)).await?;
-    let license = File(tx.check_in(&request).await?);
+    let answer = tx.check_in(&request, &body.deactivating).await?;
     tx.commit().await?;
-    Ok(Json(Activated { license }))
+    Ok(Json(Activated { license: File(answer.ok_or_else(super::copies::too_many)?) }))
 }
 
 /// Starts a move, and offers the revocations whose receipts complete it.
 async fn deactivate(
     State(portal): State<Portal>,
     client: Client,
+    Query(wishes): Query<Wishes>,
     body: Body,
 ) -> Result<Json<Offers>> {
     let Deactivate { ticket, cluster, containers } = read_json(body, REQUEST_BYTES_MAX).await?;
@@ -107,8 +120,10 @@ async fn deactivate(
             tx.start_move(ticket, site, MoveInput::default(), false).await?;
         }
     }
+    let root_key = tx.key_under(wishes.root.as_deref()).await?;
+    let caller = Caller { containers: &containers, request: None, root_key };
     for holding in &holdings {
-        licenses.extend(tx.offer(holding, &containers, None).await?);
+        licenses.extend(tx.offer(holding, &caller).await?);
     }
     // This also rolls back the move of a caller that knows none of the containers.
     if licenses.is_empty() {
@@ -137,7 +152,7 @@ async fn upload(State(portal): State<Portal>, body: Body) -> Result<Json<Uploade
 async fn sync(
     State(portal): State<Portal>,
     client: Client,
-    Query(paging): Query<Paging>,
+    Query(wishes): Query<Wishes>,
     body: Body,
 ) -> Result<Json<OfferPage>> {
     let Contact { cluster, containers, request } = read_json(body, REQUEST_BYTES_MAX).await?;
@@ -147,28 +162,34 @@ async fn sync(
     let request = request.filter(|request| request.cluster().to_string() == cluster);
     let containers = request.as_ref().map_or(containers, vendor::directory::containers);
     let (site, mut licenses) = (actor(client), Vec::new());
-    let mut holdings = portal.read(&site).await?.holdings_on(&cluster, None).await?;
+    let mut tx = portal.read(&site).await?;
+    let mut holdings = tx.holdings_on(&cluster, None).await?;
+    let root_key = tx.key_under(wishes.root.as_deref()).await?;
+    drop(tx);
+    let caller = Caller { containers: &containers, request: request.as_ref(), root_key };
     let mut page = OfferPage::default();
-    if let Some(after) = paging.after {
+    if let Some(after) = wishes.after {
         holdings.retain(|it| it.product > after);
         holdings.sort_by(|one, other| one.product.cmp(&other.product));
         page.next = holdings.get(PAGE_LICENSES - 1).map(|it| it.product.clone());
         holdings.retain(|it| page.next.as_ref().is_none_or(|last| it.product <= *last));
     }
     // Usage covers a product, even if its tickets on this cluster have different customers.
-    let mut reported = BTreeMap::<String, Option<WallTime>>::new();
-    let mut heard_from = Vec::new();
+    let mut products = BTreeMap::<String, (Option<WallTime>, WallTime)>::new();
+    let (mut heard_from, mut boundaries) = (Vec::new(), BTreeSet::new());
     for holding in holdings {
         let mut tx = portal.write(&site).await?;
-        let Some(offer) = tx.offer(&holding, &containers, request.as_ref()).await? else {
-            continue;
-        };
-        let until = reported.entry(holding.product.clone()).or_default();
+        let Some(offer) = tx.offer(&holding, &caller).await? else { continue };
+        let (until, first) =
+            products.entry(holding.product.clone()).or_insert((None, offer.usage_from_ms));
         *until = tx.usage_reported(&holding).await?.max(*until);
+        *first = offer.usage_from_ms.min(*first);
+        boundaries.extend(tx.sale_changes(holding.ticket_id, until.unwrap_or(*first)).await?);
         tx.commit().await?;
         heard_from.push(holding.activation_id);
         licenses.push((holding.product, offer));
     }
+    page.boundaries_ms = Some(boundaries.into_iter().collect());
     // Together, because a license without an update needs no other write to the disk.
     for sites in heard_from.chunks(PAGE_LICENSES) {
         let mut tx = portal.write(&site).await?;
@@ -176,7 +197,7 @@ async fn sync(
         tx.commit().await?;
     }
     let licenses = licenses.into_iter().map(|(product, offer)| Offer {
-        usage_from_ms: reported[&product].unwrap_or(offer.usage_from_ms),
+        usage_from_ms: products[&product].0.unwrap_or(products[&product].1),
         ..offer
     });
     page.licenses = licenses.collect();
@@ -203,13 +224,9 @@ impl Tx {
     }
 
     /// `None` unless one of the containers has had a share: anyone can claim a cluster id.
-    async fn offer(
-        &mut self,
-        holding: &Holding,
-        containers: &[String],
-        request: Option<&ClusterRequest>,
-    ) -> Result<Option<Offer>> {
-        let site = self.activation(holding.activation_id).await?;
+    async fn offer(&mut self, holding: &Holding, caller: &Caller<'_>) -> Result<Option<Offer>> {
+        let &Caller { containers, request, root_key } = caller;
+        let site = Activation { root_key, ..self.activation(holding.activation_id).await? };
         let history = self.history(&site, &holding.product).await?;
         let is_known = history
             .iter()
@@ -229,6 +246,9 @@ impl Tx {
             Err(error) => return Err(error),
         };
         let confirmed = history.iter().rfind(|it| it.confirmed_at.is_some());
+        // A further receipt shows whether borrowed seats were returned.
+        let confirmed =
+            confirmed.filter(|_| ticket.borrowed.iter().all(|it| it.activation_id != site.id));
         let first = history.iter().find(|it| it.package.is_some());
         let activated = Day::of(first.map_or(self.now, |it| WallTime(it.line.entry.issued_ms)));
         let (production_reports, production_until_ms) = self.production_reported(holding).await?;

@@ -1,22 +1,25 @@
 //! Verifies and stores what clusters sign: receipts, usage reports and production reports.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use common::dates::show_date;
+use license::package::Package;
 use license::product::WallTime;
-use license::report::{self, Body, Report, Statement};
+use license::report::{self, Body, Report, Statement, Usage};
 use license::trust::VendorRoot;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use trine_activation::{File, RECEIPT_PERIOD, Uploaded};
 use utoipa::ToSchema;
+use vendor::directory::LogLine;
 
-use super::revisions::Holding;
+use super::billing::figures;
+use super::revisions::{Holding, Revision};
 use crate::db::Tx;
 use crate::domain::{Actor, cluster_spelling};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
 
-/// Keeps figures exact in JSON.
-const FIGURE_MAX: u64 = 10_u64.pow(15);
 /// The most signed reports in one file, and the most receipts among them.
 const REPORTS_MAX: usize = 1_000;
 const RECEIPTS_MAX: usize = 64;
@@ -64,6 +67,10 @@ impl Portal {
         let site = Actor::system("site");
         let roots = self.read(&site).await?.vendor_roots().await?;
         let verified = Verified::new(file, &roots)?;
+        // The event of a lost ticket stays, although its receipt is then refused.
+        let mut tx = self.write(&site).await?;
+        tx.recover_from(&verified).await?;
+        tx.commit().await?;
         let mut tx = self.write(&site).await?;
         let uploaded = tx.store_signed(verified).await?;
         tx.commit().await?;
@@ -74,12 +81,24 @@ impl Portal {
 impl Tx {
     pub(crate) async fn upload_signed(&mut self, upload: Upload) -> Result<Uploaded> {
         let verified = Verified::new(&upload.file.0, &self.vendor_roots().await?)?;
+        self.recover_from(&verified).await?;
         self.store_signed(verified).await
+    }
+
+    async fn recover_from(&mut self, verified: &Verified) -> Result<()> {
+        let is_receipt = |it: &&Report| (it.statement.from, it.statement.to) == RECEIPT_PERIOD;
+        for receipt in verified.reports.iter().filter(is_receipt) {
+            // The portal asks a hosted cluster itself.
+            if receipt.terms.account().is_none() {
+                self.recover(&receipt.package, None).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn store_signed(&mut self, Verified { file, reports }: Verified) -> Result<Uploaded> {
         let (mut uploaded, mut file_id) = (Uploaded::default(), None);
-        let mut grown = std::collections::BTreeMap::new();
+        let mut grown = BTreeMap::new();
         for report in &reports {
             let (holding, statement) = (self.signer(report).await?, &report.statement);
             if (statement.from, statement.to) == RECEIPT_PERIOD {
@@ -97,20 +116,24 @@ impl Tx {
             if file_id.is_none() {
                 file_id = Some(self.insert("report_files", json!({"content": file})).await?);
             }
-            let (ticket, mut row) =
-                (self.billed_ticket(&holding, statement).await?, figures(statement)?);
-            if let Some(devices) = statement.devices() {
-                let credited = i64::from(report.devices_credited());
-                row["devices"] = json!(i64::from(devices.invoiced()) - credited);
+            let (mut started, name) = (BTreeSet::new(), report.terms.display_name());
+            for (ticket, own, mut row) in self.shares(report, &holding, &series).await? {
+                // One row of each series has the statement.
+                let is_first = !started.contains(&own);
+                if is_first && !self.is_new(&own, statement).await? {
+                    continue;
+                }
+                (row["from_ms"], row["to_ms"]) = (json!(statement.from), json!(statement.to));
+                self.audit("ticket.report", ticket, row.clone()).await?;
+                (row["file_id"], row["series"]) = (json!(file_id), json!(own));
+                row["statement_json"] = json!(is_first.then_some(statement)).to_string().into();
+                self.add_sale_columns(&mut row, ticket, (&holding.product, &name), statement.to)
+                    .await?;
+                self.insert("reports", row).await?;
+                if started.insert(own.clone()) {
+                    grown.insert(own, (ticket, report));
+                }
             }
-            (row["from_ms"], row["to_ms"]) = (json!(statement.from), json!(statement.to));
-            self.audit("ticket.report", ticket, row.clone()).await?;
-            row["file_id"] = json!(file_id);
-            (row["series"], row["statement"]) = (json!(series), json!(statement));
-            let name = report.terms.display_name();
-            self.add_sale_columns(&mut row, ticket, &holding.product, &name).await?;
-            self.insert("reports", row).await?;
-            grown.insert(series, (ticket, report));
             uploaded.reports += 1;
         }
         for (series, (ticket, report)) in grown {
@@ -120,24 +143,74 @@ impl Tx {
         Ok(uploaded)
     }
 
-    /// Adds a report's ticket, and that ticket's present customer, item and price.
-    pub(super) async fn add_sale_columns(
+    /// The ticket, series and figures of each row for a report.
+    async fn shares(
         &mut self,
-        row: &mut Value,
-        ticket: i64,
-        product: &str,
-        display_name: &str,
-    ) -> Result<()> {
-        let sql = "SELECT royalty, currency, name, product_id, customer_id, t.id AS ticket_id \
-                   FROM tickets t JOIN products p ON p.id = t.product_id WHERE t.id = $1";
-        let sale: Value = self.first(sql, json!([ticket])).await?.unwrap_or_default();
-        for column in ["royalty", "currency", "product_id", "customer_id", "ticket_id"] {
-            row[column] = sale[column].clone();
+        report: &Report,
+        signer: &Holding,
+        series: &str,
+    ) -> Result<Vec<(i64, String, Value)>> {
+        let statement = &report.statement;
+        let Body::Licenses(licenses) = &statement.body else {
+            let mut row = figures(&statement.body)?;
+            if let Some(devices) = statement.devices() {
+                let credited = i64::from(report.devices_credited());
+                row["devices"] = json!(i64::from(devices.invoiced()) - credited);
+            }
+            return Ok(vec![(self.billed_ticket(signer, statement).await?, series.into(), row)]);
+        };
+        let package = Package::decode(&report.package).map_err(refuse)?;
+        let containers: Vec<_> = package.claimed_containers().map(|it| it.to_string()).collect();
+        let mut used: BTreeMap<_, _> =
+            licenses.iter().map(|(id, it)| (id.to_string(), it.clone())).collect();
+        let (mut shares, own) = (Vec::new(), report.terms.license.to_string());
+        for (license, holding) in self.licenses_beside(signer, &containers).await? {
+            // A row without use shows that a counted license is reported up to here.
+            let sql = r#"SELECT id FROM tickets WHERE id = $1 AND cluster = $2
+                AND terms_json LIKE '%"units":%'"#;
+            let is_listed = license == own
+                || self.number(sql, json!([holding.ticket_id, holding.cluster])).await?.is_some();
+            if let Some(usage) = used.remove(&license).or(is_listed.then(Usage::default)) {
+                shares.push((
+                    holding.ticket_id,
+                    holding.usage_series(),
+                    figures(&Body::Usage(usage))?,
+                ));
+            }
         }
-        if sale["name"].as_str().map(cluster_spelling).as_deref() != Some(product) {
-            row["product"] = json!(display_name);
+        for license in used.into_keys().take(RECEIPTS_MAX) {
+            let detail = json!({"license": license, "cluster": signer.cluster});
+            self.audit_once("ticket.unknown_license", signer.ticket_id, detail).await?;
         }
-        Ok(())
+        Ok(shares)
+    }
+
+    /// The licenses of the signer's product that most of its containers have had, by id. Another
+    /// customer could claim the cluster id, but not these.
+    async fn licenses_beside(
+        &mut self,
+        signer: &Holding,
+        containers: &[String],
+    ) -> Result<BTreeMap<String, Holding>> {
+        #[derive(Deserialize)]
+        struct Row {
+            line: LogLine,
+            #[serde(flatten)]
+            holding: Holding,
+        }
+        let sql = "SELECT r.line_json, r.ticket_id, r.activation_id, a.customer_id, r.cluster, r.product \
+                   FROM revisions r JOIN activations a ON a.id = r.activation_id \
+                   WHERE r.cluster = $1 AND r.product = $2 AND a.account IS NULL";
+        let rows: Vec<Row> = self.all(sql, json!([signer.cluster, signer.product])).await?;
+        let is_beside = |row: &Row| {
+            let shared = containers.iter().filter(|it| row.line.entry.containers.contains(it));
+            shared.count() * 2 > containers.len() || row.holding.customer_id == signer.customer_id
+        };
+        Ok(rows
+            .into_iter()
+            .filter(is_beside)
+            .map(|it| (it.line.entry.license, it.holding))
+            .collect())
     }
 
     async fn signer(&mut self, report: &Report) -> Result<Holding> {
@@ -149,6 +222,18 @@ impl Tx {
         }
         if report.terms.hosting().is_local() {
             return Err(refuse("A machine sends its request on the ticket's page instead."));
+        }
+        let package = Package::decode(&report.package).map_err(refuse)?;
+        if self.current_key_of(&package).await?.is_none() {
+            let (site, issued) =
+                (self.activation(holding.activation_id).await?, report.terms.issued.0);
+            let is_it = |it: &Revision| match &it.package {
+                Some(File(stored)) => *stored == report.package,
+                None => it.line.entry.issued_ms == issued,
+            };
+            if !self.history(&site, &holding.product).await?.iter().any(is_it) {
+                return Err(not_imported(report));
+            }
         }
         Ok(holding)
     }
@@ -172,8 +257,15 @@ impl Tx {
             }
             return Ok(is_new);
         };
-        if history[position].confirmed_at.is_some() {
-            return Ok(false);
+        let (is_first, mut is_news) = (history[position].confirmed_at.is_none(), false);
+        if position + 1 == history.len() {
+            let borrowed = receipt.statement.borrowed();
+            is_news = self
+                .record_borrows((ticket, site.id), &holding.product, borrowed, is_first)
+                .await?;
+        }
+        if !is_first {
+            return Ok(is_news);
         }
         let confirmed = json!({"confirmed_at": show_date(self.now), "receipt": file});
         self.update("revisions", history[position].id, confirmed).await?;
@@ -194,7 +286,7 @@ impl Tx {
             )));
         }
         let sql = "SELECT statement_json FROM reports \
-                   WHERE series = $1 AND to_ms >= $2 AND from_ms <= $3 ORDER BY to_ms";
+                   WHERE statement_json <> 'null' AND series = $1 AND to_ms >= $2 AND from_ms <= $3 ORDER BY to_ms";
         let near: Vec<Stored> = self.all(sql, json!([series, new.from, new.to])).await?;
         let mut near = near.iter().map(|it| &it.statement);
         if near.clone().any(|old| old.digest() == new.digest()) {
@@ -210,7 +302,7 @@ impl Tx {
         }
     }
 
-    /// Any license of a product may sign its usage, but units belong to one that sells units.
+    /// For a report that is not divided among licenses. Its units belong to one that sells units.
     async fn billed_ticket(&mut self, signer: &Holding, statement: &Statement) -> Result<i64> {
         let mut best = None;
         if matches!(&statement.body, Body::Usage(usage) if usage.units > 0) {
@@ -239,7 +331,8 @@ impl Tx {
         ticket: i64,
         sample: &Report,
     ) -> Result<Vec<String>> {
-        let sql = "SELECT statement_json FROM reports WHERE series = $1";
+        let sql =
+            "SELECT statement_json FROM reports WHERE series = $1 AND statement_json <> 'null'";
         let stored: Vec<Stored> = self.all(sql, json!([series])).await?;
         let mut reports = vec![sample.clone(); stored.len()];
         for (report, stored) in reports.iter_mut().zip(stored) {
@@ -308,31 +401,6 @@ impl Holding {
     }
 }
 
-/// The columns that billing sums.
-pub(super) fn figures(statement: &Statement) -> Result<Value> {
-    let seconds = |millis: u64| millis.saturating_add(500) / 1_000;
-    let figures = match &statement.body {
-        Body::Usage(usage) => vec![
-            ("leases", usage.granted),
-            ("peak_seats", usage.peak_seats),
-            ("seat_seconds", seconds(usage.seat_ms)),
-            ("overdraft_seconds", seconds(usage.overdraft_ms)),
-            ("emergency_seconds", seconds(usage.emergency_ms)),
-            ("units", usage.units),
-        ],
-        Body::Devices(devices) => vec![
-            ("number", devices.number.into()),
-            ("held", devices.closing.held.into()),
-            ("development_devices", (devices.issued() - devices.invoiced()).into()),
-        ],
-        _ => return Err(refuse("The portal does not know this kind of report.")),
-    };
-    if figures.iter().any(|(_, figure)| *figure > FIGURE_MAX) {
-        return Err(refuse("The report has a figure above 10^15."));
-    }
-    Ok(figures.into_iter().collect())
-}
-
 fn not_imported(report: &Report) -> Error {
     let (license, serial) = (report.terms.license, report.terms.serial.0);
     refuse(format!(
@@ -340,6 +408,6 @@ fn not_imported(report: &Report) -> Error {
     ))
 }
 
-fn refuse(why: impl std::fmt::Display) -> Error {
+pub(super) fn refuse(why: impl std::fmt::Display) -> Error {
     Error::field("file", why)
 }

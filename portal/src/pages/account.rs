@@ -12,7 +12,7 @@ use web::{Account, Identity, Page, Site};
 use super::editor::{Editor, Field, Kind};
 use super::view::View;
 use super::visit::{Reply, Visit};
-use crate::domain::{Actor, Role};
+use crate::domain::{Actor, Role, User};
 use crate::error::Error;
 use crate::portal::{Client, Portal};
 
@@ -38,12 +38,24 @@ pub(super) struct Input {
     password: String,
     next: String,
     token: String,
+    user: Option<i64>,
+    remove_devices: bool,
+}
+
+#[derive(Template)]
+#[template(path = "choice.html")]
+struct Choice {
+    input: Input,
+    actors: Vec<Actor>,
 }
 
 #[derive(Template)]
 #[template(path = "invitation.html")]
 struct Invitation {
     email: String,
+    customer: Option<String>,
+    /// Whether the user may have signed in devices with an earlier password.
+    has_devices: bool,
     error: Option<Error>,
 }
 
@@ -78,8 +90,11 @@ pub(super) async fn log_in(
     client: Client,
     Form(input): Form<Input>,
 ) -> Response {
-    match portal.log_in(client, &input.email, &input.password).await {
-        Ok(actor) => start_session(&site, actor, &input.next),
+    match portal.log_in(client, (&input.email, &input.password), input.user).await {
+        Ok(mut actors) if actors.len() == 1 => start_session(&site, actors.remove(0), &input.next),
+        Ok(actors) => {
+            Page::new("Choose an organization", &Choice { input, actors }).into_response()
+        }
         Err(error) => {
             (error.status(), site.refuse(&input.next, &error.to_string())).into_response()
         }
@@ -96,7 +111,7 @@ pub(super) async fn accept_invitation(
     Query(link): Query<Input>,
     Form(input): Form<Input>,
 ) -> Reply {
-    match portal.accept_invitation(&link.token, &input.password).await {
+    match portal.accept_invitation(&link.token, &input.password, input.remove_devices).await {
         Ok(actor) => Ok(start_session(&site, actor, "/")),
         Err(error) => invitation_form(&portal, &link.token, Some(error)).await,
     }
@@ -104,8 +119,10 @@ pub(super) async fn accept_invitation(
 
 async fn invitation_form(portal: &Portal, token: &str, error: Option<Error>) -> Reply {
     let status = error.as_ref().map(Error::status).unwrap_or_default();
-    let email = portal.invited(token).await?.user.email;
-    Ok((status, Page::new("Choose your password", &Invitation { email, error })).into_response())
+    let User { email, customer, has_password, .. } = portal.invited(token).await?.user;
+    let form =
+        Invitation { email, has_devices: has_password && customer.is_some(), customer, error };
+    Ok((status, Page::new("Choose your password", &form)).into_response())
 }
 
 pub(super) async fn change_password(client: Client, visit: Visit) -> Reply {
@@ -118,7 +135,14 @@ pub(super) async fn change_password(client: Client, visit: Visit) -> Reply {
     editor.explanation = "This signs you out in all other browsers.".into();
     let new = Field::new(Kind::Password, "password", "New password").hint("At least 12 characters");
     editor.add("", vec![Field::new(Kind::Password, "current", "Current password"), new]);
-    let Input { current, password, .. } = editor.input()?;
-    let changed = visit.portal.change_password(&visit.actor, client, &current, &password).await;
+    if visit.actor.user.customer_id.is_some() {
+        let devices = Field::new(Kind::Flag, "remove_devices", "Also sign out all my devices");
+        editor.add("", vec![devices.hint("Choose this if someone else knew your password")]);
+    }
+    let Input { current, password, remove_devices, .. } = editor.input()?;
+    let changed = visit
+        .portal
+        .change_password(&visit.actor, client, &current, &password, remove_devices)
+        .await;
     Ok(start_session(&visit.site, editor.check(changed)?, "/"))
 }

@@ -16,6 +16,13 @@ const FACTS: Labels = &[
     ("Activated", "activated_at"),
     ("Last contact", "contact_at"),
     ("Ended", "ended_at"),
+    ("Copies", "copies"),
+];
+const COPIES: Labels = &[
+    ("Name", "name"),
+    ("First contact", "first_contact_at"),
+    ("Last contact", "contact_at"),
+    ("Refused", "refused"),
 ];
 
 pub(super) fn table(visit: &Visit, sites: List<Activation>) -> Table {
@@ -26,6 +33,7 @@ pub(super) fn table(visit: &Visit, sites: List<Activation>) -> Table {
 fn row(site: &Activation) -> Value {
     let mut row = json!(site);
     row["name"] = name(site).into();
+    row["copies"] = json!(Some(site.copies.len()).filter(|count| *count > 1));
     if !site.is_in_use() {
         row["delivery"] = Value::Null;
     }
@@ -38,18 +46,27 @@ fn name(site: &Activation) -> &str {
 
 pub(super) async fn show(visit: Visit) -> Reply {
     let mut tx = visit.begin().await?;
-    let site = tx.activation(visit.id()?).await?;
+    let site = tx.shown_activation(visit.id()?).await?;
     let ticket = tx.ticket(site.ticket_id).await?;
     let at = |action| format!("/activations/{}/{action}", site.id);
     let mut view =
         View::new(&visit, &format!("{} for {} on {}", ticket.item, ticket.customer, name(&site)));
     view.facts.push(("Activation", facts(&row(&site), FACTS.iter().copied())));
     let is_local = site.kind.is_local();
-    let on_site = site.account.is_none();
-    let may_free = on_site && site.is_in_use() && (is_local || visit.actor.moves_freely(&ticket));
-    view.table(Table::of_report(&tx.revisions(&site).await?).titled("Issued licenses"))
-        .action(true, "Ticket", &sales::path(&ticket))
-        .action(on_site, "Download license", &at("license"))
+    let (on_site, is_seen) = (ticket.terms.hosted.is_none(), tx.sees_site(&site).await?);
+    let has_borrows = ticket.borrowed.iter().any(|it| it.activation_id == site.id);
+    let may_free = on_site
+        && (site.is_in_use() || has_borrows)
+        && (is_local || visit.actor.moves_freely(&ticket));
+    if site.copies.len() > 1 {
+        let copies = List { items: site.copies.clone(), next: None };
+        view = view.table(Table::new(&visit, copies, COPIES, "").titled("Copies of this machine"));
+    }
+    if is_seen {
+        view = view.table(Table::of_report(&tx.revisions(&site).await?).titled("Issued licenses"));
+    }
+    view.action(true, "Ticket", &sales::path(&ticket))
+        .action(on_site && is_seen, "Download license", &at("license"))
         .danger(
             may_free,
             if is_local { "Free lost machine" } else { "Record as destroyed" },
@@ -85,7 +102,7 @@ pub(super) async fn start_move(visit: Visit) -> Reply {
 
 pub(super) async fn free(visit: Visit) -> Reply {
     let mut tx = visit.begin().await?;
-    let site = tx.activation(visit.id()?).await?;
+    let site = tx.shown_activation(visit.id()?).await?;
     let ticket = tx.ticket(site.ticket_id).await?;
     let title = format!("Take {} for {} from {}", ticket.item, ticket.customer, name(&site));
     let mut editor = Editor::new(&visit, &title, &sales::path(&ticket));
@@ -100,7 +117,8 @@ pub(super) async fn free(visit: Visit) -> Reply {
     } else {
         editor.button = "Record as destroyed";
         editor.explanation = "Another cluster can then activate the ticket. If this one still \
-                              exists, it keeps its license until it syncs."
+                              exists, it keeps its license until it syncs. Seats that are borrowed \
+                              from it no longer count."
             .into();
         editor.add("", used(&ticket));
     }

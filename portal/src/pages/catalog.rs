@@ -17,6 +17,8 @@ pub(super) const COLUMNS: Labels = &[
     ("Archived", "archived"),
 ];
 
+const GRACE_DAYS: u32 = 14;
+
 pub(super) async fn products(visit: Visit) -> Reply {
     let (mut tx, admin) = (visit.begin().await?, visit.actor.is_admin());
     let has_groups = !tx.product_groups(&menu(None)).await?.items.is_empty();
@@ -54,7 +56,12 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
         Field::new(Kind::Flag, "archived", "Archived").hint("Stops sales, but not renewals"),
     ];
     editor.add("", fields);
-    let mut defaults = TERMS.iter().map(|term| terms::field("defaults.", term, None));
+    let mut defaults = TERMS.iter().map(|term| match terms::field("defaults.", term, None) {
+        field if term.0 == "grace_days" && visit.id.is_none() => {
+            field.hint(&format!("{}; by default {GRACE_DAYS}", term.3))
+        }
+        field => field,
+    });
     editor.add("", defaults.by_ref().take(USUAL).collect());
     editor.add("More terms", defaults.collect());
     let rules = TERMS.iter().map(|&(name, kind, label, _)| {
@@ -72,7 +79,12 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
         let includes = Field::row("includes", "Also licenses", &others).multiple();
         editor.add("Suite", vec![includes.hint("One ticket and one activation cover them all")]);
     }
-    let input = editor.input()?;
+    let mut input: Value = editor.input()?;
+    // A payment can be late, and a site needs time to fetch its renewal.
+    if visit.id.is_none() && input["defaults"]["renew_on_payment"] == true {
+        let grace = &mut input["defaults"]["grace_days"];
+        *grace = if grace.is_null() { GRACE_DAYS.into() } else { grace.take() };
+    }
     let input = editor.check(in_minor_units(input).and_then(parse))?;
     editor.check(tx.save_product(visit.id, input).await)?;
     visit.commit(tx, "/products", "Saved the product.").await

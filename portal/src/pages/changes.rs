@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::editor::Field;
+use super::editor::{Field, Kind};
 use super::sales::{UPDATED, choose_product, open, path};
 use super::view::{Table, View};
 use super::visit::{Reply, Visit};
@@ -28,7 +28,7 @@ pub(super) async fn item(visit: Visit) -> Reply {
     let had =
         |code| ticket.includes.iter().any(|it| it.code == code) || ticket.product_code == code;
     let gains = !had(changed.product_code) || changed.includes.iter().any(|it| !had(it.code));
-    let notice = match gains && ticket.cluster.is_some() {
+    let notice = match gains && ticket.site.is_some() {
         true => "Saved. To install the new products, activate the ticket again on its cluster.",
         false => UPDATED,
     };
@@ -59,7 +59,10 @@ pub(super) async fn customer(visit: Visit) -> Reply {
 
 pub(super) async fn code(visit: Visit) -> Reply {
     let (mut tx, ticket, editor) = open(&visit, "New code for").await?;
-    let effect = "The present code stops working. Its cluster or machines keep their licenses.";
+    let effect = match ticket.terms.hosted {
+        Some(_) => "The present code stops working, also on the devices that signed in with it.",
+        None => "The present code stops working. Its cluster or machines keep their licenses.",
+    };
     editor.confirm("New code", effect)?;
     tx.replace_code(ticket.id).await?;
     visit.commit(tx, &path(&ticket), "The ticket has a new code.").await
@@ -74,11 +77,20 @@ pub(super) async fn renew(visit: Visit) -> Reply {
     };
     editor.initial = Value::Null;
     let reference = Field::text("reference", "Payment reference");
-    editor.add("", vec![reference.hint("An invoice number renews the ticket only once")]);
+    let through =
+        Field::new(Kind::Date, "paid_through", "Paid through").hint("Instead of one period");
+    editor.add("", vec![reference.hint("An invoice number renews the ticket only once"), through]);
+    if visit.actor.is_vendor() {
+        let reason = Field::text("correction", "Reason for the correction");
+        editor.add("Correct a mistake", vec![reason.hint("The day may then be earlier than now")]);
+    }
     let input = editor.input()?;
     let renewed = editor.check(tx.renew_ticket(ticket.id, input).await)?;
     let is_repeated = renewed.ends_on == ticket.ends_on;
-    let notice = if is_repeated { "This payment has renewed the ticket before." } else { UPDATED };
+    let notice = match is_repeated {
+        true => "This payment has renewed the ticket before, or the day is paid for.",
+        false => UPDATED,
+    };
     visit.commit(tx, &path(&ticket), notice).await
 }
 

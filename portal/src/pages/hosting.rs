@@ -11,13 +11,14 @@ use crate::hosting::Holders;
 use crate::reports::Filter;
 
 const USAGE_DAYS: i64 = 30;
-/// The list shows the first five.
+/// The list shows the first six.
 const FACTS: Labels = &[
     ("Customer", "customer"),
     ("Status", "status"),
     ("Cluster", "cluster"),
     ("Account", "name"),
     ("Last sync", "synced_at"),
+    ("Old root", "has_old_root"),
     ("Moving to", "next_cluster"),
 ];
 const HOLDERS: Labels = &[
@@ -31,7 +32,7 @@ const HOLDERS: Labels = &[
 
 pub(super) async fn list(visit: Visit) -> Reply {
     let accounts = visit.begin().await?.accounts(&visit.filter).await?;
-    let table = Table::new(&visit, accounts, &FACTS[..5], "/accounts/{id}");
+    let table = Table::new(&visit, accounts, &FACTS[..6], "/accounts/{id}");
     View::list(&visit, "Hosted accounts", table).reply()
 }
 
@@ -68,7 +69,24 @@ pub(super) async fn show(visit: Visit) -> Reply {
         .action(true, "Devices", &own("/devices"))
         .action(actor.is_vendor(), "Sync", &format!("/accounts/{id}/sync"))
         .action(actor.is_admin(), "Move", &format!("/accounts/{id}/move"))
+        .action(
+            actor.is_admin() && account.has_old_root,
+            "Use newest root",
+            &format!("/accounts/{id}/root"),
+        )
         .reply()
+}
+
+pub(super) async fn change_root(visit: Visit) -> Reply {
+    visit.actor.require_admin()?;
+    let (mut tx, id) = (visit.begin().await?, visit.id()?);
+    let (account, back) = (tx.account(id).await?, format!("/accounts/{id}"));
+    let effect =
+        "Applications that pin only the old root stop getting seats. This cannot be undone.";
+    Editor::new(&visit, &format!("Change the root of {}", account.customer), &back)
+        .confirm("Use newest root", effect)?;
+    tx.change_account_root(id).await?;
+    visit.commit(tx, &back, "The licenses are being issued again.").await
 }
 
 pub(super) async fn sync(visit: Visit) -> Reply {

@@ -32,12 +32,16 @@ pub(super) async fn activate(visit: Visit) -> Reply {
         let again = Field::new(Kind::Flag, "reactivate", "Activate again");
         fields.push(again.hint("For a machine on which this ticket was deactivated"));
     }
+    if !is_local && tx.vendor_roots().await?.len() > 1 {
+        let root = Field::new(Kind::Flag, "newest_root", "Use the vendor's newest root");
+        fields.push(root.hint("After `trine trust rotate` at the site"));
+    }
     editor.add("", fields);
     let request = File(editor.file("request")?.into());
     let flags: Value = editor.input()?;
-    let [containers_gone, reactivate] =
-        ["containers_gone", "reactivate"].map(|it| flags[it] == true);
-    let input = ActivationInput { request, containers_gone, reactivate };
+    let [containers_gone, reactivate, newest_root] =
+        ["containers_gone", "reactivate", "newest_root"].map(|it| flags[it] == true);
+    let input = ActivationInput { request, containers_gone, reactivate, newest_root };
     let (site, _) = editor.check(tx.take_request(ticket.id, input).await)?;
     let (path, notice) = if !is_local {
         let notice = "Issued. Download the license, install it, and upload the cluster's receipt.";

@@ -34,6 +34,7 @@ pub(super) const TERMS: &[Term] = &[
     ("years", Number, "Years in a period", "By default 1"),
     ("moves", Number, "Moves", "How often the customer may move it alone; by default 1"),
     ("contact_every", Text, "Contact every", "For a machine or drive, such as 30d"),
+    ("copies", Number, "Copies", "How many clones of a machine may run; by default any number"),
     ("development", Flag, "Development quota", "Its devices are not invoiced"),
     ("units", Number, "Units", "For pay per use"),
     ("activation", Text, "Valid from", "YYYY-MM-DD in UTC"),

@@ -91,6 +91,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
                      install the license there and upload the receipt. Then activate it elsewhere.";
         view.notes.push(steps.into());
     }
+    view.notes.extend(ticket.borrowed.iter().map(ToString::to_string));
     let mut sale = with_end(&ticket);
     sale["products"] = json!(Vec::from_iter(ticket.products()));
     if ticket.terms.renew_on_payment == Some(true) {
@@ -117,7 +118,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
         view = view.table(Table::new(&visit, periods, columns, "").titled("Subscription periods"));
     }
     let cluster = in_use.first().filter(|_| !is_local);
-    if let Some(cluster) = cluster {
+    if let Some(cluster) = cluster.filter(|_| ticket.cluster.is_some()) {
         view =
             view.table(Table::of_report(&tx.revisions(cluster).await?).titled("Issued licenses"));
     }
@@ -145,7 +146,7 @@ fn with_actions<'a>(
     let may = |right| actor.may(right, ticket.product_group_id) && *status != Status::Revoked;
     let (valid, is_local) = (ticket.is_valid(), terms.is_node_locked());
     let on_site = terms.hosted.is_none();
-    let on_cluster = on_site && ticket.cluster.is_some();
+    let on_cluster = on_site && ticket.site.is_some();
     let (is_subscription, runs) = (ticket.ends_on.is_some(), *status != Status::Expired);
     let may_change = may(Right::Create) && (runs || !is_subscription);
     let counts = terms.units.or(terms.devices).is_some();
@@ -158,7 +159,7 @@ fn with_actions<'a>(
         (false, false) => "Activate offline",
     };
     view.action(on_site && (valid || ticket.delivery != Delivery::Open), issue, &at("activate"))
-        .action(on_cluster, "Download license", &at("license"))
+        .action(on_cluster && ticket.cluster.is_some(), "Download license", &at("license"))
         .action(on_cluster && ticket.delivery == Delivery::Issued, "Upload receipt", "/upload")
         .action(may_move, "Move", &at("move"))
         .action(actor.is_manager(), "Assign", &at("assign"))

@@ -226,6 +226,7 @@ impl World {
         let must = was_valid && (is_payment || matches!(step, Refill(_)));
         promise!(P1, outcome.is_ok() || !must, "a payment is refused: {outcome:?}");
         outcome.ok()?;
+        self.was_transferred |= matches!(step, Transfer(_));
         if matches!(step, Transfer(_) | NewCode(_) | Assign(..)) {
             self.model.end_code(index);
         }
@@ -373,13 +374,15 @@ impl World {
     ) -> Option<()> {
         let (customer, person) = user;
         let (is_approved, codes) = (code.is_none(), BTreeSet::from_iter(code));
-        let devices = self.model.signed_in(Device {
+        let mut devices = self.model.signed_in(Device {
             machine,
             customer,
             person,
             is_approved,
             codes,
             is_wiped: false,
+            uid: String::new(),
+            is_adopted: false,
         });
         let (store, vendor, is_done) = (self.sign_ins(machine), self.vendor(), Cell::new(false));
         let address = trine_client::local::Portal::new(&vendor.url);
@@ -409,7 +412,11 @@ impl World {
             tokio::join!(async { (self.attempt(sign_in).await, is_done.set(true)).0 }, background);
         let must = self.model.must_sign_in(&devices, code);
         promise!(P1, done.is_ok() || !must, "a paying user cannot sign in: {done:?}");
-        done.ok().map(|_| self.model.devices = devices)
+        done.ok()?;
+        let entry = vendor.list(STAFF, "audit-log?q=device.sign_in&limit=1").await.pop()?;
+        devices.last_mut()?.uid = entry["detail"]["uid"].as_str()?.into();
+        self.model.devices = devices;
+        Some(())
     }
 
     /// The units used of each license at a site.
@@ -566,16 +573,9 @@ impl World {
                     // The portal has acted even if its reply is lost.
                     let _ = self.sign_ins(machine).sign_out(&vendor.url).await;
                 } else {
-                    let customer = self.model.device_on(machine)?.customer;
-                    let newest =
-                        vendor.list(customer, &format!("devices?q=machine-{machine}")).await;
-                    let newest = newest
-                        .iter()
-                        .max_by_key(|it| (it["signed_in_at"].as_str(), it["id"].as_i64()))?;
-                    vendor
-                        .call(customer, &format!("DELETE devices/{}", newest["id"]), json!({}))
-                        .await
-                        .unwrap();
+                    let device = self.model.device_on(machine)?;
+                    let route = format!("DELETE devices/{}", self.listed(device).await["id"]);
+                    vendor.call(device.customer, &route, json!({})).await.unwrap();
                 }
                 self.model.devices.retain(|it| it.machine != machine || it.is_wiped);
             }
@@ -675,6 +675,12 @@ impl World {
             _ => unreachable!(),
         }
         Some(())
+    }
+
+    /// A device as its customer sees it, or null.
+    pub(super) async fn listed(&self, device: &Device) -> Value {
+        let devices = self.vendor().list(device.customer, "devices").await;
+        devices.into_iter().find(|it| it["uid"] == device.uid).unwrap_or_default()
     }
 
     /// A ticket's activations that are in use, by site.

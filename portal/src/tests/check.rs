@@ -5,10 +5,9 @@
 //! and vendors see nothing of each other. P6: what is shown is true.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use serde_json::Value;
-use trine_client::{Client, Options, Reason};
+use trine_client::{Client, Options};
 
 use super::model::{CONTACT_DAYS, SERVERS};
 use super::steps::Kind;
@@ -26,7 +25,10 @@ impl World {
                 self.check_ticket(sale).await;
             }
         }
-        self.check_privacy().await;
+        let has_second = self.model.sales.iter().any(|it| it.customer == 1);
+        if has_second || self.was_transferred || self.user_ids.keys().any(|it| it.0 == 1) {
+            self.check_privacy().await;
+        }
     }
 
     /// Takes up to `most` seats of a sale's license, and gives them back. With `must_call`, it
@@ -41,13 +43,9 @@ impl World {
         let mut seats = Vec::new();
         self.refusal.clear();
         while (seats.len() as u64) < most {
-            let mut seat = client.acquire("cad").features(1 << sale).send().await;
-            // The nodes prove their shares of a new license with their next heartbeats.
-            if seat.as_ref().is_err_and(|error| error.reason() == Reason::SharesMissing) {
-                tokio::time::sleep(Duration::from_secs(3)).await;
-                seat = client.acquire("cad").features(1 << sale).send().await;
-            }
-            let Ok(seat) = seat.map_err(|error| self.refusal = error.to_string()) else { break };
+            let seat =
+                self.attempt(async || client.acquire("cad").features(1 << sale).send().await).await;
+            let Ok(seat) = seat.map_err(|error| self.refusal = error) else { break };
             self.licenses.insert(seat.grant().license.clone(), sale);
             seats.push(seat);
         }
@@ -149,10 +147,8 @@ impl World {
             if seats > 0 {
                 working += 1;
                 self.model.sales[index].first_use.get_or_insert(self.model.today);
-                let customer = self.model.sales[index].customer;
-                let listed =
-                    self.vendor().list(customer, &format!("devices?q=machine-{machine}")).await;
-                promise!(P6, !listed.is_empty(), "a device that takes seats is not listed");
+                let listed = self.listed(self.model.device_on(machine).unwrap()).await;
+                promise!(P6, !listed.is_null(), "a device that takes seats is not listed");
             }
         }
         let entitled = self.model.devices.iter().filter(|it| self.model.is_entitled(it, index));

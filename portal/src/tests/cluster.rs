@@ -67,7 +67,12 @@ impl Cluster {
 
     async fn start(time: Arc<Time>, authority: Authority, containers: [Vec<u8>; 3]) -> Self {
         let opened = containers.each_ref().map(|it| Container::decode(it).unwrap());
-        let nodes = bed::nodes_of(bed::limits(), &authority, opened, time.clone());
+        let nodes = bed::nodes_of(
+            bed::limits(),
+            &authority,
+            opened,
+            (time.clone(), getrandom::u64().unwrap()),
+        );
         let client = Client::connect(options(&nodes, bed::OPERATOR, &time)).await.unwrap();
         let (hosts, credential) = (Vec::new(), Credential::TokenFile(PathBuf::new()));
         let target =
@@ -113,6 +118,21 @@ impl Cluster {
         });
         let operator = self.authority.issue_operator("portal", validity()).unwrap();
         (address, format!("{}{}{ca}", operator.certificate_pem, operator.key_pem))
+    }
+
+    /// The nodes prove their shares of a new revision with their next heartbeats.
+    pub(super) async fn await_licenses(&self) {
+        for _ in 0..50 {
+            let (operator, is_live) = (self.operator(), |it: &v1::Share| it.state == "live");
+            let validity = operator.list_validity().await.unwrap().licenses;
+            let licenses = operator.status().await.unwrap().licenses;
+            if validity.iter().all(|it| it.pending.is_none())
+                && licenses.iter().all(|it| it.shares.iter().all(is_live))
+            {
+                return;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
     }
 
     pub(super) async fn backup(&self) -> Backup {

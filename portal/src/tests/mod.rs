@@ -5,6 +5,7 @@ mod check;
 mod cluster;
 mod model;
 mod restore;
+mod scripts;
 mod steps;
 mod time;
 mod vendor;
@@ -63,6 +64,11 @@ fn run(script: &[Step], coverage: &Mutex<Coverage>) -> Result<(), (String, usize
     outcome.map_err(|panic| (text(panic), taken.min(script.len())))
 }
 
+/// Unoptimized futures are large.
+fn thread() -> std::thread::Builder {
+    std::thread::Builder::new().stack_size(64 << 20)
+}
+
 /// The promise and what was broken, without the figures.
 fn headline(failure: &str) -> String {
     failure.split(": ").take(2).collect::<Vec<_>>().join(": ")
@@ -107,7 +113,7 @@ fn random_lives_keep_the_six_promises() {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| {
         for _ in 0..threads {
-            std::thread::Builder::new().stack_size(64 << 20).spawn_scoped(scope, work).unwrap();
+            thread().spawn_scoped(scope, work).unwrap();
         }
     });
     let (failures, Coverage { pairs, customer_days }) =

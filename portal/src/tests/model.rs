@@ -78,6 +78,10 @@ pub(super) struct Device {
     pub codes: BTreeSet<usize>,
     /// Its machine was reinstalled, which nobody told the portal.
     pub is_wiped: bool,
+    /// The portal's name for it.
+    pub uid: String,
+    /// A restored portal knows it only from its cluster, and so not its machine.
+    pub is_adopted: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -370,7 +374,8 @@ impl Model {
         });
         // A reinstalled computer gets its own place back.
         devices.retain(|it| {
-            (it.machine, it.customer, it.person) != (new.machine, new.customer, new.person)
+            it.is_adopted
+                || (it.machine, it.customer, it.person) != (new.machine, new.customer, new.person)
         });
         devices.push(new);
         devices
@@ -396,7 +401,7 @@ impl Model {
                         && usable.contains(&index)
                         && has_room(&index)
                 }
-                None => usable.iter().any(has_room) || (usable.len() > 1 && devices.len() <= 6),
+                None => usable.iter().any(has_room),
             }
     }
 

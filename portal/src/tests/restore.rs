@@ -89,7 +89,7 @@ impl World {
                     );
                     promise!(
                         P4,
-                        was || !is,
+                        was || !is || before.is_revoked,
                         "a restore gives a place back to a site that has left"
                     );
                 }
@@ -103,13 +103,11 @@ impl World {
 
     /// A cluster does not know how a device signed in, so it keeps just the licenses that it has.
     async fn reread_devices(&mut self) {
-        let listed = self.vendor().list(STAFF, "devices").await;
         for index in 0..self.model.devices.len() {
+            let listed = self.listed(&self.model.devices[index]).await;
+            self.model.devices[index].is_adopted = listed["address"] == "";
             let device = &self.model.devices[index];
-            let own =
-                listed.iter().filter(|it| it["name"] == format!("machine-{}", device.machine));
-            let newest = own.max_by_key(|it| it["signed_in_at"].as_str());
-            if newest.is_some_and(|it| it["approved"] == false) {
+            if listed["approved"] == false {
                 let sales =
                     (0..self.tickets.len()).filter(|it| self.model.is_entitled(device, *it));
                 let codes = BTreeSet::from_iter(sales);

@@ -140,6 +140,8 @@ pub(super) fn script(seed: u64) -> Vec<Step> {
             weights.iter().position(|it| left.checked_sub(*it).map(|it| left = it).is_none());
         script.push(choices(random, &kinds, wanted)[index.unwrap()].1);
     }
+    // What no step has reached shows in the second year.
+    script.push(Step::Days(370));
     script
 }
 
@@ -161,7 +163,7 @@ fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, S
     vec![
         (5, Sell(any(random, kinds), plan, customer, extras)),
         (14, Activate(ticket, site)),
-        (8, Days(days)),
+        (10, Days(any(random, &[days, days, days, days, 340, 370]))),
         (2, Seats(ticket, seats)),
         (2 * machine, Machines(ticket, seats as usize)),
         (3, End(ticket, days)),

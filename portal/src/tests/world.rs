@@ -62,6 +62,7 @@ pub(super) struct World {
     pub licenses: BTreeMap<String, usize>,
     /// Why the last count of seats ended.
     pub refusal: String,
+    pub was_transferred: bool,
     pub user_ids: BTreeMap<(usize, usize), i64>,
     /// The stores of the model's borrows that are not returned, and the clients that made them.
     pub borrowed: Vec<(Client, borrow::Store)>,
@@ -95,6 +96,7 @@ impl World {
             tickets: Vec::new(),
             licenses: BTreeMap::new(),
             refusal: String::new(),
+            was_transferred: false,
             user_ids: BTreeMap::new(),
             borrowed: Vec::new(),
             clones: BTreeMap::new(),
@@ -232,6 +234,9 @@ impl World {
     /// Lets everything that is online catch up.
     pub(super) async fn settle(&mut self, checks: bool) {
         self.work(checks).await;
+        for cluster in self.hosting.values() {
+            cluster.await_licenses().await;
+        }
         for site in 0..ACCOUNTS {
             if !self.model.offline.contains(&site) {
                 self.sync(site).await;

@@ -1,5 +1,6 @@
 """Servers on loopback that receive the portal's webhook events and mail, or redirect to it."""
 
+import asyncio
 import email
 import email.policy
 import json
@@ -25,6 +26,7 @@ class Handler(BaseHTTPRequestHandler):
         for header in headers.items():
             self.send_header(*header)
         self.end_headers()
+        self.wfile.write(self.server.text)
 
     def log_message(self, *_):
         pass
@@ -33,7 +35,7 @@ class Handler(BaseHTTPRequestHandler):
 class Receiver(ThreadingHTTPServer):
     """Records each request, and sends `reply` while `answering` is set."""
 
-    request_queue_size = 64
+    request_queue_size, text = 64, b""
 
     def __init__(self, tls=None):
         super().__init__(("127.0.0.1", 0), Handler)
@@ -77,7 +79,7 @@ class Inbox:
     """An aiosmtpd handler. `refusals` maps an address to the reply that it gets."""
 
     def __init__(self):
-        self.mails, self.refusals = [], {}
+        self.mails, self.refusals, self.delay = [], {}, 0
 
     async def handle_RCPT(self, server, session, envelope, address, options):
         envelope.rcpt_tos.append(address)
@@ -86,6 +88,7 @@ class Inbox:
     async def handle_DATA(self, server, session, envelope):
         mail = email.message_from_bytes(envelope.content, policy=email.policy.default)
         self.mails.append((envelope.rcpt_tos, mail))
+        await asyncio.sleep(self.delay)
         return "250 OK"
 
     def take(self, address):

@@ -4,6 +4,7 @@ import base64
 import csv
 import itertools
 import json
+import os
 import re
 import shutil
 import ssl
@@ -20,7 +21,7 @@ import pytest
 import requests
 from portal_fixtures import Portal, psql, unique
 
-from conftest import Cluster, eventually, free_port
+from conftest import TRINE, Cluster, eventually, free_port
 
 pytest_plugins = ["portal_fixtures"]
 
@@ -148,6 +149,41 @@ def test_an_end_that_passed_between_syncs_takes_effect(site):
     assert not site.shown(ticket)["serving"]
     site.change(ticket, expiration=day(9))
     assert site.sync(ticket)["status"] == "updated"
+
+
+def test_one_command_sets_up_the_service_that_the_doctor_asks_for(own_site, cluster, tmp_path):
+    site = own_site
+    ticket = site.sell(site.api.product(defaults={"seats": 1, "subscription": "anniversary"}))
+    firm = "firm " + ticket["license"].split(":")[0]
+
+    def is_reported():
+        findings = cluster.json("cluster", "doctor", code=None)["findings"]
+        return any((it["code"], it["about"]) == ("NOT_SYNCED", firm) for it in findings)
+
+    assert is_reported()
+    # A private /etc and /var/lib, with the package's user and a systemctl that only records.
+    etc, state = tmp_path / "etc", tmp_path / "state"
+    for folder in (etc, state):
+        folder.mkdir()
+    (etc / "passwd").write_text("trine-sync:x:0:0::/:/bin/false\n")
+    (tmp_path / "systemctl").write_text(f'#!/bin/sh\necho "$@" >>{tmp_path}/calls\n')
+    (tmp_path / "systemctl").chmod(0o755)
+    host = ["bwrap", "--unshare-user", "--uid", "0", "--gid", "0", "--dev-bind", "/", "/"]
+    host += ["--bind", etc, "/etc", "--bind", state, "/var/lib"]
+    env = cluster.env | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    install = [TRINE, "license", "sync", "--install-service", "--portal", site.portal.url]
+    subprocess.run([*host, *install, "--send-reports"], env=env, check=True, timeout=120)
+    assert (tmp_path / "calls").read_text() == "enable trine-sync\nrestart trine-sync\n"
+    assert not is_reported()
+
+    site.change(ticket, seats=2)
+    unit = "set -a; . /etc/trine/sync.env; exec $0 license sync --every 1s $TRINE_SYNC_FLAGS"
+    command = [*host, "--die-with-parent", "/bin/sh", "-c", unit, TRINE]
+    with subprocess.Popen(command, env={"PATH": env["PATH"]}) as service:
+        try:
+            eventually(lambda: site.delivery(ticket) == "confirmed")
+        finally:
+            service.terminate()
 
 
 def test_a_ticket_sets_the_minimum_idle_timeout(site):

@@ -121,6 +121,18 @@ def test_a_failing_function_is_explained_and_harms_no_other_call(site):
     assert "1 MiB" in site.call("demo", "count", bytes((1 << 20) + 1), code=2)["message"]
 
 
+def test_constructors_run_first_and_calls_nest_deeply(site):
+    deep = "(if (result i64) (local.get 1) (then (call $deep (i32.const 0) {})) (else {}))"
+    deep = deep.format("(i32.sub (local.get 1) (i32.const 1))", "(i64.const 1)")
+    constructor = '(func (export "_initialize") (i32.store8 (i32.const 0) (i32.const 42))))'
+    own = module(count=COUNT, **{name: it[0] for name, it in FAULTS.items()})
+    site.upload("demo", module(deep=deep)[:-1] + constructor)
+    try:
+        assert site.call("demo", "deep", bytes(40_000)) == b"*"
+    finally:
+        site.upload("demo", own)
+
+
 def test_a_proof_serves_one_call_once_also_after_a_restart(site):
     call = site.prepare("demo", "reverse", b"ab")
     later = call["challenge"].replace("1", "2", 1)

@@ -13,7 +13,7 @@ from hosts import Machine
 from local_support import User, Vendor, at
 from portal_fixtures import Portal
 
-from conftest import TRINE, free_port, read_json
+from conftest import TRINE, eventually, free_port, read_json
 
 EXAMPLE_ROOT = Path(__file__).parents[3] / "client/examples/pinned/vendor.root"
 
@@ -210,4 +210,22 @@ def test_a_ticket_moves_from_a_single_server_to_a_cluster_and_back(
 
         laptop = User(tmp_path / "laptop")
         on_server("license", "install", vendor.license(laptop, "cam"), code=3)
+        process.communicate(timeout=60)
+
+
+def test_a_single_server_fetches_a_renewal_by_itself(portal, vendor, tmp_path):
+    terms = {"hosting": "server", "seats": 2, "subscription": "monthly", "renew_on_payment": True}
+    ticket, office = portal.api.ticket(portal.api.product(defaults=terms)), User(tmp_path / "office")
+    server = office.home / "server"
+    serve = ["--json", "serve", "--dir", server, "--listen", f"127.0.0.1:{free_port()}"]
+    command = office.command([*serve, "--while-stdin-open", "--sync-every", "1s"])
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    root = portal.json("import", vendor.keys)["root_fingerprint"]
+    with subprocess.Popen(command, env=office.env, **pipes) as process:
+        read_json(process.stdout)
+        activate = ["license", "activate", ticket["code"], "--portal", portal.url]
+        office.run("--context", server / "context.toml", *activate, "--root-fingerprint", root)
+        path = f"tickets/{ticket['id']}"
+        assert portal.api.post(f"{path}/renew")["delivery"] == "issued"
+        eventually(lambda: portal.api.get(path)["delivery"] == "confirmed")
         process.communicate(timeout=60)

@@ -4,6 +4,7 @@ import re
 import socket
 import ssl
 import subprocess
+import time
 
 import pytest
 from aiosmtpd.smtp import AuthResult
@@ -98,16 +99,27 @@ def test_a_customer_has_a_daily_limit_of_mail(mailing):
 
 def test_a_refusal_is_final_or_retried_and_a_changed_address_gets_no_link(mailing, inbox):
     api = mailing.api
-    users = unknown, greylisted = api.user("staff"), api.user("staff")
+    users = unknown, greylisted, limited = [api.user("staff") for _ in range(3)]
+    inbox.refusals[limited["email"]] = "550 5.4.5 Daily sending limit exceeded"
     inbox.refusals |= {unknown["email"]: "550 No such user", greylisted["email"]: "451 Later"}
     for user in users:
         api.post(f"users/{user['id']}/mail")
-    for user, status in zip(users, ("failed", "pending"), strict=True):
+    for user, status in zip(users, ("failed", "pending", "pending"), strict=True):
         [message] = eventually(lambda u=user: [it for it in outbox(api, u["email"]) if it["error"]])
         assert message["status"] == status
         assert inbox.refusals[user["email"]][4:] in message["error"]
     api.put(f"users/{greylisted['id']}", email="new-" + greylisted["email"], role="staff")
     assert not outbox(api, greylisted["email"])
+
+
+def test_a_server_that_is_slow_after_the_final_dot_gets_the_mail_once(tmp_path):
+    with mail_server() as inbox, Portal(tmp_path, flags=inbox.flags) as portal:
+        inbox.delay, user = 35, portal.api.user("staff")
+        portal.api.post(f"users/{user['id']}/mail")
+        inbox.take(user["email"])
+        time.sleep(inbox.delay)
+        eventually(lambda: outbox(portal.api, user["email"])[0]["status"] == "delivered")
+        assert outbox(portal.api, user["email"])[0]["attempts"] == 1
 
 
 def test_each_end_is_announced_once_at_30_and_7_days(tmp_path, new_database, inbox):

@@ -140,7 +140,7 @@ def test_a_lost_reply_to_a_rollback_frees_the_writer(tmp_path, postgres):
         portal.api.customer()
 
 
-def test_a_database_that_refuses_writes_is_unhealthy(tmp_path, postgres):
+def test_a_database_that_refuses_writes_is_unhealthy_until_the_failover_ends(tmp_path, postgres):
     with Portal(tmp_path, postgres()) as portal:
         name = parts(portal.database)[1]
         portal.sql(f"""ALTER DATABASE "{name}" SET default_transaction_read_only = on;
@@ -148,3 +148,8 @@ def test_a_database_that_refuses_writes_is_unhealthy(tmp_path, postgres):
             WHERE datname = '{name}' AND pid <> pg_backend_pid()""")
         eventually(lambda: health(portal) == 503)
         portal.api.get("tickets")
+        # Sessions keep their setting, as a connection to a standby keeps its server.
+        reset = f'ALTER DATABASE "{name}" RESET default_transaction_read_only'
+        portal.sql(f"SET default_transaction_read_only = off; {reset}")
+        eventually(lambda: health(portal) == 200)
+        portal.api.ticket()

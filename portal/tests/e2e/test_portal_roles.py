@@ -43,8 +43,9 @@ def other(portal):
     records = {"resellers": reseller, "customers": customer, "users": user, "groups": group}
     records |= {"products": product, "tickets": ticket, "keys": key}
     portal.sql(f"""INSERT INTO activations
-        (ticket_id, customer_id, cluster, kind, name, state, activated_at) VALUES
-        ({ticket["id"]}, {customer["id"]}, 'c', 'machine', 'hidden pc', 'active', '')""")
+        (ticket_id, customer_id, owner_id, cluster, kind, name, state, activated_at) VALUES
+        ({ticket["id"]}, {customer["id"]}, {customer["id"]},
+        'c', 'machine', 'hidden pc', 'active', '')""")
     (records["activations"],) = api.get(f"tickets/{ticket['id']}/activations")["items"]
     portal.sql(f"""INSERT INTO devices (uid, customer_id, user_id, approved_flag, name, address,
         key_digest, token_digest, signed_in_at) VALUES
@@ -194,3 +195,49 @@ def test_logins_are_rate_limited(portal):
     assert log_in(PASSWORD, Origin="http://localhost:1") == 403
     assert {log_in("wrong") for _ in range(15)} == {401, 429}
     assert log_in(PASSWORD) == 429
+
+
+def test_one_address_belongs_to_two_customers_and_one_cannot_guess_for_the_other(portal):
+    ours, theirs = (portal.api.customer() for _ in "ab")
+    first = portal.api.user("customer-user", customer_id=ours["id"])
+    second = portal.api.user("customer-user", customer_id=theirs["id"], email=first["email"])
+    portal.api.post("users", 422, role="customer-user", customer_id=ours["id"], email=first["email"])
+    for user in (first, second):
+        sign_in(portal, user)
+
+    def log_in(password=PASSWORD, **fields):
+        form = {"email": first["email"], "password": password} | fields
+        return http().post(f"{portal.url}/login", form, allow_redirects=False)
+
+    def entries(user):
+        log = portal.api.get("audit-log", subject=f"user/{user['id']}", q="log_in")
+        return len(log["items"])
+
+    choice = log_in()
+    assert ours["name"] in choice.text and theirs["name"] in choice.text
+    assert PASSWORD not in choice.text and not choice.cookies
+    assert log_in(user=second["id"]).is_redirect
+    assert (entries(first), entries(second)) == (0, 1)
+
+    # The second customer's administrator sets guesses as the password of their own user.
+    def guess(password):
+        link = portal.api.post(f"users/{second['id']}/invitation")["path"]
+        http().post(portal.url + link, {"password": password})
+        return log_in(password)
+
+    assert all(guess(f"a wrong guess {number}").is_redirect for number in range(12))
+    assert guess(PASSWORD).is_redirect and entries(first) == 0
+
+
+def test_a_new_password_can_sign_out_the_users_devices(portal):
+    customer = portal.api.customer()
+    user = portal.api.user("customer-user", customer_id=customer["id"])
+    sign_in(portal, user)
+    portal.sql(f"""INSERT INTO devices (uid, customer_id, user_id, approved_flag, name, address,
+        key_digest, token_digest, signed_in_at) VALUES
+        ('t', {customer["id"]}, {user["id"]}, 1, 'of a thief', '::1', 'k', '{"1" * 64}', '')""")
+    for choice, devices in [({}, 1), ({"remove_devices": "true"}, 0)]:
+        link = portal.url + portal.api.post(f"users/{user['id']}/invitation")["path"]
+        assert "sign out all my devices" in http().get(link).text
+        assert http().post(link, {"password": PASSWORD} | choice).ok
+        assert len(portal.api.get("devices", customer_id=customer["id"])["items"]) == devices

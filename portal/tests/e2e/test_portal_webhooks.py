@@ -1,6 +1,7 @@
 """Webhooks, verified with the library of Standard Webhooks, and the example for a shop."""
 
 import json
+import random
 import subprocess
 import sys
 from datetime import datetime, timedelta, timezone
@@ -136,47 +137,54 @@ def test_two_portals_send_each_event_once_and_finish_for_each_other(tmp_path, po
         assert len(receiver.of_type("webhook.create")) == 2
 
 
-def test_the_shop_example_sells_renews_and_suspends(tmp_path):
+def test_the_shop_example_gives_one_result_for_events_in_any_order(tmp_path):
     secret = "whsec_" + "c2hvcCBzZWNyZXQg" * 2
     with mail_server() as inbox, Portal(tmp_path, flags=inbox.flags) as portal:
-        terms = {"seats": 1, "subscription": "monthly", "renew_on_payment": True, "grace_days": 7}
+        terms = {"seats": 1, "subscription": "calendar-year", "renew_on_payment": True}
         item = portal.api.product(defaults=terms)["item"]
+        for number in range(50):  # The item is on the second page of its search.
+            portal.api.product(item=f"{item}-{number}")
         scopes = "catalog:read,customers:read,customers:write,tickets:read,tickets:write"
         key = portal.json("key", "shop", "--scope", scopes)["secret"]
         env = {"PORTAL_URL": portal.url, "PORTAL_KEY": key, "SHOP_SECRET": secret}
         command = [sys.executable, Path(__file__).parents[2] / "examples/shop.py", "0"]
+        year = datetime.now(timezone.utc).year
+        order = {"item": item, "seats": 3, "customer": "cus_1", "company": "Example Ltd"}
+        order |= {"email": "buyer@example.com", "starts_on": f"{year}-01-01"}
+        events = [
+            ("order.paid", order),
+            ("invoice.paid", {"invoice": "first", "paid_through": f"{year}-12-31"}),
+            ("invoice.paid", {"invoice": "second", "paid_through": f"{year + 1}-12-31"}),
+            ("invoice.paid", {"invoice": "proration", "paid_through": f"{year + 1}-12-31"}),
+            ("dispute.opened", {"dispute": "d1"}),
+            ("dispute.won", {"dispute": "d1"}),
+            ("subscription.canceled", {}),
+        ]
 
-        def send(kind, signer=secret, **data):
-            """Sends the event twice, as a shop may."""
+        def send(subscription, kind, data, signer=secret):
             name, now = unique("msg"), datetime.now(timezone.utc)
-            body = json.dumps({"type": kind, "data": data | {"subscription": "sub_1"}})
+            body = json.dumps({"type": kind, "data": data | {"subscription": subscription}})
             headers = {"webhook-id": name, "webhook-timestamp": str(int(now.timestamp()))}
             headers["webhook-signature"] = Webhook(signer).sign(name, now, body)
-            return {requests.post(url, body, headers=headers, timeout=60).status_code for _ in "ab"}
+            return requests.post(url, body, headers=headers, timeout=60).status_code
 
-        def ticket():
-            [only] = portal.api.get("tickets")["items"]
-            return only
+        def state(subscription):
+            [ticket] = portal.api.get("tickets", reference=subscription)["items"]
+            periods = portal.api.get(f"tickets/{ticket['id']}/periods")["items"]
+            return ticket["status"], ticket["ends_on"], len(periods)
 
-        with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, text=True) as shop:
+        options = {"env": env, "cwd": tmp_path, "stdout": subprocess.PIPE, "text": True}
+        with subprocess.Popen(command, **options) as shop:
             try:
                 url = shop.stdout.readline().strip()
-                order = {"item": item, "seats": 3, "customer": "cus_1", "company": "Example Ltd"}
-                order["email"] = "buyer@example.com"
-                assert send("order.paid", "whsec_" + "A" * 32, **order) == {401}
-                assert send("invoice.paid", invoice="in_2") == {503}
-                assert send("order.paid", **order) == {204}
-                assert ticket()["code"] in inbox.take(order["email"]).get_content()
-                assert send("invoice.paid", invoice="in_2") == {204}
-                assert len(portal.api.get(f"tickets/{ticket()['id']}/periods")["items"]) == 2
-                for kind, status in [
-                    ("dispute.opened", "suspended"),
-                    ("dispute.won", "active"),
-                    ("subscription.canceled", "canceled"),
-                ]:
-                    assert (send(kind), ticket()["status"]) == ({204}, status)
-                portal.api.post(f"tickets/{ticket()['id']}/revoke")
-                assert send("subscription.canceled") == {204}
+                assert send("forged", *events[0], "whsec_" + "A" * 32) == 401
+                shuffled = (random.Random(seed).sample(events * 2, 14) for seed in range(8))
+                for number, sequence in enumerate([events, events[::-1], *shuffled]):
+                    assert {send(f"sub_{number}", *event) for event in sequence} == {204}
+                    assert state(f"sub_{number}") == ("canceled", f"{year + 1}-12-31", 2)
+                    assert "activate" in inbox.take(order["email"]).get_content()
+                assert send("sub_0", "dispute.opened", {"dispute": "d2"}) == 204
+                assert send("sub_0", *events[5]) == 204 and state("sub_0")[0] == "suspended"
             finally:
                 shop.terminate()
-        assert len(portal.api.get("messages")["items"]) == 1
+        assert len(portal.api.get("messages")["items"]) == 10

@@ -4,6 +4,7 @@
 //! the same name as `cli/tests/online`, which runs `trine-portal`, so that
 //! `cargo test --workspace --test online` builds it. The pytest suites run that binary too.
 
+mod layout;
 mod released;
 
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! The rules of feature level 4: needed features, bought licenses before trials, and moves.
 
 use ledger::command::{
-    AcquireOption, AcquireWith, Batch, Command, Item, LeaseId, Outcome, Refusal,
+    AcquireOption, AcquireWith, Batch, Command, Item, LeaseId, Outcome, RecordPortal, Refusal,
 };
 use ledger::level::Level;
 use ledger::policy::Effect;
@@ -181,4 +181,28 @@ fn features_keep_their_bytes() {
     let commands = vec![Command::AcquireWith(AcquireWith { acquire, options })];
     let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
     golden("batch-2-level-4-features.bin", &Batch { stamp, commands }.encode().unwrap());
+}
+
+#[test]
+fn a_firms_portal_is_recorded_and_only_a_sync_renews_its_date() {
+    let mut cluster = selling([license(1, 1, 1, PRO)]);
+    let firm = license(1, 1, 1, PRO).license.firm;
+    let portal = |synced| {
+        let (url, ca) = ("https://portal.example.com".into(), String::new());
+        Command::RecordPortal(RecordPortal { firm, url, ca, synced })
+    };
+    let mut record = |synced| {
+        cluster.pass(1_000);
+        cluster.apply(portal(synced)).unwrap();
+        let (record, date) = cluster.ledger.portal_of(firm).unwrap();
+        (record.synced, *date)
+    };
+    let (activated, synced) = (record(false), record(true));
+    assert!(!activated.0 && synced.0 && activated.1 < synced.1);
+    assert_eq!(record(false), synced);
+
+    golden("snapshot-2-level-4-portal.bin", &cluster.ledger.snapshot());
+    let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
+    let batch = Batch { stamp, commands: vec![portal(true)] };
+    golden("batch-2-level-4-portal.bin", &batch.encode().unwrap());
 }

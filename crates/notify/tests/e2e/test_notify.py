@@ -104,6 +104,21 @@ def test_a_test_message_reaches_each_destination_or_says_why_not(notifier):
     assert notifier.events("TEST") == [("test", "notifier")] * 2
 
 
+def test_chat_services_get_their_format_and_a_refusal_is_quoted(notifier):
+    hook = notifier.hook
+    test = ("notify", "test", "--site", "<users/all>", "--webhook", hook.url, "--webhook-format")
+    for name in ("google-chat", "teams"):
+        notifier.cluster.run(*test, name)
+    chat, teams = (json.loads(body) for body, _ in hook.requests)
+    assert list(chat) == ["text"] and "<" not in chat["text"]
+    [attachment] = teams["attachments"]
+    assert attachment["contentType"] == "application/vnd.microsoft.card.adaptive"
+    assert "Test message" in attachment["content"]["body"][0]["inlines"][0]["text"]
+    hook.reply, hook.text = (400, {}), b"Unknown name data at /hook?token=t0ken"
+    refusal = notifier.cluster.run(*test, "json", code=1).stderr
+    assert "Unknown name data" in refusal and "t0ken" not in refusal
+
+
 @pytest.mark.parametrize(
     "flags",
     [

@@ -160,7 +160,7 @@ pub(crate) fn nodes() -> Vec<Doors> {
 pub(crate) fn nodes_within(limits: Limits) -> Vec<Doors> {
     let authority = Authority::create("works", validity()).expect("an authority");
     let container = |_| Container::create(ActId(7), &mut UnwrapErr(rand::rngs::SysRng));
-    nodes_of(limits, &authority, [(); 3].map(container), Arc::new(SinceStart(Instant::now())))
+    nodes_of(limits, &authority, [(); 3].map(container), (Arc::new(SinceStart(Instant::now())), 0))
 }
 
 /// The same, with these containers and this clock.
@@ -168,10 +168,10 @@ pub(crate) fn nodes_of(
     limits: Limits,
     authority: &Authority,
     containers: [Container; 3],
-    clock: Arc<dyn Clock>,
+    (clock, seed): (Arc<dyn Clock>, u64),
 ) -> Vec<Doors> {
     let houses = Arc::new(OnceLock::new());
-    let start = |(id, it)| node((id, it), limits, authority, houses.clone(), clock.clone());
+    let start = |(id, it)| node((id, it), limits, authority, houses.clone(), (clock.clone(), seed));
     let all: Vec<Doors> = (1..).zip(containers).map(start).collect();
     assert!(houses.set(all.clone()).is_ok(), "built once");
     all
@@ -182,7 +182,7 @@ fn node(
     limits: Limits,
     authority: &Authority,
     houses: Arc<OnceLock<Vec<Doors>>>,
-    clock: Arc<dyn Clock>,
+    (clock, seed): (Arc<dyn Clock>, u64),
 ) -> Doors {
     let (knock_clients, clients) = mpsc::channel(1);
     let (knock_peers, peers) = mpsc::channel(1);
@@ -206,7 +206,7 @@ fn node(
     let metrics = Arc::new(Metrics::new("memory"));
     let world = World {
         clock,
-        entropy: Arc::new(Seeded(Mutex::new(StdRng::seed_from_u64(id)))),
+        entropy: Arc::new(Seeded(Mutex::new(StdRng::seed_from_u64(seed ^ id)))),
         boot: [1; 16],
         disk: Platter::new().open(),
         container,

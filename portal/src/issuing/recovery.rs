@@ -1,0 +1,313 @@
+//! What a restored portal learns from the licenses that sites still have.
+//!
+//! Each license carries a note of its ticket. A revision that the portal signed and no longer
+//! knows brings the ticket and its activation up to that state. Changes since the restore stay.
+
+use license::package::Package;
+use license::product::WallTime;
+use license::request::ClusterRequest;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use trine_activation::{CheckIn, File};
+use vendor::directory::LogLine;
+
+use crate::db::Tx;
+use crate::domain::{
+    Activation, ActivationState, Actor, AuditEntry, Day, Hosting, LineKind, Refill, Status, Terms,
+    Ticket, cluster_spelling,
+};
+use crate::error::{Error, Result};
+use crate::portal::Portal;
+
+/// The name in the audit log.
+const ACTOR: &str = "recovery";
+const PACKAGES_MAX: usize = 64;
+
+/// A ticket and its activation when a license was signed. The site can read it.
+#[derive(Serialize, Deserialize)]
+struct Note {
+    ticket: i64,
+    created_at: String,
+    /// The ticket's latest entry in the audit log.
+    audit: i64,
+    /// The id and code.
+    product: (i64, u32),
+    /// Without `text`, which the license has.
+    terms: Terms,
+    starts_on: Day,
+    ends_on: Option<Day>,
+    canceled_on: Option<Day>,
+    suspended_on: Option<Day>,
+    revoked: bool,
+    moves_used: u32,
+    state: ActivationState,
+    opened_ms: WallTime,
+    spent_before: Refill,
+}
+
+impl Portal {
+    /// In a transaction of its own, so that the events stay if the machine is then refused.
+    pub(super) async fn recover_from_machine(
+        &self,
+        request: &ClusterRequest,
+        body: &CheckIn,
+    ) -> Result<()> {
+        if request.machine().is_none() || body.packages.is_empty() {
+            return Ok(());
+        }
+        let mut tx = self.write(&Actor::portal()).await?;
+        for File(package) in body.packages.iter().take(PACKAGES_MAX) {
+            tx.recover(package, Some((request, body))).await?;
+        }
+        tx.commit().await
+    }
+}
+
+impl Tx {
+    pub(super) async fn note(&mut self, ticket: &Ticket, site: &Activation) -> Result<Vec<u8>> {
+        let sql = "SELECT MAX(id) FROM audit_log WHERE subject = $1";
+        let note = Note {
+            ticket: ticket.id,
+            created_at: ticket.created_at.clone(),
+            audit: self.number(sql, json!([format!("ticket/{}", ticket.id)])).await?.unwrap_or(0),
+            product: (ticket.product_id, ticket.product_code),
+            terms: Terms { text: None, ..ticket.terms.clone() },
+            starts_on: ticket.starts_on,
+            ends_on: ticket.ends_on,
+            canceled_on: ticket.canceled_on,
+            suspended_on: ticket.suspended_on,
+            revoked: ticket.status == Status::Revoked,
+            moves_used: ticket.moves_used,
+            state: site.state,
+            opened_ms: self.activation(site.id).await?.opened_ms,
+            spent_before: site.spent_before,
+        };
+        serde_json::to_vec(&note).map_err(Error::internal)
+    }
+
+    /// Adopts a package that the portal signed and has lost, and ignores any other. The caller
+    /// has checked that it comes from its site: by a receipt, or by a machine's request.
+    pub(crate) async fn recover(
+        &mut self,
+        file: &[u8],
+        machine: Option<(&ClusterRequest, &CheckIn)>,
+    ) -> Result<()> {
+        let actor = std::mem::replace(&mut self.actor, Actor::system(ACTOR));
+        let outcome = self.adopt(file, machine).await;
+        self.actor = actor;
+        outcome
+    }
+
+    async fn adopt(
+        &mut self,
+        file: &[u8],
+        machine: Option<(&ClusterRequest, &CheckIn)>,
+    ) -> Result<()> {
+        let Ok(package) = Package::decode(file) else { return Ok(()) };
+        let terms = package.claimed_terms();
+        let Some(Ok(note)) = terms.note().map(serde_json::from_slice::<Note>) else {
+            return Ok(());
+        };
+        let line =
+            LogLine::new(terms, package.claimed_containers().map(|it| it.to_string()).collect());
+        let entry = &line.entry;
+        let sql =
+            "SELECT line_json FROM revisions WHERE cluster = $1 AND license = $2 AND serial >= $3";
+        let later: Vec<Value> =
+            self.all(sql, json!([entry.cluster, entry.license, entry.serial])).await?;
+        let is_known = later.iter().any(|it| it["line"]["issued_ms"] == entry.issued_ms);
+        let is_own = match machine {
+            Some((request, _)) => request.cluster() == terms.cluster,
+            None => !terms.hosting().is_local(),
+        };
+        let Some(key) = self.current_key_of(&package).await?.filter(|_| is_own && !is_known) else {
+            return Ok(());
+        };
+        if package.verify_signatures(&[key.root()?]).is_err() {
+            return Ok(());
+        }
+        let sql = "SELECT id FROM tickets WHERE id = $1 AND created_at = $2";
+        let holding = self.holding(&entry.cluster, &entry.license).await?;
+        if self.number(sql, json!([note.ticket, note.created_at])).await?.is_none() {
+            let detail = json!({
+                "license": entry.license, "cluster": entry.cluster, "product_id": note.product.0,
+                "created_at": note.created_at, "terms": note.terms, "ends_on": note.ends_on,
+            });
+            return match holding {
+                Some(_) => Ok(()),
+                None => self.audit_once("ticket.lost", note.ticket, detail).await,
+            };
+        }
+        if holding.as_ref().is_some_and(|it| it.ticket_id != note.ticket) {
+            return Ok(());
+        }
+        let detail = json!({"serial": entry.serial, "license": entry.license, "adopted": true});
+        self.audit("ticket.unknown_revision", note.ticket, detail).await?;
+        self.adopt_state(&note, &line).await?;
+
+        let ticket = self.current_ticket(note.ticket).await?;
+        let mut site = match (holding, machine) {
+            (Some(holding), _) => self.activation(holding.activation_id).await?,
+            (None, Some((request, body))) => self.lost_machine(&ticket, request, body).await?,
+            (None, None) => {
+                self.cluster_activation(&ticket, &entry.cluster, Hosting::Cluster).await?
+            }
+        };
+        site.cluster.clone_from(&entry.cluster);
+        let history = self.history(&site, &entry.product).await?;
+        let request =
+            history.into_iter().rfind(|it| it.is_for(&entry.containers)).and_then(|it| it.request);
+        let id = self.add_revision(&site, &entry.product, &line).await?;
+        let signed = json!({
+            "revoked": terms.is_revocation(), "firm_key_id": key.id, "request": request,
+            "package": File(file.to_vec()),
+        });
+        self.update("revisions", id, signed).await?;
+        if site.account.is_none() {
+            self.adopt_activation(&ticket, site, &note, &line).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the ticket the note's state, with the changes that were made since.
+    async fn adopt_state(&mut self, note: &Note, line: &LogLine) -> Result<()> {
+        let (before, issued) =
+            (self.current_ticket(note.ticket).await?, WallTime(line.entry.issued_ms));
+        // A database that was restored by other means repeats ids, so the time counts too.
+        let sql = "SELECT * FROM audit_log WHERE subject = $1 AND actor <> $2 \
+                   AND (id > $3 OR created_at > $4) ORDER BY id";
+        let args = json!([
+            format!("ticket/{}", before.id),
+            ACTOR,
+            note.audit,
+            common::dates::show_date(issued)
+        ]);
+        let since: Vec<AuditEntry> = self.all(sql, args).await?;
+        let has =
+            |verbs: &[&str]| since.iter().any(|it| verbs.contains(&&it.action["ticket.".len()..]));
+        let product =
+            self.product(note.product.0).await.ok().filter(|it| it.code == note.product.1);
+        let is_open = issued > before.adopted_ms
+            && before.status != Status::Revoked
+            && !has(&["change_item"]);
+        let Some(product) = product.filter(|_| is_open) else { return Ok(()) };
+
+        let text = match line
+            .entry
+            .sold
+            .as_ref()
+            .filter(|_| line.entry.product == cluster_spelling(&product.name))
+        {
+            Some(sold) => Some(sold.text.clone()).filter(|it| !it.is_empty()),
+            None => before.terms.text.clone(),
+        };
+        let terms = with_changes(Terms { text, ..note.terms.clone() }, &since);
+        let Ok(terms) = terms.and_then(|it| it.sold().map(|_| it)) else { return Ok(()) };
+        let mut fields =
+            json!({"adopted_ms": issued, "moves_used": before.moves_used.max(note.moves_used)});
+        if product.id != before.product_id {
+            fields["product_id"] = product.id.into();
+            fields["includes"] = json!(self.included_products(&product).await?);
+            let old = json!({"product_id": before.product_id, "terms": before.terms});
+            let detail = json!({"before": old, "product_id": product.id, "terms": terms});
+            self.audit("ticket.change_item", before.id, detail).await?;
+        }
+        self.update("tickets", before.id, fields).await?;
+        let mut ticket = Ticket { terms, ..self.ticket(before.id).await? };
+        if !has(&["suspend", "reinstate"]) {
+            ticket.suspended_on = note.suspended_on;
+        }
+        if !has(&["cancel", "resume"]) {
+            ticket.canceled_on = note.canceled_on;
+        }
+        ticket.starts_on = ticket.starts_on.max(note.starts_on);
+        ticket.status = ticket.running_status();
+        let added = Refill::of(&ticket.terms).less(Refill::of(&before.terms));
+        self.book_difference(LineKind::Import, &before, &ticket, added).await?;
+        let ends_on = match note.ends_on {
+            _ if has(&["correct_end"]) => ticket.ends_on,
+            noted if has(&["renew", "change"]) && noted.is_none() || has(&["renew"]) => {
+                noted.max(ticket.ends_on)
+            }
+            noted => noted,
+        };
+        if let Some(day) = ends_on.filter(|day| *day >= ticket.starts_on).or(ticket.ends_on) {
+            self.set_last_day(&mut ticket, day).await?;
+            if (ticket.canceled_on, before.status) != (before.canceled_on, Status::Active) {
+                ticket.reschedule(self.today());
+            }
+            self.advance(ticket).await?;
+        } else {
+            self.start_ticket(ticket).await?;
+        }
+        if note.revoked {
+            self.revoke_ticket(before.id).await?;
+        }
+        Ok(())
+    }
+
+    /// Opens or ends an activation as the note says, unless it was opened again since.
+    async fn adopt_activation(
+        &mut self,
+        ticket: &Ticket,
+        mut site: Activation,
+        note: &Note,
+        line: &LogLine,
+    ) -> Result<()> {
+        let sql = "SELECT COUNT(*) FROM revisions WHERE activation_id = $1";
+        let is_new = self.number(sql, json!([site.id])).await? == Some(1);
+        let is_reopened = is_new || note.opened_ms > site.opened_ms;
+        if is_reopened {
+            let mut fields = json!({
+                "state": ActivationState::Active, "ended_at": null, "opened_ms": note.opened_ms,
+                "spent_before": note.spent_before,
+            });
+            if site.kind.is_local() {
+                let used = site.used.entry(line.entry.product.clone()).or_default();
+                *used = used.merge(line.placement.used);
+                (fields["used"], fields["first_serial"]) =
+                    (json!(site.used), json!(line.entry.serial));
+            }
+            self.update("activations", site.id, fields).await?;
+        } else if note.opened_ms < site.opened_ms {
+            return Ok(());
+        }
+        // The note has counted the moves.
+        let mut in_use = self.activations_in_use(ticket.id).await?;
+        in_use.iter_mut().for_each(|it| it.uses_move = false);
+        let own = in_use.iter().position(|it| it.id == site.id);
+        match (own, note.state) {
+            (None, _) | (_, ActivationState::Active) => {}
+            (Some(_), ActivationState::Leaving) => {
+                self.update("activations", site.id, json!({"state": note.state})).await?;
+            }
+            (Some(own), ended) => self.end_activation(&mut in_use.remove(own), ended).await?,
+        }
+        // With one place, the site that took it last has it. The others must have left before.
+        in_use.sort_by_key(|it| it.opened_ms);
+        if let (1, Some((last, earlier))) = (ticket.terms.machines(), in_use.split_last_mut()) {
+            for other in earlier {
+                self.end_activation(other, ActivationState::Freed).await?;
+            }
+            let cluster = (!last.kind.is_local()).then_some(&last.cluster);
+            self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
+        }
+        self.summarize_delivery(ticket.id).await.map(drop)
+    }
+}
+
+/// `terms` with the changes and refills of these entries.
+fn with_changes(mut terms: Terms, entries: &[AuditEntry]) -> Result<Terms> {
+    for AuditEntry { action, detail, .. } in entries {
+        if action == "ticket.refill" {
+            crate::error::parse::<Refill>(detail.clone())?.add_to(&mut terms)?;
+        } else if action == "ticket.change" {
+            let (before, after) = (&detail["before"], &detail["terms"]);
+            let named = [before, after].into_iter().filter_map(Value::as_object).flatten();
+            let changed = named.filter(|(name, _)| before[name] != after[name]);
+            terms = terms
+                .patched(changed.map(|(name, _)| (name.clone(), after[name].clone())).collect())?;
+        }
+    }
+    Ok(terms)
+}

@@ -1,0 +1,141 @@
+//! Fixed scripts: cases in which two features once met badly, and every route that changes state.
+
+use std::sync::Mutex;
+
+use super::steps::Extra::*;
+use super::steps::Kind::*;
+use super::steps::Plan::*;
+use super::steps::Step::{self, *};
+use super::steps::{Holder, Kind};
+use super::vendor::{ROUTES, without_ids};
+
+const fn sell(kind: Kind) -> Step {
+    Sell(kind, Forever, 0, [Plain; 2])
+}
+
+const ANA: Step = Invite(0, 0);
+
+#[rustfmt::skip]
+const SCRIPTS: &[(&str, &[Step])] = &[
+    ("a colleague's trial takes no revenue", &[
+        ANA, Invite(0, 1), Sell(Personal, Forever, 0, [Units; 2]), Approve(0, 0, 0),
+        Sell(Personal, Trial, 0, [Units, Gratis]), Assign(1, Holder::Person(1)), Approve(0, 1, 1),
+        Consume(0, 0, 500), Price(0, 70), Consume(0, 0, 300), Consume(1, 0, 1),
+    ]),
+    ("a server bills each license at the price of its time", &[
+        Sell(Server, Forever, 0, [Units; 2]), Sell(Server, Forever, 1, [Units, Gratis]), Activate(0, 0),
+        Activate(1, 0), Consume(0, 0, 900), ChangeItem(0), Consume(0, 0, 900), Move(0),
+    ]),
+    ("borrowed seats are deducted after a move", &[
+        sell(Server), Activate(0, 0), Borrow(0, 0), Borrow(0, 0), Deactivate(0, 0), Activate(0, 1),
+        Return(0), Activate(0, 1), Days(40), Free(0, 0),
+    ]),
+    ("and after a hosted ticket changes its customer", &[
+        sell(Team), Activate(0, 0), Borrow(0, 0), Transfer(0), Activate(0, 1), Days(40),
+    ]),
+    ("a stolen laptop stays removed", &[
+        ANA, sell(Team), Approve(0, 0, 0), Backup, RemoveDevice(0), Restore(0, 2), Approve(0, 0, 1),
+    ]),
+    ("a restore keeps a renewal and a refill, and repeats no id", &[
+        Sell(Server, Paid, 0, [Units; 2]), Activate(0, 0), Backup, Renew(0), Refill(0), sell(Machine),
+        Restore(0, 3), sell(Machine),
+    ]),
+    ("also of a hosted ticket", &[
+        Sell(Team, Paid, 0, [Units; 2]), Backup, Activate(0, 0), Renew(0), Refill(0), Restore(0, 3),
+        RemoveDevice(0),
+    ]),
+    ("a new code ends the access by the old one", &[
+        ANA, sell(Team), Activate(0, 0), RemoveUser(0, 0), NewCode(0),
+    ]),
+    ("a new root interrupts nobody", &[
+        sell(Team), sell(Server), sell(Machine), Activate(0, 0), Activate(1, 0), Activate(2, 1),
+        ReplaceRoot, Seats(0, 3), Suspend(1), Sell(Team, Forever, 1, [Plain; 2]), Activate(3, 2),
+        ChangeOver(0), Reinstate(1), ReplaceKey, Reinstall(1), Activate(2, 1), MoveAccount(0), Resync(0),
+    ]),
+    ("one person belongs to two customers", &[
+        ANA, Invite(1, 0), sell(Team), Assign(0, Holder::Group), JoinOrLeave(0, 0), Approve(0, 0, 0),
+        RemoveUser(1, 0), JoinOrLeave(0, 0), SignOut(0),
+    ]),
+    ("a new customer sees nothing of the previous one", &[
+        sell(Machine), sell(Server), Activate(0, 0), Activate(1, 0), Transfer(0), Transfer(1),
+    ]),
+    ("each machine has its own trial", &[
+        Sell(Machine, Trial, 0, [TwoMachines; 2]), Activate(0, 0), Days(40), Deactivate(0, 0), Activate(0, 1),
+    ]),
+    ("a deactivation frees a place or keeps the license", &[
+        Sell(Machine, Forever, 0, [NoMoves; 2]), Activate(0, 0), Reinstall(0), Activate(0, 0), Deactivate(0, 0),
+    ]),
+    ("clones are listed and limited", &[
+        Sell(Machine, Forever, 0, [Contact; 2]), Activate(0, 0), CloneMachine(0), Days(1), Days(1), Days(25),
+        Days(9),
+    ]),
+    ("a reinstall reuses its place, and personal licenses add up", &[
+        ANA, sell(Personal), Approve(0, 0, 0), Reinstall(0), Approve(0, 0, 0), Reinstall(0), Approve(0, 0, 0),
+        Reinstall(0), Approve(0, 0, 0), Approve(0, 0, 1), Approve(0, 0, 2), sell(Personal), Approve(0, 0, 3),
+    ]),
+    ("a shortened ticket stops remote functions", &[
+        Sell(Machine, Fixed, 0, [Plain; 2]), Activate(0, 0), Offline(0), End(0, 1), Days(2),
+    ]),
+    ("a hosted trial expires", &[Sell(Team, Trial, 0, [Plain; 2]), Activate(0, 0), Days(40), End(0, 100)]),
+    ("payments and corrections", &[
+        Sell(Machine, Paid, 0, [Plain; 2]), Activate(0, 0), PayThrough(0, 729), PayThrough(0, 364),
+        Correct(0, 5), Cancel(0), Resume(0), Days(25), PayThrough(0, 90), Revoke(0),
+    ]),
+];
+
+/// The routes that need no step, and why.
+const EXEMPT: &[(&str, &str)] = &[
+    (
+        "They change names and settings, and not who may work or what is billed.",
+        "PUT /v1/product-groups/{}, POST /v1/resellers, PUT /v1/resellers/{}, PUT /v1/customers/{}, \
+         PUT /v1/groups/{}, DELETE /v1/groups/{}, PUT /v1/branding, PUT /v1/clusters/{}, \
+         DELETE /v1/clusters/{}, DELETE /v1/modules/{}, POST /v1/sales/{}/corrections",
+    ),
+    (
+        "They manage access to the portal itself, which test_portal_roles.py checks.",
+        "POST /v1/keys, DELETE /v1/keys/{}, POST /v1/users/{}/invitation",
+    ),
+    (
+        "They only send messages.",
+        "POST /v1/webhooks, PUT /v1/webhooks/{}, DELETE /v1/webhooks/{}, POST /v1/webhooks/{}/secret, \
+         POST /v1/webhooks/{}/replay, POST /v1/messages/{}/replay, POST /v1/users/{}/mail, \
+         POST /v1/tickets/{}/mail",
+    ),
+    (
+        "They take the files of an air-gapped site to the code that its online routes use.",
+        "POST /v1/tickets/{}/activate, POST /v1/tickets/{}/license, POST /v1/activations/{}/license, \
+         POST /v1/signed-files",
+    ),
+];
+
+#[test]
+fn fixed_scripts_keep_the_six_promises_and_take_every_route() {
+    let run = || {
+        let outcomes =
+            SCRIPTS.iter().map(|(name, script)| (name, super::run(script, &Mutex::default())));
+        outcomes.filter_map(|(name, outcome)| Some((name, outcome.err()?))).collect::<Vec<_>>()
+    };
+    let failures = super::thread().spawn(run).unwrap().join().unwrap();
+    assert!(failures.is_empty(), "{failures:#?}");
+
+    let document = serde_json::json!(crate::api::document());
+    let paths = document["paths"].as_object().unwrap().iter();
+    let listed = paths.flat_map(|(path, methods)| {
+        methods.as_object().unwrap().keys().map(move |it| format!("{} {path}", it.to_uppercase()))
+    });
+    let sources = [
+        include_str!("../issuing/site.rs"),
+        include_str!("../api/sign_in.rs"),
+        include_str!("../functions.rs"),
+    ];
+    let unlisted = sources.iter().flat_map(|it| it.split(".route(\"").skip(1));
+    let unlisted = unlisted.filter_map(|it| {
+        it.lines().next()?.split_once("\", post(").map(|it| format!("POST {}", it.0))
+    });
+    let taken = ROUTES.lock().unwrap();
+    let untested = listed.chain(unlisted).map(|it| without_ids(&it)).filter(|route| {
+        let is_exempt = EXEMPT.iter().any(|it| it.1.split(", ").any(|it| it == route));
+        !route.starts_with("GET") && !taken.contains(route) && !is_exempt
+    });
+    assert_eq!(untested.collect::<Vec<_>>(), [""; 0], "these routes need a step or an exemption");
+}
