@@ -88,7 +88,10 @@ def handle(name: str, kind: str, data: Json) -> None:
     if kind.startswith(("dispute.", "order.")) and events["dispute.opened"]:
         won = [it["dispute"] for it in events["dispute.won"]]
         is_open = any(it["dispute"] not in won for it in events["dispute.opened"])
-        api("POST", f"{path}/{'suspend' if is_open else 'reinstate'}")
+        # The key keeps a repeated event from acting again.
+        known = len({it["dispute"] for it in events["dispute.opened"]}), len(set(won))
+        key = f"{order['subscription']}/disputes/{known}"
+        api("POST", f"{path}/{'suspend' if is_open else 'reinstate'}", None, key)
     if events["subscription.canceled"] and ticket["status"] != "expired":
         api("POST", f"{path}/cancel")
 

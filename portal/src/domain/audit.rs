@@ -39,13 +39,22 @@ impl Tx {
 
     /// Like [`Self::audit`], unless the log has this entry already.
     pub(crate) async fn audit_once(&mut self, action: &str, id: i64, detail: Value) -> Result<()> {
+        match self.is_in_audit_log(action, id, &detail).await? {
+            true => Ok(()),
+            false => self.audit(action, id, detail).await,
+        }
+    }
+
+    pub(super) async fn is_in_audit_log(
+        &mut self,
+        action: &str,
+        id: i64,
+        detail: &Value,
+    ) -> Result<bool> {
         let sql =
             "SELECT id FROM audit_log WHERE subject = $1 AND action = $2 AND detail_json = $3";
         let subject = format!("{}/{id}", action.split('.').next().unwrap_or_default());
-        match self.number(sql, json!([subject, action, detail])).await? {
-            Some(_) => Ok(()),
-            None => self.audit(action, id, detail).await,
-        }
+        Ok(self.number(sql, json!([subject, action, detail])).await?.is_some())
     }
 
     pub(super) async fn audit_as(

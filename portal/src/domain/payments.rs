@@ -42,7 +42,14 @@ impl Tx {
         let has_lapsed = ticket.status == Status::Expired;
         let paid = "SELECT MIN(id) FROM periods WHERE ticket_id = $1 AND payment = $2";
         let is_known = match (payment.paid_through, &payment.reference) {
-            (Some(day), _) => day <= end || (has_lapsed && day < today),
+            // A payment that is sent again must not undo its correction.
+            (Some(day), reference) => {
+                let detail = json!({"ends_on": day, "reference": reference});
+                day <= end
+                    || (has_lapsed && day < today)
+                    || (reference.is_some()
+                        && self.is_in_audit_log("ticket.renew", id, &detail).await?)
+            }
             (None, Some(reference)) => self.number(paid, json!([id, reference])).await?.is_some(),
             (None, None) => false,
         };
@@ -60,7 +67,8 @@ impl Tx {
         ticket.status = ticket.running_status();
         let next = schedule.end(end.plus(1).max(ticket.starts_on), ticket.starts_on);
         let day = payment.paid_through.unwrap_or(next);
-        self.extend_periods(&mut ticket, day, payment.reference.as_deref()).await?;
+        let is_dated = payment.paid_through.is_some();
+        self.extend_periods(&mut ticket, (day, is_dated), payment.reference.as_deref()).await?;
         self.audit("ticket.renew", id, json!({"ends_on": day, "reference": payment.reference}))
             .await?;
         self.advance(ticket).await
@@ -84,12 +92,17 @@ impl Tx {
         let detail = json!({"before": ticket.ends_on, "ends_on": day, "note": note});
         self.audit("ticket.correct_end", ticket.id, detail).await?;
         ticket.status = ticket.running_status();
-        self.set_last_day(&mut ticket, day).await?;
+        self.set_last_day(&mut ticket, day, None).await?;
         self.advance(ticket).await
     }
 
     /// Adds periods or takes them back, and books that. `day` is not before the ticket's start.
-    pub(crate) async fn set_last_day(&mut self, ticket: &mut Ticket, day: Day) -> Result<()> {
+    pub(crate) async fn set_last_day(
+        &mut self,
+        ticket: &mut Ticket,
+        day: Day,
+        payment: Option<&str>,
+    ) -> Result<()> {
         let later = "FROM periods WHERE ticket_id = $1 AND starts_on > $2";
         let args = json!([ticket.id, day]);
         for period in self.all::<Period>(&format!("SELECT * {later}"), args.clone()).await? {
@@ -103,19 +116,24 @@ impl Tx {
         if ticket.ends_on > Some(day) {
             return self.end_last_period(ticket, day).await;
         }
-        self.extend_periods(ticket, day, None).await
+        self.extend_periods(ticket, (day, true), payment).await
     }
 
+    /// With `may_stretch`, a day within or shortly after the last period's full length adds none.
     async fn extend_periods(
         &mut self,
         ticket: &mut Ticket,
-        day: Day,
+        (day, may_stretch): (Day, bool),
         payment: Option<&str>,
     ) -> Result<()> {
         while let Some(schedule) = ticket.terms.schedule().filter(|_| ticket.ends_on < Some(day)) {
             let start = ticket.ends_on.map(|end| end.plus(1)).filter(|it| *it > ticket.starts_on);
             let whole = |start| schedule.end(start, ticket.starts_on);
-            if start.is_some_and(|start| day < start.plus(EXTRA_DAYS_MAX).min(whole(start))) {
+            let sql = "SELECT starts_on FROM periods WHERE ticket_id = $1 ORDER BY id DESC LIMIT 1";
+            let last = self.column::<Day>(sql, json!([ticket.id])).await?.pop();
+            if may_stretch
+                && start.and(last).is_some_and(|last| day <= whole(last).plus(EXTRA_DAYS_MAX))
+            {
                 return self.end_last_period(ticket, day).await;
             }
             let start = start.unwrap_or(ticket.starts_on);

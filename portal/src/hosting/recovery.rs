@@ -73,7 +73,11 @@ impl Claim<'_> {
         let fields = json!({"token_digest": hex::encode(&token.digest), "sent_epoch": epoch});
         tx.update("devices", id, fields).await?;
         for ticket in tickets {
-            tx.give_ticket(id, ticket).await?;
+            // Only an approved device gets a group's ticket, and it must lose that with the group.
+            match tx.ticket(ticket).await?.group_id {
+                Some(_) => tx.update("devices", id, json!({"approved": true})).await?,
+                None => tx.give_ticket(id, ticket).await?,
+            }
         }
         let device = tx.device(id).await?;
         tx.audit("device.adopt", id, json!(device)).await?;

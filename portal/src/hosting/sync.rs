@@ -134,7 +134,9 @@ impl Claim<'_> {
         operator.add_trust(files[own].0.clone()).await?;
         for other in roots.iter().filter(|it| it.key != roots[own].key) {
             // This fails for a root that the cluster does not know.
-            let _ = operator.rotate_root(&other.fingerprint(), &roots[own].fingerprint()).await;
+            let _ = operator
+                .rotate_root(&other.fingerprint(), &hex::encode(roots[own].key.digest()))
+                .await;
         }
         Ok(operator.install_license(file).await.map(drop))
     }

@@ -92,7 +92,8 @@ impl Tx {
         Ok(next.into_iter().flatten().find_map(|it| parse_date(&it).ok()))
     }
 
-    /// A machine reports only its total, so new units get the price at the time of its contact.
+    /// A machine reports only its total, so new units get the price at the time of its contact,
+    /// or of its activation's end.
     pub(super) async fn add_machine_units(
         &mut self,
         site: &Activation,
@@ -102,9 +103,10 @@ impl Tx {
         if units == 0 {
             return Ok(());
         }
-        let (series, end) = (format!("machine/{}/{product}", site.id), self.now.plus_millis(1));
-        let usage = Usage { units: units.min(FIGURE_MAX), ..Usage::default() };
-        self.add_unsigned_usage(&series, (site.ticket_id, product), (self.now, end), usage).await
+        let ended = site.ended_at.as_deref().and_then(|it| parse_date(it).ok());
+        let (series, time) = (format!("machine/{}/{product}", site.id), ended.unwrap_or(self.now));
+        let (period, usage) = ((time, time.plus_millis(1)), Usage { units, ..Usage::default() });
+        self.add_unsigned_usage(&series, (site.ticket_id, product), period, usage).await
     }
 
     /// Adds use within one day to the last row of `series`, or starts a row for a new day or sale.

@@ -15,7 +15,7 @@ use crate::domain::{Activation, MachineCopy, Ticket};
 use crate::error::{Error, Result};
 
 const CHAINS_MAX: usize = 100;
-/// How long a silent copy stays listed if its ticket requires no contact.
+/// How long a silent copy counts if its ticket requires no contact.
 const LISTED_MS: u64 = 90 * 86_400_000;
 
 #[derive(Serialize, Deserialize)]
@@ -23,6 +23,8 @@ struct Chain {
     installation: String,
     /// Of its latest request.
     id: String,
+    /// Requests of release 0.1.2, and of users who cannot write the store, name no previous one.
+    is_linked: bool,
     name: String,
     first: WallTime,
     last: WallTime,
@@ -52,30 +54,45 @@ impl Tx {
         let find = |is_it: &dyn Fn(&Chain) -> bool| {
             chains.iter().position(|it| it.installation == site.cluster && is_it(it))
         };
-        // Releases before 0.1.3 name no previous request, so their clones count as one.
-        let own =
-            find(&|it| it.id == id).or(find(&|it| previous.as_ref().is_none_or(|id| *id == it.id)));
-        let (first, first_turn) =
-            own.map_or((now, turn), |own| (chains[own].first, chains[own].turns.0));
-        own.map(|own| chains.remove(own));
-
+        let follows = |it: &Chain| previous.as_ref().map_or(!it.is_linked, |id| *id == it.id);
+        let own = find(&|it| it.id == id).or(find(&follows)).map(|own| chains.remove(own));
+        let (first, first_turn) = own.as_ref().map_or((now, turn), |it| (it.first, it.turns.0));
         let since =
             now.plus_millis(-(ticket.terms.placement().contact_ms.unwrap_or(LISTED_MS) as i64));
-        chains.retain(|it| it.last > since);
-        let older = chains.iter().filter(|it| it.turns.0 < first_turn && first_turn < it.turns.1);
-        let refused = ticket.terms.copies.is_some_and(|most| older.count() >= most as usize);
-        let (installation, name, turns) =
-            (site.cluster.clone(), machine.name.clone(), (first_turn, turn));
-        chains.drain(..(chains.len() + 1).saturating_sub(CHAINS_MAX));
-        chains.push(Chain { installation, id, name, first, last: now, turns, refused });
+        // A full list must not make room for more clones.
+        let is_full = chains.len() >= CHAINS_MAX;
+        let is_beyond = is_full && chains.iter().any(|it| it.refused && it.last > since);
+        if is_full {
+            let youngest =
+                chains.iter().enumerate().max_by_key(|(_, it)| (it.last <= since, it.turns.0));
+            youngest.map(|it| it.0).map(|index| chains.remove(index));
+        }
+        let (installation, name) = (site.cluster.clone(), machine.name.clone());
+        let (is_linked, turns) = (previous.is_some(), (first_turn, turn));
+        let mut own =
+            Chain { installation, id, is_linked, name, first, last: now, turns, refused: false };
 
-        let newest = chains.iter().map(|it| it.turns.0).max().unwrap_or(0);
-        let copies = chains.iter().filter(|it| it.turns.1 >= newest).map(|it| MachineCopy {
-            name: it.name.clone(),
-            first_contact_at: show_date(it.first),
-            contact_at: show_date(it.last),
-            refused: it.refused,
-        });
+        // An installation's unlinked requests are no further copy of it.
+        let linked = chains.iter().chain([&own]).filter(|it| it.is_linked && it.last > since);
+        let linked: Vec<_> = linked.map(|it| it.installation.clone()).collect();
+        let counts =
+            |it: &Chain| it.last > since && (it.is_linked || !linked.contains(&it.installation));
+        let older = chains
+            .iter()
+            .filter(|it| counts(it) && it.turns.0 < first_turn && first_turn < it.turns.1);
+        let is_over = |most| counts(&own) && (is_beyond || older.count() >= most as usize);
+        let refused = ticket.terms.copies.is_some_and(is_over);
+        own.refused = refused;
+        chains.push(own);
+
+        let newest = chains.iter().filter(|it| counts(it)).map(|it| it.turns.0).max().unwrap_or(0);
+        let copies =
+            chains.iter().filter(|it| counts(it) && it.turns.1 >= newest).map(|it| MachineCopy {
+                name: it.name.clone(),
+                first_contact_at: show_date(it.first),
+                contact_at: show_date(it.last),
+                refused: it.refused,
+            });
         let copies: Vec<_> = copies.collect();
         if copies.len() > site.copies.len().max(1) {
             let detail = json!({"activation_id": site.id, "copies": copies.len()});

@@ -220,7 +220,8 @@ impl Tx {
             let used = site.used.entry(last.product.clone()).or_default();
             // A first use in the future would prolong the trial of each later installation.
             let first_use = state.used.first_use.map(|date| date.min(self.now));
-            let units = state.used.units.saturating_sub(used.units);
+            let sold = last.line.model.and_then(|it| it.units).max(ticket.terms.units);
+            let units = state.used.units.min(sold.unwrap_or(0)).saturating_sub(used.units);
             *used = used.merge(Used::new(state.used.units, first_use));
             self.add_machine_units(&site, &last.product, units).await?;
             // An older deactivation was followed by another activation.

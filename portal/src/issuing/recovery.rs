@@ -6,6 +6,9 @@
 use license::package::Package;
 use license::product::WallTime;
 use license::request::ClusterRequest;
+use license::terms::Terms as LicenseTerms;
+use ring::digest::{SHA256, digest};
+use ring::hmac;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use trine_activation::{CheckIn, File};
@@ -13,15 +16,16 @@ use vendor::directory::LogLine;
 
 use crate::db::Tx;
 use crate::domain::{
-    Activation, ActivationState, Actor, AuditEntry, Day, Hosting, LineKind, Refill, Status, Terms,
-    Ticket, cluster_spelling,
+    Activation, ActivationState, Actor, AuditEntry, Borrowed, Day, Hosting, LineKind, Refill,
+    Status, Terms, Ticket, cluster_spelling,
 };
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::portal::Portal;
 
 /// The name in the audit log.
 const ACTOR: &str = "recovery";
 const PACKAGES_MAX: usize = 64;
+const TAG_BYTES: usize = 16;
 
 /// A ticket and its activation when a license was signed. The site can read it.
 #[derive(Serialize, Deserialize)]
@@ -43,6 +47,9 @@ struct Note {
     state: ActivationState,
     opened_ms: WallTime,
     spent_before: Refill,
+    /// The reference of the latest payment.
+    payment: Option<String>,
+    borrowed: Vec<Borrowed>,
 }
 
 impl Portal {
@@ -64,7 +71,15 @@ impl Portal {
 }
 
 impl Tx {
-    pub(super) async fn note(&mut self, ticket: &Ticket, site: &Activation) -> Result<Vec<u8>> {
+    /// The note for a license with these terms, after its tag.
+    pub(super) async fn note(
+        &mut self,
+        ticket: &Ticket,
+        site: &Activation,
+        terms: &LicenseTerms,
+    ) -> Result<Vec<u8>> {
+        let sql = "SELECT payment FROM periods WHERE ticket_id = $1 ORDER BY id DESC LIMIT 1";
+        let payment = self.column::<Option<String>>(sql, json!([ticket.id])).await?.pop().flatten();
         let sql = "SELECT MAX(id) FROM audit_log WHERE subject = $1";
         let note = Note {
             ticket: ticket.id,
@@ -81,8 +96,23 @@ impl Tx {
             state: site.state,
             opened_ms: self.activation(site.id).await?.opened_ms,
             spent_before: site.spent_before,
+            // A license has little room.
+            payment: payment.filter(|it| it.len() <= 80),
+            borrowed: ticket.borrowed.iter().take(2).cloned().collect(),
         };
-        serde_json::to_vec(&note).map_err(Error::internal)
+        let mut note = json!(note);
+        note.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, it| !it.is_null()));
+        let note = note.to_string().into_bytes();
+        Ok([self.note_tag(terms, &note).await?, note].concat())
+    }
+
+    /// Whoever has stolen an earlier firm key can sign licenses, but lacks the newest key's file.
+    async fn note_tag(&mut self, terms: &LicenseTerms, note: &[u8]) -> Result<Vec<u8>> {
+        let key =
+            hmac::Key::new(hmac::HMAC_SHA256, self.firm_key().await?.encrypted_key.as_bytes());
+        let LicenseTerms { cluster, license, serial, issued, .. } = terms;
+        let named = format!("{cluster} {license} {} {} ", serial.0, issued.0);
+        Ok(hmac::sign(&key, &[named.as_bytes(), note].concat()).as_ref()[..TAG_BYTES].to_vec())
     }
 
     /// Adopts a package that the portal signed and has lost, and ignores any other. The caller
@@ -105,9 +135,10 @@ impl Tx {
     ) -> Result<()> {
         let Ok(package) = Package::decode(file) else { return Ok(()) };
         let terms = package.claimed_terms();
-        let Some(Ok(note)) = terms.note().map(serde_json::from_slice::<Note>) else {
+        let Some((tag, text)) = terms.note().and_then(|it| it.split_at_checked(TAG_BYTES)) else {
             return Ok(());
         };
+        let Ok(note) = serde_json::from_slice::<Note>(text) else { return Ok(()) };
         let line =
             LogLine::new(terms, package.claimed_containers().map(|it| it.to_string()).collect());
         let entry = &line.entry;
@@ -123,7 +154,11 @@ impl Tx {
         let Some(key) = self.current_key_of(&package).await?.filter(|_| is_own && !is_known) else {
             return Ok(());
         };
-        if package.verify_signatures(&[key.root()?]).is_err() {
+        // Their digests are compared, so that the time tells nothing of the tag.
+        let [given, expected] =
+            [tag, &self.note_tag(terms, text).await?].map(|it| digest(&SHA256, it));
+        if given.as_ref() != expected.as_ref() || package.verify_signatures(&[key.root()?]).is_err()
+        {
             return Ok(());
         }
         let sql = "SELECT id FROM tickets WHERE id = $1 AND created_at = $2";
@@ -220,6 +255,19 @@ impl Tx {
         if !has(&["cancel", "resume"]) {
             ticket.canceled_on = note.canceled_on;
         }
+        // If the portal has lost the earlier site too, that names its borrows with its next receipt.
+        for borrowed in &note.borrowed {
+            let is_new =
+                ticket.borrowed.iter().all(|it| it.activation_id != borrowed.activation_id);
+            if is_new
+                && self
+                    .activation(borrowed.activation_id)
+                    .await
+                    .is_ok_and(|it| it.ticket_id == ticket.id)
+            {
+                ticket.borrowed.push(borrowed.clone());
+            }
+        }
         ticket.starts_on = ticket.starts_on.max(note.starts_on);
         ticket.status = ticket.running_status();
         let added = Refill::of(&ticket.terms).less(Refill::of(&before.terms));
@@ -232,7 +280,7 @@ impl Tx {
             noted => noted,
         };
         if let Some(day) = ends_on.filter(|day| *day >= ticket.starts_on).or(ticket.ends_on) {
-            self.set_last_day(&mut ticket, day).await?;
+            self.set_last_day(&mut ticket, day, note.payment.as_deref()).await?;
             if (ticket.canceled_on, before.status) != (before.canceled_on, Status::Active) {
                 ticket.reschedule(self.today());
             }
@@ -291,6 +339,10 @@ impl Tx {
             }
             let cluster = (!last.kind.is_local()).then_some(&last.cluster);
             self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
+        } else if in_use.len() > ticket.terms.machines() as usize {
+            // Nothing shows which of them has left.
+            self.audit_once("ticket.over_limit", ticket.id, json!({"machines": in_use.len()}))
+                .await?;
         }
         self.summarize_delivery(ticket.id).await.map(drop)
     }

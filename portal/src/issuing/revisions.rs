@@ -172,6 +172,11 @@ impl Tx {
             && (revoked || (last.sells(&due) && line.entry.serial >= site.first_serial))
             && (!revoked || is_suspension(package) == suspended)
         {
+            // An adopted revision has no request yet.
+            if last.request.is_none() {
+                self.update("revisions", last.id, json!({"request": File(request.encode())}))
+                    .await?;
+            }
             let (license, serial) = (last.license()?, line.entry.serial);
             let is_awaited = !revoked && last.confirmed_at.is_none();
             let package = package.clone();
@@ -207,7 +212,7 @@ impl Tx {
         } else if revoked {
             terms.revoke();
         }
-        terms.set_note(self.note(ticket, site).await?);
+        terms.set_note(self.note(ticket, site, &terms).await?);
         let (package, line) =
             directory::sign(&vendor, request, terms, gone).map_err(super::refused)?;
         let package = File(package.encode());

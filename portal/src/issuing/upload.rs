@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::dates::show_date;
+use license::key::PublicKey;
 use license::package::Package;
 use license::product::WallTime;
 use license::report::{self, Body, Report, Statement, Usage};
@@ -11,7 +12,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use trine_activation::{File, RECEIPT_PERIOD, Uploaded};
 use utoipa::ToSchema;
-use vendor::directory::LogLine;
 
 use super::billing::figures;
 use super::revisions::{Holding, Revision};
@@ -159,12 +159,10 @@ impl Tx {
             }
             return Ok(vec![(self.billed_ticket(signer, statement).await?, series.into(), row)]);
         };
-        let package = Package::decode(&report.package).map_err(refuse)?;
-        let containers: Vec<_> = package.claimed_containers().map(|it| it.to_string()).collect();
         let mut used: BTreeMap<_, _> =
             licenses.iter().map(|(id, it)| (id.to_string(), it.clone())).collect();
         let (mut shares, own) = (Vec::new(), report.terms.license.to_string());
-        for (license, holding) in self.licenses_beside(signer, &containers).await? {
+        for (license, holding) in self.licenses_beside(signer, report).await? {
             // A row without use shows that a counted license is reported up to here.
             let sql = r#"SELECT id FROM tickets WHERE id = $1 AND cluster = $2
                 AND terms_json LIKE '%"units":%'"#;
@@ -185,31 +183,55 @@ impl Tx {
         Ok(shares)
     }
 
-    /// The licenses of the signer's product that most of its containers have had, by id. Another
-    /// customer could claim the cluster id, but not these.
+    /// The licenses of the signer's product on its cluster, by id. Another customer could claim the
+    /// cluster id and even a container's serial, so theirs must have had most of the signer's keys.
     async fn licenses_beside(
         &mut self,
         signer: &Holding,
-        containers: &[String],
+        report: &Report,
     ) -> Result<BTreeMap<String, Holding>> {
         #[derive(Deserialize)]
         struct Row {
-            line: LogLine,
+            license: String,
             #[serde(flatten)]
             holding: Holding,
         }
-        let sql = "SELECT r.line_json, r.ticket_id, r.activation_id, a.customer_id, r.cluster, r.product \
+        let sql = "SELECT DISTINCT r.license, r.ticket_id, r.activation_id, a.customer_id, r.cluster, r.product \
                    FROM revisions r JOIN activations a ON a.id = r.activation_id \
                    WHERE r.cluster = $1 AND r.product = $2 AND a.account IS NULL";
-        let rows: Vec<Row> = self.all(sql, json!([signer.cluster, signer.product])).await?;
-        let is_beside = |row: &Row| {
-            let shared = containers.iter().filter(|it| row.line.entry.containers.contains(it));
-            shared.count() * 2 > containers.len() || row.holding.customer_id == signer.customer_id
-        };
-        Ok(rows
-            .into_iter()
-            .filter(is_beside)
-            .map(|it| (it.line.entry.license, it.holding))
+        let (mut beside, own) =
+            (BTreeMap::new(), (report.terms.license.to_string(), report.terms.serial.0));
+        for Row { license, holding } in
+            self.all(sql, json!([signer.cluster, signer.product])).await?
+        {
+            if holding.customer_id != signer.customer_id {
+                let ours = self.container_keys(signer, &own.0, own.1).await?;
+                let theirs = self.container_keys(&holding, &license, u32::MAX.into()).await?;
+                if ours.iter().filter(|it| theirs.contains(it)).count() * 2 <= ours.len() {
+                    continue;
+                }
+            }
+            beside.insert(license, holding);
+        }
+        Ok(beside)
+    }
+
+    /// Of the latest revision up to `serial` that has a request.
+    async fn container_keys(
+        &mut self,
+        holding: &Holding,
+        license: &str,
+        serial: u64,
+    ) -> Result<Vec<PublicKey>> {
+        let sql = "SELECT * FROM revisions WHERE cluster = $1 AND license = $2 AND serial <= $3 \
+                   AND request IS NOT NULL ORDER BY serial DESC, id DESC LIMIT 1";
+        let revision: Option<Revision> =
+            self.first(sql, json!([holding.cluster, license, serial])).await?;
+        let request = revision.as_ref().map(Revision::request).transpose()?.flatten();
+        Ok(request
+            .iter()
+            .flat_map(|it| it.requests())
+            .map(|it| it.identity().key().clone())
             .collect())
     }
 
@@ -259,7 +281,18 @@ impl Tx {
         };
         let (is_first, mut is_news) = (history[position].confirmed_at.is_none(), false);
         if position + 1 == history.len() {
-            let borrowed = receipt.statement.borrowed();
+            // The owner of a single server can sign any figures.
+            let lending = history.iter().filter_map(|it| {
+                let model = it.line.model?;
+                Some((
+                    u64::from(it.line.entry.seats) + u64::from(model.overdraft),
+                    model.borrow_max_ms?,
+                ))
+            });
+            let most = lending.fold((0, 0), |most, it| (it.0.max(most.0), it.1.max(most.1)));
+            let latest = self.now.plus_millis(most.1 as i64 + 60_000);
+            let borrowed =
+                receipt.statement.borrowed().map(|it| (it.0.min(most.0), it.1.min(latest)));
             is_news = self
                 .record_borrows((ticket, site.id), &holding.product, borrowed, is_first)
                 .await?;

@@ -658,7 +658,14 @@ impl World {
                 // Cluster time does not skip, so a return takes the place of a borrow's end.
                 self.give_back(|_, it| it.end <= today).await;
                 self.model.borrows.retain(|it| !(it.is_returned && it.site >= ACCOUNTS));
-                self.time.skip(days).await;
+                // A running portal extends its devices' tokens long before their year is over.
+                if days > 190 && !self.hosting.is_empty() {
+                    self.time.skip(190).await;
+                    self.work(true).await;
+                    self.time.skip(days - 190).await;
+                } else {
+                    self.time.skip(days).await;
+                }
                 self.model.today = today;
                 self.model.sales.iter_mut().for_each(|it| it.renew_if_due(today));
             }

@@ -311,6 +311,7 @@ impl Model {
         let live = self.borrows.iter().filter(|it| !it.is_returned);
         let here = live.clone().filter(|it| it.site == site).count() as u64;
         let own = live.filter(|it| it.sale == index && (it.site == site || !it.is_written_off));
+        let own = own.filter(|it| it.end > self.today);
         (seats.saturating_sub(here + deducted), seats.saturating_sub(own.count() as u64))
     }
 

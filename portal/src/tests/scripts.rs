@@ -69,6 +69,9 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         Sell(Machine, Forever, 0, [Contact; 2]), Activate(0, 0), CloneMachine(0), Days(1), Days(1), Days(25),
         Days(9),
     ]),
+    ("also if they sync seldom", &[
+        Sell(Machine, Forever, 0, [Contact; 2]), Activate(0, 0), CloneMachine(0), Days(40), Days(40), Days(100),
+    ]),
     ("a reinstall reuses its place, and personal licenses add up", &[
         ANA, sell(Personal), Approve(0, 0, 0), Reinstall(0), Approve(0, 0, 0), Reinstall(0), Approve(0, 0, 0),
         Reinstall(0), Approve(0, 0, 0), Approve(0, 0, 1), Approve(0, 0, 2), sell(Personal), Approve(0, 0, 3),

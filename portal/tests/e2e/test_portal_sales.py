@@ -1,6 +1,7 @@
 """After the sale: the ledger, changes and payment, on SQLite and on PostgreSQL."""
 
 import csv
+from datetime import date, timedelta
 
 import pytest
 from portal_fixtures import Portal, unique
@@ -227,6 +228,28 @@ def test_terms_and_suites_that_cannot_work_are_refused_at_the_field(api):
         assert fields(api.product(includes=includes, expect=422)) == {"includes"}
     assert fields(api.ticket(suite, terms={"devices": 5}, expect=422)) == {"terms.devices"}
     assert lines(api, "id", customer=customer["name"]) == []
+
+
+def test_paid_through_dates_are_booked_by_period_and_staff_can_correct_them(portal):
+    api, year = portal.api, date.today().year
+    terms = {"seats": 1, "subscription": "anniversary", "renew_on_payment": True}
+    ticket = api.ticket(api.product(defaults=terms))
+    first = date.fromisoformat(ticket["ends_on"])
+
+    def pay(days, expect=None, **fields):
+        day = str(first + timedelta(days))
+        reply = api.post(f"tickets/{ticket['id']}/renew", expect, paid_through=day, **fields)
+        lines = api.get("reports/sales", item=ticket["item"])["rows"]
+        end = date.fromisoformat(api.get(f"tickets/{ticket['id']}")["ends_on"])
+        return (end - first).days, sum(it["quantity"] for it in lines), reply.get("reason")
+
+    assert pay(14) == (14, 1, None)
+    assert pay(28) == (28, 2, None)
+    assert pay(740, reference="refunded") == (740, 4, None)
+    assert pay(28, correction="refund") == (28, 2, None)
+    assert pay(740, reference="refunded") == (28, 2, None)
+    assert pay(-400, 422, correction="too early") == (28, 2, "INVALID")
+    assert pay((date(year + 12, 1, 1) - first).days, 422) == (28, 2, "INVALID")
 
 
 def test_renewal_on_payment_has_a_grace_period_and_survives_a_lapse(tmp_path, new_database):

@@ -189,7 +189,7 @@ fn a_firms_portal_is_recorded_and_only_a_sync_renews_its_date() {
     let firm = license(1, 1, 1, PRO).license.firm;
     let portal = |synced| {
         let (url, ca) = ("https://portal.example.com".into(), String::new());
-        Command::RecordPortal(RecordPortal { firm, url, ca, synced })
+        Command::RecordPortal(RecordPortal { firm, url, ca, synced }.into())
     };
     let mut record = |synced| {
         cluster.pass(1_000);
