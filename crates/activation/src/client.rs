@@ -7,7 +7,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use common::code::{self, Code};
-use common::exit::Exit;
 use common::failure::Failure;
 use reqwest::header::LOCATION;
 use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode};
@@ -100,8 +99,13 @@ impl Portal {
             Ok(Roots { roots }) if !roots.is_empty() => {
                 Ok(roots.into_iter().map(|file| file.0).collect())
             }
-            Err(failure) if failure.exit() == Exit::Unreachable => Err(failure),
-            // Release 0.1.2 lacks the route. A portal without a key says so on the other one.
+            Err(failure)
+                if !["HTTP 401", "HTTP 404"].iter().any(|it| failure.message().contains(it)) =>
+            {
+                Err(failure)
+            }
+            // Release 0.1.2 lacks the route, and shows its login page. A portal without a key says
+            // so on the other route.
             _ => Ok(vec![self.vendor_root().await?]),
         }
     }

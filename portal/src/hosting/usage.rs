@@ -53,9 +53,13 @@ impl Portal {
         }
         let operator = self.connect(&cluster).await?.operator();
         let date = operator.status_without_licenses().await?.wall_floor_ms.unwrap_or(0);
-        while let Some((from, to)) = self.next_usage_step(id, WallTime(date)).await? {
+        let read = async |from, to| {
             let pools = admin::usage::usage_by_license(&operator, from, to).await;
-            let pools = pools.map_err(|why| Error::Conflict(why.message().into()))?;
+            pools.map_err(|why| Error::Conflict(why.message().into()))
+        };
+        let mut may_skip = true;
+        while let Some((from, mut to)) = self.next_usage_step(id, WallTime(date)).await? {
+            let pools = read(from, to).await?;
             let licenses =
                 pools.iter().flat_map(|(pool, it)| it.1.iter().map(move |it| (pool, it)));
             let licenses: Vec<_> = licenses.filter(|(pool, _)| pool.account().is_some()).collect();
@@ -65,6 +69,12 @@ impl Portal {
                     tx.add_usage(&cluster, (pool, *license), (from, to), usage).await?;
                 }
                 tx.commit().await?;
+            }
+            // A day without use is often followed by more.
+            let midnight = Day::of(WallTime(date)).start();
+            if licenses.is_empty() && to < midnight && std::mem::take(&mut may_skip) {
+                let is_unused = read(to, midnight).await?.values().all(|it| it.1.is_empty());
+                to = if is_unused { midnight } else { to };
             }
             let mut tx = self.write(&Actor::portal()).await?;
             let sql =

@@ -157,14 +157,19 @@ impl Tx {
         if licenses.is_empty() || !site.is_in_use() || ticket.moves_left() > 0 {
             return Ok(());
         }
+        // Of two that both exist, the earlier one may go first.
+        let sql = "SELECT cluster FROM revisions WHERE activation_id = $1 AND settled_flag = 0 \
+                   AND revoked_flag = 0 ORDER BY id LIMIT 1";
+        let earliest: Vec<String> = self.column(sql, json!([site.id])).await?;
         let latest = self.latest_revisions(site).await?;
         if latest.iter().any(|it| licenses.contains(&it.line.entry.license))
-            && self.has_other_installation(site).await?
+            && earliest.iter().any(|it| *it != site.cluster)
         {
             return Err(Error::conflict(
                 Code::MovesExhausted,
                 "An earlier installation on this machine was not deactivated, and the ticket has no \
-                 moves left. The license stays here. Ask the vendor to free the machine.",
+                 moves left. The license stays here. Deactivate that installation first, or ask the \
+                 vendor to free the machine.",
             ));
         }
         Ok(())

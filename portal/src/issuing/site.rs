@@ -10,7 +10,7 @@ use axum::{Json, Router};
 use license::product::WallTime;
 use license::request::ClusterRequest;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use trine_activation::{
     Activated, CheckIn, Contact, Deactivate, File, Offer, OfferPage, Offers, Roots, Uploaded,
 };
@@ -20,7 +20,7 @@ use super::revisions::{HOLDINGS, Holding, needs_request};
 use crate::body::read_json;
 use crate::db::Tx;
 use crate::domain::{Activation, Actor, Day, MoveInput};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, parse};
 use crate::portal::{Client, Portal};
 
 const REQUEST_BYTES_MAX: usize = 256 << 10;
@@ -39,11 +39,10 @@ struct Wishes {
     root: Option<String>,
 }
 
+/// Beside the fields of a [`CheckIn`].
 #[derive(Deserialize)]
 struct Activate {
     ticket: String,
-    #[serde(flatten)]
-    rest: CheckIn,
 }
 
 /// What a cluster says of itself.
@@ -82,7 +81,8 @@ async fn activate(
     Query(wishes): Query<Wishes>,
     body: Body,
 ) -> Result<Json<Activated>> {
-    let Activate { ticket, rest } = read_json(body, REQUEST_BYTES_MAX).await?;
+    let body: Value = read_json(body, REQUEST_BYTES_MAX).await?;
+    let (Activate { ticket }, rest) = (parse(body.clone())?, parse(body)?);
     portal.redeem(client, &ticket, &rest, (wishes.bundle, wishes.root.as_deref())).await.map(Json)
 }
 
@@ -189,7 +189,7 @@ async fn sync(
         heard_from.push(holding.activation_id);
         licenses.push((holding.product, offer));
     }
-    page.boundaries_ms = Some(boundaries.into_iter().collect());
+    page.boundaries_ms = wishes.root.map(|_| boundaries.into_iter().collect());
     // Together, because a license without an update needs no other write to the disk.
     for sites in heard_from.chunks(PAGE_LICENSES) {
         let mut tx = portal.write(&site).await?;

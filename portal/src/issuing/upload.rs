@@ -228,11 +228,7 @@ impl Tx {
         let revision: Option<Revision> =
             self.first(sql, json!([holding.cluster, license, serial])).await?;
         let request = revision.as_ref().map(Revision::request).transpose()?.flatten();
-        Ok(request
-            .iter()
-            .flat_map(|it| it.requests())
-            .map(|it| it.identity().key().clone())
-            .collect())
+        Ok(request.iter().flat_map(|it| it.requests()).map(|it| *it.identity().key()).collect())
     }
 
     async fn signer(&mut self, report: &Report) -> Result<Holding> {

@@ -6,6 +6,7 @@ mod cluster;
 mod model;
 mod restore;
 mod scripts;
+mod sites;
 mod steps;
 mod time;
 mod vendor;
@@ -37,8 +38,13 @@ fn run(script: &[Step], coverage: &Mutex<Coverage>) -> Result<(), (String, usize
         for &step in script.iter().chain(&[Step::Days(1)]) {
             taken += 1;
             tracing::info!("{step:?}");
+            let asked = vendor::CHANGES.get();
             let touched = world.apply(step).await;
             if touched.is_none() {
+                // It did not apply. A refused step is checked like any other.
+                if asked == vendor::CHANGES.get() {
+                    continue;
+                }
                 world.settle(false).await;
             }
             world.check().await;

@@ -79,6 +79,16 @@ const SCRIPTS: &[(&str, &[Step])] = &[
     ("a shortened ticket stops remote functions", &[
         Sell(Machine, Fixed, 0, [Plain; 2]), Activate(0, 0), Offline(0), End(0, 1), Days(2),
     ]),
+    ("an end that passes between two syncs takes effect", &[
+        Sell(Server, Fixed, 0, [Plain; 2]), Activate(0, 0), Offline(4), End(0, 1), Days(2), Borrow(0, 0), End(0, 9),
+    ]),
+    ("a restored portal signs above the installed serial", &[
+        sell(Server), Activate(0, 0), Backup, Seats(0, 3), Seats(0, 1), Restore(0, 3), Revoke(0),
+    ]),
+    ("a new customer gets the units that are left", &[
+        Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Consume(0, 0, 300), Transfer(0), Activate(0, 1),
+        Consume(0, 0, 500), Consume(0, 0, 300), Revoke(0),
+    ]),
     ("a hosted trial expires", &[Sell(Team, Trial, 0, [Plain; 2]), Activate(0, 0), Days(40), End(0, 100)]),
     ("payments and corrections", &[
         Sell(Machine, Paid, 0, [Plain; 2]), Activate(0, 0), PayThrough(0, 729), PayThrough(0, 364),

@@ -1,5 +1,6 @@
 //! A vendor's directory and its real portal on SQLite, which listens on loopback.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -33,6 +34,11 @@ const PASSPHRASE: &str = "a passphrase for tests";
 
 /// The routes that have answered a change with success, in any test of this process.
 pub(super) static ROUTES: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+thread_local! {
+    /// How many changes were asked for in this thread's runs.
+    pub(super) static CHANGES: Cell<u64> = const { Cell::new(0) };
+}
 
 #[derive(Parser)]
 struct Flags<T: clap::Args> {
@@ -128,6 +134,7 @@ impl Vendor {
             let route = format!("{} {}", request.method(), request.uri().path());
             let (route, until_loss) = (without_ids(&route), until_loss.clone());
             async move {
+                CHANGES.set(CHANGES.get() + u64::from(!route.starts_with("GET")));
                 let reply = next.run(request).await;
                 if route.starts_with("GET") || !reply.status().is_success() {
                     return reply;

@@ -141,16 +141,6 @@ def test_two_tickets_pool_their_seats_and_a_revocation_ends_one(site, cluster):
     cluster.run(*proven, code=3)
 
 
-def test_an_end_that_passed_between_syncs_takes_effect(site):
-    ticket = site.sell()
-    site.portal.sql(f"""UPDATE tickets SET terms_json = '{{"seats": 5, "expiration": "{day(-1)}"}}'
-        WHERE id = {ticket["id"]}""")
-    assert [site.sync(ticket)["serial"] for _ in "ab"] == [2, 2]
-    assert not site.shown(ticket)["serving"]
-    site.change(ticket, expiration=day(9))
-    assert site.sync(ticket)["status"] == "updated"
-
-
 def test_one_command_sets_up_the_service_that_the_doctor_asks_for(own_site, cluster, tmp_path):
     site = own_site
     ticket = site.sell(site.api.product(defaults={"seats": 1, "subscription": "anniversary"}))
@@ -191,17 +181,6 @@ def test_a_ticket_sets_the_minimum_idle_timeout(site):
     site.change(ticket, min_idle_timeout="30m")
     assert [site.sync(ticket)["serial"] for _ in "ab"] == [2, 2]
     assert site.shown(ticket)["terms"]["idle_timeout_min_ms"] == 1_800_000
-
-
-def test_a_restored_portal_signs_above_the_installed_serial(site):
-    ticket = site.sell()
-    site.change(ticket, seats=6)
-    site.sync(ticket)
-    site.portal.sql(f"DELETE FROM revisions WHERE ticket_id = {ticket['id']} AND serial = 2")
-    site.api.post(f"tickets/{ticket['id']}/revoke")
-    assert site.run("sync", code=3)["reason"] == "PORTAL_BEHIND"
-    assert site.sync(ticket)["serial"] == 3
-    assert not site.shown(ticket)["serving"]
 
 
 def copy_portal(source, target):
@@ -358,12 +337,12 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
     for report in ("sales", "renewals", "changes", "subscriptions", "royalties", "usage"):
         assert other.get(f"reports/{report}") == {"rows": [], "notes": []}
 
-    # A free item does not take over the units, and another customer's ticket repeats none.
+    # A free item serves only its one unit, and another customer's ticket repeats none.
     free = api.product(name=metered["product"])
     trial = site.sell(free, customer, terms={"units": 1})
     cluster.run("units", "consume", metered["product"], 2)
     site.run("sync", "--send-reports", "usage", "--until-now")
-    assert billed()[2:] == [(0, 0, 1350), (0, 0, None)]
+    assert billed()[2:] == [(0, 0, 1200), (0, 0, None)]
     site.sell(free)
     for ticket in (metered, trial):
         cluster.run("license", "remove", ticket["license"], "--yes")

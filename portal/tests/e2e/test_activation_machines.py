@@ -85,19 +85,21 @@ def test_a_place_stays_taken_while_any_installation_has_it(api, laptop):
     users = [first, User(first.home / "colleague", first.machine)]
     for user in users:
         user.run(*activate(api, ticket))
+    assert users[1].error("local", "deactivate", ticket["product"])["code"] == "MOVES_EXHAUSTED"
+    users[1].uses(ticket["product"])
     for user, state in zip(users, ["active", "deactivated"], strict=True):
         user.run("local", "deactivate", ticket["product"])
         assert [it["state"] for it in machines(api, ticket)] == [state]
 
 
 def test_used_units_pass_to_one_machine_and_reinstalls_restore_them_within_the_moves(api, laptop):
-    ticket = api.ticket(terms={"hosting": "machine", "machines": 3, "units": 100})
+    ticket = api.ticket(terms={"hosting": "machine", "machines": 2, "units": 100})
     first, *later = map(laptop, "abc")
     first.run(*activate(api, ticket))
     first.run("units", "consume", ticket["product"], 90)
     first.run("local", "deactivate", ticket["product"])
     licenses = [user.json(*activate(api, ticket))["licenses"][0] for user in later]
-    assert [it["units_left"] for it in licenses] == [10, 100]
+    assert [it["units_left"] for it in licenses] == [100, 10]
     for code in (0, 3):
         shutil.rmtree(later[0].store)
         done = later[0].run(*activate(api, ticket), code=code)

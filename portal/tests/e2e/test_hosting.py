@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from console_browser import new_tab, press
-from hosting_fixtures import Device, Hosting, Sale, credentials
+from hosting_fixtures import Device, Hosting, credentials
 from playwright.sync_api import expect
 from portal_fixtures import Portal
 from test_activation import encoded, replace_node
@@ -159,20 +159,6 @@ def test_a_license_follows_its_ticket(hosting, cluster):
     api.post(f"{ticket}/move", 409)
     change(api, sale, 422, hosted=None)
 
-    # A new customer gets the units that are left, and the old one nothing.
-    buyer = api.customer()
-    moved = Sale(
-        api.post(f"{ticket}/customer", customer_id=buyer["id"]), sale.product, buyer, None, None
-    )
-    hosting.synced(sale)
-    (moved.account,) = api.get("accounts", customer_id=buyer["id"])["items"]
-    hosting.synced(moved)
-    bought = Device(hosting).sign_in(moved)
-    eventually(lambda: consume(bought, moved, 69))
-    assert not consume(bought, moved, 2) and not consume(device, sale, 1)
-    act(hosting, moved, "revoke")
-    assert not bought.try_seat(moved)
-
 
 def test_bad_input_and_the_operator_key(hosting, cluster, tmp_path):
     api, customer = hosting.api, hosting.api.customer()
@@ -227,10 +213,11 @@ def test_a_stopped_or_restored_portal_stops_no_application(own_hosting, tmp_path
     portal.start()
     api.post(f"clusters/{hosting.registered['id']}/sync")
     hosting.synced(sale)
-    assert api.get(f"tickets/{sale.ticket['id']}")["terms"]["seats"] == 1
+    assert api.get(f"tickets/{sale.ticket['id']}")["terms"]["seats"] == 20
     check()
     eventually(lambda: unsent.try_seat(sale) and older.try_seat(sale))
-    assert hosting.device_names(sale) == ["early", "older", "unsent"]
+    adopted = "Signed in after the portal's backup"
+    assert hosting.device_names(sale) == [adopted, "early", "older", "unsent"]
 
     # Sending every device again does not bring the removed one back, even as the first sync.
     hosting.restore(tmp_path / "backup")

@@ -215,7 +215,10 @@ def test_a_ticket_moves_from_a_single_server_to_a_cluster_and_back(
 
 def test_a_single_server_fetches_a_renewal_by_itself(portal, vendor, tmp_path):
     terms = {"hosting": "server", "seats": 2, "subscription": "monthly", "renew_on_payment": True}
-    ticket, office = portal.api.ticket(portal.api.product(defaults=terms)), User(tmp_path / "office")
+    ticket, office = (
+        portal.api.ticket(portal.api.product(defaults=terms)),
+        User(tmp_path / "office"),
+    )
     server = office.home / "server"
     serve = ["--json", "serve", "--dir", server, "--listen", f"127.0.0.1:{free_port()}"]
     command = office.command([*serve, "--while-stdin-open", "--sync-every", "1s"])

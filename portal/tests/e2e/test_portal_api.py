@@ -80,7 +80,8 @@ def test_bad_input_names_its_field_and_changes_nothing(api):
     ]:
         assert fields(api.post("tickets", 422, **sale | {field: value})) == {field}
     assert fields(api.post("customers", 422)) == {"name"}
-    assert fields(api.user("staff", email=stranger["email"].upper(), expect=422)) == {"email"}
+    twin = {"email": stranger["email"].upper(), "customer_id": stranger["customer_id"]}
+    assert fields(api.user("customer-admin", expect=422, **twin)) == {"email"}
     assert fields(api.put("users/1", 422, email="admin@localhost", role="staff")) == {"role"}
     for body in ("", "{", '["x"]', '{"name": "x"}' + " " * 65536):
         assert fields(api.call("POST", "customers", 422, data=body)) == {"body"}

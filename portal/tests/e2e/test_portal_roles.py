@@ -147,7 +147,7 @@ def test_the_vendor_sees_all_customers(portal, other, role):
             assert role == "admin" or {reply.status_code for reply in replies} <= {403, 404}, route
         elif role == "staff" and (
             route.startswith(ADMIN_ONLY)
-            or route.endswith(("/terms", "/item", "/customer", "accounts/{id}/move"))
+            or route.endswith(("/terms", "/item", "/customer", "accounts/{id}/move", "/root"))
         ):
             assert {reply.status_code for reply in replies} == {403}, route
         elif not re.search(
@@ -201,7 +201,9 @@ def test_one_address_belongs_to_two_customers_and_one_cannot_guess_for_the_other
     ours, theirs = (portal.api.customer() for _ in "ab")
     first = portal.api.user("customer-user", customer_id=ours["id"])
     second = portal.api.user("customer-user", customer_id=theirs["id"], email=first["email"])
-    portal.api.post("users", 422, role="customer-user", customer_id=ours["id"], email=first["email"])
+    portal.api.post(
+        "users", 422, role="customer-user", customer_id=ours["id"], email=first["email"]
+    )
     for user in (first, second):
         sign_in(portal, user)
 

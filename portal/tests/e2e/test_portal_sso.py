@@ -57,9 +57,12 @@ def test_the_provider_decides_the_role_and_cannot_claim_other_accounts(
         assert sign_in("u3", "guests", "guest@example.com") == 401
         assert sign_in("u3", "admins", preferred_username=staff["email"]) == 401
         assert sign_in("u3", "admins", "upn@example.com") == 401
-        assert sign_in("u3", "admins", buyer["email"]) == 401
         assert sign_in("u3", "admins") == 401
         assert api.get("audit-log") == before
+
+        # A customer's user with the address neither blocks the person nor is taken over.
+        assert sign_in("u4", "admins", buyer["email"]) == 200
+        assert api.get(f"users/{buyer['id']}") == buyer
 
         assert sign_in("u3", "sales", staff["email"]) == 403
         assert api.get(f"users/{staff['id']}")["has_password"] is False

@@ -14,6 +14,8 @@ import requests
 from agent_support import Agent
 from console_browser import csrf, http
 from hosting_fixtures import Device, Hosting
+from hosts import Machine
+from local_support import User
 from portal_fixtures import Portal, unique
 from portal_receivers import OldAddress, Receiver
 from sign_in_network import PASSWORD, PORTAL, SEATS, PublicCa, proxy
@@ -171,14 +173,14 @@ def test_codes_can_be_denied_expire_and_cannot_be_guessed(hosting):
     assert replies == [200] * 100 + [429] and request(hosting).ok
 
 
-def test_a_personal_license_has_three_devices_and_a_code_gives_one_ticket(hosting):
+def test_a_personal_license_has_three_devices_and_a_code_gives_one_ticket(hosting, tmp_path):
     sale, device = hosting.offer("personal"), Device(hosting)
     second = hosting.sell(customer=sale.customer, assigned=False)
     code, login = sale.ticket["code"], ("login", "--portal", hosting.url, "--ticket")
     others = [request(hosting, ticket=code).json() for _ in range(2)]
     device.run(*login, "-", input=f"{code.lower()}\r\n")
     assert refusal(device, second) == "POLICY_DENIED"
-    fourth = Device(hosting)
+    fourth = User(tmp_path / "fourth", Machine(tmp_path, "fourth"))
     assert "[TOO_MANY_DEVICES]" in fourth.run(*login, code, code=3).stderr
 
     # Signing in again takes no further place, and adds to what the device has.
