@@ -340,14 +340,14 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
     # A free item serves only its one unit, and another customer's ticket repeats none.
     free = api.product(name=metered["product"])
     trial = site.sell(free, customer, terms={"units": 1})
-    cluster.run("units", "consume", metered["product"], 2)
+    cluster.run("units", "consume", metered["product"], 94)
     site.run("sync", "--send-reports", "usage", "--until-now")
-    assert billed()[2:] == [(0, 0, 1200), (0, 0, None)]
+    assert billed()[2:] == [(0, 0, 15000), (0, 0, None)]
     site.sell(free)
     for ticket in (metered, trial):
         cluster.run("license", "remove", ticket["license"], "--yes")
     site.run("sync", "--send-reports", "usage", "--until-now")
-    assert sum(it["units"] for it in api.get("reports/usage", item=free["name"])["rows"]) == 9
+    assert sum(it["units"] for it in api.get("reports/usage", item=free["name"])["rows"]) == 101
 
 
 def test_an_offline_site_exchanges_files(site, cluster):

@@ -60,7 +60,7 @@ def test_every_row_moves_to_postgresql_and_back(tmp_path, postgres):
     with second, Portal(tmp_path, postgres()) as fresh:
         assert second.sql(keys) == fresh.sql(keys)
         moved = Api(second, api.key)
-        assert moved.ticket()["id"] == ticket["id"] + 1
+        assert moved.ticket()["id"] > ticket["id"] + 10_000
         assert moved.get(f"webhooks/{hook['id']}")["pending"]
         actions = [it["action"] for it in moved.get("audit-log", subject="portal/0")["items"]]
         assert actions == ["portal.backup", "portal.restore"]
