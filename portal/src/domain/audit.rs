@@ -45,7 +45,7 @@ impl Tx {
         }
     }
 
-    pub(super) async fn is_in_audit_log(
+    pub(crate) async fn is_in_audit_log(
         &mut self,
         action: &str,
         id: i64,

@@ -28,16 +28,23 @@ impl Claim<'_> {
             .filter(|it| !it.removed && serials.get(&it.license) < Some(&it.serial));
         let newer: Vec<_> = newer.collect();
         for own in &newer {
-            let package = match serials.contains_key(&own.license) {
-                true => package_of(operator, &account.name, own).await?,
-                false => None,
+            let (action, id) = ("account.unknown_license", self.account.id);
+            let detail = json!({"license": own.license, "product": own.product});
+            let is_known = serials.contains_key(&own.license);
+            if !is_known && self.read().await?.is_in_audit_log(action, id, &detail).await? {
+                continue;
+            }
+            let package = match package_of(operator, &account.name, own).await {
+                // A license without a ticket must not hold up the others.
+                Err(_) if !is_known => continue,
+                package => package?,
             };
             let mut tx = self.write().await?;
-            if let Some(package) = package {
-                tx.recover(&package, None).await?;
-            } else if !serials.contains_key(&own.license) {
-                let detail = json!({"license": own.license, "product": own.product});
-                tx.audit_once("account.unknown_license", self.account.id, detail).await?;
+            tx.recover(&package.unwrap_or_default(), None).await?;
+            let sql = "SELECT r.id FROM activations a JOIN revisions r ON r.activation_id = a.id \
+                       WHERE a.account = $1 AND r.license = $2 LIMIT 1";
+            if tx.number(sql, json!([account.name, own.license])).await?.is_none() {
+                tx.audit(action, id, detail).await?;
             }
             tx.commit().await?;
         }

@@ -19,6 +19,8 @@ pub(super) struct Due {
     pub sold: Sold,
     pub model: Model,
     pub placement: Placement,
+    /// Known only for a hosted license.
+    pub first_use: Option<WallTime>,
 }
 
 impl Due {
@@ -28,7 +30,21 @@ impl Due {
     }
 
     pub(super) fn has_ended(&self, now: WallTime) -> bool {
-        self.sold.expiration_ms.is_some_and(|end| end <= now)
+        self.ends_by(self.sold.expiration_ms, &self.model, now)
+    }
+
+    /// Whether a revision of this license with these terms is over.
+    pub(super) fn ends_by(
+        &self,
+        expiration: Option<WallTime>,
+        model: &Model,
+        now: WallTime,
+    ) -> bool {
+        let trial = self
+            .first_use
+            .zip(model.usage_period_ms)
+            .map(|(start, ms)| start.plus_millis(ms as i64));
+        expiration.into_iter().chain(trial).any(|end| end <= now)
     }
 }
 
@@ -56,7 +72,14 @@ impl Ticket {
             sold.expiration_ms = Some(end.min(sold.expiration_ms.unwrap_or(end)));
         }
         let (name, code) = (self.product.clone(), self.product_code);
-        let mut all = vec![Due { name, code, sold, model, placement: self.terms.placement() }];
+        let mut all = vec![Due {
+            name,
+            code,
+            sold,
+            model,
+            placement: self.terms.placement(),
+            first_use: None,
+        }];
         for part in &self.includes {
             let mut due = Due { name: part.name.clone(), code: part.code, ..all[0].clone() };
             let version = part.version_max.as_deref().map(Version::parse).transpose();
@@ -73,9 +96,13 @@ impl Ticket {
             due.sold.seats = u64::from(sold).saturating_sub(borrowed) as u32;
             due.sold.seats > 0 || sold == 0
         });
-        // A hosted cluster is told the use after the installation.
-        for due in all.iter_mut().filter(|_| site.account.is_none()) {
-            due.placement.used = site.used.get(&due.product()).copied().unwrap_or_default();
+        for due in &mut all {
+            let used = site.used.get(&due.product()).copied().unwrap_or_default();
+            match site.account {
+                // A hosted cluster is told the use after the installation.
+                Some(_) => due.first_use = used.first_use,
+                None => due.placement.used = used,
+            }
         }
         Ok(all)
     }

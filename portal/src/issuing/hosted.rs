@@ -9,9 +9,10 @@ use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
 use trine_activation::File;
+use vendor::directory::LogLine;
 
 use crate::db::Tx;
-use crate::domain::{Activation, ActivationState, Delivery, Hosting, IN_USE, Status};
+use crate::domain::{Activation, ActivationState, Delivery, Hosting, IN_USE, Status, Ticket};
 use crate::error::{Error, Result};
 
 /// A license as its cluster has it.
@@ -100,6 +101,28 @@ impl Tx {
             self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
         }
         self.hosted_activations(account).await
+    }
+
+    /// The activation for a hosted license that a restored portal does not know. `None` if the
+    /// ticket is elsewhere by the portal's records.
+    pub(super) async fn lost_hosted(
+        &mut self,
+        ticket: &Ticket,
+        line: &LogLine,
+    ) -> Result<Option<Activation>> {
+        let (account, cluster) =
+            (line.account.as_ref().map(ToString::to_string), &line.entry.cluster);
+        if let Some(site) = self.activations_in_use(ticket.id).await?.pop() {
+            return Ok(Some(site).filter(|it| it.account == account && it.cluster == *cluster));
+        }
+        let sql = "SELECT id FROM accounts WHERE name = $1 AND customer_id = $2";
+        if self.number(sql, json!([account, ticket.customer_id])).await?.is_none() {
+            return Ok(None);
+        }
+        let site = self.add_activation(ticket, cluster, Hosting::Cluster).await?;
+        self.update("activations", site.id, json!({"account": account})).await?;
+        self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
+        self.activation(site.id).await.map(Some)
     }
 
     /// Signs what an activation is due, and returns the packages that its cluster lacks.

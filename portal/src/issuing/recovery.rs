@@ -184,6 +184,10 @@ impl Tx {
         let mut site = match (holding, machine) {
             (Some(holding), _) => self.activation(holding.activation_id).await?,
             (None, Some((request, body))) => self.lost_machine(&ticket, request, body).await?,
+            (None, None) if line.account.is_some() => {
+                let Some(site) = self.lost_hosted(&ticket, &line).await? else { return Ok(()) };
+                site
+            }
             (None, None) => {
                 self.cluster_activation(&ticket, &entry.cluster, Hosting::Cluster).await?
             }

@@ -99,6 +99,7 @@ impl Revision {
             sold: entry.sold.clone().ok_or_else(|| Error::internal("a revision has no terms"))?,
             model: model.unwrap_or_default(),
             placement: *placement,
+            first_use: None,
         })
     }
 }
@@ -146,7 +147,8 @@ impl Tx {
         let last = history.last();
         let due = ticket.due_at(site)?.into_iter().find(|it| it.product() == product);
         // An expired update would not take effect, so only a revocation ends a longer revision.
-        let due = due.filter(|it| !it.has_ended(self.now) || !needs_revocation(&history, self.now));
+        let due =
+            due.filter(|it| !it.has_ended(self.now) || !needs_revocation(it, &history, self.now));
         let revoked = due.is_none();
         let suspended = ticket.is_stopped()
             && ticket.status != Status::Revoked
@@ -288,11 +290,11 @@ impl Tx {
 }
 
 /// Whether the site may have a revision that still serves, or was already sent a revocation.
-fn needs_revocation(history: &[Revision], now: WallTime) -> bool {
+fn needs_revocation(due: &Due, history: &[Revision], now: WallTime) -> bool {
     let confirmed = history.iter().rposition(|it| it.confirmed_at.is_some()).unwrap_or(0);
     history[confirmed..].iter().any(|it| {
         let end = it.line.entry.sold.as_ref().and_then(|sold| sold.expiration_ms);
-        it.revoked || end.is_none_or(|end| end > now)
+        it.revoked || !due.ends_by(end, &it.line.model.unwrap_or_default(), now)
     })
 }
 

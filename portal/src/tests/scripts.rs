@@ -89,6 +89,12 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Consume(0, 0, 300), Transfer(0), Activate(0, 1),
         Consume(0, 0, 500), Consume(0, 0, 300), Revoke(0),
     ]),
+    ("a hosted trial that is shortened into the past ends", &[
+        Sell(Personal, Trial, 0, [Plain; 2]), Activate(0, 1), Days(1), End(0, 1), End(0, 9),
+    ]),
+    ("a restore keeps a hosted license that was first installed after the backup", &[
+        sell(Team), Suspend(0), Backup, Transfer(0), Reinstate(0), Restore(0, 1), Activate(0, 0),
+    ]),
     ("a hosted trial expires", &[Sell(Team, Trial, 0, [Plain; 2]), Activate(0, 0), Days(40), End(0, 100)]),
     ("payments and corrections", &[
         Sell(Machine, Paid, 0, [Plain; 2]), Activate(0, 0), PayThrough(0, 729), PayThrough(0, 364),
@@ -108,6 +114,7 @@ const EXEMPT: &[(&str, &str)] = &[
         "They manage access to the portal itself, which test_portal_roles.py checks.",
         "POST /v1/keys, DELETE /v1/keys/{}, POST /v1/users/{}/invitation",
     ),
+    ("It only reads.", "POST /v1/reports/product-usage"),
     (
         "They only send messages.",
         "POST /v1/webhooks, PUT /v1/webhooks/{}, DELETE /v1/webhooks/{}, POST /v1/webhooks/{}/secret, \
