@@ -62,7 +62,7 @@ impl Connection {
         self.run_each(statements).await
     }
 
-    /// Makes new ids follow those that were inserted, after a gap.
+    /// Makes new ids follow the highest of all tables, after a gap.
     pub(super) async fn advance_sequences(
         &mut self,
         tables: &[String],
@@ -71,13 +71,17 @@ impl Connection {
         if self.is_sqlite() {
             self.execute("DELETE FROM sqlite_sequence").await?;
         }
+        // A table may have had no new row since an earlier restore, which skipped ids too.
+        let all: Vec<_> =
+            tables.iter().map(|it| format!("SELECT MAX(id) AS id FROM {it}")).collect();
+        let sql = format!("SELECT COALESCE(MAX(id), 0) FROM ({}) ids", all.join(" UNION ALL "));
+        let last = self.fetch(&sql, &[]).await?[0].try_get::<i64, _>(0)? + gap;
         for table in tables {
-            let last = format!("COALESCE(MAX(id), 0) + {gap}");
             let sql = match self.is_sqlite() {
                 true => format!("INSERT INTO sqlite_sequence SELECT '{table}', {last}"),
                 false => format!("SELECT setval(pg_get_serial_sequence('{table}', 'id'), {last})"),
             };
-            self.fetch(&format!("{sql} FROM {table}"), &[]).await?;
+            self.fetch(&sql, &[]).await?;
         }
         Ok(())
     }

@@ -40,7 +40,10 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         Sell(Server, Paid, 0, [Units; 2]), Activate(0, 0), Backup, Renew(0), Refill(0), sell(Machine),
         Restore(0, 3), sell(Machine),
     ]),
-    ("also of a hosted ticket", &[
+    ("nor does a second restore", &[
+        sell(Machine), Backup, Restore(0, 1), Backup, sell(Machine), Restore(0, 1), sell(Machine),
+    ]),
+    ("a restore keeps a hosted ticket's renewal and refill", &[
         Sell(Team, Paid, 0, [Units; 2]), Backup, Activate(0, 0), Renew(0), Refill(0), Restore(0, 3),
         RemoveDevice(0),
     ]),

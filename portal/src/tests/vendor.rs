@@ -205,6 +205,10 @@ impl Vendor {
         crate::db::restore(&data, None, &self.dir.join("backup"), self.time.date()).await.unwrap();
         drop(hold);
         self.serve(data).await;
+        // As the command does.
+        let mut tx = self.portal().write(&Actor::portal()).await.unwrap();
+        tx.audit("portal.restore", 0, json!({})).await.unwrap();
+        tx.commit().await.unwrap();
     }
 
     /// Calls a route such as `POST tickets/1/renew`, and repeats the call if its reply is lost.
