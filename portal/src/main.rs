@@ -17,6 +17,7 @@ mod outbox;
 mod pages;
 mod portal;
 mod reports;
+mod table;
 #[cfg(test)]
 mod tests;
 

@@ -1,7 +1,5 @@
 //! The billing reports. Each covers only what its actor sees.
 
-mod table;
-
 use std::collections::BTreeMap;
 
 use common::dates::show_date;
@@ -10,12 +8,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
-pub(crate) use self::table::Table;
-use self::table::text;
 use crate::db::Tx;
 use crate::domain::{Actor, Day};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
+pub(crate) use crate::table::Table;
+use crate::table::text;
 
 const ROWS_MAX: usize = 100_000;
 /// Starts a note that continues with `EUR: 1050`.

@@ -163,10 +163,11 @@ mod tests {
     use crate::net::identity::Role;
 
     /// Reads, early steps of a restore, a node's own files, and `SignReport`, which records itself.
-    /// `SetAccountTokens` follows every sign-in, and would crowd out the operators' changes.
+    /// `SetAccountTokens` follows every sign-in and `RecordPortal` every sync. They would crowd
+    /// out the operators' changes.
     const NOT_RECORDED: &str = "List Get Status NodeStatus Seats RequestLicense UsagePages Backup BeginRestore \
          RestorePart RestoreHistory RecordBackup InstallEnrollment PublishRenewal SignReport \
-         SetAccountTokens";
+         SetAccountTokens RecordPortal";
 
     #[test]
     fn every_operator_call_is_classified_and_its_fields_exist() {

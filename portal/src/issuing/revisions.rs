@@ -18,7 +18,7 @@ use super::delivery::Due;
 use crate::db::Tx;
 use crate::domain::{Activation, ActivationState, Hosting, Status, Ticket};
 use crate::error::{Error, Result};
-use crate::reports::Table;
+use crate::table::Table;
 
 /// The TMR ids of tickets. They have ten digits and fit a signed 32-bit integer. Release 0.1.1
 /// and `trine vendor issue` use lower ones.

@@ -5,11 +5,11 @@ use std::path::Path;
 
 /// Each may use only its own layer and those before it.
 const LAYERS: [&str; 10] = [
-    "error money limiter body",
+    "error money limiter body table",
     "db portal domain",
-    "reports",
     "issuing",
     "hosting",
+    "reports",
     "functions",
     "outbox",
     "api",

@@ -18,7 +18,7 @@ use wire::peer::{ForwardRequest, Packed, PresentRequest};
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 7] = [
+const EVERY_COMMAND: [&[u8]; 8] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
@@ -26,6 +26,7 @@ const EVERY_COMMAND: [&[u8]; 7] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-3-term.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-3-idle.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-3-account.bin"),
+    include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-portal.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.

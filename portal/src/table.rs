@@ -42,7 +42,7 @@ impl Table {
     }
 }
 
-pub(super) fn text(cell: &Value) -> String {
+pub(crate) fn text(cell: &Value) -> String {
     match cell {
         Value::Null => String::new(),
         Value::Bool(flag) => if *flag { "yes" } else { "no" }.into(),
