@@ -205,7 +205,14 @@ impl Home {
             return answer.clone();
         }
         self.adopt(record.clone());
-        let answer = self.store.refreshed(record).await.map(|record| self.adopt(record));
+        let answer = match self.store.refreshed(record.clone()).await {
+            // The answer is reused, so one lost reply would stop this program for that long.
+            Err(why) if why.reason == Reason::PortalUnavailable => {
+                self.store.refreshed(record).await
+            }
+            answer => answer,
+        };
+        let answer = answer.map(|record| self.adopt(record));
         let lasts = if answer.is_ok() { ASK_EVERY } else { ASK_RARELY };
         *last = Some((answer.clone(), Instant::now() + lasts));
         answer

@@ -95,6 +95,10 @@ const SCRIPTS: &[(&str, &[Step])] = &[
     ("a hosted trial that is shortened into the past ends", &[
         Sell(Personal, Trial, 0, [Plain; 2]), Activate(0, 1), Days(1), End(0, 1), End(0, 9),
     ]),
+    ("a device finds its moved account although a reply is lost", &[
+        Sell(Personal, Auto, 1, [TwoMachines, Units]), Activate(0, 3), Transfer(0), MoveAccount(0), Activate(2, 0),
+        LoseReply(2), MoveAccount(0),
+    ]),
     ("a restore keeps a hosted license that was first installed after the backup", &[
         sell(Team), Suspend(0), Backup, Transfer(0), Reinstate(0), Restore(0, 1), Activate(0, 0),
     ]),
