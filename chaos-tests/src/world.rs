@@ -109,6 +109,7 @@ struct Pace {
 
 /// The pace of stories.
 const FINE: Pace = Pace { step: Duration::from_millis(1), latency_max: Duration::from_millis(4) };
+const COARSE: Pace = Pace { step: Duration::from_millis(10), ..FINE };
 
 /// The nodes of a cluster.
 pub const NODES: [u64; 3] = [1, 2, 3];
@@ -213,8 +214,14 @@ pub fn play_with(
 
 /// Like [`play`] in steps of 10 ms, for a long story.
 pub fn play_coarsely(seed: u64, story: impl AsyncFnOnce(World) -> Ending + 'static) {
-    let step = Duration::from_millis(10);
-    play_in(World::new(seed, Snapshots::default(), Pace { step, ..FINE }, false), story);
+    play_in(World::new(seed, Snapshots::default(), COARSE, false), story);
+}
+
+/// Like [`play_coarsely`], with the three nodes in one process.
+pub fn play_single_server(seed: u64, story: impl AsyncFnOnce(World) -> Ending + 'static) {
+    let world = World::new(seed, Snapshots::default(), COARSE, false);
+    world.inner.is_single_server.set(true);
+    play_in(world, story);
 }
 
 fn play_in(world: World, story: impl AsyncFnOnce(World) -> Ending + 'static) {

@@ -115,6 +115,14 @@ impl World {
         ))
     }
 
+    /// An application with default settings. If `is_pinned`, it verifies proofs.
+    pub fn default_application(&self, name: &str, is_pinned: bool) -> Client {
+        let (role, doors) = (Some(Role::Application), self.doors(Door::Nodes));
+        let options = self.options_of(&self.inner.clock, role, name, doors, |it| Arc::new(it));
+        let root = is_pinned.then(|| self.inner.vendor.borrow().root());
+        connect(root.into_iter().fold(options, Options::vendor_root))
+    }
+
     fn options_of(
         &self,
         clock: &HostClock,

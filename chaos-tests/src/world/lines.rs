@@ -78,6 +78,21 @@ impl World {
 
     // What follows is for stories, which mend what they cut: `heal` does not know of it.
 
+    /// Suspends a node for 300 ms of every 320, as if it were starved of CPU.
+    pub async fn starve(&self, node: u64) -> std::convert::Infallible {
+        let (name, clock) = (node_name(node), self.machine(node).clock().clone());
+        let mut far = [self.balancer_names(), vec![DESK.to_owned()]].concat();
+        far.extend(others(node).map(node_name));
+        loop {
+            clock.suspend();
+            far.iter().for_each(|other| self.stall(&name, other));
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            clock.resume();
+            far.iter().for_each(|other| self.unstall(&name, other));
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
     /// What a node sends, the clients of this story no longer hear.
     pub fn mute(&self, node: u64) {
         turmoil::partition_oneway(self.machine(node).name(), DESK);

@@ -9,6 +9,7 @@ mod leaders;
 mod planned_moves;
 mod restored;
 mod shares;
+mod slow;
 mod snapshots;
 mod storm;
 mod usage;

@@ -19,9 +19,22 @@ fn processor() -> Arc<Processor> {
 }
 
 /// A seat, and a task that ends if its application is ever told to stop.
-struct Holder {
+pub(crate) struct Holder {
     _seat: Seat,
     stopped: JoinHandle<()>,
+}
+
+impl Holder {
+    pub(crate) fn of(seat: Seat) -> Self {
+        let mut standing = seat.watch();
+        let stopped =
+            tokio::spawn(async move { drop(standing.wait_for(|it| !it.is_usable()).await) });
+        Self { _seat: seat, stopped }
+    }
+
+    pub(crate) fn was_stopped(&self) -> bool {
+        self.stopped.is_finished()
+    }
 }
 
 /// Starts one client after each `gap`, and returns those that got a seat.
@@ -29,11 +42,7 @@ async fn arrive(world: &World, processor: &Arc<Processor>, gap: Duration) -> Vec
     let arrivals = (0..CLIENTS).map(async |number| {
         sleep(gap * number).await;
         let client = world.application_behind(processor, &format!("line-{number}"));
-        let seat = client.acquire(PRODUCT).ttl(TTL).send().await.ok()?;
-        let mut standing = seat.watch();
-        let stopped =
-            tokio::spawn(async move { drop(standing.wait_for(|it| !it.is_usable()).await) });
-        Some(Holder { _seat: seat, stopped })
+        client.acquire(PRODUCT).ttl(TTL).send().await.ok().map(Holder::of)
     });
     join_all(arrivals).await.into_iter().flatten().collect()
 }
@@ -41,7 +50,7 @@ async fn arrive(world: &World, processor: &Arc<Processor>, gap: Duration) -> Vec
 /// After a further TTL, every client has its seat and has needed few handshakes.
 async fn has_recovered(holders: &[Holder], processor: &Processor) {
     sleep(TTL).await;
-    let lost = holders.iter().filter(|holder| holder.stopped.is_finished()).count();
+    let lost = holders.iter().filter(|holder| holder.was_stopped()).count();
     let (served, handshakes) = (holders.len(), processor.handshakes());
     let result = format!("{served} served, {lost} lost, {handshakes} handshakes");
     println!("{result}");
