@@ -133,7 +133,11 @@ impl v1::licensing_server::Licensing for Grpc {
     type SessionStream = BoxStream<'static, Result<v1::SessionReply, Status>>;
 
     async fn clock(&self, request: Request<v1::ClockRequest>) -> Reply<v1::ClockReply> {
-        unary!(self, request, Clock => Clock)
+        let mut reply = unary!(self, request, Clock => Clock)?;
+        if let delay_ms @ 1.. = self.0.client.delay().as_millis() as u64 {
+            reply.metadata_mut().insert(wire::DELAY_HEADER, delay_ms.into());
+        }
+        Ok(reply)
     }
 
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Reply<v1::AcquireReply> {

@@ -97,7 +97,7 @@ impl Agent {
     ) -> Result<Self, Failure> {
         require_cluster(&cluster)?;
         let connection =
-            Connection::configured(cluster, |options| options.patience(PATIENCE)).await?;
+            Connection::configured(cluster, |options| options.usual_patience(PATIENCE)).await?;
         Self::start_with(config, connection, None, wall).await
     }
 

@@ -126,6 +126,12 @@ impl Client {
         Ok(core.persist(core.patiently(), once).await?.reply)
     }
 
+    /// How much longer than usual answers take, as the server last reported.
+    #[doc(hidden)]
+    pub fn delay(&self) -> Duration {
+        self.core.delay()
+    }
+
     /// Like [`relay`](Self::relay), for the one seat call that no session carries.
     ///
     /// # Errors

@@ -26,6 +26,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tonic::body::Body;
 
+pub(crate) use self::load::{DELAY_ASKED_EVERY, Load};
 pub(crate) use self::pool::Connections;
 use crate::admission::{AtTheDoor, TurnedAway, is_about_identity};
 use crate::connect::{Connector, Misconfigured, Progress};

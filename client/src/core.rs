@@ -20,7 +20,7 @@ use crate::lease::LeaseId;
 use crate::nudge::{self, Pace};
 use crate::observe::{Attempt, Observer};
 use crate::options::{Options, OptionsError};
-use crate::patience::Patience;
+use crate::patience::{Limit, Patience};
 use crate::proof::exchange::{self, Exchange, Proofs};
 use crate::proof::{ReleaseSecret, Verified};
 use crate::protocol::{self, Answer, Call};
@@ -182,6 +182,16 @@ impl Core {
         self.connections.load().is_busy()
     }
 
+    /// How much longer answers take because the server's disks are slow.
+    pub(crate) fn delay(&self) -> Duration {
+        self.connections.load().delay()
+    }
+
+    /// The limit of a call that is tried only once.
+    pub(crate) fn single_try(&self) -> Limit {
+        Limit { usual: self.answer_within, most: self.answer_within.saturating_add(self.extension) }
+    }
+
     /// How long one try may take under the present load.
     pub(crate) fn answer_limit(&self) -> Duration {
         self.answer_within.saturating_mul(self.connections.load().slowdown())
@@ -219,7 +229,7 @@ impl Core {
     pub(crate) async fn persist<T, F>(
         &self,
         patience: Patience,
-        once: impl Fn(Endpoint, Duration) -> F,
+        once: impl Fn(Endpoint, Limit) -> F,
     ) -> Result<T, CallError>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -235,6 +245,11 @@ impl Core {
             let Some(picked) = picked else {
                 return Err(CallError::NotDone(no_endpoint()));
             };
+            // A node closes connections to send its clients elsewhere.
+            if self.connections.forget_if_closed(&picked) {
+                self.endpoints().failed(&picked, self.now());
+                continue;
+            }
             let mut endpoint =
                 self.connections.cheaper_than(&picked, avoid.as_ref()).unwrap_or(picked);
             // The last server has lost its leader, and the next one may be that dead leader.
@@ -252,7 +267,8 @@ impl Core {
             let left = patience.under_load(self.is_busy()).left(self.now());
             // A longer try must leave time for another server.
             let within = self.answer_limit().min(self.answer_within.max(left / 2)).min(left);
-            let failure = match once(endpoint.clone(), within).await {
+            let most = patience.left_at_most(self.now(), self.extension);
+            let failure = match once(endpoint.clone(), Limit { usual: within, most }).await {
                 Ok(answer) => {
                     self.endpoints().answered(&endpoint);
                     self.home.as_deref().into_iter().for_each(Home::answered);
@@ -304,9 +320,9 @@ impl Core {
         call: &Call,
         endpoint: &Endpoint,
         lane: Lane,
-        within: Duration,
+        limit: Limit,
     ) -> Result<Answered, Failure> {
-        let begun = self.now();
+        let (begun, within) = (self.now(), limit.usual);
         let opened = self.connections.open(endpoint, lane, within, || self.lively_runtime()).await;
         let sent = self.now();
         // After a slow handshake, a slow reply is no reason to probe the server.
@@ -338,7 +354,7 @@ impl Core {
             Ok(connection) => {
                 // A new connection may be one of thousands; replacing it would add to the load.
                 let is_established = connection.age() >= self.answer_within;
-                let limits = (within, self.probe_limit.filter(|_| is_established));
+                let limits = (limit, self.probe_limit.filter(|_| is_established));
                 self.on_connection(connection, endpoint, lane, limits, |connection| async move {
                     let session = connection.session();
                     // The rarer path is boxed, so that the usual one does not carry its state.
@@ -388,17 +404,17 @@ impl Core {
     pub(crate) async fn exchange<T, F>(
         &self,
         endpoint: &Endpoint,
-        within: Duration,
+        limit: Limit,
         call: impl FnOnce(Connection) -> F,
     ) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Status>>,
     {
         let connection =
-            self.connections.open(endpoint, Lane::Short, within, || self.lively_runtime()).await?;
+            self.connections.open(endpoint, Lane::Short, limit.usual, || self.lively_runtime()).await?;
         let call = |connection| self.learn(call(connection));
         // Not every such call may be repeated, so it is not given up early.
-        self.on_connection(connection, endpoint, Lane::Short, (within, None), call).await
+        self.on_connection(connection, endpoint, Lane::Short, (limit, None), call).await
     }
 
     /// Learns how soon answers come.
@@ -418,7 +434,7 @@ impl Core {
         connection: Connection,
         endpoint: &Endpoint,
         lane: Lane,
-        (within, probe_limit): (Duration, Option<Duration>),
+        (limit, probe_limit): (Limit, Option<Duration>),
         call: impl FnOnce(Connection) -> F,
     ) -> Result<T, Failure>
     where
@@ -445,7 +461,12 @@ impl Core {
                 () = probing => None,
             }
         };
-        let status = match tokio::time::timeout(within, answer).await {
+        let answer = tokio::select! {
+            biased;
+            answer = answer => Ok(answer),
+            () = nudge::until_overdue(&connection, self.connections.load(), limit) => Err(()),
+        };
+        let status = match answer {
             Ok(Some(Ok(reply))) => {
                 self.connections.served(&connection);
                 return Ok(reply);
@@ -456,13 +477,17 @@ impl Core {
                 let message = format!("{endpoint} stopped answering");
                 return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
             }
-            Err(_) => {
+            Err(()) if !self.delay().is_zero() => {
+                let message = format!("{endpoint} did not answer in time: the server's disks are slow");
+                return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
+            }
+            Err(()) => {
                 self.connections.load().note_timeout();
                 // A connection that answered others meanwhile is slow, not dead.
                 if connection.answers() == answers {
                     self.connections.replace_silent(endpoint, lane, &connection);
                 }
-                let message = format!("{endpoint} did not answer within {} ms", within.as_millis());
+                let message = format!("{endpoint} did not answer within {} ms", limit.usual.as_millis());
                 return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
             }
         };

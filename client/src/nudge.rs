@@ -11,12 +11,13 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use wire::v1::ClockRequest;
 use wire::v1::licensing_client::LicensingClient;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, DELAY_ASKED_EVERY, Load};
 use crate::core::origin;
+use crate::patience::Limit;
 
 /// No answer is missed sooner.
 pub(crate) const SILENCE_MIN: Duration = Duration::from_millis(100);
@@ -76,6 +77,32 @@ pub(crate) async fn while_silent(
             }
         }
     }
+}
+
+/// Resolves when a call that begins now is overdue. Shortly before, it asks the server whether
+/// slow disks explain the delay, and then waits as much longer as the server says.
+pub(crate) async fn until_overdue(connection: &Connection, load: &Load, limit: Limit) {
+    let (began, Limit { usual, most }) = (Instant::now(), limit);
+    if most <= usual {
+        return sleep(usual).await;
+    }
+    sleep(usual - DELAY_ASKED_EVERY.min(usual / 2)).await;
+    let end = || began + most.min(usual.saturating_add(load.delay()));
+    while Instant::now() < end() {
+        if load.take_turn_to_ask()
+            && let Ok(Some(delay)) = timeout_at(end(), Box::pin(ask_delay(connection))).await
+        {
+            load.note_delay(delay);
+        }
+        sleep_until(end().min(Instant::now() + DELAY_ASKED_EVERY)).await;
+    }
+}
+
+async fn ask_delay(connection: &Connection) -> Option<Duration> {
+    let mut licensing = LicensingClient::with_origin(connection.aside(), origin());
+    let reply = licensing.clock(ClockRequest {}).await.ok()?;
+    let told = reply.metadata().get(wire::DELAY_HEADER).and_then(|it| it.to_str().ok());
+    Some(Duration::from_millis(told.and_then(|it| it.parse().ok()).unwrap_or(0)))
 }
 
 /// Counts a slow reply to one probe as an answer. A quick one shows only that the node hangs

@@ -419,7 +419,7 @@ impl AtNode {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        Ok(self.core.exchange(&self.endpoint, self.core.answer_within, call).await?.into_inner())
+        Ok(self.core.exchange(&self.endpoint, self.core.single_try(), call).await?.into_inner())
     }
 }
 

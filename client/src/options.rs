@@ -424,6 +424,12 @@ impl Options {
         self
     }
 
+    /// Like [`patience`](Self::patience), but still waits longer for a server that is slow.
+    #[doc(hidden)]
+    pub fn usual_patience(self, patience: Duration) -> Self {
+        Self { patience, ..self }
+    }
+
     /// How long one try may go unanswered before it is repeated elsewhere. 2.5 s
     /// unless set; a connection gets half of it. A node may take 1.9 s to say
     /// that it does not know: with less, that word is not waited for. A seat call

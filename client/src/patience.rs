@@ -5,11 +5,28 @@ use std::time::Duration;
 use crate::clock::Moment;
 use crate::error::Failure;
 
+/// How long one try may take.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limit {
+    pub(crate) usual: Duration,
+    /// While the server reports that its disks are slow.
+    pub(crate) most: Duration,
+}
+
+impl std::ops::Add<Duration> for Limit {
+    type Output = Self;
+
+    fn add(self, extra: Duration) -> Self {
+        Self { usual: self.usual + extra, most: self.most.saturating_add(extra) }
+    }
+}
+
 /// How long to go on asking. Bears with everything unless told otherwise.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Patience {
     until: Moment,
-    extension: Duration,
+    /// `None` leaves it to the client whether a try waits longer for slow disks.
+    extension: Option<Duration>,
     fail_fast: bool,
     repeat: bool,
 }
@@ -17,17 +34,23 @@ pub(crate) struct Patience {
 impl Patience {
     /// Goes on until then.
     pub(crate) fn until(until: Moment) -> Self {
-        Self { until, extension: Duration::ZERO, fail_fast: false, repeat: true }
+        Self { until, extension: None, fail_fast: false, repeat: true }
     }
 
-    /// Goes on this much longer while the cluster is busy.
+    /// Goes on this much longer while the cluster is busy or its disks are slow.
     pub(crate) fn extensible(self, extension: Duration) -> Self {
-        Self { extension, ..self }
+        Self { extension: Some(extension), ..self }
     }
 
     /// What applies now.
     pub(crate) fn under_load(self, is_busy: bool) -> Self {
-        if is_busy { Self { until: self.until + self.extension, ..self } } else { self }
+        let extension = self.extension.filter(|_| is_busy).unwrap_or_default();
+        Self { until: self.until + extension, ..self }
+    }
+
+    /// What is left of it on slow disks, given the client's `extension`.
+    pub(crate) fn left_at_most(self, now: Moment, extension: Duration) -> Duration {
+        (self.until + self.extension.unwrap_or(extension)).since(now)
     }
 
     /// Whether to give up when the cluster first says that it grants nothing to anybody.

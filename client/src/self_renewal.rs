@@ -80,7 +80,7 @@ async fn ask(core: &Core, endpoint: &Endpoint, own: &Credentials) -> Option<Summ
         node.get_renewal(request).await.map(Response::into_inner)
     };
     // Not the exchange's own limit, which would give up a connection that is only slow.
-    let reply = core.exchange(endpoint, core.answer_within, call);
+    let reply = core.exchange(endpoint, core.single_try(), call);
     let reply = tokio::time::timeout(ANSWER_MAX, reply).await.ok()?.ok()?;
     Summary::read(Pem::new("", reply.certificate.as_bytes())).ok()
 }

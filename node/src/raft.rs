@@ -13,6 +13,7 @@ pub(crate) mod network;
 pub(crate) mod proposer;
 pub mod service;
 pub(crate) mod snapshot_schedule;
+pub(crate) mod speed;
 pub mod status;
 pub mod timing;
 pub(crate) mod waiters;

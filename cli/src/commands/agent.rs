@@ -78,7 +78,7 @@ impl Agent {
             };
             let fallback = || store.as_ref().is_some_and(is_local).then_some(Fallback::Local);
             let configure =
-                |options: Options| options.patience(agent::PATIENCE).local_licenses(store.clone());
+                |options: Options| options.usual_patience(agent::PATIENCE).local_licenses(store.clone());
             let connection = connect_with(call, &Pinned::default(), fallback, configure).await?;
             let agent =
                 agent::Agent::start_with(config, connection, store, call.world.wall).await?;

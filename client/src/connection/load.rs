@@ -18,8 +18,13 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 /// How long a busy node may report no quorum before another is tried.
 const NO_QUORUM_MAX: Duration = Duration::from_secs(3);
 
+/// How often a server is asked for the delay of its disks, and how long its answer counts.
+pub(crate) const DELAY_ASKED_EVERY: Duration = Duration::from_secs(1);
+const DELAY_LASTS: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Default)]
 pub(crate) struct Load {
+    delay: Mutex<Delay>,
     overload: Mutex<Option<Overload>>,
     /// The first `NO_QUORUM` since the last success.
     no_quorum_since: Mutex<Option<Instant>>,
@@ -33,7 +38,37 @@ struct Overload {
     has_timed_out: bool,
 }
 
+/// How much longer than usual answers take, by the server's own account.
+#[derive(Debug, Default)]
+struct Delay {
+    asked: Option<Instant>,
+    told: Option<(Duration, Instant)>,
+}
+
 impl Load {
+    /// True for one caller in each interval.
+    pub(crate) fn take_turn_to_ask(&self) -> bool {
+        let asked = &mut self.known_delay().asked;
+        let is_due = asked.is_none_or(|at| at.elapsed() >= DELAY_ASKED_EVERY);
+        asked.take_if(|_| is_due);
+        asked.get_or_insert_with(Instant::now);
+        is_due
+    }
+
+    pub(crate) fn note_delay(&self, delay: Duration) {
+        self.known_delay().told = Some((delay, Instant::now()));
+    }
+
+    /// The delay that slow disks add to an answer.
+    pub(crate) fn delay(&self) -> Duration {
+        let told = self.known_delay().told.filter(|(_, at)| at.elapsed() < DELAY_LASTS);
+        told.map_or(Duration::ZERO, |(delay, _)| delay)
+    }
+
+    fn known_delay(&self) -> MutexGuard<'_, Delay> {
+        self.delay.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn note_overload(&self, retry_delay: Duration) {
         let has_timed_out = self.current().is_some_and(|it| it.has_timed_out);
         let retry_delay = retry_delay.min(RETRY_DELAY_MAX);

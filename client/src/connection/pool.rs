@@ -183,6 +183,17 @@ impl Connections {
         Err(Failure::new(Outcome::NotDone, Reason::Overloaded, message))
     }
 
+    /// Forgets the connection to `endpoint` if its server has closed it.
+    pub(crate) fn forget_if_closed(&self, endpoint: &Endpoint) -> bool {
+        let slot = self.slot(endpoint, Lane::Short);
+        let Ok(mut dialed) = slot.dialed.try_lock() else { return false };
+        let is_closed = matches!(&*dialed, Dialed::Open(open) if open.sender.is_closed());
+        if is_closed {
+            *dialed = Dialed::Nothing;
+        }
+        is_closed
+    }
+
     /// Whether the host neither accepts nor refuses a connection in time. The dial goes on.
     pub(crate) async fn is_silent(
         &self,

@@ -10,6 +10,7 @@ use wire::seats::SeatRequest;
 use wire::v2;
 use wire::v2::licensing_client::LicensingClient;
 
+use crate::clock::Moment;
 use crate::core::{Core, origin};
 use crate::error::{CallError, Failure, Reason};
 use crate::hold::Hold;
@@ -19,6 +20,9 @@ use crate::proof::{covers, exchange};
 use crate::protocol::{Answer, Call};
 use crate::source::{Boxed, Held, Lease};
 use crate::time::millis;
+
+/// How much longer a renewal waits for a server that is busy or has slow disks.
+const RENEWAL_EXTENSION: Duration = Duration::from_secs(15);
 
 pub(super) struct ServerLease {
     core: Arc<Core>,
@@ -44,7 +48,8 @@ impl ServerLease {
 }
 
 impl Lease for ServerLease {
-    /// Two sends, but never past the moment when the application must be told.
+    /// Two sends, or longer at a slow server, but never past the moment when the application
+    /// must be told.
     fn renew(
         self: Arc<Self>,
         held: Held,
@@ -55,9 +60,11 @@ impl Lease for ServerLease {
             let tries = now + self.core.answer_limit().saturating_mul(2);
             // This holds for every send, because none begins after the hold unless this one does.
             let hold_ended = !held.hold.is_safe(now);
-            let until = if hold_ended { tries } else { tries.min(held.hold.until()) };
+            let end = if hold_ended { Moment::NEVER } else { held.hold.until() };
+            let extension = end.since(tries).min(RENEWAL_EXTENSION);
+            let patience = Patience::until(tries.min(end)).extensible(extension).fail_fast(true);
             let renewal = self.ticket.to_renewal(hold_ended, idle);
-            let answered = self.core.ask(&renewal, Patience::until(until).fail_fast(true)).await;
+            let answered = self.core.ask(&renewal, patience).await;
             let mut answered = answered.map_err(|error| error.failure().clone())?;
             let Answer::Renew(v2::RenewReply { reply: Some(reply), details, .. }) = answered.reply
             else {

@@ -12,6 +12,7 @@ use crate::connection::Lane;
 use crate::core::Answered;
 use crate::endpoints::Endpoint;
 use crate::error::{CallError, Failure};
+use crate::patience::Limit;
 use crate::proof::{Verified, covers, exchange};
 use crate::protocol::{Answer, Call};
 
@@ -77,7 +78,7 @@ impl Sending<'_> {
         let now = core.now();
         attempts.sending(now, hold_open(core.answer_within.min(patience.left(now))));
         core.persist(patience, |endpoint, within| {
-            self.send_once(request, hold_open(within), endpoint, Lane::Short, within)
+            self.send_once(request, hold_open(within.usual), endpoint, Lane::Short, within)
         })
         .await
     }
@@ -109,7 +110,7 @@ impl Sending<'_> {
         hold_open: Duration,
         endpoint: Endpoint,
         lane: Lane,
-        within: Duration,
+        within: Limit,
     ) -> Result<Answered, Failure> {
         let mut request = request.clone();
         request.hold_open_ms = u32::try_from(hold_open.as_millis()).unwrap_or(u32::MAX);

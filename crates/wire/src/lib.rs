@@ -40,6 +40,11 @@ pub const ERROR_DOMAIN: &str = "trine";
 /// The binary gRPC metadata that names the person behind an operator's call.
 pub const PERSON_HEADER: &str = "trine-person-bin";
 
+/// The gRPC metadata of a `Clock` reply: how many milliseconds longer than usual other calls may
+/// take, because the disks are slow. Absent if they are not.
+#[doc(hidden)]
+pub const DELAY_HEADER: &str = "trine-delay-ms";
+
 /// Default port of the client listener.
 pub const CLIENT_PORT: u16 = 22450;
 

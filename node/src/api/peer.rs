@@ -14,7 +14,7 @@ use futures_util::{Stream, StreamExt};
 use ledger::command::Command;
 use license::product::{ClusterId, NodeId};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest};
 use openraft::vote::RaftLeaderId as _;
 use pki::Fingerprint;
 use serde::Serialize;
@@ -50,15 +50,20 @@ use crate::raft::membership::Roster;
 use crate::raft::message::{pack, unpack};
 use crate::raft::service::Service;
 use crate::raft::status::RaftRole;
-use crate::raft::{Raft, Snapshot, SnapshotHeader, TypeConfig, Vote, spawn};
+use crate::raft::{LogId, Raft, Snapshot, SnapshotHeader, TypeConfig, Vote, spawn};
+use crate::store::log::Log;
 use crate::store::state_machine::SnapshotBytes;
 
 /// What reaches a node that is about to be cleared waits so long for it.
 const CLEARANCE_WAIT_MAX: Duration = Duration::from_millis(300);
 
+/// How long the reply to a heartbeat waits for the entries before it to be synced.
+const SYNC_WAIT: Duration = Duration::from_millis(10);
+
 /// What a node answers to its peers.
 pub(crate) struct PeerDoor {
     pub(crate) raft: Raft,
+    pub(crate) log: Log,
     pub(crate) service: Service,
     pub(crate) shares: Shares,
     pub(crate) acquaintances: Acquaintances,
@@ -130,6 +135,17 @@ impl PeerDoor {
     ) -> Result<(T, Promises), Status> {
         let (caller, packed) = self.hear(request).await?;
         caller.message(&packed, vote)
+    }
+
+    /// Resolves if Raft follows `vote` now, and everything that a heartbeat refers to is durable.
+    ///
+    /// Raft itself also waits for all later entries, so a slow disk would look like a dead node.
+    async fn confirms(&self, vote: Vote, previous: Option<LogId>) {
+        tokio::time::sleep(SYNC_WAIT).await;
+        let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == vote).await;
+        if !(follows.is_ok_and(|follows| follows) && self.log.holds(&vote, previous)) {
+            std::future::pending().await
+        }
     }
 
     /// The answer to a message of Raft, of a node that still takes part.
@@ -273,9 +289,23 @@ impl Peer for PeerDoor {
     }
 
     async fn append_entries(&self, request: Request<Packed>) -> Result<Response<Packed>, Status> {
+        let headers = request.metadata().clone();
         let (caller, packed) = self.hear(request).await?;
         let (message, promises) = caller.append(&packed)?;
-        self.answer(self.raft.append_entries(message).await, promises)
+        let (vote, previous, committed) = (message.vote, message.prev_log_id, message.leader_commit);
+        let is_heartbeat = message.entries.is_empty();
+        let answered = tokio::select! {
+            biased;
+            answered = self.raft.append_entries(message) => answered,
+            () = self.confirms(vote, previous), if is_heartbeat => Ok(AppendEntriesResponse::Success),
+        };
+        if matches!(answered, Ok(AppendEntriesResponse::Success)) {
+            self.service.catch_up().heard(previous, committed);
+            self.service.speeds().hear_leader(&headers);
+        }
+        let mut reply = self.answer(answered, promises)?;
+        self.service.speeds().tell_leader(reply.metadata_mut());
+        Ok(reply)
     }
 
     type StreamAppendStream = Pin<Box<dyn Stream<Item = Result<Packed, Status>> + Send>>;

@@ -6,6 +6,7 @@ mod holders;
 mod request;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ledger::Ledger;
 use ledger::command::{
@@ -23,6 +24,7 @@ use super::origin::Origin;
 use super::{Answers, convert};
 use crate::licensing::prover::{Challenge, Decided, Prover};
 use crate::net::identity::Caller;
+use crate::licensing::witness::STAMP_AGE_MILLIS_MAX;
 use crate::raft::service::Service;
 
 #[derive(Clone)]
@@ -52,7 +54,8 @@ impl Seats {
         let renew = request.request.unwrap_or_default();
         let (reply, decided) =
             self.renewed(caller, renew, request.borrow_ms, request.idle_ms).await?;
-        let proof = self.prove(decided, nonce).await?;
+        let prove = |stamp_ms| self.prove(Decided { stamp_ms, ..decided }, nonce);
+        let proof = self.with_recent_stamp(decided.stamp_ms, prove).await?;
         let look = || self.service.peek(|ledger| details(ledger, decided.lease));
         Ok(v2::RenewReply {
             reply: Some(reply),
@@ -156,6 +159,27 @@ impl Seats {
         let Some(nonce) = nonce else { return Ok(Vec::new()) };
         let proof = self.prover.prove(decided, nonce).await;
         proof.map_err(|why| self.answers.tell(error::not_proved(&why)))
+    }
+
+    /// Runs `prove` with a reply's stamp, and again with a later one if that has grown too old
+    /// for the witnesses. Slow disks commit several seconds of entries at once. A later stamp
+    /// only shortens the time for which the client uses the seat.
+    async fn with_recent_stamp<T, F: Future<Output = Result<T, Status>>>(
+        &self,
+        stamp_ms: u64,
+        prove: impl Fn(u64) -> F,
+    ) -> Result<T, Status> {
+        if self.service.speeds().delay().as_millis() < u128::from(STAMP_AGE_MILLIS_MAX) {
+            return prove(stamp_ms).await;
+        }
+        let recent = || self.service.cluster_time().0.saturating_sub(STAMP_AGE_MILLIS_MAX / 2);
+        // The entries that were committed with this one are applied meanwhile.
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        let first = stamp_ms.max(recent());
+        match prove(first).await {
+            Err(_) if recent() > first => prove(recent()).await,
+            proved => proved,
+        }
     }
 
     async fn read<T>(&self, after: LogId, look: impl FnOnce(&Ledger) -> T) -> Result<T, Status> {

@@ -25,9 +25,11 @@ pub(crate) async fn run(service: &Service, closer: &Closer) -> Infallible {
     loop {
         sleep(LOOK_EVERY).await;
         unready = if service.node_status().unready.is_some() { unready + 1 } else { 0 };
-        if unready == UNREADY_LOOKS {
+        // After one look, the balancers know that the node is not ready.
+        let is_avoided = unready == 2 && service.speeds().is_to_be_avoided();
+        if unready == UNREADY_LOOKS || is_avoided {
             closer.move_on();
-            unready = 0;
+            unready %= UNREADY_LOOKS;
         }
     }
 }

@@ -78,6 +78,13 @@ pub enum NotAnswered {
         /// What broke.
         detail: String,
     },
+    /// Definitely not done: the nodes are up, but cannot write. Callers get `NO_QUORUM`.
+    #[doc(hidden)]
+    #[error("{detail}; nothing was done, ask again when the storage has recovered")]
+    SlowDisks {
+        /// Which disks.
+        detail: String,
+    },
 }
 
 /// Who leads, and where applications and operators reach it.
@@ -96,6 +103,10 @@ impl NotAnswered {
         let told = |why: Why| NotDone { why: why.into(), ..NotDone::default() };
         Some(match self {
             Self::NoQuorum { detail } => NotDone { detail: detail.clone(), ..told(Why::NoQuorum) },
+            Self::SlowDisks { detail } => {
+                // `node` marks it; older releases read a lost quorum with this detail.
+                NotDone { detail: detail.clone(), node: 1, ..told(Why::NoQuorum) }
+            }
             // To the node that forwarded, both mean: look for the leader afresh.
             Self::LeaderChanged | Self::NotLeader { .. } => told(Why::LeaderChanged),
             Self::LedgersDiffer { with } => NotDone { node: with.0, ..told(Why::LedgersDiffer) },
@@ -119,6 +130,7 @@ impl NotAnswered {
     pub(crate) fn from_wire(told: NotDone) -> Self {
         use not_done::Why;
         match told.why() {
+            Why::NoQuorum if told.node != 0 => Self::SlowDisks { detail: told.detail },
             Why::NoQuorum | Why::Unspecified => Self::NoQuorum { detail: told.detail },
             // The leader that goes hands over first: another will take it.
             Why::LeaderChanged | Why::Draining => Self::LeaderChanged,

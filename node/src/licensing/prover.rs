@@ -15,10 +15,11 @@ use ledger::command::{DeviceItem, LeaseId};
 use ledger::level::Level;
 use license::content;
 use license::device::GroupSignature;
-use license::product::LicenseId;
+use license::product::{LicenseId, NodeId};
 use license::proof::{BATCH_MAX, Claim, NEWEST_FORMAT};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
 use tonic::Status;
 use wire::peer_v2::{CommitDevicesRequest, ContentPartRequest, Scope};
 
@@ -29,6 +30,8 @@ use crate::peer::pool::Peers;
 
 /// How long one pair of nodes may take before the next is asked.
 const PAIR_MAX: Duration = Duration::from_millis(600);
+/// After a slower answer, the other node is asked first.
+const SLOW_ANSWER: Duration = Duration::from_millis(50);
 /// How long a caller waits for its proof.
 const PROOF_MAX: Duration = Duration::from_millis(1_500);
 
@@ -114,7 +117,7 @@ pub(crate) struct Prover {
     /// A queue has an entry exactly while a task signs its batches.
     queues: Mutex<BTreeMap<Queue, Vec<Pending>>>,
     share_batches: Semaphore,
-    /// The node that failed last, which is asked last.
+    /// The node that last failed or was slow, which is asked last.
     suspect: AtomicU64,
     /// The node's runtime, where a batch does not wait behind client tasks.
     runtime: Handle,
@@ -275,6 +278,12 @@ impl Prover {
         }
     }
 
+    fn note_answer(&self, node: NodeId, asked: Instant) {
+        if asked.elapsed() > SLOW_ANSWER && node != self.witness.shares.node() {
+            self.suspect.store(node.0, Ordering::Relaxed);
+        }
+    }
+
     /// Asks pairs of share holders until one succeeds. Pairs with this node come first.
     async fn ask_pairs<'a, T, F>(
         &'a self,
@@ -292,10 +301,13 @@ impl Prover {
         for (one, other, left_out) in [(1, 0, 2), (2, 0, 1), (2, 1, 0)] {
             let (Some(one), Some(other)) = (nodes.get(one), nodes.get(other)) else { break };
             let pair = Pair { prover: self, nodes: [*one, *other] };
+            let began = Instant::now();
             let failure = match tokio::time::timeout(PAIR_MAX, ask(pair)).await {
                 Ok(Ok(answer)) => {
                     if first_failure.is_some() {
                         self.suspect.store(nodes[left_out].0, Ordering::Relaxed);
+                    } else {
+                        self.note_answer(*one, began);
                     }
                     return Ok(answer);
                 }

@@ -22,6 +22,7 @@ use wire::peer_v2::{
     SignRequest, VouchReply, VouchRequest, witness_server,
 };
 
+pub(crate) use self::confirm::STAMP_AGE_MILLIS_MAX;
 pub(super) use self::confirm::checkout;
 use self::confirm::{Facts, lease_of};
 use self::devices::DeviceRound;

@@ -35,6 +35,8 @@ use wire::peer::Packed;
 use self::outages::Outages;
 use self::pace::Pace;
 use super::message::{pack, pack_entries, unpack};
+use super::speed::{SYNC_MAX, Speeds};
+use super::timing::HEARTBEAT;
 use super::{Endpoints, LeaderId, LogId, Snapshot, SnapshotHeader, TypeConfig, Vote};
 use crate::base::config::Snapshots;
 use crate::peer::handshake::Acquaintances;
@@ -50,7 +52,7 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 /// An append is answered after the follower's sync, which on a slow or busy disk
 /// takes longer than Raft lets a heartbeat wait. Giving up on it means to send
-/// its entries once more, over a new stream.
+/// its entries once more, over a new stream. A follower that reports slow syncs gets longer.
 const APPEND_ANSWER_MAX: Duration = Duration::from_millis(500);
 
 /// Between two tries to tell a node that it is to lead.
@@ -64,6 +66,7 @@ pub(crate) struct Factory {
     log: Log,
     lag_max: u64,
     outages: Outages,
+    speeds: Speeds,
 }
 
 impl Factory {
@@ -73,9 +76,10 @@ impl Factory {
         view: View,
         log: Log,
         snapshots: Snapshots,
+        speeds: Speeds,
     ) -> Self {
         let lag_max = u64::from(snapshots.log_kept) + u64::from(snapshots.every);
-        Self { peers, acquaintances, view, log, lag_max, outages: Outages::default() }
+        Self { peers, acquaintances, view, log, lag_max, outages: Outages::default(), speeds }
     }
 }
 
@@ -95,6 +99,7 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
             log: self.log.clone(),
             lag_max: self.lag_max,
             outages: self.outages.clone(),
+            speeds: self.speeds.clone(),
             sends: None,
             led_by: leader(&self.log),
         }
@@ -114,6 +119,7 @@ pub(crate) struct Network {
     /// See [`Pace`].
     lag_max: u64,
     outages: Outages,
+    speeds: Speeds,
     /// The snapshot that the peer needs, kept between tries to send it: Raft reads it anew
     /// for each, and finds it read.
     sends: Option<SnapshotBytes>,
@@ -216,9 +222,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let (term, last) = (request.vote.leader_id().term, reach(&request));
         let message = pack_append(self.level(), &self.acquaintances, &request);
+        let (id, speeds) = (self.id, &self.speeds);
         let answer = self
-            .call(message, option.soft_ttl(), |mut client, message| async move {
-                client.append_entries(message).await
+            .call(message, option.hard_ttl(), |mut client, message| async move {
+                let mut request = tonic::Request::new(message);
+                speeds.tell_follower(request.metadata_mut());
+                let reply = client.append_entries(request).await?;
+                speeds.hear_follower(id, reply.metadata());
+                Ok(reply)
             })
             .await?;
         match answer {
@@ -233,7 +244,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &'s mut self,
         mut entries: S,
         // Raft cuts off a heartbeat by itself; of the stream of entries this would be too short.
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<
         's,
         Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
@@ -241,6 +252,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
+        // Only a heartbeat's stream has a known length.
+        let is_heartbeat = entries.size_hint().1 == Some(1);
         // Once deposed, a node has another leader's log, which may end before what was sent of
         // its own. Raft would go on from there, and has an assertion against it.
         let (own, led_by, mut sent) = (self.log.clone(), self.led_by, None);
@@ -257,6 +270,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
             let Some(first) = input.next().await else {
                 return Ok(stream::empty().boxed());
             };
+            if is_heartbeat {
+                let (previous, last) = (first.prev_log_id, reach(&first));
+                let answer = self.append_entries(first, option).await?;
+                return Ok(stream::iter([Ok(answer.into_stream_result(previous, last))]).boxed());
+            }
             let (log, view) = (self.log.clone(), self.view.clone());
             let mut pace = Pace::new(self.lag_max);
             let lags = pace.lags.clone();
@@ -299,7 +317,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 let (unanswered, lags) = (unanswered.clone(), lags.clone());
                 async move {
                     let (mut inbound, hears) = hearing?;
-                    let answer = next_answer(&mut inbound, &unanswered, APPEND_ANSWER_MAX).await;
+                    let within = || APPEND_ANSWER_MAX + network.speeds.delay_of(network.id);
+                    let answer = next_answer(&mut inbound, &unanswered, within).await;
                     let Some(answer) = answer else {
                         // Told of a failure, Raft purges what it may and sees what to send.
                         let why = "lags too far behind to be sent the log";
@@ -329,8 +348,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        // A late vote does no harm, so it is waited for as long as a slow disk may need.
+        let within = option.hard_ttl() + 2 * SYNC_MAX;
         let answer: VoteResponse<TypeConfig> = self
-            .call(self.pack(&request), option.hard_ttl(), |mut client, message| async move {
+            .call(self.pack(&request), within, |mut client, message| async move {
                 client.vote(message).await
             })
             .await?;
@@ -345,6 +366,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        // Raft's election timer also ran during the sync. That election must get its chance.
+        if self.log.has_voted_within(HEARTBEAT) {
+            return Err(NetworkError::from_string("an election is in progress").into());
+        }
         self.call(self.pack(&request), option.hard_ttl(), |mut client, message| async move {
             client.pre_vote(message).await
         })
@@ -468,19 +493,19 @@ impl Unanswered {
 async fn next_answer(
     inbound: &mut tonic::Streaming<Packed>,
     unanswered: &Unanswered,
-    within: Duration,
+    within: impl Fn() -> Duration,
 ) -> Option<Result<(Packed, Promise), Status>> {
     let last = Instant::now();
     loop {
         let owed_since = unanswered.all().front().map(|(asked, _)| last.max(*asked));
-        let until = owed_since.unwrap_or_else(Instant::now) + within;
+        let until = owed_since.unwrap_or_else(Instant::now) + within();
         let answer = match tokio::time::timeout_at(until, inbound.message()).await {
             Ok(Ok(Some(answer))) => answer,
             Ok(Ok(None)) => return None,
             Ok(Err(status)) => return Some(Err(status)),
             // An idle stream owed nothing, and what was asked meanwhile has its time yet;
             // keep-alive watches the connection.
-            Err(_) if owed_since.is_none() => continue,
+            Err(_) if owed_since.is_none_or(|since| since.elapsed() < within()) => continue,
             Err(_) => return Some(Err(Status::deadline_exceeded("no answer to an append"))),
         };
         let unasked = || Status::internal("received an unexpected answer");

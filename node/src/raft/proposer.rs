@@ -28,6 +28,7 @@ use crate::peer::handshake::{Acquaintances, Outdated};
 use crate::raft::cluster_clock::{Office, Reign, TICK};
 use crate::raft::divergence::{self, Agreement};
 use crate::raft::service::{ANSWER_MAX, TAKE_IN_MAX};
+use crate::raft::speed::Speeds;
 use crate::raft::timing::LEADER_LEASE;
 use crate::raft::{Proposal, Raft, Replies, leader_hint, spawn};
 use crate::store::state_machine::View;
@@ -61,6 +62,10 @@ const STORM_HANDSHAKES: i64 = 256;
 /// much CPU time as a handshake, so small batches would halve the rate of handshakes.
 const STORM_BATCH_GAP: Duration = Duration::from_millis(50);
 
+/// The time between two batches while earlier ones wait for slow disks. Those that are written
+/// during one sync share the next, so no command waits for more than two.
+const SLOW_BATCH_GAP: Duration = Duration::from_millis(150);
+
 /// A command and where its answer goes.
 pub(crate) struct Submission {
     pub(crate) command: Command,
@@ -79,6 +84,7 @@ pub(crate) struct Proposer {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     acquaintances: Acquaintances,
+    speeds: Speeds,
     queue: mpsc::Receiver<Submission>,
     backlog: Backlog,
     office: Option<Office>,
@@ -112,7 +118,7 @@ impl Proposer {
         view: View,
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
-        acquaintances: Acquaintances,
+        (acquaintances, speeds): (Acquaintances, Speeds),
         queue: mpsc::Receiver<Submission>,
     ) -> Self {
         Self {
@@ -122,6 +128,7 @@ impl Proposer {
             clock,
             metrics,
             acquaintances,
+            speeds,
             queue,
             backlog: Backlog::default(),
             office: None,
@@ -190,7 +197,7 @@ impl Proposer {
             let now = self.sample_clock();
             self.differs_from = self.undecided_difference();
             if (self.is_stamp_due(now) || self.has_work(true))
-                && let Some(place) = self.in_flight.place()
+                && let Some(place) = self.in_flight.place().or_else(|| self.place_on_slow_disks())
             {
                 self.propose(place);
             }
@@ -206,13 +213,23 @@ impl Proposer {
             self.propose(place);
         }
         // What is on its way does not come home: shed what waits too long.
-        self.refuse_those_who_waited(&self.cause_of_delay());
+        if self.backlog.longest_wait() >= TAKE_IN_MAX {
+            self.refuse_those_who_waited(&self.cause_of_delay());
+        }
+    }
+
+    fn place_on_slow_disks(&self) -> Option<Place> {
+        let is_due = self.last_stamp.elapsed() >= SLOW_BATCH_GAP && !self.speeds.delay().is_zero();
+        is_due.then(|| self.in_flight.further_place()).flatten()
     }
 
     /// A command waits too long either behind full batches, or because no batch can leave.
     fn cause_of_delay(&self) -> NotAnswered {
         if self.last_full_batch.is_some_and(|left| left.elapsed() < TAKE_IN_MAX) {
             return NotAnswered::Overloaded;
+        }
+        if let Some(detail) = self.speeds.slow_disks() {
+            return NotAnswered::SlowDisks { detail };
         }
         self.no_quorum("replication has stalled because a node or its disk is down or slow")
     }
@@ -326,6 +343,7 @@ impl Proposer {
             Some(acked) if acked.elapsed() > LEADER_LEASE => {
                 Leadership::Refuses(self.no_quorum("the leader has not heard from a second node"))
             }
+            Some(_) if self.speeds.are_disks_stuck() => Leadership::Refuses(self.cause_of_delay()),
             Some(_) => Leadership::Leads,
         }
     }
@@ -383,12 +401,12 @@ impl Proposer {
         }
         self.metrics.observe_batch(commands.len());
         place.carries(commands.len());
-        let (raft, metrics) = (self.raft.clone(), self.metrics.clone());
+        let (raft, metrics, speeds) = (self.raft.clone(), self.metrics.clone(), self.speeds.clone());
         spawn(async move {
             let began = Instant::now();
             let write = raft.client_write(Proposal::from(Batch { stamp, commands }));
             // Each caller stops waiting by itself; this only gives the place back.
-            let outcome = match tokio::time::timeout(ANSWER_MAX, write).await {
+            let outcome = match speeds.wait(began + ANSWER_MAX, write).await.ok_or(()) {
                 Ok(Ok(response)) => {
                     metrics.observe_commit(began.elapsed());
                     Ok(response.data)
@@ -398,7 +416,7 @@ impl Proposer {
                     Err(NotAnswered::LeaderChanged)
                 }
                 Ok(Err(error)) => Err(NotAnswered::Unknown { detail: error.to_string() }),
-                Err(_) => Err(NotAnswered::Unknown { detail: UNCONFIRMED.to_owned() }),
+                Err(()) => Err(unconfirmed(&speeds)),
             };
             drop(place);
             hand_out(outcome, answers);
@@ -407,7 +425,10 @@ impl Proposer {
 }
 
 /// What is told of a command that was proposed and not confirmed in time.
-pub(crate) const UNCONFIRMED: &str = "no quorum confirmed it in time";
+pub(crate) fn unconfirmed(speeds: &Speeds) -> NotAnswered {
+    let detail = speeds.slow_disks().unwrap_or_else(|| "no quorum confirmed it in time".to_owned());
+    NotAnswered::Unknown { detail }
+}
 
 fn hand_out(outcome: Result<Replies, NotAnswered>, answers: Vec<Answer>) {
     match outcome {

@@ -1,7 +1,8 @@
 //! Where commands enter the cluster: here, or one hop on at the leader.
 //!
 //! Every caller gets one of three things within [`ANSWER_MAX`]: the ledger's
-//! reply, a definite *not done*, or an honest *unknown* (S25, L4).
+//! reply, a definite *not done*, or an honest *unknown* (S25, L4). While a quorum is
+//! there and its disks are slow, the limit grows with their sync time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,7 +25,8 @@ use crate::base::outcome::{LeaderHint, NotAnswered};
 use crate::peer::fencing::{Clearance, WAITS};
 use crate::peer::pool::{Peers, never_sent};
 use crate::raft::message::{pack, unpack};
-use crate::raft::proposer::{Submission, UNCONFIRMED};
+use crate::raft::proposer::{Submission, unconfirmed};
+use crate::raft::speed::Speeds;
 use crate::raft::status::{CatchUp, NodeStatus, ProcessStatus};
 use crate::raft::timing::SILENCE_MAX;
 use crate::raft::waiters::{Waiter, Waiters};
@@ -68,6 +70,7 @@ struct Inner {
     queue: mpsc::Sender<Submission>,
     waiters: Waiters,
     clearance: Clearance,
+    speeds: Speeds,
     draining: AtomicBool,
     catch_up: CatchUp,
     leader_heard: Mutex<Option<Instant>>,
@@ -83,6 +86,7 @@ impl Service {
         peers: Peers,
         queue: mpsc::Sender<Submission>,
         clearance: Clearance,
+        speeds: Speeds,
     ) -> Self {
         Self {
             inner: Arc::new(Inner {
@@ -93,6 +97,7 @@ impl Service {
                 queue,
                 waiters: Waiters::default(),
                 clearance,
+                speeds,
                 draining: AtomicBool::new(false),
                 catch_up: CatchUp::default(),
                 leader_heard: Mutex::default(),
@@ -189,10 +194,10 @@ impl Service {
             mpsc::error::TrySendError::Closed(_) => NotAnswered::Draining,
         })?;
         // What waits unproposed for TAKE_IN_MAX is refused, so time up means: proposed.
-        match tokio::time::timeout_at(deadline, answered).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(unknown("this node is stopping")),
-            Err(_) => Err(unknown(UNCONFIRMED)),
+        match self.speeds().wait(deadline, answered).await {
+            Some(Ok(answer)) => answer,
+            Some(Err(_)) => Err(unknown("this node is stopping")),
+            None => Err(unconfirmed(self.speeds())),
         }
     }
 
@@ -222,24 +227,24 @@ impl Service {
         let request = ForwardRequest { command: Some(command), within_ms };
         let answer = tokio::select! {
             biased;
-            answer = tokio::time::timeout_at(deadline, client.forward(request)) => answer,
+            answer = self.speeds().wait(deadline, client.forward(request)) => answer,
             _ = silent.wait_for(|silent| *silent == Some(leader)) => {
                 return Err(unknown(format!("node-{leader} stopped answering")));
             }
         };
         let answer = match answer {
-            Ok(Ok(answer)) => answer.into_inner(),
-            Ok(Err(status)) if never_sent(&status) => {
+            Some(Ok(answer)) => answer.into_inner(),
+            Some(Err(status)) if never_sent(&status) => {
                 let detail = format!("the leader, node-{leader}, is unreachable");
                 return Err(NotAnswered::NoQuorum { detail });
             }
-            Ok(Err(status)) => {
+            Some(Err(status)) => {
                 return Err(unknown(format!(
                     "the connection to node-{leader} broke: {}",
                     status.message()
                 )));
             }
-            Err(_) => return Err(unknown(format!("node-{leader} did not answer in time"))),
+            None => return Err(unknown(format!("node-{leader} did not answer in time"))),
         };
         match answer.result {
             Some(forward_reply::Result::Reply(reply)) => {
@@ -267,9 +272,9 @@ impl Service {
             linearizer.await_ready(&self.inner.raft).await?;
             Ok::<_, RaftError<_, LinearizableReadError<_>>>(())
         };
-        match tokio::time::timeout(ANSWER_MAX, confirm).await {
-            Ok(Ok(())) => {}
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
+        match self.speeds().wait(Instant::now() + ANSWER_MAX, confirm).await {
+            Some(Ok(())) => {}
+            Some(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
                 return Err(match self.leader_hint() {
                     // It leads but may not say so yet: its lease is not confirmed.
                     Some(hint) if hint.node == self.inner.id => {
@@ -279,12 +284,12 @@ impl Service {
                     leader => NotAnswered::NotLeader { leader },
                 });
             }
-            Ok(Err(error)) => {
+            Some(Err(error)) => {
                 tracing::debug!(%error, "a read was not confirmed");
                 let detail = "leadership was not confirmed by a quorum".into();
                 return Err(NotAnswered::NoQuorum { detail });
             }
-            Err(_) => {
+            None => {
                 let detail = "leadership was not confirmed by a quorum in time".into();
                 return Err(NotAnswered::NoQuorum { detail });
             }
@@ -336,8 +341,13 @@ impl Service {
             catch_up: &self.inner.catch_up,
             hears_leader: self.leader_heard().is_some_and(|at| at.elapsed() <= SILENCE_MAX),
             is_draining: self.is_draining(),
+            speeds: self.speeds(),
         };
         NodeStatus::of(self.inner.id, &self.inner.raft, &self.inner.view, process)
+    }
+
+    pub(crate) fn speeds(&self) -> &Speeds {
+        &self.inner.speeds
     }
 
     /// How this node comes up to the log after its start.

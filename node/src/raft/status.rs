@@ -8,6 +8,7 @@ use openraft::{Instant as _, ServerState};
 
 use crate::base::outcome::LeaderHint;
 use crate::peer::fencing::WAITS;
+use crate::raft::speed::Speeds;
 use crate::raft::timing::LEADER_LEASE;
 use crate::raft::{LogId, Raft, leader_hint};
 use crate::store::state_machine::View;
@@ -67,7 +68,7 @@ impl RaftRole {
 }
 
 /// What a process knows of itself and Raft does not.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub(crate) struct ProcessStatus<'a> {
     /// Whether it may take part.
     pub(crate) is_cleared: bool,
@@ -77,6 +78,7 @@ pub(crate) struct ProcessStatus<'a> {
     pub(crate) hears_leader: bool,
     /// Whether it is about to end.
     pub(crate) is_draining: bool,
+    pub(crate) speeds: &'a Speeds,
 }
 
 /// What was committed when this process first held all of it. Whoever restarts nodes
@@ -105,7 +107,7 @@ impl CatchUp {
 impl NodeStatus {
     /// Of node `id`, now.
     pub(crate) fn of(id: u64, raft: &Raft, view: &View, process: ProcessStatus<'_>) -> Self {
-        let ProcessStatus { is_cleared, catch_up, hears_leader, is_draining } = process;
+        let ProcessStatus { is_cleared, catch_up, hears_leader, is_draining, speeds } = process;
         let is_formed = view.look(|ledger| ledger.charter().is_some());
         let applied_index = view.read(|applied| index(applied.last));
         let metrics = raft.metrics();
@@ -133,6 +135,8 @@ impl NodeStatus {
             () if !is_formed => Some("the cluster is not formed"),
             () if leader.is_none() => Some("no leader is known"),
             () if !is_confirmed => Some(unconfirmed),
+            () if speeds.are_disks_stuck() => Some("the disks do not finish their syncs"),
+            () if speeds.is_to_be_avoided() => Some("short of CPU"),
             () if !catch_up.is_done(applied_index) => Some("catching up with the leader"),
             () => None,
         };

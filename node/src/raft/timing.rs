@@ -27,10 +27,8 @@ pub(crate) const MOMENT: Duration = Duration::from_millis(25);
 /// would be told yes, and would split the vote.
 pub(crate) const TURN: Duration = HEARTBEAT;
 
-/// The shortest election timeout, beyond the lease. A vote that takes longer does not count
-/// either, and the voter syncs it first, perhaps behind a sync that is under way:
-/// with two nodes left, a disk that needs longer for that elects nobody.
-pub(crate) const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(350);
+/// The shortest election timeout, beyond the lease. A vote that takes longer still counts.
+pub(crate) const ELECTION_TIMEOUT_MIN: Duration = crate::base::raft_types::VOTE_TIMEOUT;
 
 /// The longest election timeout, and the leader lease. A candidate asks for votes
 /// after a sync of its own; the other must not stand meanwhile, or neither wins.

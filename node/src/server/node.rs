@@ -50,6 +50,7 @@ use crate::raft::membership::{Roster, follow_membership, forget_departed};
 use crate::raft::network::Factory;
 use crate::raft::proposer::{Proposer, SUBMISSIONS_MAX};
 use crate::raft::service::Service;
+use crate::raft::speed::Speeds;
 use crate::raft::{
     Endpoints, Raft, fast_election, leader_transfer, snapshot_schedule, spawn, timing,
 };
@@ -273,14 +274,17 @@ pub(super) async fn run_with(
         clearance.clone(),
     );
     let memory = log.memory();
+    let speeds = Speeds::new(setup.id.0, hosting, log.clone());
     let network = Factory::new(
         links.clone(),
         acquaintances.clone(),
         view.clone(),
         log.clone(),
         setup.snapshots,
+        speeds.clone(),
     );
-    let raft = Raft::new(setup.id.0, Arc::new(raft_config(setup.snapshots)), network, log, machine)
+    let config = Arc::new(raft_config(setup.snapshots));
+    let raft = Raft::new(setup.id.0, config, network, log.clone(), machine)
         .await
         .map_err(|fatal| stop_reason::raft_stopped(&view, fatal.to_string()))?;
 
@@ -292,6 +296,7 @@ pub(super) async fn run_with(
         links.clone(),
         queue,
         clearance.clone(),
+        speeds.clone(),
     );
     let proposer = Proposer::new(
         setup.id,
@@ -299,7 +304,7 @@ pub(super) async fn run_with(
         view.clone(),
         clock.clone(),
         metrics.clone(),
-        acquaintances.clone(),
+        (acquaintances.clone(), speeds.clone()),
         submissions,
     );
     let identity = container.identity();
@@ -364,7 +369,7 @@ pub(super) async fn run_with(
         boot,
         service.clone(),
         shares.clone(),
-        clock,
+        clock.clone(),
         {
             let (certificates, first) = (certificates.clone(), setup.ca.digest());
             move || certificates.ca().unwrap_or(first)
@@ -403,6 +408,7 @@ pub(super) async fn run_with(
     };
     let door = PeerDoor {
         raft: raft.clone(),
+        log,
         service: service.clone(),
         shares,
         acquaintances: acquaintances.clone(),
@@ -443,6 +449,7 @@ pub(super) async fn run_with(
         never = fast_election::run(setup.id.0, &raft, &service, &links, &clearance) => match never {},
         error = watchdog::part_ended(&mut background) => Err(error),
         () = follow_own_lead(&raft, &service, &closer) => Ok(()),
+        never = speeds.run(&raft, &service, &*clock) => match never {},
         never = shed::run(&service, &closer) => match never {},
         never = ca_sync::follow(setup.id, &view, &certificates, [&closer, &peer_closer]) => match never {},
     };

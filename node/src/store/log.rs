@@ -8,6 +8,7 @@
 
 mod flusher;
 mod leftovers;
+mod sync_time;
 mod window;
 
 use std::fmt::Debug;
@@ -19,6 +20,7 @@ use std::time::Duration;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 
 use self::flusher::{Done, Pending, Progress};
 use self::leftovers::Leftovers;
@@ -61,6 +63,8 @@ struct Shared {
 /// The log as Raft sees it: ahead of the disk by what the flusher holds.
 struct State {
     vote: Option<Vote>,
+    /// When a vote last became durable.
+    voted: Option<Instant>,
     committed: Option<LogId>,
     purged: Option<LogId>,
     /// Index of the first entry; `None` when there are no entries.
@@ -90,6 +94,7 @@ impl Log {
         let (queue, pending) = mpsc::unbounded_channel();
         let mut state = State {
             vote: record(&*disk, keys::vote()).await?,
+            voted: None,
             committed: record(&*disk, keys::committed()).await?,
             purged: record(&*disk, keys::purged()).await?,
             first: None,
@@ -104,8 +109,8 @@ impl Log {
         let memory = Memory::load(&*disk).await?;
         // What was written before the process died may not be on the disk yet,
         // and from here on counts as held.
-        disk.sync().await?;
         let progress = Arc::new(Progress::default());
+        progress.sync_time.measure(disk.sync()).await?;
         progress.reach(state.last);
         tokio::spawn(flusher::run(
             Arc::clone(&disk),
@@ -133,6 +138,21 @@ impl Log {
     /// The vote on the disk.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.0.state().vote
+    }
+
+    /// Whether a vote became durable within `span`.
+    pub(crate) fn has_voted_within(&self, span: Duration) -> bool {
+        self.0.state().voted.is_some_and(|at| at.elapsed() < span)
+    }
+
+    /// Whether this node's vote for the leader of `vote` and the entries up to `last` are durable.
+    pub(crate) fn holds(&self, vote: &Vote, last: Option<LogId>) -> bool {
+        self.vote().is_some_and(|own| own.leader_id() == vote.leader_id())
+            && self.0.progress.durable() >= last
+    }
+
+    pub(crate) fn sync_time(&self) -> &sync_time::SyncTime {
+        &self.0.progress.sync_time
     }
 
     /// The last entry, or else the last that was purged; ahead of the disk.
@@ -286,13 +306,21 @@ impl RaftLogStorage<TypeConfig> for Log {
         let key = keys::vote();
         let mut writes = Writes::new();
         writes.put(key.clone(), entry::encode_record(&key, vote)?);
-        let (done, saved) = oneshot::channel();
         self.0.progress.check()?;
+        // Only the result of the election is new. Raft stands still while it waits for a sync,
+        // and a node that forgets the result still cannot vote twice.
+        if self.holds(vote, None) {
+            let mut state = self.0.state();
+            state.vote = Some(*vote);
+            return state.send(writes, false, Done::Whenever);
+        }
+        let (done, saved) = oneshot::channel();
         self.0.state().send(writes, true, Done::Answer(done))?;
         saved.await.map_err(|_| {
             io::Error::new(io::ErrorKind::BrokenPipe, "the log's flusher has stopped")
         })??;
-        self.0.state().vote = Some(*vote);
+        let mut state = self.0.state();
+        (state.vote, state.voted) = (Some(*vote), Some(Instant::now()));
         Ok(())
     }
 

@@ -21,7 +21,11 @@ impl licensing_server::Licensing for Licensing {
         &self,
         request: Request<v1::ClockRequest>,
     ) -> Result<Response<v1::ClockReply>, Status> {
-        Ok(Response::new(self.0.clock(&self.0.answers.caller(&request)?)))
+        let mut reply = Response::new(self.0.clock(&self.0.answers.caller(&request)?));
+        if let delay_ms @ 1.. = self.0.service.speeds().delay().as_millis() as u64 {
+            reply.metadata_mut().insert(wire::DELAY_HEADER, delay_ms.into());
+        }
+        Ok(reply)
     }
 
     async fn acquire(

@@ -68,14 +68,16 @@ impl Seats {
             }
             _ => None,
         };
-        let at = (log_id, stamp);
         let mut grants = vec![SeatGrant::new(first.named.0, convert::granted(grant, standing))];
         grants[0].details = details;
         if nonce.is_some() || !more.is_empty() {
-            let first = self.prove_grant(at, first, standing, nonce);
-            let more = try_join_all(more.into_iter().map(|id| self.item(at, id, nonce)));
+            let prove = |stamp_ms| {
+                let at = (log_id, ClusterTime(stamp_ms));
+                let more = try_join_all(more.iter().map(move |id| self.item(at, *id, nonce)));
+                try_join(self.prove_grant(at, first, standing, nonce), more)
+            };
             // Boxed, so that ordinary acquires do not carry its state.
-            let (proof, more) = Box::pin(try_join(first, more)).await?;
+            let (proof, more) = Box::pin(self.with_recent_stamp(stamp.0, prove)).await?;
             grants[0].proof = proof;
             grants.extend(more);
         }

@@ -67,7 +67,9 @@ impl Prover {
             index: batch.iter().map(|pending| pending.index).max().unwrap_or(0),
             claims: encode(&claims).map_err(NotProved::Unavailable)?,
         };
+        let began = tokio::time::Instant::now();
         let reply = tokio::time::timeout(PAIR_MAX, call!(self, member.node, vouch, request)).await;
+        self.note_answer(member.node, began);
         let reply = reply.map_err(|_| NotProved::late())??;
 
         let invalid =

@@ -13,7 +13,7 @@ use crate::licensing::shares::Opened;
 
 /// How far a claim's stamp may lie behind the ledger's clock. An older stamp would
 /// overstate the time that the lease has left.
-const STAMP_AGE_MILLIS_MAX: u64 = 2_000;
+pub(crate) const STAMP_AGE_MILLIS_MAX: u64 = 2_000;
 /// How far a claim's date may differ from the ledger's.
 const DATE_SKEW_MILLIS_MAX: u64 = 60_000;
 /// How long after a license's end, by its own wall clock, a node still vouches. The

@@ -151,7 +151,8 @@ async fn node_1_with(dial: impl Dial, machine: &Machine) -> (Acquaintances, Netw
         clearance.clone(),
     );
     assert!(clearance.give());
-    let mut factory = Factory::new(peers, acquaintances.clone(), machine.view(), log, SNAPSHOTS);
+    let speeds = Speeds::new(1, Default::default(), log.clone());
+    let mut factory = Factory::new(peers, acquaintances.clone(), machine.view(), log, SNAPSHOTS, speeds);
     (acquaintances, factory.new_client(2, &there).await)
 }
 

@@ -61,6 +61,11 @@ impl Backlog {
         self.queues.iter().flatten()
     }
 
+    pub(super) fn longest_wait(&self) -> Duration {
+        let oldest = self.queues.iter().filter_map(VecDeque::front);
+        oldest.map(|it| it.arrived.elapsed()).max().unwrap_or_default()
+    }
+
     /// Refuses every submission that has waited at least `age`.
     pub(super) fn refuse_older(&mut self, age: Duration, reason: &NotAnswered) {
         for queue in &mut self.queues {

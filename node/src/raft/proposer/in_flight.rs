@@ -14,6 +14,8 @@ use super::BATCH_COMMANDS_TARGET;
 
 /// Batches that may be on their way at once.
 const BATCHES_MAX: usize = 4;
+/// The same on slow disks.
+const SLOW_BATCHES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct InFlight(Arc<Counts>);
@@ -28,8 +30,17 @@ struct Counts {
 impl InFlight {
     /// A place for a batch, if one is free.
     pub(super) fn place(&self) -> Option<Place> {
+        self.place_among(BATCHES_MAX)
+    }
+
+    /// A place beyond the usual ones, for slow disks.
+    pub(super) fn further_place(&self) -> Option<Place> {
+        self.place_among(SLOW_BATCHES_MAX)
+    }
+
+    fn place_among(&self, batches_max: usize) -> Option<Place> {
         // One task takes places; others only give them back.
-        if self.0.batches.load(Ordering::Acquire) >= BATCHES_MAX {
+        if self.0.batches.load(Ordering::Acquire) >= batches_max {
             return None;
         }
         self.0.batches.fetch_add(1, Ordering::AcqRel);

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::Flush;
 use super::leftovers::Leftovers;
+use super::sync_time::SyncTime;
 use crate::base::raft_types::{LogId, TypeConfig};
 use crate::store::peer_watermarks::Memory;
 use crate::store::{Disk, DiskError, Writes};
@@ -76,6 +77,7 @@ pub(super) struct Progress {
     /// since; those of the current term never are, and only they are promised.
     durable: Mutex<Option<LogId>>,
     failed: OnceLock<DiskError>,
+    pub(super) sync_time: SyncTime,
 }
 
 impl Progress {
@@ -128,7 +130,7 @@ pub(super) async fn run(
             Err(_) if wakes < rest_ends => {
                 let swept = leftovers.sweep(0);
                 if progress.check().is_ok()
-                    && let Err(error) = disk.write(swept).await
+                    && let Err(error) = progress.sync_time.measure(disk.write(swept)).await
                 {
                     progress.fail(&error);
                 }
@@ -142,7 +144,10 @@ pub(super) async fn run(
         let changes = pending.iter().map(|change| change.writes.iter().count()).sum();
         let swept = leftovers.sweep(changes);
         let result = match progress.check() {
-            Ok(()) => flush(&*disk, swept, &mut pending, &memory, &*observe).await,
+            Ok(()) => {
+                let flush = flush(&*disk, swept, &mut pending, &memory, &*observe);
+                progress.sync_time.measure(flush).await
+            }
             failed => failed,
         };
         match &result {

@@ -1,0 +1,277 @@
+//! Which nodes are slow, so that deadlines can follow the disks and work can avoid a starved node.
+//!
+//! A follower reports its own [`Speed`] in its replies to heartbeats. The leader draws
+//! [`Findings`] from them, and sends those with its heartbeats. Both travel in a header, which is
+//! absent while all is well and which older releases ignore.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use license::hosting::Hosting;
+use openraft::async_runtime::WatchReceiver as _;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+use super::Raft;
+use super::leader_transfer::hand_over;
+use super::service::Service;
+use super::timing::{HEARTBEAT, SILENCE_MAX};
+use crate::base::clock::Clock;
+use crate::store::log::Log;
+
+const HEADER: &str = "trine-speed-bin";
+
+/// A shorter sync fits into the usual deadlines.
+const SYNC_MIN: Duration = Duration::from_millis(100);
+/// A disk that has not finished a sync in this time counts as failed.
+pub(crate) const SYNC_MAX: Duration = Duration::from_secs(8);
+
+/// A node is starved if its timer is [`HEARTBEAT`] late this often within [`LATE_WINDOW`].
+const LATE_TIMES: usize = 4;
+const LATE_WINDOW: Duration = Duration::from_secs(3);
+/// The least time between two attempts of a starved leader to hand over.
+const TRANSFER_GAP: Duration = Duration::from_secs(2);
+
+/// How often an overdue call checks whether the disks still explain its delay.
+const RECHECK: Duration = Duration::from_millis(250);
+
+/// One node's view of itself.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+struct Speed {
+    /// The recent sync time; zero below [`SYNC_MIN`].
+    sync: Duration,
+    is_stuck: bool,
+    is_starved: bool,
+}
+
+/// The leader's view of the voters that answer it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Findings {
+    /// The nodes with slow disks, if commits must wait for one of them.
+    slow: Vec<u64>,
+    /// Their longest sync time.
+    sync: Duration,
+    /// No quorum's disks work.
+    is_stuck: bool,
+    /// A starved node, if the two others are well.
+    starved: Option<u64>,
+}
+
+impl Findings {
+    fn of(speeds: &BTreeMap<u64, Speed>) -> Self {
+        let those = |test: fn(&Speed) -> bool| -> Vec<u64> {
+            speeds.iter().filter(|(_, it)| test(it)).map(|(node, _)| *node).collect()
+        };
+        let has_quorum = |test| those(test).len() >= 2;
+        let has_spare = has_quorum(|it| *it == Speed::default());
+        let starved = those(|it| it.is_starved).pop().filter(|_| has_spare);
+        if speeds.len() < 2 || has_quorum(|it| it.sync.is_zero()) {
+            return Self { starved, ..Self::default() };
+        }
+        Self {
+            slow: those(|it| !it.sync.is_zero()),
+            sync: speeds.values().map(|it| it.sync).max().unwrap_or_default(),
+            is_stuck: !has_quorum(|it| !it.is_stuck),
+            starved,
+        }
+    }
+}
+
+/// What this node knows of all nodes' speeds. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Speeds(Arc<Shared>);
+
+struct Shared {
+    own: u64,
+    hosting: Hosting,
+    log: Log,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// When this node's timer was late.
+    late: VecDeque<Instant>,
+    followers: BTreeMap<u64, (Speed, Instant)>,
+    findings: Option<(Findings, Instant)>,
+}
+
+impl Speeds {
+    pub(crate) fn new(own: u64, hosting: Hosting, log: Log) -> Self {
+        Self(Arc::new(Shared { own, hosting, log, state: Mutex::default() }))
+    }
+
+    /// How much longer than usual a commit may take: the sync in progress, and its own.
+    pub(crate) fn delay(&self) -> Duration {
+        2 * self.findings().sync.min(SYNC_MAX)
+    }
+
+    /// The same for a follower's reply to an append.
+    pub(super) fn delay_of(&self, follower: u64) -> Duration {
+        2 * self.of_follower(follower).unwrap_or_default().sync.min(SYNC_MAX)
+    }
+
+    /// Whether no quorum's disks finish a sync.
+    pub(crate) fn are_disks_stuck(&self) -> bool {
+        self.findings().is_stuck
+    }
+
+    /// Whether this node is starved of CPU, and the others can do its work.
+    pub(crate) fn is_to_be_avoided(&self) -> bool {
+        self.findings().starved == Some(self.0.own)
+    }
+
+    /// Names the disks that delay commits, if any do.
+    pub(crate) fn slow_disks(&self) -> Option<String> {
+        let Findings { slow, sync, .. } = self.findings();
+        let nodes: Vec<_> = slow.iter().map(|node| format!("node-{node}")).collect();
+        let disks = match nodes.as_slice() {
+            [] => return None,
+            _ if self.0.hosting == Hosting::Server => "the server's disk".to_owned(),
+            [one] => format!("the disk of {one}"),
+            _ => format!("the disks of {}", nodes.join(", ")),
+        };
+        Some(format!("a sync takes {:.1} s or more on {disks}", sync.as_secs_f32()))
+    }
+
+    /// Waits for `future` until `deadline`, and for as much longer as the disks explain.
+    pub(crate) async fn wait<T>(
+        &self,
+        deadline: Instant,
+        future: impl Future<Output = T>,
+    ) -> Option<T> {
+        let (mut future, mut until) = (pin!(future), deadline);
+        loop {
+            if let Ok(output) = timeout_at(until, &mut future).await {
+                return Some(output);
+            }
+            until = (deadline + self.delay()).min(Instant::now() + RECHECK);
+            if until <= Instant::now() {
+                return None;
+            }
+        }
+    }
+
+    pub(super) fn tell_follower(&self, heartbeat: &mut MetadataMap) {
+        write(heartbeat, &self.findings());
+    }
+
+    pub(crate) fn hear_leader(&self, heartbeat: &MetadataMap) {
+        self.state().findings = Some((read(heartbeat), Instant::now()));
+    }
+
+    pub(crate) fn tell_leader(&self, reply: &mut MetadataMap) {
+        write(reply, &self.own());
+    }
+
+    pub(super) fn hear_follower(&self, follower: u64, reply: &MetadataMap) {
+        self.state().followers.insert(follower, (read(reply), Instant::now()));
+    }
+
+    fn own(&self) -> Speed {
+        let times = self.0.log.sync_time();
+        let state = self.state();
+        Speed {
+            sync: Some(times.recent()).filter(|sync| *sync >= SYNC_MIN).unwrap_or_default(),
+            is_stuck: times.current() > SYNC_MAX,
+            is_starved: state.late.len() == LATE_TIMES && state.late[0].elapsed() < LATE_WINDOW,
+        }
+    }
+
+    fn of_follower(&self, follower: u64) -> Option<Speed> {
+        let heard = self.state().followers.get(&follower).copied();
+        heard.filter(|(_, at)| at.elapsed() < SILENCE_MAX).map(|(speed, _)| speed)
+    }
+
+    fn findings(&self) -> Findings {
+        let state = self.state();
+        let recent = state.findings.as_ref().filter(|(_, at)| at.elapsed() < SILENCE_MAX);
+        recent.map(|(findings, _)| findings.clone()).unwrap_or_default()
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Measures this node's timer. As the leader, it also updates the findings, and hands over
+    /// if it is starved itself.
+    pub(crate) async fn run(&self, raft: &Raft, service: &Service, clock: &dyn Clock) -> Infallible {
+        let mut transferred: Option<Instant> = None;
+        loop {
+            let asleep = clock.boot();
+            sleep(HEARTBEAT).await;
+            if clock.boot().saturating_sub(asleep) >= 2 * HEARTBEAT {
+                let late = &mut self.state().late;
+                late.drain(..late.len().saturating_sub(LATE_TIMES - 1));
+                late.push_back(Instant::now());
+            }
+            if !service.leads() {
+                continue;
+            }
+            let membership = raft.server_metrics().borrow_watched().membership_config.clone();
+            let voters = membership.membership().voter_ids().filter(|node| *node != self.0.own);
+            let followers = voters.filter_map(|node| Some((node, self.of_follower(node)?)));
+            let findings = Findings::of(&followers.chain([(self.0.own, self.own())]).collect());
+            let before = self.findings();
+            self.state().findings = Some((findings.clone(), Instant::now()));
+            if findings.sync >= SILENCE_MAX && before.sync < SILENCE_MAX {
+                tracing::warn!(cause = self.slow_disks(), "answers are slow");
+            }
+            if let Some(node) = findings.starved.filter(|_| before.starved.is_none()) {
+                tracing::warn!(node, "a node is short of CPU; its clients go to the others");
+            }
+            if self.is_to_be_avoided() && transferred.is_none_or(|at| at.elapsed() > TRANSFER_GAP) {
+                drop(hand_over(raft, service, None).await);
+                transferred = Some(Instant::now());
+            }
+        }
+    }
+}
+
+fn write<T: Serialize + Default + PartialEq>(headers: &mut MetadataMap, value: &T) {
+    if *value != T::default()
+        && let Ok(bytes) = postcard::to_allocvec(value)
+    {
+        headers.insert_bin(HEADER, MetadataValue::from_bytes(&bytes));
+    }
+}
+
+fn read<T: DeserializeOwned + Default>(headers: &MetadataMap) -> T {
+    let bytes = headers.get_bin(HEADER).and_then(|value| value.to_bytes().ok());
+    bytes.and_then(|bytes| postcard::from_bytes(&bytes).ok()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WELL: Speed = Speed { sync: Duration::ZERO, is_stuck: false, is_starved: false };
+    const SLOW: Speed = Speed { sync: Duration::from_secs(2), ..WELL };
+    const STUCK: Speed = Speed { sync: Duration::from_secs(9), is_stuck: true, ..WELL };
+    const STARVED: Speed = Speed { is_starved: true, ..WELL };
+
+    fn of(speeds: &[Speed]) -> Findings {
+        Findings::of(&(1..).zip(speeds.iter().copied()).collect())
+    }
+
+    #[test]
+    fn a_disk_counts_only_if_commits_must_wait_for_it() {
+        assert_eq!(of(&[STUCK, WELL, WELL]), Findings::default());
+        assert_eq!(of(&[SLOW]), Findings::default(), "a lost quorum is no slow disk");
+        assert_eq!(of(&[WELL, SLOW]).slow, [2]);
+        assert!(!of(&[WELL, SLOW, STUCK]).is_stuck && of(&[WELL, STUCK, STUCK]).is_stuck);
+    }
+
+    #[test]
+    fn a_starved_node_is_avoided_only_if_two_others_are_well() {
+        assert_eq!(of(&[WELL, STARVED, WELL]).starved, Some(2));
+        for others in [&[STARVED, WELL][..], &[STARVED, STARVED, WELL], &[STARVED, SLOW, WELL]] {
+            assert_eq!(of(others).starved, None);
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! How long the disk takes at present, including the write that it has not finished.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// How long a slow write counts after it has ended.
+const REMEMBERED: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct SyncTime(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    began: Option<Instant>,
+    /// The slowest recent write, and when it ended.
+    slowest: Option<(Duration, Instant)>,
+}
+
+impl State {
+    fn slowest(&self) -> Duration {
+        self.slowest.filter(|(_, at)| at.elapsed() < REMEMBERED).map_or(Duration::ZERO, |it| it.0)
+    }
+}
+
+impl SyncTime {
+    /// Times one write. Writes must not overlap.
+    pub(super) async fn measure<T>(&self, write: impl Future<Output = T>) -> T {
+        let began = Instant::now();
+        self.state().began = Some(began);
+        let result = write.await;
+        let (mut state, took) = (self.state(), began.elapsed());
+        state.began = None;
+        if took >= state.slowest() * 3 / 4 {
+            state.slowest = Some((took, Instant::now()));
+        }
+        result
+    }
+
+    /// The age of the write in progress.
+    pub(crate) fn current(&self) -> Duration {
+        self.state().began.map_or(Duration::ZERO, |began| began.elapsed())
+    }
+
+    /// About the longest that a recent write took, or that the current one has taken so far.
+    pub(crate) fn recent(&self) -> Duration {
+        let slowest = self.state().slowest();
+        slowest.max(self.current())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
