@@ -128,15 +128,16 @@ impl Leases {
         request: rest::Renew,
         format: u32,
         idle_ms: u64,
+        may_extend: bool,
     ) -> Result<Held, Failure> {
         let rest::Renew { id, nonce, hold_ended } = request;
         let nonce = nonce.map(|nonce| (nonce, format));
         if self.find(owner, id)?.is_some() {
             self.table().lease(id.lease)?.idle_ms = idle_ms;
-            return self.renew_or_tolerate(id.lease, nonce, hold_ended).await;
+            return self.renew_or_tolerate(id.lease, nonce, hold_ended, may_extend).await;
         }
         let grant = Grant { id: id.lease, token: id.token, ..Grant::default() };
-        self.send_renew(grant, nonce, hold_ended, idle_ms).await
+        self.send_renew(grant, nonce, hold_ended, idle_ms, may_extend).await
     }
 
     /// A holder's REST release.
@@ -227,12 +228,13 @@ impl Leases {
         id: u128,
         nonce: Option<Challenge>,
         hold_ended: bool,
+        may_extend: bool,
     ) -> Result<Held, Failure> {
         let began = self.uptime.millis();
         let lease = self.lease(id)?;
-        let renewal = self.renew_grant(id, nonce, hold_ended);
+        let renewal = self.renew_grant(id, nonce, hold_ended, may_extend);
         // The answer must arrive before the holder's time runs out.
-        let renewed = match lease.tolerated_ms(began) {
+        let renewed = match lease.bridged_ms(began) {
             0 => Some(renewal.await),
             _ => {
                 tokio::time::timeout(Duration::from_millis(lease.ttl_ms() / 4), renewal).await.ok()
@@ -240,6 +242,10 @@ impl Leases {
         };
         let failure = match renewed {
             Some(Err(failure)) if failure.reason.is_outage() || has_expired(&failure) => failure,
+            Some(Ok(held)) if !may_extend => {
+                let expires_in_ms = held.expires_in_ms.min(lease.request.longest_ms());
+                return Ok(Held { expires_in_ms, ..held });
+            }
             Some(decided) => return decided,
             None => crate::error::failure(
                 Outcome::Unknown,
@@ -249,7 +255,7 @@ impl Leases {
         };
         let lease = self.lease(id)?;
         let grant = lease.live()?.clone();
-        match lease.tolerated_ms(began).min(lease.ttl_ms()) {
+        match lease.bridged_ms(began).min(lease.ttl_ms()) {
             0 => Err(failure),
             expires_in_ms => {
                 Ok(Held { id, token: lease.token, grant, expires_in_ms, proof: Vec::new() })
@@ -263,20 +269,26 @@ impl Leases {
         id: u128,
         nonce: Option<Challenge>,
         hold_ended: bool,
+        may_extend: bool,
     ) -> Result<Held, Failure> {
-        let (grant, idle_ms) =
-            self.table().lease(id).and_then(|lease| Ok((lease.live()?.clone(), lease.idle_ms)))?;
+        let read = |lease: &mut Lease| {
+            Ok((lease.live()?.clone(), lease.idle_ms, lease.request.release_lock.is_some()))
+        };
+        let (grant, idle_ms, is_locked) = self.table().lease(id).and_then(read)?;
+        // In an outage the agent answers from an extended lease, unless its holder needs proofs.
+        let may_extend = may_extend || !is_locked;
         let (renewed_id, hold_ended) =
             (grant.id, hold_ended || self.uptime.millis() >= grant.deadline);
-        let answer = self.send_renew(grant, nonce, hold_ended, idle_ms).await;
+        let answer = self.send_renew(grant, nonce, hold_ended, idle_ms, may_extend).await;
 
         let mut table = self.table();
         let lease = table.lease(id)?;
         let (token, is_replaceable) = (lease.token, lease.is_replaceable(self.uptime.millis()));
-        let mut end = None;
+        let (mut end, ttl_ms) = (None, lease.ttl_ms());
         // The keeper may have replaced the grant meanwhile.
         if let Some(grant) = lease.grant.as_mut().filter(|grant| grant.id == renewed_id) {
-            let had_tolerance = grant.outage_tolerance_ms > 0;
+            let outlasts_outage = |it: &Grant| it.outage_tolerance_ms > 0 || it.length_ms > Some(ttl_ms);
+            let did_outlast = outlasts_outage(grant);
             match &answer {
                 Ok(held) => {
                     *grant = held.grant.clone();
@@ -287,10 +299,10 @@ impl Leases {
                 Err(failure) if has_expired(failure) => {
                     end = (!is_replaceable).then_some(End::Expired)
                 }
-                Err(_) => grant.outage_tolerance_ms = 0,
+                Err(_) => (grant.outage_tolerance_ms, grant.length_ms) = (0, Some(ttl_ms)),
             }
-            // Only the tolerance depends on the stored deadline.
-            if had_tolerance || grant.outage_tolerance_ms > 0 {
+            // Only an outage needs the stored deadline.
+            if did_outlast || outlasts_outage(grant) {
                 table.save(id);
             }
         }

@@ -49,7 +49,8 @@ impl Backend for RestApi {
 
     async fn renew(&self, context: &Extensions, request: Renew) -> Result<Renewal, Problem> {
         let (owner, format) = (&Caller::of(context).owner, rest::ProofFormat::of(context));
-        let renewal = self.0.renew(owner, request, format, rest::Idle::millis(context));
+        let (idle_ms, may_extend) = (rest::Idle::millis(context), rest::MayExtend::is_in(context));
+        let renewal = self.0.renew(owner, request, format, idle_ms, may_extend);
         let held = renewal.await.map_err(problem)?;
         Ok(Renewal {
             expires_in: Duration::from_millis(held.expires_in_ms),

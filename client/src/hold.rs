@@ -57,6 +57,13 @@ impl Hold {
         self.counted_from + self.whole.mul_f64((1.0 - 0.1 * spread) / 3.0)
     }
 
+    /// Its last `span`. A lease that the site has extended is kept like one of its usual length
+    /// that ends at the same time.
+    pub(crate) fn last(&self, span: Duration) -> Self {
+        let skipped = self.whole.saturating_sub(span);
+        Self { counted_from: self.counted_from + skipped.mul_f64(0.9), whole: self.whole - skipped }
+    }
+
     /// Whichever of the two lasts longer: a renewal never shortens.
     pub fn or_later(self, other: Self) -> Self {
         if other.until() > self.until() { other } else { self }

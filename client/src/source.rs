@@ -189,6 +189,7 @@ pub(crate) fn signed_details(terms: &Terms, claim: &Claim) -> v2::Details {
         outage_tolerance_ms: model.outage_tolerance_ms,
         borrowed: checkout.borrowed,
         idle_timeout_ms: 0,
+        extendable: false,
         license: Some(v2::LeaseLicense {
             id: terms.license.to_string(),
             feature_map: terms.feature.map,

@@ -6,6 +6,7 @@ mod credentials;
 pub(crate) mod devices;
 mod license_actions;
 mod licenses;
+mod maintenance;
 mod named_users;
 mod notifications;
 mod overview;
@@ -50,6 +51,7 @@ pub(crate) fn routes() -> Router<Arc<App>> {
         .route("/products/{product}/revoke/{seat}", get(product::confirm).post(product::revoke))
         .route("/users", get(users::show))
         .route("/refusals", get(refusals::show))
+        .route("/maintenance", get(maintenance::show).post(maintenance::set))
         .route("/notifications", get(notifications::show))
         .route("/licenses", get(licenses::show))
         .route("/licenses/request", get(licenses::request))

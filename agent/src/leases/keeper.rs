@@ -14,6 +14,8 @@ use super::{Leases, Order, has_expired};
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Longer, because the cluster records each refusal.
 const REFUSED_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest time between two renewals, which tell of a revocation or a maintenance window.
+const CHECK_MS_MAX: u64 = 45_000;
 /// Timers stop during a suspend, so a long sleep checks the uptime at this interval.
 const SLEEP_MS_MAX: u64 = 5_000;
 /// How long an ended lease answers retries and explains its end.
@@ -66,9 +68,14 @@ impl Leases {
         // The id spreads the renewals of leases that were taken together.
         let margin = |ttl_ms: u64| ttl_ms * 2 / 3 + id as u64 % (ttl_ms / 30 + 1);
         let deadline = || self.table().lease(id).and_then(|lease| Ok(lease.live()?.deadline));
+        let next_check = || self.uptime.millis() + CHECK_MS_MAX;
+        let is_extendable = self.table().lease(id).is_ok_and(|it| it.live().is_ok_and(|it| it.is_extendable));
+        let mut check_at = if is_extendable { 0 } else { next_check() };
         while deadline().is_ok() {
-            self.sleep_until(|| deadline().unwrap_or(0).saturating_sub(margin(ttl_ms()))).await;
-            let renewed = Box::pin(self.renew_grant(id, None, false)).await;
+            let due = || deadline().unwrap_or(0).saturating_sub(margin(ttl_ms())).min(check_at);
+            self.sleep_until(due).await;
+            check_at = next_check();
+            let renewed = Box::pin(self.renew_grant(id, None, false, false)).await;
             // Only its holder can save an idle lease, with a renewal of its own.
             let is_idle = renewed.as_ref().is_err_and(|failure| failure.reason == Reason::SeatIdle);
             let pause = if is_idle { REFUSED_RETRY_INTERVAL } else { RETRY_INTERVAL };

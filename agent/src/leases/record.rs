@@ -140,6 +140,9 @@ pub(crate) struct Grant {
     pub(crate) trial: bool,
     pub(crate) overdraft: bool,
     pub(crate) emergency: bool,
+    /// The site asks for a renewal that extends the lease.
+    #[serde(skip)]
+    pub(super) is_extendable: bool,
     /// Zero after the cluster has refused a renewal.
     pub(crate) outage_tolerance_ms: u64,
 }
@@ -275,9 +278,26 @@ impl Lease {
         }
     }
 
+    /// The same, or the safe part of a lease that the site has extended.
+    pub(super) fn bridged_ms(&self, now: u64) -> u64 {
+        let is_extended = |ms: &u64| *ms > self.request.ttl_ms && self.request.release_lock.is_none();
+        let extended = self.grant.as_ref().and_then(|grant| {
+            let margin = grant.length_ms.filter(is_extended)? / 10;
+            Some(grant.deadline.saturating_sub(margin).saturating_sub(now))
+        });
+        self.tolerated_ms(now).max(extended.unwrap_or(0))
+    }
+
     /// Whether the holder still runs after an expiry, and so needs a new lease.
     pub(super) fn is_replaceable(&self, now_ms: u64) -> bool {
         self.request.lifetime == Lifetime::Reboot || self.tolerated_ms(now_ms) > 0
+    }
+}
+
+impl Request {
+    /// The most time that the holder expects from one answer.
+    pub(super) fn longest_ms(&self) -> u64 {
+        if let Lifetime::Borrow(_) = self.lifetime { u64::MAX } else { self.ttl_ms }
     }
 }
 
@@ -291,6 +311,7 @@ impl Grant {
             self.display_name = details.display_name;
             self.end_ms = details.end_ms;
             self.trial = details.trial;
+            self.is_extendable = details.extendable;
             self.overdraft = details.overdraft;
             self.emergency = details.emergency;
             self.outage_tolerance_ms = details.outage_tolerance_ms;

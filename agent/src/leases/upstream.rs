@@ -129,11 +129,12 @@ impl Leases {
         nonce: Option<super::Challenge>,
         hold_ended: bool,
         idle_ms: u64,
+        may_extend: bool,
     ) -> Result<Held, Failure> {
         let request =
             v1::RenewRequest { lease: id_bytes(grant.id), token: grant.token, hold_ended };
         let (nonce, proof_format) = or_empty(nonce);
-        let call = Call::Renew(v2::RenewRequest { nonce, proof_format, idle_ms, ..request.into() });
+        let call = Call::Renew(v2::RenewRequest { nonce, proof_format, idle_ms, may_extend, ..request.into() });
         let sent = self.uptime.millis();
         let Answer::Renew(v2::RenewReply { reply: Some(reply), proof, details }) =
             self.relay(call).await?

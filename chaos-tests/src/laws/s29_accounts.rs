@@ -61,7 +61,7 @@ fn owner(command: &Command) -> Option<Option<&str>> {
         Command::Acquire(it) => &it.subject,
         Command::AcquireWith(it) => &it.acquire.subject,
         Command::Renew(it) => &it.subject,
-        Command::RenewIdle(it) => &it.renew.subject,
+        Command::RenewIdle(it) | Command::RenewLonger(it) => &it.renew.subject,
         Command::ExtendBorrow(it) => &it.renew.subject,
         Command::Release(it) => &it.subject,
         Command::Cancel(it) => &it.subject,

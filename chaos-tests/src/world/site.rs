@@ -35,7 +35,7 @@ use super::{Ending, World};
 use crate::laws::{Observed, Recovery};
 
 /// What a large set of seeds must come to.
-pub const OUTCOMES: [&str; 34] = [
+pub const OUTCOMES: [&str; 35] = [
     "BORROW_REFUSED",
     "DEVICES_EXHAUSTED",
     "DEVICE_DENIED",
@@ -63,6 +63,7 @@ pub const OUTCOMES: [&str; 34] = [
     "key-refused-again",
     "level-raised",
     "license-removed",
+    "maintenance",
     "many-licenses",
     "overdraft",
     "proof",

@@ -1,4 +1,4 @@
-//! Slow disks and starved nodes delay answers, and cost no seat.
+//! Slow disks, starved nodes and planned work cost no seat.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use chaos_tests::world::{
 };
 use futures_util::future::join_all;
 use tokio::time::sleep;
-use trine_client::{Client, Reason};
+use trine_client::{Client, Reason, Standing, Ticket};
 
 use crate::storm::Holder;
 
@@ -162,4 +162,65 @@ fn one_starved_node_costs_nothing_after_five_seconds() {
             Ok(())
         });
     }
+}
+
+async fn reboot(world: &World, down: Duration) {
+    world.crash(1, Survives::Nothing).await;
+    sleep(down).await;
+    world.restart(1).await;
+    sleep(TTL).await;
+}
+
+#[test]
+fn holders_outlast_a_reboot_in_a_maintenance_window() {
+    play_single_server(701, async |world| {
+        world.serve_license(8).await;
+        let (mut holders, operator) = (holders(&world).await, world.operator().operator());
+        assert_eq!(operator.set_maintenance(120_000).await?.unextended, 6);
+        // This one is renewed by its caller, as by an older library.
+        let client = world.default_application("older", false);
+        sleep(TTL / 3).await;
+        let older = client.acquire(PRODUCT).ttl(TTL).send().await?;
+        let ticket = Ticket { lease: older.lease(), token: older.token() };
+        older.detach();
+        let late = world.default_application("late", true);
+        holders.push(Holder::of(late.acquire(PRODUCT).ttl(TTL).send().await?));
+        client.renew(ticket).await?;
+        sleep(Duration::from_millis(200)).await;
+        let listed = operator.maintenance().await?.holders;
+        let names: Vec<_> = listed.into_iter().map(|it| it.seat.unwrap().holder).collect();
+        assert_eq!(names, ["older"]);
+
+        reboot(&world, Duration::from_secs(105)).await;
+        assert_eq!(lost(&holders), 0);
+        assert_eq!(operator.seats(None).await?.seats.len(), 7, "extended seats stay counted");
+        Ok(())
+    });
+}
+
+#[test]
+fn holders_outlast_a_reboot_only_with_a_minimum_ttl() {
+    play_single_server(702, async |world| {
+        world.serve_license(6).await;
+        let policy = "[[min_ttl]]\nusers = ['line-0', 'line-1']\nttl = '3m'";
+        world.operator().operator().apply_policy(policy, 0).await?;
+        let holders = holders(&world).await;
+        reboot(&world, Duration::from_secs(60)).await;
+        assert_eq!((lost(&holders[..2]), lost(&holders[2..])), (0, 4));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_holder_with_a_long_ttl_hears_of_its_revocation_within_a_minute() {
+    play_coarsely(703, async |world| {
+        world.serve_license(1).await;
+        let client = world.default_application("line-1", true);
+        let seat = client.acquire(PRODUCT).ttl(Duration::from_hours(24)).send().await?;
+        world.operator().operator().revoke(seat.token()).await?;
+        sleep(Duration::from_secs(60)).await;
+        let Standing::AtRisk { why, .. } = seat.standing() else { panic!("{:?}", seat.standing()) };
+        assert_eq!(why.reason, Reason::SeatRevoked);
+        Ok(())
+    });
 }

@@ -9,6 +9,7 @@ mod enroll;
 mod form;
 mod grow;
 mod install;
+mod maintenance;
 mod plan;
 mod replace;
 pub(super) mod restore;
@@ -60,6 +61,7 @@ enum Action {
     Doctor(doctor::Doctor),
     SupportBundle(support_bundle::SupportBundle),
     TransferLeader(transfer_leader::TransferLeader),
+    Maintenance(maintenance::Maintenance),
     Upgrade(upgrade::Upgrade),
     Replace(replace::Replace),
     RotateCa(rotate_ca::RotateCa),
@@ -112,6 +114,7 @@ impl Cluster {
                 Action::Doctor(doctor) => doctor.run(call, target()?).await,
                 Action::SupportBundle(bundle) => bundle.run(call).await,
                 Action::TransferLeader(transfer) => transfer.run(call).await,
+                Action::Maintenance(window) => window.run(call, target()?).await,
                 Action::Upgrade(upgrade) => upgrade.run(call, target()?).await,
                 Action::Replace(replace) => replace.run(call).await,
                 Action::RotateCa(rotate) => rotate.run(call).await,

@@ -39,7 +39,7 @@ A small policy:
   seats = 2
 
 Other rules: allow, deny, max, priority, allow_borrow, deny_borrow, max_borrow, require,
-idle, max_ttl, show_holders, unborrowable.")]
+idle, max_ttl, min_ttl, show_holders, unborrowable.")]
 pub struct Policy {
     #[command(subcommand)]
     action: Action,

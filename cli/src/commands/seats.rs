@@ -61,8 +61,8 @@ enum Action {
 
 /// Revoke a seat; it becomes free when it is released or reaches its deadline
 ///
-/// Recorded in the ledger with the operator's name. The holder is told at its next
-/// renewal and may use the seat until the deadline it was granted, so no seat is ever
+/// Recorded in the ledger with the operator's name. A connected holder is told within a
+/// minute and may use the seat until the deadline it was granted, so no seat is ever
 /// granted twice. The seat is free as soon as the holder releases it. To bound the wait,
 /// limit the TTL with a [[max_ttl]] rule of the site policy.
 #[derive(Debug, Args)]

@@ -90,6 +90,18 @@ impl Operator {
     pub async fn record_portal(&self, portal: v2::RecordPortalRequest) -> Result<(), CallError> {
         call!(self, cluster.record_portal(portal)).map(drop)
     }
+
+    /// Replaces the maintenance window; 0 ends it. Needs feature level 4.
+    #[doc(hidden)]
+    pub async fn set_maintenance(&self, length_ms: u64) -> Result<v2::Maintenance, CallError> {
+        call!(self, cluster.set_maintenance(v2::SetMaintenanceRequest { length_ms }))
+    }
+
+    /// The maintenance window, and the holders that would not outlast it.
+    #[doc(hidden)]
+    pub async fn maintenance(&self) -> Result<v2::Maintenance, CallError> {
+        call!(self, cluster.get_maintenance(v2::GetMaintenanceRequest {}))
+    }
 }
 
 fn cluster(connection: Connection) -> ClusterClient<Connection> {

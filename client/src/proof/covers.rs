@@ -6,6 +6,9 @@ use wire::seats::{Item, SeatRequest};
 
 use super::{Claim, ProofError, Terms, Verified, Version};
 
+/// How far a site may extend a renewal beyond the TTL, for a maintenance window.
+const EXTENSION_MS_MAX: u64 = 5 * 60 * 60 * 1_000;
+
 /// Checks one item of a request against a lease, which may hold more seats than it asks for.
 pub(crate) fn item(
     request: &SeatRequest,
@@ -27,11 +30,20 @@ pub(crate) fn grant(
     position: usize,
     proof: &Verified,
 ) -> Result<(), ProofError> {
+    lease(request, position, proof, request.ttl_ms)
+}
+
+fn lease(
+    request: &SeatRequest,
+    position: usize,
+    proof: &Verified,
+    longest_ms: u64,
+) -> Result<(), ProofError> {
     let claim = proof.claim();
     item(request, position, proof.terms(), claim)?;
     require(claim.checkout.count == line(request, position).count, "count")?;
-    // The application chooses how long it runs on one proof, not a proxy.
-    require(claim.deadline_ms.saturating_sub(claim.stamp_ms) <= request.ttl_ms, "TTL")
+    // Neither a proxy nor the site may let the application run on one proof without limit.
+    require(claim.deadline_ms.saturating_sub(claim.stamp_ms) <= longest_ms, "TTL")
 }
 
 /// Accepts the proof of a renewal. A lease may move to another license, but only within
@@ -43,7 +55,7 @@ pub(crate) fn renewal(
 ) -> Result<Arc<Verified>, ProofError> {
     let proof = proof.ok_or(ProofError::Malformed)?;
     require(proof.terms().cluster == latest.terms().cluster, "cluster")?;
-    grant(request, 0, &proof)?;
+    lease(request, 0, &proof, request.ttl_ms.saturating_add(EXTENSION_MS_MAX))?;
     Ok(proof)
 }
 

@@ -19,6 +19,9 @@ use crate::source::{Held, Kind, Lease};
 
 /// The longest time between checks of a license or a borrow on this machine.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// The longest time between renewals at a server, whatever the TTL. They tell of a revocation
+/// or a maintenance window.
+const RENEW_INTERVAL_MAX: Duration = Duration::from_secs(45);
 /// The longest time between the renewals of a seat that reports activity.
 const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The longest that a revoked or idle seat stays usable after the client learns of it.
@@ -103,6 +106,8 @@ pub(super) struct Plan {
     /// When the last renewal began, and the activity that it reported.
     last_renewal: (Moment, Option<Moment>),
     renew_at: Moment,
+    /// When the hold needs a renewal. Before that, an outage puts nothing at risk.
+    needed_at: Moment,
     is_renewing: bool,
     failures: u32,
     /// The activity that the site found too old.
@@ -118,21 +123,30 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// For a new lease.
     pub(super) fn new(rules: Rules, state: &State, now: Moment, jitter: u64) -> Self {
-        let hold = state.held.hold;
+        let plan = Self::renewed(rules, state, now, jitter);
+        let is_extendable = state.held.details.as_ref().is_some_and(|details| details.extendable);
+        if is_extendable { Self { renew_at: now, ..plan } } else { plan }
+    }
+
+    fn renewed(rules: Rules, state: &State, now: Moment, jitter: u64) -> Self {
+        let (hold, usual) = (state.held.hold, state.held.hold.last(state.ttl()));
         let (start, ends_at) = (hold.start(), hold.until());
-        let period = ends_at.since(start);
+        let (period, needed_at) = (ends_at.since(start), usual.renew_at(jitter));
+        let check_at = Hold::counted(now, 0, 3 * crate::time::millis(RENEW_INTERVAL_MAX)).renew_at(jitter);
         let move_at = match state.kind {
             Kind::Local => Moment::NEVER,
             Kind::Borrowed => start + (period - HANDOVER.min(period / 2)),
             // Later than a failover takes, and before `trine run` stops its job.
-            Kind::Server => start + hold.length() / 2,
+            Kind::Server => usual.start() + usual.length() / 2,
         };
         let mut plan = Self {
             rules,
             phase: Phase::Live,
             last_renewal: (now, None),
-            renew_at: hold.renew_at(jitter),
+            renew_at: needed_at.min(check_at),
+            needed_at,
             is_renewing: false,
             failures: 0,
             stale: None,
@@ -163,7 +177,7 @@ impl Plan {
             }
             Event::Renewed(Some(held)) => {
                 state.renewed(held);
-                *self = Self::new(self.rules, state, now, jitter());
+                *self = Self::renewed(self.rules, state, now, jitter());
                 actions.push(Action::StopSearching);
             }
             Event::NotRenewed { why, has_moved } => {
@@ -282,12 +296,17 @@ impl Plan {
                 self.end(why, if is_tolerated { Then::Tolerated } else { then }, now);
                 return Some(Action::End { lease, is_owed: false });
             }
-            _ => {
-                if !why.reason.is_outage() {
-                    self.move_at = self.move_at.min(now);
-                }
-                state.failed(why);
+            _ if !why.reason.is_outage() => {
+                self.move_at = self.move_at.min(now);
+                // An extension bridges an outage, not a license that has ended.
+                state.give_notice(why, now + state.ttl());
             }
+            _ if now < self.needed_at => {
+                let pause = PAUSE.saturating_mul(1 << self.failures.min(6)).min(RENEW_INTERVAL_MAX);
+                let pause = pause.mul_f64(0.25 + (jitter % 1_000) as f64 / 4e3);
+                self.renew_at = self.needed_at.min(now + pause);
+            }
+            _ => state.failed(why),
         }
         None
     }

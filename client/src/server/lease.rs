@@ -63,7 +63,7 @@ impl Lease for ServerLease {
             let end = if hold_ended { Moment::NEVER } else { held.hold.until() };
             let extension = end.since(tries).min(RENEWAL_EXTENSION);
             let patience = Patience::until(tries.min(end)).extensible(extension).fail_fast(true);
-            let renewal = self.ticket.to_renewal(hold_ended, idle);
+            let renewal = self.ticket.to_renewal(hold_ended, idle, true);
             let answered = self.core.ask(&renewal, patience).await;
             let mut answered = answered.map_err(|error| error.failure().clone())?;
             let Answer::Renew(v2::RenewReply { reply: Some(reply), details, .. }) = answered.reply

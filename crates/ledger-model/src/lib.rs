@@ -116,6 +116,8 @@ pub struct Model {
     level: u16,
     tokens: u64,
     rules: Vec<Rule>,
+    /// When the maintenance window ends.
+    maintenance: u64,
     /// By license and serial.
     sold: BTreeMap<(u32, u64), Sold>,
     terms: BTreeMap<(u32, u64), Terms>,
@@ -154,6 +156,7 @@ impl Model {
             level: 1,
             tokens: 0,
             rules: Vec::new(),
+            maintenance: 0,
             sold: BTreeMap::new(),
             terms: BTreeMap::new(),
             used: BTreeMap::new(),

@@ -3,7 +3,7 @@
 //! Reservations do not overlap here. A product with a maximum or an idle timeout has no other
 //! limit, and its requests take one seat.
 
-use super::{Ask, Known, Model, Options, Seat, Subject};
+use super::{Ask, Fate, Id, Known, Model, Options, Said, Seat, Subject};
 
 /// One rule. Its members are subjects, users and machines.
 #[derive(Debug, Clone)]
@@ -36,6 +36,8 @@ pub enum Effect {
     Unborrowable(u64),
     Idle { timeout: u64, if_waiting: bool },
     MaximumTtl(u64),
+    #[doc(hidden)]
+    MinimumTtl(u64),
 }
 
 /// Whose seats count toward a maximum.
@@ -162,6 +164,36 @@ impl Model {
             Effect::MaximumTtl(longest) => ttl.min(longest),
             _ => ttl,
         })
+    }
+
+    /// Opens a maintenance window, or ends it.
+    #[doc(hidden)]
+    pub fn set_maintenance(&mut self, length: u64) {
+        self.maintenance = self.clock + length;
+    }
+
+    /// A renewal that is then extended to outlast the window, or to the minimum TTL.
+    #[doc(hidden)]
+    pub fn renew_longer(&mut self, id: Id, subject: Subject, token: u64, idle: u64) -> Said {
+        let renewed = self.renew_idle(id, subject, token, idle);
+        let Some(Known { ask: Some(ask), fate: Fate::Live(seat), extras, .. }) = self.get(id).cloned()
+        else {
+            return renewed;
+        };
+        if !matches!(renewed, Said::Renewed(_)) || extras.borrow.is_some() {
+            return renewed;
+        }
+        let minimums = self.matching(&ask).filter_map(|rule| match rule.effect {
+            Effect::MinimumTtl(ttl) => Some(self.ttl(&Ask { ttl, ..ask })),
+            _ => None,
+        });
+        let window = self.maintenance.saturating_sub(self.clock);
+        let mut lasts = minimums.fold(window + window / 5 + self.ttl(&ask), u64::max);
+        for (license, _) in &seat.parts {
+            lasts = lasts.min(self.time_left(self.current(*license)).unwrap_or(lasts));
+        }
+        self.seat_mut(id).deadline = seat.deadline.max(self.clock + lasts);
+        Said::Renewed(self.seat_mut(id).deadline)
     }
 
     /// Whether a renewal that reports this idle time is refused.

@@ -144,6 +144,15 @@ impl Model {
         }
     }
 
+    /// Until a license or its usage period ends. Emergency mode outlasts any test.
+    pub(super) fn time_left(&self, edition: &Edition) -> Option<u64> {
+        let first = self.used.get(&edition.id).and_then(|used| used.first);
+        let period = first.zip(self.terms(edition).usage_period).map(|(at, span)| at + span as i64);
+        let end = period.into_iter().chain(edition.until).min();
+        let left = end.filter(|_| !self.in_emergency(edition))? - self.date.at(self.clock)?;
+        Some(left.max(0) as u64)
+    }
+
     /// Why a license is not in force at this date, if it is not.
     pub(super) fn lapse(&self, edition: &Edition) -> Option<&'static str> {
         let (terms, date) = (self.terms(edition), self.date.at(self.clock));

@@ -26,7 +26,7 @@ use license::product::{
 use license::share::{ShareProof, TermSignature};
 use license::terms::Feature;
 use license::trust::VendorRoot;
-pub use options::{AcquireOption, AcquireWith, ExtendBorrow, Item, RenewIdle, Requester, Unlock};
+pub use options::{AcquireOption, AcquireWith, ExtendBorrow, Item, RenewIdle, Requester, SetMaintenance, Unlock};
 pub use replace::{
     AbandonReplacement, BeginReplacement, FinishReplacement, OrderRepair, RepairRefusal,
     RepairShare, ReplacementRefusal,
@@ -182,6 +182,12 @@ pub enum Command {
     /// Records a firm's portal.
     #[doc(hidden)]
     RecordPortal(Box<RecordPortal>),
+    /// Opens or ends a maintenance window.
+    #[doc(hidden)]
+    SetMaintenance(SetMaintenance),
+    /// A renewal whose holder accepts a lease beyond its TTL.
+    #[doc(hidden)]
+    RenewLonger(RenewIdle),
 }
 
 /// Who forms the cluster, and whom it trusts.

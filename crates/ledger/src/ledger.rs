@@ -173,6 +173,7 @@ impl Ledger {
             Command::AcquireWith(body) => self.acquire_with(body, log_id, entry),
             Command::Renew(body) => self.renew(body, entry),
             Command::RenewIdle(body) => self.renew_idle(&body.renew, body.idle_ms, entry),
+            Command::RenewLonger(body) => self.renew_longer(body, entry),
             Command::ExtendBorrow(body) => self.extend_borrow(body, entry),
             Command::Release(body) => self.release(body, None, entry),
             Command::Cancel(body) => self.cancel(body, None, entry),
@@ -212,6 +213,10 @@ impl Ledger {
             Command::Account(body) => return done(self.change_account(body, entry)),
             Command::RecordPortal(body) => {
                 self.record_portal(body);
+                return Outcome::Done;
+            }
+            Command::SetMaintenance(body) => {
+                self.set_maintenance(body);
                 return Outcome::Done;
             }
             Command::RecordAction(body) => {

@@ -37,7 +37,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::FOUR,
-        "licenses chosen by the features that a request needs, bought licenses before trials, free seats for the leases of an ended license, automatic syncing with a portal, and usage reports by license",
+        "licenses chosen by the features that a request needs, bought licenses before trials, free seats for the leases of an ended license, automatic syncing with a portal, usage reports by license, maintenance windows, and a minimum TTL",
     ),
 ];
 
@@ -83,7 +83,7 @@ impl Command {
             | Self::SignNodeTerm(_)
             | Self::RenewIdle(_)
             | Self::Account(_) => Level::THREE,
-            Self::RecordPortal(_) => Level::FOUR,
+            Self::RecordPortal(_) | Self::SetMaintenance(_) | Self::RenewLonger(_) => Level::FOUR,
             Self::Unlock(_)
             | Self::RotateRoot(_)
             | Self::RemoveLicense(_)

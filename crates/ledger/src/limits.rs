@@ -215,3 +215,12 @@ pub(crate) const ACCOUNT_DENIALS_MIN: u64 = 16;
 pub(crate) const ACCOUNT_CONSUMPTIONS_MIN: usize = 10_000;
 /// Devices that borrow one user's seat, once one of them has been removed.
 pub(crate) const ACCOUNT_BORROWING_DEVICES_MAX: usize = 3;
+
+/// The longest maintenance window, in milliseconds. With its margin, it stays within the five
+/// hours by which clients let a proof exceed their TTL.
+#[doc(hidden)]
+pub const MAINTENANCE_MILLIS_MAX: u64 = 4 * 60 * 60 * 1_000;
+
+/// The highest minimum TTL, in milliseconds.
+#[doc(hidden)]
+pub const MINIMUM_TTL_MILLIS_MAX: u64 = 60 * 60 * 1_000;

@@ -143,6 +143,9 @@ pub enum Effect {
     ShowHolders,
     /// Keeps this many of the product's seats from being borrowed (level 3).
     Unborrowable(u32),
+    /// Extends their leases to this many milliseconds, if their clients accept that (level 4).
+    #[doc(hidden)]
+    MinimumTtl(u64),
 }
 
 /// Whose seats count toward a maximum.
@@ -186,7 +189,11 @@ impl Rule {
         use Effect::{Idle, MaximumTtl, ShowHolders, Unborrowable};
         let is_new =
             matches!(self.effect, Idle { .. } | MaximumTtl(_) | ShowHolders | Unborrowable(_));
-        if is_new || self.conditions.is_some() { Level::THREE } else { Level::TWO }
+        match self.effect {
+            Effect::MinimumTtl(_) => Level::FOUR,
+            _ if is_new || self.conditions.is_some() => Level::THREE,
+            _ => Level::TWO,
+        }
     }
 
     /// The groups that it does not apply to.
@@ -214,6 +221,9 @@ impl Rule {
             }
             Effect::MaximumTtl(millis) if Ttl::from_millis(millis).is_err() => {
                 Err("has an invalid TTL")
+            }
+            Effect::MinimumTtl(millis) if millis > crate::limits::MINIMUM_TTL_MILLIS_MAX => {
+                Err("has a minimum TTL above an hour")
             }
             Effect::Priority(_) | Effect::ShowHolders
                 if self.conditions.as_ref().is_some_and(|it| !it.versions.is_empty()) =>

@@ -14,6 +14,7 @@ mod headroom;
 pub(crate) mod idle;
 pub(crate) mod lease;
 mod linger;
+mod maintenance;
 pub(crate) mod names;
 mod options;
 mod overlap;

@@ -32,6 +32,8 @@ pub struct Explanation {
     pub idle_timeout_if_waiting_ms: Option<u64>,
     /// The longest TTL.
     pub max_ttl_ms: Option<u64>,
+    /// The time to which shorter leases are extended.
+    pub min_ttl_ms: Option<u64>,
     /// Whether the requester may list the product's holders.
     pub may_list_holders: bool,
 }
@@ -48,6 +50,7 @@ impl Explanation {
         vec![
             ("idle timeout", idle),
             ("TTL limit", time(self.max_ttl_ms)),
+            ("minimum TTL", time(self.min_ttl_ms)),
             ("may list holders", holders),
         ]
     }
@@ -92,6 +95,7 @@ pub fn explain_in(
             .chain(decision.idle_waiting_ms)
             .min(),
         max_ttl_ms: decision.ttl_max_ms,
+        min_ttl_ms: decision.ttl_min_ms.map(|it| it.min(decision.ttl_max_ms.unwrap_or(it))),
         may_list_holders: decision.may_list_holders,
     }
 }
@@ -120,6 +124,7 @@ fn describe(policy: &Policy, rule: &Rule) -> String {
             &format!("reclaims seats that are idle for {}{when} from", show_millis(timeout_ms))
         }
         Effect::MaximumTtl(millis) => &format!("limits the TTL to {} for", show_millis(millis)),
+        Effect::MinimumTtl(millis) => &format!("raises the TTL to {} for", show_millis(millis)),
         Effect::ShowHolders => "shows the holders to",
         Effect::Unborrowable(seats) => &format!("keeps {seats} from being borrowed by"),
     };

@@ -25,7 +25,7 @@ const MEMBER_KEYS: &[&str] = &["users", "hosts", "subnets", "credentials"];
 /// A kind of rule: its table, its own keys, and how to read them.
 struct Kind(&'static str, &'static [&'static str], fn(&mut Reader, &Value<'_>) -> Option<Effect>);
 
-const KINDS: [Kind; 13] = [
+const KINDS: [Kind; 14] = [
     Kind("allow", &[], |_, _| Some(Effect::Allow)),
     Kind("deny", &[], |_, _| Some(Effect::Deny)),
     Kind("reserve", &["seats"], reserve),
@@ -37,6 +37,7 @@ const KINDS: [Kind; 13] = [
     Kind("require", &["authenticated"], require),
     Kind("idle", &["timeout", "only_if_waiting"], idle),
     Kind("max_ttl", &["ttl"], maximum_ttl),
+    Kind("min_ttl", &["ttl"], minimum_ttl),
     Kind("show_holders", &[], |_, _| Some(Effect::ShowHolders)),
     Kind("unborrowable", &["seats"], unborrowable),
 ];
@@ -310,6 +311,11 @@ fn idle(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {
 
 fn maximum_ttl(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {
     millis(reader, rule, "ttl", Ttl::MILLIS_MIN..=Ttl::MILLIS_MAX).map(Effect::MaximumTtl)
+}
+
+fn minimum_ttl(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {
+    let range = Ttl::MILLIS_MIN..=ledger::limits::MINIMUM_TTL_MILLIS_MAX;
+    millis(reader, rule, "ttl", range).map(Effect::MinimumTtl)
 }
 
 fn unborrowable(reader: &mut Reader, rule: &Value<'_>) -> Option<Effect> {

@@ -129,6 +129,18 @@ impl Idle {
     }
 }
 
+/// In the context of a [`Renew`] whose caller accepts a lease beyond its TTL.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+pub struct MayExtend(pub(crate) ());
+
+impl MayExtend {
+    /// Whether the context has it.
+    pub fn is_in(context: &Extensions) -> bool {
+        context.get::<Self>().is_some()
+    }
+}
+
 /// A request to release a lease.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Release {

@@ -17,7 +17,7 @@ mod request;
 mod routes;
 
 pub use backend::{
-    Backend, Consume, DEFAULT_RELEASE_KEY, Idle, Lease, ProofFormat, Release, Renew, Renewal,
+    Backend, Consume, DEFAULT_RELEASE_KEY, Idle, Lease, MayExtend, ProofFormat, Release, Renew, Renewal,
     SeatOrder,
 };
 #[doc(hidden)]

@@ -140,6 +140,9 @@ pub(crate) struct RenewRequest {
     #[schema(maximum = 2147483647, default = 0)]
     #[serde(default, deserialize_with = "integer")]
     idle: Option<u32>,
+    /// Set this if the program follows an `expires_in` above its TTL. The site can then extend the
+    /// lease, so that the program outlasts a maintenance window.
+    pub(crate) may_extend: Option<bool>,
 }
 
 /// Who asks for a product's holders.

@@ -91,6 +91,9 @@ async fn renew<B: Backend>(
     let (mut head, body) = request.into_parts();
     let body: RenewRequest = read_json(&head.headers, body).await?;
     let id = path_parameter(&mut head).await.parse()?;
+    if body.may_extend == Some(true) {
+        head.extensions.insert(crate::MayExtend(()));
+    }
     let (renew, format, idle) = body.validate(id)?;
     head.extensions.insert(format);
     head.extensions.insert(idle);

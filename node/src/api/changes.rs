@@ -28,6 +28,7 @@ const CHANGES: &[(&str, &str, &[&str])] = &[
     ("Upgrade", "raise-level", &["level"]),
     ("FinishRestore", "restore", &[]),
     ("TransferLeader", "request-leader-transfer", &["to"]),
+    ("SetMaintenance", "set-maintenance", &["lengthMs"]),
     ("ReplaceNode", "replace-node", &["oldNode", "newNode", "undo"]),
     ("ResetClock", "reset-clock", &["firm"]),
     ("SetUsageRetention", "set-retention", &["days", "mebibytes"]),

@@ -49,6 +49,7 @@ impl Backend for Rest {
             nonce: nonce.map(Vec::from).unwrap_or_default(),
             proof_format: rest::ProofFormat::of(context),
             idle_ms: rest::Idle::millis(context),
+            may_extend: rest::MayExtend::is_in(context),
             ..Default::default()
         };
         let reply = self.seats.renew(self.origin(context)?.caller, request).await;

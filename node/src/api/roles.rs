@@ -114,6 +114,8 @@ pub const CALLS: &[Call] = &[
     call(CLUSTER_V2, "Status", OPERATORS),
     call(CLUSTER_V2, "ListFirms", OPERATORS),
     call(CLUSTER_V2, "RecordPortal", OPERATORS),
+    call(CLUSTER_V2, "SetMaintenance", OPERATORS),
+    call(CLUSTER_V2, "GetMaintenance", OPERATORS),
     call(DIAGNOSTICS, "ListBalancers", OPERATORS),
     call(DIAGNOSTICS, "GetLog", OPERATORS),
     call(BACKUPS, "GetRecovery", OPERATORS),

@@ -51,9 +51,7 @@ impl Seats {
         request: v2::RenewRequest,
     ) -> Result<v2::RenewReply, Status> {
         let nonce = self.valid(request::challenge(&request.nonce, request.proof_format))?;
-        let renew = request.request.unwrap_or_default();
-        let (reply, decided) =
-            self.renewed(caller, renew, request.borrow_ms, request.idle_ms).await?;
+        let (reply, decided) = self.renewed(caller, request).await?;
         let prove = |stamp_ms| self.prove(Decided { stamp_ms, ..decided }, nonce);
         let proof = self.with_recent_stamp(decided.stamp_ms, prove).await?;
         let look = || self.service.peek(|ledger| details(ledger, decided.lease));
@@ -118,7 +116,7 @@ impl Seats {
     ) -> Result<v2::ContentKeyReply, Status> {
         let recipient = self.valid(required("recipient", &request.recipient))?;
         // The renewal authorizes the caller and rules out a stale ledger.
-        let (_, decided) = self.renewed(caller, request.request.unwrap_or_default(), 0, 0).await?;
+        let (_, decided) = self.renewed(caller, request.request.unwrap_or_default().into()).await?;
         let parts = self.prover.content_parts(decided, recipient).await;
         let parts = parts.map_err(|why| self.answers.tell(error::not_proved(&why)))?;
         Ok(v2::ContentKeyReply { parts })
@@ -127,16 +125,19 @@ impl Seats {
     async fn renewed(
         &self,
         caller: Caller,
-        request: v1::RenewRequest,
-        borrow_ms: u64,
-        idle_ms: u64,
+        v2::RenewRequest { request, borrow_ms, idle_ms, may_extend, .. }: v2::RenewRequest,
     ) -> Result<(v1::RenewReply, Decided), Status> {
+        let request = request.unwrap_or_default();
         let renew = self.valid(convert::renew(&request, caller.subject))?;
         let (lease, named) = (renew.lease, self.valid(convert::lease(&request.lease))?);
         // No idle timeout is shorter than a second, and none exists below level 3.
         let is_idle =
             idle_ms >= Ttl::MILLIS_MIN && self.service.peek(Ledger::level) >= Level::THREE;
+        let idle_ms = if is_idle { idle_ms } else { 0 };
         let command = match borrow_ms {
+            0 if may_extend && self.service.peek(|ledger| ledger.extends(lease)) => {
+                Command::RenewLonger(RenewIdle { renew, idle_ms })
+            }
             0 if is_idle => Command::RenewIdle(RenewIdle { renew, idle_ms }),
             0 => Command::Renew(renew),
             period_ms => Command::ExtendBorrow(ExtendBorrow { renew, period_ms }),
@@ -208,6 +209,7 @@ fn details(ledger: &Ledger, lease: LeaseId) -> Option<v2::Details> {
         outage_tolerance_ms: details.outage_tolerance_ms,
         borrowed: details.flags.borrowed,
         idle_timeout_ms: details.idle_timeout_ms.unwrap_or(0),
+        extendable: details.is_extendable,
         license: Some(v2::LeaseLicense {
             id: details.license.to_string(),
             feature_map: details.feature.map,

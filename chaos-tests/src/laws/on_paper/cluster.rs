@@ -61,6 +61,10 @@ impl Cluster {
             }
             Command::Renew(it) => self.renew(it, 0),
             Command::RenewIdle(it) => self.renew(&it.renew, it.idle_ms),
+            Command::RenewLonger(it) => {
+                let Renew { lease, subject, token, .. } = &it.renew;
+                model.renew_longer(lease.0, names.subject(subject), token.0, it.idle_ms)
+            }
             Command::ExtendBorrow(it) => {
                 let Renew { lease, subject, token, .. } = &it.renew;
                 model.extend_borrow(lease.0, names.subject(subject), token.0, it.period_ms)
@@ -225,6 +229,7 @@ impl Cluster {
                 self.roots.push(root.clone())
             }
             Command::RaiseLevel(it) => model.raise_level(it.level.number()),
+            Command::SetMaintenance(it) => model.set_maintenance(it.length_ms),
             // They have nothing to do with seats.
             Command::IssueToken(_)
             | Command::RevokeToken(_)

@@ -128,6 +128,7 @@ fn effect(effect: policy::Effect) -> Option<Effect> {
         Unborrowable(seats) => Effect::Unborrowable(seats.into()),
         Idle { timeout_ms, if_waiting } => Effect::Idle { timeout: timeout_ms, if_waiting },
         MaximumTtl(millis) => Effect::MaximumTtl(millis),
+        MinimumTtl(millis) => Effect::MinimumTtl(millis),
         Require { .. } | ShowHolders => return None,
     })
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use license::product::{LicenseId, ProductCode};
 use node::identity::token_digest;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tokio::time::sleep;
 use trine_client::Operator;
@@ -82,6 +83,12 @@ impl Site {
                     .await;
                 }
                 _ => {}
+            }
+            if round % 3 == 0 && level >= 4 {
+                let length_ms = rng.random_range(0..4_000);
+                self.insist("open a window", async || operator.set_maintenance(length_ms).await)
+                    .await;
+                self.count("maintenance");
             }
             if round % 4 == 0 && self.has(Feature::Named) {
                 let (license, user) = (&self.license(NAMED), &format!("user-{}", round / 4));

@@ -136,7 +136,7 @@ impl<'a> Lease<'a> {
             let suspends = self.run.on_loss == OnLoss::Suspend
                 || was_paused
                 || reason(&standing) == Some(Reason::SeatIdle);
-            let deadlines = Deadlines::of(hold, tolerance, self.run.grace());
+            let deadlines = Deadlines::of(hold, tolerance, self.grace());
             // No renewal extends a borrowed seat, so its grace period follows its end.
             let stop_at =
                 if suspends || is_borrowed { usable_until(seat) } else { deadlines.terminate };
@@ -161,7 +161,7 @@ impl<'a> Lease<'a> {
             }
             job.run_until(usable_until(seat));
             let is_late = |seat: &Seat| {
-                Deadlines::of(seat.hold(), Duration::ZERO, self.run.grace()).terminate <= now
+                Deadlines::of(seat.hold(), Duration::ZERO, self.grace()).terminate <= now
             };
             kill_in_outage = self
                 .seats
@@ -177,6 +177,12 @@ impl<'a> Lease<'a> {
             let changed = changes.iter_mut().map(|changes| Box::pin(changes.changed()));
             let _ = timeout(pause, select_all(changed)).await;
         }
+    }
+
+    /// A lease that the site has extended does not lengthen the grace period.
+    fn grace(&self) -> Duration {
+        let is_borrowed = self.first_to_end().details().borrowed;
+        self.run.grace().min(if is_borrowed { Duration::MAX } else { self.run.wish.ttl / GRACE_DIVISOR })
     }
 
     fn is_still_idle(&self) -> bool {

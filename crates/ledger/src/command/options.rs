@@ -191,3 +191,11 @@ pub struct RenewIdle {
     /// The time since the holder's last activity.
     pub idle_ms: u64,
 }
+
+/// Replaces the maintenance window (level 4).
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SetMaintenance {
+    /// From now, in cluster time. 0 ends the window.
+    pub length_ms: u64,
+}

@@ -59,6 +59,9 @@ pub struct Decision {
     pub idle_waiting_ms: Option<u64>,
     /// The longest TTL.
     pub ttl_max_ms: Option<u64>,
+    /// The shortest TTL.
+    #[doc(hidden)]
+    pub ttl_min_ms: Option<u64>,
     /// Whether the requester may list the product's holders.
     pub may_list_holders: bool,
     /// The most seats that its borrows must leave unborrowed.
@@ -197,6 +200,9 @@ impl Compiled {
                     shorten(&mut decision.idle_waiting_ms, timeout_ms)
                 }
                 Effect::MaximumTtl(millis) => shorten(&mut decision.ttl_max_ms, millis),
+                Effect::MinimumTtl(millis) => {
+                    decision.ttl_min_ms = decision.ttl_min_ms.max(Some(millis));
+                }
                 Effect::ShowHolders => decision.may_list_holders = true,
                 Effect::Unborrowable(seats) => {
                     decision.unborrowable = decision.unborrowable.max(Some((seats, rule)));

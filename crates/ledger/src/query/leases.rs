@@ -51,6 +51,9 @@ pub struct LeaseDetails {
     pub license: license::product::LicenseId,
     /// What that license switches on now.
     pub feature: license::terms::Feature,
+    /// Whether the site would extend it beyond its TTL.
+    #[doc(hidden)]
+    pub is_extendable: bool,
 }
 
 /// Selects a page of holders or waiters.
@@ -202,6 +205,7 @@ impl Ledger {
         Some(LeaseDetails {
             license: lease.charged,
             feature: terms.feature.clone(),
+            is_extendable: self.longer_ms(lease).is_some(),
             count: lease.wanted.checkout().count,
             flags: self.flags(lease),
             display_name: terms.display_name(),
@@ -244,17 +248,7 @@ impl Ledger {
                 .state
                 .lease(*id)
                 .filter(|(lease, subject)| matches(lease.wanted.by(subject)))?;
-            let checkout = lease.wanted.checkout();
-            let view = HolderView {
-                seat: self.seat(*id)?,
-                requester: checkout.requester.clone(),
-                count: checkout.count,
-                flags: self.flags(lease),
-                project: lease.wanted.project().cloned(),
-                idle_since: lease.idle().map(|idle| idle.since),
-                reclaiming: lease.reclaiming_seats() > 0,
-            };
-            Some((lease.grant.token.0, view))
+            Some((lease.grant.token.0, self.holder(*id)?))
         };
         if let Some((name, is_prefix)) = names.lookup() {
             let leases = match &filter.product {
@@ -281,6 +275,22 @@ impl Ledger {
         } else {
             filter.page(self.index.seats.range(start..).filter_map(|(_, id)| view(id)))
         }
+    }
+
+    /// One live lease.
+    #[doc(hidden)]
+    pub fn holder(&self, id: LeaseId) -> Option<HolderView> {
+        let (lease, _) = self.state.lease(id)?;
+        let checkout = lease.wanted.checkout();
+        Some(HolderView {
+            seat: self.seat(id)?,
+            requester: checkout.requester.clone(),
+            count: checkout.count,
+            flags: self.flags(lease),
+            project: lease.wanted.project().cloned(),
+            idle_since: lease.idle().map(|idle| idle.since),
+            reclaiming: lease.reclaiming_seats() > 0,
+        })
     }
 
     /// The pools that a listing has to visit.

@@ -34,6 +34,7 @@ pub(crate) struct Ruling {
     /// The idle timeout that applies only while someone waits.
     pub(crate) idle_waiting_ms: Option<u64>,
     pub(crate) ttl_max_ms: Option<u64>,
+    pub(crate) ttl_min_ms: Option<u64>,
     /// For a borrow: the seats that must stay unborrowed.
     unborrowable: Option<(u32, RuleId)>,
 }
@@ -46,6 +47,7 @@ pub(crate) static NO_RULE: Ruling = Ruling {
     idle_ms: None,
     idle_waiting_ms: None,
     ttl_max_ms: None,
+    ttl_min_ms: None,
     unborrowable: None,
 };
 
@@ -333,6 +335,7 @@ impl Ledger {
             idle_ms: decision.idle_ms,
             idle_waiting_ms: decision.idle_waiting_ms,
             ttl_max_ms: decision.ttl_max_ms,
+            ttl_min_ms: decision.ttl_min_ms,
             unborrowable: decision.unborrowable.filter(|_| borrow_ms.is_some()),
             denial: self
                 .index

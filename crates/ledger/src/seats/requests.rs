@@ -108,9 +108,12 @@ pub(crate) struct Wanted {
 impl Wanted {
     /// The requested TTL, within the limits of the site policy and of accounts.
     pub(crate) fn ttl(&self) -> Ttl {
-        let limits = [self.ruling().ttl_max_ms, self.product.account().map(|_| ACCOUNT_TTL_MILLIS)];
-        let limits = limits.into_iter().filter_map(|millis| Ttl::from_millis(millis?).ok());
-        limits.fold(self.ttl, Ttl::min)
+        Ttl::from_millis(self.ttl_limit_ms()).map_or(self.ttl, |limit| self.ttl.min(limit))
+    }
+
+    pub(crate) fn ttl_limit_ms(&self) -> u64 {
+        let of_account = self.product.account().map_or(Ttl::MILLIS_MAX, |_| ACCOUNT_TTL_MILLIS);
+        self.ruling().ttl_max_ms.map_or(of_account, |limit| limit.min(of_account))
     }
 }
 

@@ -133,6 +133,8 @@ tables! {
     50, Level::FOUR, needed_features: LeaseId => u32;
     /// Each firm's portal, and the date of its last sync or else of its first activation.
     51, Level::FOUR, portals: FirmCode => (RecordPortal, Option<WallTime>);
+    /// The end of the latest maintenance window.
+    52, Level::FOUR, maintenance: () => crate::time::ClusterTime;
 }
 
 #[cfg(test)]

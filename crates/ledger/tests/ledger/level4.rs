@@ -1,7 +1,7 @@
 //! The rules of feature level 4: needed features, bought licenses before trials, and moves.
 
 use ledger::command::{
-    AcquireOption, AcquireWith, Batch, Command, Item, LeaseId, Outcome, RecordPortal, Refusal,
+    AcquireOption, AcquireWith, Batch, Command, Item, LeaseId, Outcome, RecordPortal, Refusal, Renew, RenewIdle, SetMaintenance,
 };
 use ledger::level::Level;
 use ledger::policy::Effect;
@@ -11,7 +11,7 @@ use license::terms::Terms;
 use crate::level3::cluster::{Cluster, request};
 use crate::level3::requests::{Ask, DAY, ask, cad, product, short};
 use crate::level3::site::for_everyone;
-use crate::support::{golden, terms};
+use crate::support::{golden, subject, terms};
 
 const BASIC: u32 = 1;
 const PRO: u32 = 3;
@@ -205,4 +205,42 @@ fn a_firms_portal_is_recorded_and_only_a_sync_renews_its_date() {
     let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
     let batch = Batch { stamp, commands: vec![portal(true)] };
     golden("batch-2-level-4-portal.bin", &batch.encode().unwrap());
+}
+
+#[test]
+fn a_window_or_a_minimum_ttl_extends_a_lease_within_its_license() {
+    const MINUTE: u64 = 60_000;
+    let mut cluster = selling([license(1, 1, 2, PRO)]);
+    let window = |length_ms| Command::SetMaintenance(SetMaintenance { length_ms });
+    let longer = |cluster: &Cluster| {
+        let token = cluster.ledger.grant(LeaseId(1)).unwrap().0.token;
+        let renew = Renew { lease: LeaseId(1), subject: subject("app"), token, hold_ended: false };
+        Command::RenewLonger(RenewIdle { renew, idle_ms: 0 })
+    };
+    let minutes_after = |cluster: &mut Cluster, passed: u64| {
+        cluster.pass(passed * MINUTE);
+        cluster.apply(longer(cluster)).unwrap();
+        cluster.left_ms(1) / MINUTE
+    };
+    cluster.set_rules([Effect::MaximumTtl(MINUTE), Effect::MinimumTtl(5 * MINUTE)].map(for_everyone));
+    cluster.expect(ask(1, "ann"), "ok");
+    cluster.expect(ask(2, "bob"), "ok");
+    assert_eq!(minutes_after(&mut cluster, 0), 1, "the maximum outranks the minimum");
+
+    cluster.apply(window(10 * MINUTE)).unwrap();
+    assert_eq!(minutes_after(&mut cluster, 0), 13, "a window outranks the maximum");
+    assert_eq!(cluster.renew(2), "ok");
+    assert_eq!(cluster.ledger.unextended().collect::<Vec<_>>(), [LeaseId(2)]);
+    golden("snapshot-2-level-4-maintenance.bin", &cluster.ledger.snapshot());
+    let stamp = Stamp { time: ClusterTime(1_000), term: 1, withheld: false };
+    let batch = Batch { stamp, commands: vec![window(MINUTE), longer(&cluster)] };
+    golden("batch-2-level-4-maintenance.bin", &batch.encode().unwrap());
+
+    cluster.apply(window(0)).unwrap();
+    assert_eq!(minutes_after(&mut cluster, 3), 10, "no deadline is taken back");
+    let mut ending = license(1, 2, 2, PRO);
+    ending.expiration = cluster.ledger.wall().map(|now| now.plus_millis(20 * MINUTE as i64));
+    cluster.license("root", ending).unwrap();
+    cluster.apply(window(60 * MINUTE)).unwrap();
+    assert_eq!(minutes_after(&mut cluster, 0), 20);
 }

@@ -28,6 +28,7 @@ fn an_error_names_its_line_and_remedy() {
         ("[[idle]]\ntimeout = '30M'", 2, "with its unit"),
         ("[[idle]]\ntimeout = '1h'\nonly_if_waiting = 'yes'", 3, "true or false"),
         ("[[max_ttl]]\nttl = '2d'", 2, "from 1s to 1d"),
+        ("[[min_ttl]]\nttl = '2h'", 2, "from 1s to 1h"),
         ("[[deny]]\nexcept = ['jan']", 2, "except = {"),
         ("[[deny]]\nexcept.user = 'jan'", 2, "did you mean \"users\""),
         ("[[deny]]\nvendor = 'acme'", 2, "firm code"),

@@ -23,20 +23,7 @@ impl entitlements_server::Entitlements for Cluster {
     ) -> Result<Response<v2::ListHoldersReply>, Status> {
         let (filter, names) = self.seat_filter(request)?;
         let (as_of, page) = self.read(|ledger| ledger.holders_named(&filter, &names)).await?;
-        let holders = page.items.into_iter().map(|holder| v2::Holder {
-            seat: Some(show::seat(holder.seat)),
-            checkout: Some(checkout(
-                holder.requester,
-                holder.count,
-                holder.flags.borrowed,
-                holder.project,
-            )),
-            overdraft: holder.flags.overdraft,
-            emergency: holder.flags.emergency,
-            lingering: holder.flags.lingering,
-            idle_since_ms: holder.idle_since.map(|since| since.0),
-            reclaiming: holder.reclaiming,
-        });
+        let holders = page.items.into_iter().map(holder);
         Ok(Response::new(v2::ListHoldersReply {
             as_of,
             holders: holders.collect(),
@@ -187,6 +174,23 @@ impl Cluster {
     fn unknown_license(&self, license: LicenseId) -> Status {
         self.answers.tell(error::refused_here(&Refusal::UnknownLicense { license }))
     }
+}
+
+pub(super) fn holder(holder: ledger::query::HolderView) -> v2::Holder {
+v2::Holder {
+            seat: Some(show::seat(holder.seat)),
+            checkout: Some(checkout(
+                holder.requester,
+                holder.count,
+                holder.flags.borrowed,
+                holder.project,
+            )),
+            overdraft: holder.flags.overdraft,
+            emergency: holder.flags.emergency,
+            lingering: holder.flags.lingering,
+            idle_since_ms: holder.idle_since.map(|since| since.0),
+            reclaiming: holder.reclaiming,
+        }
 }
 
 fn checkout(

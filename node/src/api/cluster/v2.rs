@@ -1,9 +1,11 @@
-//! `trine.v2.Cluster`: the paged status, license dates and removal, and the roots and portals of firms.
+//! `trine.v2.Cluster`: the paged status, license dates and removal, the roots and portals of firms,
+//! and the maintenance window.
 
 use std::collections::BTreeMap;
 
 use ledger::Ledger;
-use ledger::command::{Command, RecordPortal, RemoveLicense, RotateRoot};
+use ledger::command::{Command, RecordPortal, RemoveLicense, RotateRoot, SetMaintenance};
+use ledger::limits::MAINTENANCE_MILLIS_MAX;
 use license::key::fingerprint;
 use license::product::{FirmCode, LicenseId};
 use tonic::{Request, Response, Status};
@@ -102,6 +104,39 @@ impl cluster_server::Cluster for Cluster {
         }
         let reply = self.command(Command::RecordPortal(record.into())).await?;
         Ok(Response::new(v2::RecordPortalReply { envelope: envelope(&reply) }))
+    }
+
+    async fn set_maintenance(
+        &self,
+        request: Request<v2::SetMaintenanceRequest>,
+    ) -> Result<Response<v2::Maintenance>, Status> {
+        let (by, length_ms) = (self.operator(&request)?, request.get_ref().length_ms);
+        if length_ms > MAINTENANCE_MILLIS_MAX {
+            return Err(self.invalid("a maintenance window lasts at most 4h"));
+        }
+        let reply = self.command(Command::SetMaintenance(SetMaintenance { length_ms })).await?;
+        tracing::info!(%by, length_ms, "maintenance window set");
+        let window = self.service.peek(maintenance);
+        Ok(Response::new(v2::Maintenance { as_of: envelope(&reply), ..window }))
+    }
+
+    async fn get_maintenance(
+        &self,
+        request: Request<v2::GetMaintenanceRequest>,
+    ) -> Result<Response<v2::Maintenance>, Status> {
+        self.operator(&request)?;
+        let (as_of, window) = self.read(maintenance).await?;
+        Ok(Response::new(v2::Maintenance { as_of, ..window }))
+    }
+}
+
+fn maintenance(ledger: &Ledger) -> v2::Maintenance {
+    let listed = ledger.unextended().take(100).filter_map(|lease| ledger.holder(lease));
+    v2::Maintenance {
+        as_of: None,
+        left_ms: ledger.maintenance_ms(),
+        unextended: ledger.unextended().take(10_000).count() as u32,
+        holders: listed.map(super::entitlements::holder).collect(),
     }
 }
 

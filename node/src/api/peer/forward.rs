@@ -17,7 +17,7 @@ pub(super) fn may_be_forwarded(command: &Command) -> bool {
         Command::Consume(consume) => is_caller(&consume.subject),
         Command::Unlock(unlock) => is_caller(&unlock.subject),
         Command::Renew(renew) => is_caller(&renew.subject),
-        Command::RenewIdle(idle) => is_caller(&idle.renew.subject),
+        Command::RenewIdle(idle) | Command::RenewLonger(idle) => is_caller(&idle.renew.subject),
         Command::ExtendBorrow(extend) => is_caller(&extend.renew.subject),
         Command::Release(release) => is_caller(&release.subject),
         Command::Cancel(cancel) => is_caller(&cancel.subject),
@@ -55,6 +55,7 @@ pub(super) fn may_be_forwarded(command: &Command) -> bool {
         | Command::Account(_)
         | Command::RecordAction(_)
         | Command::RecordPortal(_)
+        | Command::SetMaintenance(_)
         | Command::RotateRoot(_)
         | Command::RemoveLicense(_) => false,
     }

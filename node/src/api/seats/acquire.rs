@@ -40,6 +40,10 @@ impl Seats {
             first,
             more,
         } = self.valid(request::acquire(&origin, request))?;
+        // A repeated request may find its lease extended, and accepts no proof beyond its TTL.
+        let is_borrow = options.iter().any(|it| matches!(it, AcquireOption::Borrow(_)));
+        let longest_ms = if is_borrow { u64::MAX } else { acquire.ttl.millis() };
+        let nonce = nonce.map(|nonce| (nonce, longest_ms));
         let reply = self.acquire_or_wait(acquire, options, hold_open, origin.place).await;
         if let Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) = &reply
             && let Some(product) = holders::short_of(refusal)
@@ -128,6 +132,7 @@ impl Seats {
                 count,
                 display_name: license.terms.display_name(),
                 end_ms: license.end.map(|end| end.0),
+                extendable: ledger.maintenance_ms() > 0,
                 ..Default::default()
             })
         };
@@ -145,7 +150,7 @@ impl Seats {
         &self,
         (log_id, stamp): (LogId, ClusterTime),
         ids: Ids,
-        nonce: Option<Challenge>,
+        nonce: Option<(Challenge, u64)>,
     ) -> Result<SeatGrant, Status> {
         let lease = ids.lease;
         let (grant, details) =
@@ -164,10 +169,12 @@ impl Seats {
         (log_id, stamp): (LogId, ClusterTime),
         Ids { lease, named }: Ids,
         standing: Standing,
-        nonce: Option<Challenge>,
+        nonce: Option<(Challenge, u64)>,
     ) -> Result<Vec<u8>, Status> {
         let Standing::Live { deadline } = standing else { return Ok(Vec::new()) };
         let (index, stamp_ms) = (log_id.index, stamp.0);
-        self.prove(Decided { lease, named, index, stamp_ms, deadline_ms: deadline.0 }, nonce).await
+        let Some((nonce, longest_ms)) = nonce else { return Ok(Vec::new()) };
+        let deadline_ms = deadline.0.min(stamp_ms.saturating_add(longest_ms));
+        self.prove(Decided { lease, named, index, stamp_ms, deadline_ms }, Some(nonce)).await
     }
 }

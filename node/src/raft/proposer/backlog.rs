@@ -28,7 +28,7 @@ fn priority(command: &Command) -> usize {
         | Command::SignNodeTerm(_)
         | Command::Attest(_) => 0,
         // A late renewal stops a running application; a late acquire only delays a start.
-        Command::Renew(_) | Command::RenewIdle(_) => 1,
+        Command::Renew(_) | Command::RenewIdle(_) | Command::RenewLonger(_) => 1,
         _ => 2,
     }
 }

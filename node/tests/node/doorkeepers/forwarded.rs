@@ -18,7 +18,7 @@ use wire::peer::{ForwardRequest, Packed, PresentRequest};
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 8] = [
+const EVERY_COMMAND: [&[u8]; 9] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
@@ -27,6 +27,7 @@ const EVERY_COMMAND: [&[u8]; 8] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-3-idle.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-3-account.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-portal.bin"),
+    include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-maintenance.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.
@@ -103,6 +104,8 @@ table! {
     Command::Device(_) => "Device" Nobody,
     Command::Account(_) => "Account" Nobody,
     Command::RecordPortal(_) => "RecordPortal" Nobody,
+    Command::SetMaintenance(_) => "SetMaintenance" Nobody,
+    Command::RenewLonger(_) => "RenewLonger" OnBehalf,
 }
 
 /// The same command in this subject's name.
@@ -112,7 +115,7 @@ fn in_the_name_of(command: &Command, subject: &str) -> Command {
     match &mut command {
         Command::Acquire(acquire) => acquire.subject = subject,
         Command::Renew(renew) => renew.subject = subject,
-        Command::RenewIdle(idle) => idle.renew.subject = subject,
+        Command::RenewIdle(idle) | Command::RenewLonger(idle) => idle.renew.subject = subject,
         Command::ExtendBorrow(extend) => extend.renew.subject = subject,
         Command::Release(release) => release.subject = subject,
         Command::Cancel(cancel) => cancel.subject = subject,

@@ -32,7 +32,7 @@ impl Cluster {
         short(self.apply(Command::RenewIdle(RenewIdle { renew, idle_ms })))
     }
 
-    fn left_ms(&self, id: u128) -> u64 {
+    pub(crate) fn left_ms(&self, id: u128) -> u64 {
         match self.ledger.grant(LeaseId(id)).unwrap().1 {
             Standing::Live { deadline } => deadline.millis_since(self.ledger.clock()),
             Standing::Ended(_) => 0,
