@@ -1,6 +1,7 @@
 //! `trine balancer`: one balancer in the foreground, and its dealings with keepalived.
 
 mod check;
+mod fifo;
 mod guard;
 mod keepalived_config;
 
@@ -18,9 +19,7 @@ use clap::{Args, Subcommand};
 use common::exit::Exit;
 use common::failure::Failure;
 use common::files;
-use nix::sys::stat::Mode;
 use tokio::net::TcpListener;
-use tokio::net::unix::pipe;
 
 use crate::open_files::Budget;
 use crate::process::{self, Checked, Ending, LogStyle, ServerArgs};
@@ -128,13 +127,7 @@ fn pair(config: &Keepalived) -> Result<Pair, Failure> {
             "make its directory, writable for the balancer's user (RuntimeDirectory= in the unit)",
         )
     };
-    match nix::unistd::mkfifo(fifo, Mode::S_IRUSR | Mode::S_IWUSR) {
-        // keepalived made it first, or an earlier balancer.
-        Ok(()) | Err(nix::errno::Errno::EEXIST) => {}
-        Err(error) => return Err(failed(error.into())),
-    }
-    // Opened for writing too, so that it does not end when keepalived closes it.
-    let notices = pipe::OpenOptions::new().read_write(true).open_receiver(fifo).map_err(failed)?;
+    let notices = fifo::follow(fifo.clone()).map_err(failed)?;
     let track_file = config.track_file.clone();
     let tell = move |weight| tell(&track_file, weight);
     Ok(Pair { notices: Box::new(notices), tell: Box::new(tell) })

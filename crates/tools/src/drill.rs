@@ -90,6 +90,10 @@ pub struct Drill {
     /// omitted, you are asked to restart each node
     #[arg(long, value_name = "COMMAND", conflicts_with = "lab")]
     restart: Option<String>,
+    /// With --cluster: verify a proof under this vendor root for each grant and renewal, as the
+    /// lab's clients do
+    #[arg(long, value_name = "FILE", conflicts_with = "lab")]
+    vendor_root: Option<PathBuf>,
     /// With --cluster: do not ask before each step
     #[arg(long, conflicts_with = "lab")]
     yes: bool,
@@ -200,7 +204,7 @@ impl Drill {
             played.not_played.extend(lab.cannot_play(*scenario).await);
         }
         require_no_seats_held(&operator).await?;
-        let load = Load::start(application, lab::PRODUCT, LAB_CROWD).await?;
+        let load = Load::start(application, lab::PRODUCT, LAB_CROWD, Some(&Lab::vendor_root())).await?;
         let playing = self.play_in(call, limits, &lab, &load, &operator, &mut played);
         let ended = until_interrupted(playing).await;
         load.stop().await;

@@ -2,11 +2,12 @@
 //! its disk, and which of the others it reaches.
 
 use std::path::Path;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use wire::v1;
 
-use crate::base::telemetry::Metrics;
+use crate::base::telemetry::{Metrics, Quantiles};
 use crate::cluster::bootstrap::Formation;
 
 /// Looks at the node that has this data directory; a simulated one has none.
@@ -29,7 +30,11 @@ pub(crate) async fn look(
     });
     let members = join_all(members).await;
     let floor = formation.service.peek(|ledger| ledger.wall());
-    let syncs = metrics.recent_syncs();
+    // Hundreds of earlier syncs must not hide a disk that is very slow now.
+    let present = formation.service.speeds().own_sync();
+    let syncs = (present > Duration::from_secs(1))
+        .then_some(Quantiles { count: 1, median: present, p99: present })
+        .or_else(|| metrics.recent_syncs());
     v1::Checkup {
         wall_ms: formation.clock.wall().0,
         wall_floor_ms: floor.map(|floor| floor.0),
@@ -56,7 +61,7 @@ pub(crate) fn disk(data: &Path) -> Option<v1::checkup::Disk> {
     })
 }
 
-fn micros(duration: std::time::Duration) -> u64 {
+fn micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }
 

@@ -116,6 +116,11 @@ impl Speeds {
         2 * self.of_follower(follower).unwrap_or_default().sync.min(SYNC_MAX)
     }
 
+    /// How long this node's syncs take at present; zero if they are fast.
+    pub(crate) fn own_sync(&self) -> Duration {
+        self.own().sync
+    }
+
     /// Whether no quorum's disks finish a sync.
     pub(crate) fn are_disks_stuck(&self) -> bool {
         self.findings().is_stuck

@@ -16,6 +16,7 @@ use super::scenario::Scenario;
 /// The lab's files, so that an installed `trine` has them too.
 const SCRIPT: &str = include_str!("../../lab/lab");
 const WRONG_CLOCK: &str = include_str!("../../lab/wrongclock.c");
+const SLOW_SYNC: &str = include_str!("../../lab/slowsync.c");
 
 /// The product its license is for, and the seats of it.
 pub(super) const PRODUCT: &str = "lab";
@@ -65,6 +66,7 @@ impl Script {
         let dir = tempfile::Builder::new().prefix("trine-lab-").tempdir().map_err(failed)?;
         let script = Self { dir };
         std::fs::write(script.dir.path().join("wrongclock.c"), WRONG_CLOCK).map_err(failed)?;
+        std::fs::write(script.dir.path().join("slowsync.c"), SLOW_SYNC).map_err(failed)?;
         std::fs::write(script.path(), SCRIPT).map_err(failed)?;
         let mode = std::fs::Permissions::from_mode(0o700);
         std::fs::set_permissions(script.path(), mode).map_err(failed)?;
@@ -103,6 +105,12 @@ impl Lab {
         let ended = command.status().await;
         let ended = ended.map_err(|error| self.broken(words, &error.to_string()))?;
         if ended.success() { Ok(()) } else { Err(self.broken(words, &ended.to_string())) }
+    }
+
+    /// The root of the vendor that `lab up` made.
+    pub(super) fn vendor_root() -> PathBuf {
+        let dir = std::env::var_os("TRINE_LAB_DIR").filter(|dir| !dir.is_empty());
+        PathBuf::from(dir.unwrap_or("/var/lib/trine-lab".into())).join("vendor/vendor.root")
     }
 
     /// Whether a lab is up.
@@ -149,6 +157,8 @@ impl Lab {
             // fault cannot be made.
             let undo: &[&str] = match scenario {
                 Scenario::ClockOff => &["clock", &node, "0"],
+                Scenario::SlowDisk => &["slow", &node, "0"],
+                Scenario::PacketLoss => &["lose", "0"],
                 Scenario::DiskFull => &["empty", &node],
                 _ => return None,
             };

@@ -1,5 +1,6 @@
 //! The steady load of a drill: applications that hold, renew, take and give back.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -9,7 +10,7 @@ use admin::context::Target;
 use common::failure::Failure;
 use tokio::task::JoinSet;
 use trine_client::clock::{BootClock, Clock as _, Moment};
-use trine_client::{AcquireError, CallError, Client, Outcome, Seat, Ticket};
+use trine_client::{AcquireError, CallError, Client, Options, Outcome, Seat, Ticket};
 
 use super::record::{Asked, Kind, Record, Told};
 
@@ -72,7 +73,11 @@ impl Load {
         target: Target,
         product: &str,
         crowd: Crowd,
+        vendor_root: Option<&Path>,
     ) -> Result<Self, Failure> {
+        let root = vendor_root.map(admin::roots::read_root).transpose()?;
+        let pin = |options| root.clone().into_iter().fold(options, Options::vendor_root);
+        let connect = || Connection::configured(target.clone(), pin);
         let record = Record::default();
         let lost = Arc::new(AtomicUsize::new(0));
         let pause = Arc::new(AtomicBool::new(false));
@@ -80,7 +85,7 @@ impl Load {
         let mut held = Vec::new();
         let mut tasks = JoinSet::new();
         for number in 0..crowd.holders + crowd.renewers {
-            let connection = Connection::to(target.clone()).await?;
+            let connection = connect().await?;
             let client = connection.client.clone();
             let seat = take(&client, product, number).await;
             let seat = seat.map_err(|error| connection.not_acquired(&error))?;
@@ -93,7 +98,7 @@ impl Load {
             }
         }
         for number in 0..crowd.takers {
-            let client = Connection::to(target.clone()).await?.client;
+            let client = connect().await?.client;
             let taker = Taker {
                 client,
                 product: product.to_owned(),
@@ -104,7 +109,7 @@ impl Load {
             };
             tasks.spawn(taker.work());
         }
-        let client = Connection::to(target.clone()).await?.client;
+        let client = connect().await?.client;
         Ok(Self {
             record,
             product: product.to_owned(),

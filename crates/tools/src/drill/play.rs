@@ -111,6 +111,14 @@ impl<'a> Play<'a> {
             Scenario::QuorumLost => return self.lose_quorum().await,
             Scenario::ClockOff => self.move_clock().await?,
             Scenario::DiskFull => self.fill_disk().await?,
+            Scenario::SlowDisk => self.slow_disks().await?,
+            Scenario::StarvedNode => return self.starve().await,
+            Scenario::PacketLoss => {
+                self.mark("5% of all packets are lost");
+                self.lab.run(&["lose", "5"]).await?;
+                tokio::time::sleep(FAULT).await;
+                self.heal().await?;
+            }
         }
         Ok(from)
     }
@@ -231,11 +239,32 @@ impl<'a> Play<'a> {
         Ok(())
     }
 
+    async fn slow_disks(&mut self) -> Result<(), Failure> {
+        for (millis, how, lasts) in [("1500", "take 1.5 s", 3 * FAULT), ("0", "are fast", FAULT)] {
+            self.mark(format_args!("all syncs {how}"));
+            for node in Host::NODES {
+                self.lab.run(&["slow", &node.to_string(), millis]).await?;
+            }
+            tokio::time::sleep(lasts).await;
+        }
+        Ok(())
+    }
+
+    /// Judged from five seconds on, when the node must cost nothing any more.
+    async fn starve(&mut self) -> Result<Moment, Failure> {
+        let (node, judged_from) = (self.leader_or_follower().await?, now() + FAULT);
+        self.mark(format_args!("{node} is starved of CPU"));
+        self.lab.run(&["starve", &node.to_string(), "10"]).await?;
+        self.mark(format_args!("{node} runs freely"));
+        Ok(judged_from)
+    }
+
+    async fn leader_or_follower(&self) -> Result<Host, Failure> {
+        if self.round.is_multiple_of(2) { self.leader().await } else { self.follower().await }
+    }
+
     async fn fill_disk(&mut self) -> Result<(), Failure> {
-        let node = match self.round % 2 {
-            0 => self.leader().await?,
-            _ => self.follower().await?,
-        };
+        let node = self.leader_or_follower().await?;
         self.mark(format_args!("{node}'s disk is full"));
         self.lab.run(&["fill", &node.to_string()]).await?;
         tokio::time::sleep(FAULT).await;

@@ -40,6 +40,12 @@ pub(super) enum Scenario {
     ClockOff,
     /// One node's disk is full for five seconds
     DiskFull,
+    /// Every sync on all three nodes takes 1.5 s, for fifteen seconds
+    SlowDisk,
+    /// One node is paused for 300 ms of every 320, for ten seconds
+    StarvedNode,
+    /// One packet in twenty is dropped, for ten seconds
+    PacketLoss,
 }
 
 impl Scenario {
@@ -66,6 +72,9 @@ impl Scenario {
             Self::QuorumLost => "quorum-lost",
             Self::ClockOff => "clock-off",
             Self::DiskFull => "disk-full",
+            Self::SlowDisk => "slow-disk",
+            Self::StarvedNode => "starved-node",
+            Self::PacketLoss => "packet-loss",
         }
     }
 }

@@ -8,6 +8,8 @@ use super::Thresholds;
 const MEDIAN_MAX_US: u64 = 50_000;
 /// One of a hundred took longer: a leader that waits so long may lose its office.
 const P99_MAX_US: u64 = 400_000;
+/// A node whose syncs take longer at present reports only that one time.
+const PRESENT_MAX_US: u64 = 1_000_000;
 /// Fewer syncs say nothing of the median.
 const SYNCS_MIN: u64 = 20;
 /// Fewer say nothing of one in a hundred: it would be the slowest one or two, and a
@@ -34,19 +36,22 @@ pub(super) fn findings(seen: &Observations, thresholds: &Thresholds) -> Vec<Find
             });
         }
         let slow = |syncs: &&wire::v1::checkup::Syncs| {
-            (syncs.count >= SYNCS_MIN && syncs.median_us > MEDIAN_MAX_US)
+            syncs.median_us > PRESENT_MAX_US
+                || (syncs.count >= SYNCS_MIN && syncs.median_us > MEDIAN_MAX_US)
                 || (syncs.count >= SYNCS_MIN_OF_P99 && syncs.p99_us > P99_MAX_US)
         };
         if let Some(syncs) = checkup.syncs.as_ref().filter(slow) {
+            let (median, p99) = (syncs.median_us / 1_000, syncs.p99_us / 1_000);
+            let what = match syncs.count {
+                1 => format!("its disk needs {median} ms for a sync at present"),
+                count => format!(
+                    "its last {count} log syncs took {median} ms at the median and {p99} ms at p99"
+                ),
+            };
             findings.push(Finding::warning(
                 "DISK_SLOW",
                 &about,
-                format!(
-                    "its last {} log syncs took {} ms at the median and {} ms at p99",
-                    syncs.count,
-                    syncs.median_us / 1_000,
-                    syncs.p99_us / 1_000
-                ),
+                what,
                 "give the data directory a disk of its own, or a faster one; see what else writes to it (iostat -x 1)",
             ));
         }

@@ -1,0 +1,1 @@
+../../../deploy/lab/slowsync.c
