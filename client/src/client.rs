@@ -174,7 +174,7 @@ impl Client {
     /// # Errors
     /// Not renewed, or not known to be.
     pub async fn renew(&self, ticket: Ticket) -> Result<Renewal, CallError> {
-        let call = &ticket.to_renewal(false, Duration::ZERO, false);
+        let call = &Call::Renew(ticket.to_wire(false).into());
         let answered = at_any(&self.sources.cores, |core| core.ask(call, core.patiently())).await?;
         let Answer::Renew(v2::RenewReply {
             reply: Some(v1::RenewReply { envelope: Some(envelope), deadline_ms }),

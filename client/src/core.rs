@@ -354,7 +354,8 @@ impl Core {
             Ok(connection) => {
                 // A new connection may be one of thousands; replacing it would add to the load.
                 let is_established = connection.age() >= self.answer_within;
-                let limits = (limit, self.probe_limit.filter(|_| is_established));
+                let delay = protocol::expected_delay(call);
+                let limits = (limit, self.probe_limit.filter(|_| is_established), delay);
                 self.on_connection(connection, endpoint, lane, limits, |connection| async move {
                     let session = connection.session();
                     // The rarer path is boxed, so that the usual one does not carry its state.
@@ -368,7 +369,7 @@ impl Core {
                         Box::pin(session.alone(&connection, call)).await
                     };
                     // One that is held open does not say how soon others are answered.
-                    if is_held_open { answer.await } else { self.learn(answer).await }
+                    if is_held_open { answer.await } else { self.learn(delay, answer).await }
                 })
                 .await
             }
@@ -412,17 +413,17 @@ impl Core {
     {
         let connection =
             self.connections.open(endpoint, Lane::Short, limit.usual, || self.lively_runtime()).await?;
-        let call = |connection| self.learn(call(connection));
+        let call = |connection| self.learn(Duration::ZERO, call(connection));
         // Not every such call may be repeated, so it is not given up early.
-        self.on_connection(connection, endpoint, Lane::Short, (limit, None), call).await
+        self.on_connection(connection, endpoint, Lane::Short, (limit, None, Duration::ZERO), call).await
     }
 
     /// Learns how soon answers come.
-    async fn learn<T>(&self, call: impl Future<Output = T>) -> T {
+    async fn learn<T>(&self, expected_delay: Duration, call: impl Future<Output = T>) -> T {
         let began = self.now();
         let answer = call.await;
         let took = self.now().since(began);
-        self.pace.learn(took);
+        self.pace.learn(took.saturating_sub(expected_delay));
         if took > self.answer_within && self.is_busy() {
             self.connections.load().note_overload(Duration::ZERO);
         }
@@ -434,7 +435,7 @@ impl Core {
         connection: Connection,
         endpoint: &Endpoint,
         lane: Lane,
-        (limit, probe_limit): (Limit, Option<Duration>),
+        (limit, probe_limit, expected_delay): (Limit, Option<Duration>, Duration),
         call: impl FnOnce(Connection) -> F,
     ) -> Result<T, Failure>
     where
@@ -451,7 +452,7 @@ impl Core {
                 // Probes add to the load, and a busy node may be slow to answer them.
                 let (silence, limit) = match self.is_busy() {
                     true => (self.answer_limit() / 2, None),
-                    false => (self.pace.silence(), probe_limit),
+                    false => (self.pace.silence() + expected_delay, probe_limit),
                 };
                 nudge::while_silent(&connection, silence, limit).await;
             };

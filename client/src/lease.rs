@@ -76,11 +76,6 @@ impl Ticket {
         v1::RenewRequest { lease: self.lease.to_wire(), token: self.token, hold_ended }
     }
 
-    pub(crate) fn to_renewal(self, hold_ended: bool, idle: Duration, may_extend: bool) -> Call {
-        let request = self.to_wire(hold_ended).into();
-        Call::Renew(v2::RenewRequest { idle_ms: millis(idle), may_extend, ..request })
-    }
-
     pub(crate) fn to_release(self) -> v1::ReleaseRequest {
         v1::ReleaseRequest { lease: self.lease.to_wire(), token: self.token }
     }

@@ -164,7 +164,7 @@ impl Options {
             random: None,
             observer: None,
             patience: Duration::from_secs(10),
-            extension: Duration::from_secs(50),
+            extension: Duration::from_secs(290),
             answer_within: ANSWER_WITHIN,
             connect_within: ANSWER_WITHIN / 2,
             holder: String::new(),
@@ -417,7 +417,7 @@ impl Options {
     }
 
     /// How long to go on asking when no definite answer comes. Unless set, that is 10 s, and up
-    /// to 60 s for an acquire while the cluster shows that it is overloaded. Who has a place
+    /// to 5 min for an acquire while the cluster shows that it is overloaded. Who has a place
     /// in the queue goes on for as long as it waits.
     pub fn patience(mut self, patience: Duration) -> Self {
         (self.patience, self.extension) = (patience, Duration::ZERO);

@@ -1,5 +1,7 @@
 //! Seat calls as `trine.v2` messages, and their `trine.v1` form for observers.
 
+use std::time::Duration;
+
 use tonic::Status;
 pub(crate) use wire::v2::session_reply::Answer;
 pub(crate) use wire::v2::session_request::Call;
@@ -29,6 +31,14 @@ pub(crate) fn hold_open_ms(call: &Call) -> u32 {
     match call {
         Call::Acquire(v2::AcquireRequest { request: Some(request), .. }) => request.hold_open_ms,
         _ => 0,
+    }
+}
+
+/// How much later than usual the answer may come, although nothing is wrong.
+pub(crate) fn expected_delay(call: &Call) -> Duration {
+    match call {
+        Call::Renew(request) if request.background => wire::BACKGROUND_DELAY_MAX,
+        _ => Duration::ZERO,
     }
 }
 

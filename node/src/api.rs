@@ -121,6 +121,7 @@ pub(crate) fn routes(
         answers: answers.clone(),
         prover: prover.clone(),
         with_details: true,
+        began: tokio::time::Instant::now(),
     };
     let cluster = Arc::new(cluster::Cluster {
         service: service.clone(),

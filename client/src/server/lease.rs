@@ -23,6 +23,8 @@ use crate::time::millis;
 
 /// How much longer a renewal waits for a server that is busy or has slow disks.
 const RENEWAL_EXTENSION: Duration = Duration::from_secs(15);
+/// With this much of the hold left, a renewal may wait at the server for a fuller batch.
+const BACKGROUND_HOLD_MIN: Duration = Duration::from_secs(15);
 
 pub(super) struct ServerLease {
     core: Arc<Core>,
@@ -63,7 +65,12 @@ impl Lease for ServerLease {
             let end = if hold_ended { Moment::NEVER } else { held.hold.until() };
             let extension = end.since(tries).min(RENEWAL_EXTENSION);
             let patience = Patience::until(tries.min(end)).extensible(extension).fail_fast(true);
-            let renewal = self.ticket.to_renewal(hold_ended, idle, true);
+            let renewal = Call::Renew(v2::RenewRequest {
+                idle_ms: millis(idle),
+                may_extend: true,
+                background: held.hold.until().since(now) >= BACKGROUND_HOLD_MIN,
+                ..self.ticket.to_wire(hold_ended).into()
+            });
             let answered = self.core.ask(&renewal, patience).await;
             let mut answered = answered.map_err(|error| error.failure().clone())?;
             let Answer::Renew(v2::RenewReply { reply: Some(reply), details, .. }) = answered.reply

@@ -47,8 +47,7 @@ class Deployment:
 
     def start_keepalived(self, name):
         root, label = self.home / name, f"keepalived-{name}"
-        # The units have this order too. keepalived removes a FIFO of its own when it stops.
-        eventually((root / "run/trine/keepalived.fifo").is_fifo)
+        eventually((root / "run/trine").is_dir)
         self.processes[label] = process = self.hosts[name].start(
             *(label, "keepalived", "--dont-fork", "--log-console", "--no-syslog", "--vrrp"),
             *(f"--use-file={root}/etc/keepalived/keepalived.conf", f"--pid={root}/keepalived.pid"),
@@ -134,6 +133,8 @@ def test_a_missing_virtual_ip_is_not_a_lost_quorum(deployment):
         expected.append(("KEEPALIVED_DOWN", f"balancer {address}"))
     deployment.await_findings(*expected, ("DOOR_CLOSED", f"{VIRTUAL_IP}:22450"))
     for name in BALANCERS:
+        # keepalived makes another FIFO, as it does after it has removed one of its own.
+        (deployment.home / name / "run/trine/keepalived.fifo").unlink(missing_ok=True)
         deployment.start_keepalived(name)
     deployment.await_findings()
 

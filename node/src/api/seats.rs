@@ -35,6 +35,7 @@ pub(super) struct Seats {
     /// Whether replies describe the lease and its license. `trine.v1` has no such field,
     /// so its callers need not wait for a follower to apply their grant.
     pub(super) with_details: bool,
+    pub(super) began: tokio::time::Instant,
 }
 
 impl Seats {
@@ -51,6 +52,12 @@ impl Seats {
         request: v2::RenewRequest,
     ) -> Result<v2::RenewReply, Status> {
         let nonce = self.valid(request::challenge(&request.nonce, request.proof_format))?;
+        if request.background {
+            // All of them wake together, and so share log entries and signatures.
+            let period = wire::BACKGROUND_DELAY_MAX.as_nanos();
+            let left = period - self.began.elapsed().as_nanos() % period;
+            tokio::time::sleep(Duration::from_nanos(left as u64)).await;
+        }
         let (reply, decided) = self.renewed(caller, request).await?;
         let prove = |stamp_ms| self.prove(Decided { stamp_ms, ..decided }, nonce);
         let proof = self.with_recent_stamp(decided.stamp_ms, prove).await?;

@@ -84,7 +84,8 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 pub(crate) use reading::{Counts, LicenseReading, PoolReading, Reading};
-use recent::{Quantiles, Recent};
+pub(crate) use recent::Quantiles;
+use recent::Recent;
 
 use crate::base::certificates::InUse;
 

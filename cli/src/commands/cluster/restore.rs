@@ -52,8 +52,8 @@ const PARTS_AT_ONCE: usize = 8;
 /// bearer tokens return to their state in the backup. Seats granted after the backup
 /// may still be in use, so grants are frozen for the maximum TTL, 24h. Leases in the
 /// backup can be renewed meanwhile. To shorten the freeze, set --quiet to the longest
-/// TTL that any application requests. Too short a value can grant a seat twice. Without
-/// --quiet, you are asked to confirm.
+/// lease in use, including a minimum TTL or a recent maintenance window. Too short a value
+/// can grant a seat twice. Without --quiet, you are asked to confirm.
 ///
 /// Never restore a single node of a running cluster; use `trine cluster replace`.
 #[derive(Debug, Args)]

@@ -1,0 +1,82 @@
+"""A single server that is slow or stopped: no job ends, and messages name the cause."""
+
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+from agent_support import Agent
+from test_serve import site, vendor_keys  # noqa: F401
+
+from conftest import eventually
+
+SLOW_SYNC = Path(__file__).parents[3] / "deploy/lab/slowsync.c"
+
+
+@pytest.fixture
+def server(site):  # noqa: F811
+    library, site.delay = site.home / "slowsync.so", site.home / "delay"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, SLOW_SYNC], check=True)
+    site.prefix = ["env", f"LD_PRELOAD={library}", f"SLOW_SYNC={site.delay}"]
+    site.set_up()
+    site.license("cam", "--seats", 9, "--hosting", "server")
+    return site
+
+
+def start_job(server, *flags, env=None):
+    before = len(server.holders())
+    job = server.start("run", "cam", *flags, "--", "sleep", "600", env=env or server.as_user())
+    eventually(lambda: len(server.holders()) > before)
+    return job
+
+
+def proved(server):
+    return "--vendor-root", server.vendor / "vendor.root"
+
+
+def test_slow_syncs_delay_answers_and_cost_no_seat(server):
+    job, seats = start_job(server, "--ttl", "30s", *proved(server)), server.holders()
+    server.delay.write_text("3000")
+    began = time.monotonic()
+    while time.monotonic() < began + 35:
+        server.run("run", "cad", *proved(server), "--", "true", env=server.as_user())
+    assert "DISK_SLOW" in {finding["code"] for finding in server.findings()}
+    assert job.poll() is None
+
+    server.delay.write_text("20000")
+    acquire = ("acquire", "cad", "--timeout", "5s")
+    error = eventually(lambda: "disk" in (it := str(server.error(*acquire))) and it)
+    assert "three nodes" not in error
+    server.delay.unlink()
+    assert seats[0] in eventually(lambda: server.run("seats", code=None).returncode == 0 and server.holders())
+
+
+@pytest.mark.parametrize("planned", [True, False])
+def test_jobs_outlast_a_reboot(server, planned):
+    if not planned:
+        (server.home / "policy.toml").write_text('[[min_ttl]]\nttl = "5m"\n')
+        server.run("policy", "apply", "policy.toml", "--yes")
+    agent = Agent(server, "agent", env=server.as_user())
+    jobs = [
+        start_job(server, "--ttl", "8s", *proved(server)),
+        start_job(server, "--ttl", "8s", env=agent.env()),
+        start_job(server, "--ttl", "8s", *proved(server), env=agent.env()),
+    ]
+    seats = server.holders()
+    if planned:
+        lease = server.json("acquire", "cad", "--ttl", "1m", "--user", "bob")
+        window = server.json("cluster", "maintenance", "--for", "5m", "--wait", "8s", code=3)
+        assert [holder["user"] for holder in window["holders"]] == ["bob"]
+        server.run("release", lease["lease"], "--token", lease["token"])
+        assert "It is safe" in server.run("cluster", "maintenance", "--for", "5m").stdout
+    else:
+        time.sleep(4)
+    server.stop()
+    time.sleep(16)
+    server.serve()
+    assert [job.poll() for job in jobs] == [None] * 3
+    assert server.holders() == seats
+    assert server.json("cluster", "maintenance", "--end")["left_ms"] == 0
+    for job in jobs:
+        job.terminate()
+    eventually(lambda: not server.holders())
