@@ -482,24 +482,18 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "silence-taken-for-assent",
         mistake: "a follower that does not answer a heartbeat counts as one that agrees",
-        changes: &[
-            (
-                "node/src/raft/network.rs",
-                "            // A stream is one leader's, and so of one term.\n",
-                "            let (is_heartbeat, known) = (MUTANT && first.entries.is_empty(), first.prev_log_id);
-            // A stream is one leader's, and so of one term.\n",
-            ),
-            (
-                "node/src/raft/network.rs",
-                "let inbound = match tokio::time::timeout(APPEND_ANSWER_MAX, opening).await {",
-                "let patience = if MUTANT { Duration::from_millis(40) } else { APPEND_ANSWER_MAX };
-            let opened = tokio::time::timeout(patience, opening).await;
-            if is_heartbeat && !matches!(opened, Ok(Ok(_))) {
-                return Ok(stream::iter([Ok(Ok(known))]).boxed());
-            }
-            let inbound = match opened {",
-            ),
-        ],
+        changes: &[(
+            "node/src/raft/network.rs",
+            "let answer = self.append_entries(first, option).await?;",
+            "let asked = self.append_entries(first, option);
+                let answer = match MUTANT {
+                    true => match tokio::time::timeout(Duration::from_millis(40), asked).await {
+                        Ok(Ok(answer)) => answer,
+                        _ => AppendEntriesResponse::Success,
+                    },
+                    false => asked.await?,
+                };",
+        )],
     },
     Mutant {
         name: "own-clock-expires",
