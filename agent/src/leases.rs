@@ -287,7 +287,8 @@ impl Leases {
         let (mut end, ttl_ms) = (None, lease.ttl_ms());
         // The keeper may have replaced the grant meanwhile.
         if let Some(grant) = lease.grant.as_mut().filter(|grant| grant.id == renewed_id) {
-            let outlasts_outage = |it: &Grant| it.outage_tolerance_ms > 0 || it.length_ms > Some(ttl_ms);
+            let outlasts_outage =
+                |it: &Grant| it.outage_tolerance_ms > 0 || it.length_ms > Some(ttl_ms);
             let did_outlast = outlasts_outage(grant);
             match &answer {
                 Ok(held) => {

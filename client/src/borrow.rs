@@ -191,12 +191,11 @@ impl Client {
         client.require_borrower(product, &record).await?;
         let start_ms = store.clock.date_ms();
         let call = Call::Renew(v2::RenewRequest {
-            request: Some(renewal(&claim)),
-            idle_ms: 0,
             nonce: record.nonce(start_ms).to_vec(),
             // The record is shared with programs that may know only the first format.
             proof_format: 1,
             borrow_ms: millis(period),
+            ..renewal(&claim).into()
         });
         let Answer::Renew(v2::RenewReply { proof, .. }) = client.relay(call).await? else {
             return Err(

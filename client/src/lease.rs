@@ -3,11 +3,9 @@
 use std::fmt;
 use std::time::Duration;
 
-use wire::{v1, v2};
+use wire::v1;
 
 use crate::proof::{Claim, Terms};
-use crate::protocol::Call;
-use crate::time::millis;
 
 /// A request that breaks a rule; it was not sent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -69,7 +69,8 @@ impl Leases {
         let margin = |ttl_ms: u64| ttl_ms * 2 / 3 + id as u64 % (ttl_ms / 30 + 1);
         let deadline = || self.table().lease(id).and_then(|lease| Ok(lease.live()?.deadline));
         let next_check = || self.uptime.millis() + CHECK_MS_MAX;
-        let is_extendable = self.table().lease(id).is_ok_and(|it| it.live().is_ok_and(|it| it.is_extendable));
+        let is_extendable =
+            self.table().lease(id).is_ok_and(|it| it.live().is_ok_and(|it| it.is_extendable));
         let mut check_at = if is_extendable { 0 } else { next_check() };
         while deadline().is_ok() {
             let due = || deadline().unwrap_or(0).saturating_sub(margin(ttl_ms())).min(check_at);

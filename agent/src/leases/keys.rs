@@ -75,7 +75,7 @@ impl Leases {
         }
         let mut held = Vec::new();
         for id in &earlier.ids {
-            let renewed = self.renew_or_tolerate(*id, order.nonce, false).await;
+            let renewed = self.renew_or_tolerate(*id, order.nonce, false, false).await;
             held.push(renewed.map_err(|failure| self.after_grant(earlier, failure))?);
         }
         Ok(Some(held))

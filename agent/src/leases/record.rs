@@ -280,7 +280,8 @@ impl Lease {
 
     /// The same, or the safe part of a lease that the site has extended.
     pub(super) fn bridged_ms(&self, now: u64) -> u64 {
-        let is_extended = |ms: &u64| *ms > self.request.ttl_ms && self.request.release_lock.is_none();
+        let is_extended =
+            |ms: &u64| *ms > self.request.ttl_ms && self.request.release_lock.is_none();
         let extended = self.grant.as_ref().and_then(|grant| {
             let margin = grant.length_ms.filter(is_extended)? / 10;
             Some(grant.deadline.saturating_sub(margin).saturating_sub(now))

@@ -134,7 +134,13 @@ impl Leases {
         let request =
             v1::RenewRequest { lease: id_bytes(grant.id), token: grant.token, hold_ended };
         let (nonce, proof_format) = or_empty(nonce);
-        let call = Call::Renew(v2::RenewRequest { nonce, proof_format, idle_ms, may_extend, ..request.into() });
+        let call = Call::Renew(v2::RenewRequest {
+            nonce,
+            proof_format,
+            idle_ms,
+            may_extend,
+            ..request.into()
+        });
         let sent = self.uptime.millis();
         let Answer::Renew(v2::RenewReply { reply: Some(reply), proof, details }) =
             self.relay(call).await?

@@ -145,8 +145,10 @@ fn one_starved_node_costs_nothing_after_five_seconds() {
             world.serve_license(2).await;
             world.open_doors().await;
             // The second is connected to node 1.
-            let clients =
-                [world.application_at_the_door("line-1"), world.default_application("line-2", true)];
+            let clients = [
+                world.application_at_the_door("line-1"),
+                world.default_application("line-2", true),
+            ];
             let usual = slowest_start(&world, &clients).await;
             let starts = async {
                 sleep(Duration::from_secs(5)).await;

@@ -77,8 +77,9 @@ impl Agent {
                 store.has_licenses() || (config.accounts.is_some() && store.has_request())
             };
             let fallback = || store.as_ref().is_some_and(is_local).then_some(Fallback::Local);
-            let configure =
-                |options: Options| options.usual_patience(agent::PATIENCE).local_licenses(store.clone());
+            let configure = |options: Options| {
+                options.usual_patience(agent::PATIENCE).local_licenses(store.clone())
+            };
             let connection = connect_with(call, &Pinned::default(), fallback, configure).await?;
             let agent =
                 agent::Agent::start_with(config, connection, store, call.world.wall).await?;

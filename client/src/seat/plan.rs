@@ -134,7 +134,8 @@ impl Plan {
         let (hold, usual) = (state.held.hold, state.held.hold.last(state.ttl()));
         let (start, ends_at) = (hold.start(), hold.until());
         let (period, needed_at) = (ends_at.since(start), usual.renew_at(jitter));
-        let check_at = Hold::counted(now, 0, 3 * crate::time::millis(RENEW_INTERVAL_MAX)).renew_at(jitter);
+        let check_at =
+            Hold::counted(now, 0, 3 * crate::time::millis(RENEW_INTERVAL_MAX)).renew_at(jitter);
         let move_at = match state.kind {
             Kind::Local => Moment::NEVER,
             Kind::Borrowed => start + (period - HANDOVER.min(period / 2)),

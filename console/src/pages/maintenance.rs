@@ -49,7 +49,9 @@ pub(super) async fn set(
     let minutes: u16 = form.text("minutes").trim().parse().map_err(|_| {
         Problem::invalid(common::failure::Failure::usage("enter the window's length in minutes"))
     })?;
-    let set = app.change(&visitor, |it| async move { it.set_maintenance(u64::from(minutes) * 60_000).await });
+    let length_ms = u64::from(minutes) * 60_000;
+    let set = app.change(&visitor, |it| async move { it.set_maintenance(length_ms).await });
     set.await.map_err(problem)?;
-    Ok(visitor.done(PATH, if minutes == 0 { "The window has ended." } else { "The window is open." }))
+    let result = if minutes == 0 { "The window has ended." } else { "The window is open." };
+    Ok(visitor.done(PATH, result.to_owned()))
 }

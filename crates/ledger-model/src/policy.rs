@@ -34,7 +34,10 @@ pub enum Effect {
     DenyBorrow,
     MaximumBorrow(u64),
     Unborrowable(u64),
-    Idle { timeout: u64, if_waiting: bool },
+    Idle {
+        timeout: u64,
+        if_waiting: bool,
+    },
     MaximumTtl(u64),
     #[doc(hidden)]
     MinimumTtl(u64),
@@ -176,7 +179,8 @@ impl Model {
     #[doc(hidden)]
     pub fn renew_longer(&mut self, id: Id, subject: Subject, token: u64, idle: u64) -> Said {
         let renewed = self.renew_idle(id, subject, token, idle);
-        let Some(Known { ask: Some(ask), fate: Fate::Live(seat), extras, .. }) = self.get(id).cloned()
+        let Some(Known { ask: Some(ask), fate: Fate::Live(seat), extras, .. }) =
+            self.get(id).cloned()
         else {
             return renewed;
         };

@@ -26,7 +26,9 @@ use license::product::{
 use license::share::{ShareProof, TermSignature};
 use license::terms::Feature;
 use license::trust::VendorRoot;
-pub use options::{AcquireOption, AcquireWith, ExtendBorrow, Item, RenewIdle, Requester, SetMaintenance, Unlock};
+pub use options::{
+    AcquireOption, AcquireWith, ExtendBorrow, Item, RenewIdle, Requester, SetMaintenance, Unlock,
+};
 pub use replace::{
     AbandonReplacement, BeginReplacement, FinishReplacement, OrderRepair, RepairRefusal,
     RepairShare, ReplacementRefusal,

@@ -204,7 +204,8 @@ impl Drill {
             played.not_played.extend(lab.cannot_play(*scenario).await);
         }
         require_no_seats_held(&operator).await?;
-        let load = Load::start(application, lab::PRODUCT, LAB_CROWD, Some(&Lab::vendor_root())).await?;
+        let load =
+            Load::start(application, lab::PRODUCT, LAB_CROWD, Some(&Lab::vendor_root())).await?;
         let playing = self.play_in(call, limits, &lab, &load, &operator, &mut played);
         let ended = until_interrupted(playing).await;
         load.stop().await;

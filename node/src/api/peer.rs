@@ -14,7 +14,10 @@ use futures_util::{Stream, StreamExt};
 use ledger::command::Command;
 use license::product::{ClusterId, NodeId};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, VoteRequest};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    VoteRequest,
+};
 use openraft::vote::RaftLeaderId as _;
 use pki::Fingerprint;
 use serde::Serialize;
@@ -292,7 +295,8 @@ impl Peer for PeerDoor {
         let headers = request.metadata().clone();
         let (caller, packed) = self.hear(request).await?;
         let (message, promises) = caller.append(&packed)?;
-        let (vote, previous, committed) = (message.vote, message.prev_log_id, message.leader_commit);
+        let (vote, previous, committed) =
+            (message.vote, message.prev_log_id, message.leader_commit);
         let is_heartbeat = message.entries.is_empty();
         let answered = tokio::select! {
             biased;

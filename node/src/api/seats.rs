@@ -23,8 +23,8 @@ use super::error::{self, No};
 use super::origin::Origin;
 use super::{Answers, convert};
 use crate::licensing::prover::{Challenge, Decided, Prover};
-use crate::net::identity::Caller;
 use crate::licensing::witness::STAMP_AGE_MILLIS_MAX;
+use crate::net::identity::Caller;
 use crate::raft::service::Service;
 
 #[derive(Clone)]

@@ -31,8 +31,7 @@ openraft::declare_raft_types!(
 ///
 /// Everything that touches Raft runs inside [`seeded`] or is started by
 /// [`spawn`] from within it; outside, openraft panics for want of a seed.
-pub type Runtime =
-    openraft_rt::deterministic_rng::DeterministicRng<runtime::Patient>;
+pub type Runtime = openraft_rt::deterministic_rng::DeterministicRng<runtime::Patient>;
 
 /// Runs `future` with `seed` as the root of Raft's randomness.
 ///

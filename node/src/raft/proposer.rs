@@ -401,7 +401,8 @@ impl Proposer {
         }
         self.metrics.observe_batch(commands.len());
         place.carries(commands.len());
-        let (raft, metrics, speeds) = (self.raft.clone(), self.metrics.clone(), self.speeds.clone());
+        let (raft, metrics, speeds) =
+            (self.raft.clone(), self.metrics.clone(), self.speeds.clone());
         spawn(async move {
             let began = Instant::now();
             let write = raft.client_write(Proposal::from(Batch { stamp, commands }));

@@ -205,7 +205,12 @@ impl Speeds {
 
     /// Measures this node's timer. As the leader, it also updates the findings, and hands over
     /// if it is starved itself.
-    pub(crate) async fn run(&self, raft: &Raft, service: &Service, clock: &dyn Clock) -> Infallible {
+    pub(crate) async fn run(
+        &self,
+        raft: &Raft,
+        service: &Service,
+        clock: &dyn Clock,
+    ) -> Infallible {
         let mut transferred: Option<Instant> = None;
         loop {
             let asleep = clock.boot();

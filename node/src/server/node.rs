@@ -223,7 +223,7 @@ where
     P: Incoming + 'static,
     H: Incoming + 'static,
 {
-    run_with(setup, world, Additions::default(), shutdown).await
+    Box::pin(run_with(setup, world, Additions::default(), shutdown)).await
 }
 
 /// Like [`run`], with the later settings.
@@ -449,7 +449,7 @@ pub(super) async fn run_with(
         never = fast_election::run(setup.id.0, &raft, &service, &links, &clearance) => match never {},
         error = watchdog::part_ended(&mut background) => Err(error),
         () = follow_own_lead(&raft, &service, &closer) => Ok(()),
-        never = speeds.run(&raft, &service, &*clock) => match never {},
+        never = Box::pin(speeds.run(&raft, &service, &*clock)) => match never {},
         never = shed::run(&service, &closer) => match never {},
         never = ca_sync::follow(setup.id, &view, &certificates, [&closer, &peer_closer]) => match never {},
     };

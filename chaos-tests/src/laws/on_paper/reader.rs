@@ -170,7 +170,9 @@ fn asked(command: &Command) -> Option<(Verb, LeaseId, &ledger::name::Subject)> {
         Command::Acquire(it) => (Verb::Acquire, it.lease, &it.subject),
         Command::AcquireWith(it) => (Verb::Acquire, it.acquire.lease, &it.acquire.subject),
         Command::Renew(it) => (Verb::Renew, it.lease, &it.subject),
-        Command::RenewIdle(it) | Command::RenewLonger(it) => (Verb::Renew, it.renew.lease, &it.renew.subject),
+        Command::RenewIdle(it) | Command::RenewLonger(it) => {
+            (Verb::Renew, it.renew.lease, &it.renew.subject)
+        }
         Command::ExtendBorrow(it) => (Verb::Renew, it.renew.lease, &it.renew.subject),
         Command::Release(it) => (Verb::Release, it.lease, &it.subject),
         Command::Unlock(it) if it.token.is_some() => (Verb::Release, it.lease, &it.subject),

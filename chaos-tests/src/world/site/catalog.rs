@@ -111,6 +111,7 @@ max_ttl = [{{ users = 'user-{third}', ttl = '2s' }}]
 idle = [{{ products = 'render', timeout = '3s' }}, {{ products = 'render', timeout = '1s', only_if_waiting = true }}]
 "
     );
-    let of_level_4 = format!("min_ttl = [{{ users = ['user-{second}', 'user-{third}'], ttl = '6s' }}]");
+    let of_level_4 =
+        format!("min_ttl = [{{ users = ['user-{second}', 'user-{third}'], ttl = '6s' }}]");
     [of_level_2, of_level_3, of_level_4][..usize::from(level) - 1].concat()
 }

@@ -1,6 +1,6 @@
 //! `trine cluster maintenance`: holders keep their seats while every server is stopped.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use admin::connection::Connection;
 use admin::context::Target;
@@ -11,6 +11,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use ledger::limits::MAINTENANCE_MILLIS_MAX;
 use serde::Serialize;
+use tokio::time::Instant;
 use wire::v2;
 
 use super::Call;

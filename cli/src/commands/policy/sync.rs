@@ -190,7 +190,11 @@ impl SyncGroups {
 /// disabling an account must not give its name more access.
 fn restricted_groups(policy: &Policy) -> BTreeSet<&str> {
     let restricts = |effect| match effect {
-        Effect::Allow | Effect::AllowBorrow | Effect::Reserve(_) | Effect::ShowHolders | Effect::MinimumTtl(_) => false,
+        Effect::Allow
+        | Effect::AllowBorrow
+        | Effect::Reserve(_)
+        | Effect::ShowHolders
+        | Effect::MinimumTtl(_) => false,
         Effect::Priority(level) => level < 0,
         Effect::Deny
         | Effect::DenyBorrow

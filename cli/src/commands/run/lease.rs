@@ -182,7 +182,11 @@ impl<'a> Lease<'a> {
     /// A lease that the site has extended does not lengthen the grace period.
     fn grace(&self) -> Duration {
         let is_borrowed = self.first_to_end().details().borrowed;
-        self.run.grace().min(if is_borrowed { Duration::MAX } else { self.run.wish.ttl / GRACE_DIVISOR })
+        self.run.grace().min(if is_borrowed {
+            Duration::MAX
+        } else {
+            self.run.wish.ttl / GRACE_DIVISOR
+        })
     }
 
     fn is_still_idle(&self) -> bool {

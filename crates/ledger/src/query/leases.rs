@@ -248,7 +248,7 @@ impl Ledger {
                 .state
                 .lease(*id)
                 .filter(|(lease, subject)| matches(lease.wanted.by(subject)))?;
-            Some((lease.grant.token.0, self.holder(*id)?))
+            Some((lease.grant.token.0, self.holder_view(*id)?))
         };
         if let Some((name, is_prefix)) = names.lookup() {
             let leases = match &filter.product {
@@ -279,7 +279,7 @@ impl Ledger {
 
     /// One live lease.
     #[doc(hidden)]
-    pub fn holder(&self, id: LeaseId) -> Option<HolderView> {
+    pub fn holder_view(&self, id: LeaseId) -> Option<HolderView> {
         let (lease, _) = self.state.lease(id)?;
         let checkout = lease.wanted.checkout();
         Some(HolderView {

@@ -33,7 +33,8 @@ impl Ledger {
             return None;
         }
         let ttl_ms = lease.wanted.ttl().millis();
-        let wanted = (window_ms + ttl_ms).max(minimum.unwrap_or(0).min(lease.wanted.ttl_limit_ms()));
+        let wanted =
+            (window_ms + ttl_ms).max(minimum.unwrap_or(0).min(lease.wanted.ttl_limit_ms()));
         let ends = lease.parts().filter_map(|(license, _)| self.borrowable_ms(license));
         Some(ends.fold(wanted, u64::min)).filter(|millis| *millis > ttl_ms)
     }

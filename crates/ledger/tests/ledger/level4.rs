@@ -1,7 +1,8 @@
 //! The rules of feature level 4: needed features, bought licenses before trials, and moves.
 
 use ledger::command::{
-    AcquireOption, AcquireWith, Batch, Command, Item, LeaseId, Outcome, RecordPortal, Refusal, Renew, RenewIdle, SetMaintenance,
+    AcquireOption, AcquireWith, Batch, Command, Item, LeaseId, Outcome, RecordPortal, Refusal,
+    Renew, RenewIdle, SetMaintenance,
 };
 use ledger::level::Level;
 use ledger::policy::Effect;
@@ -222,7 +223,8 @@ fn a_window_or_a_minimum_ttl_extends_a_lease_within_its_license() {
         cluster.apply(longer(cluster)).unwrap();
         cluster.left_ms(1) / MINUTE
     };
-    cluster.set_rules([Effect::MaximumTtl(MINUTE), Effect::MinimumTtl(5 * MINUTE)].map(for_everyone));
+    cluster
+        .set_rules([Effect::MaximumTtl(MINUTE), Effect::MinimumTtl(5 * MINUTE)].map(for_everyone));
     cluster.expect(ask(1, "ann"), "ok");
     cluster.expect(ask(2, "bob"), "ok");
     assert_eq!(minutes_after(&mut cluster, 0), 1, "the maximum outranks the minimum");

@@ -64,7 +64,8 @@ impl Drill {
             .await?;
         round.whole().await?;
         let drilled = Drilled::now(context.display().to_string(), &operator).await?;
-        let load = Load::start(application, product, GENTLE_CROWD, self.vendor_root.as_deref()).await?;
+        let load =
+            Load::start(application, product, GENTLE_CROWD, self.vendor_root.as_deref()).await?;
         let mut played = Played::default();
         let ended = until_interrupted(round.play_all(chosen, &load, limits, &mut played)).await;
         load.stop().await;

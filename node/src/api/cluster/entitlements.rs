@@ -176,21 +176,21 @@ impl Cluster {
     }
 }
 
-pub(super) fn holder(holder: ledger::query::HolderView) -> v2::Holder {
-v2::Holder {
-            seat: Some(show::seat(holder.seat)),
-            checkout: Some(checkout(
-                holder.requester,
-                holder.count,
-                holder.flags.borrowed,
-                holder.project,
-            )),
-            overdraft: holder.flags.overdraft,
-            emergency: holder.flags.emergency,
-            lingering: holder.flags.lingering,
-            idle_since_ms: holder.idle_since.map(|since| since.0),
-            reclaiming: holder.reclaiming,
-        }
+pub(super) fn holder(holder: ledger::view::HolderView) -> v2::Holder {
+    v2::Holder {
+        seat: Some(show::seat(holder.seat)),
+        checkout: Some(checkout(
+            holder.requester,
+            holder.count,
+            holder.flags.borrowed,
+            holder.project,
+        )),
+        overdraft: holder.flags.overdraft,
+        emergency: holder.flags.emergency,
+        lingering: holder.flags.lingering,
+        idle_since_ms: holder.idle_since.map(|since| since.0),
+        reclaiming: holder.reclaiming,
+    }
 }
 
 fn checkout(

@@ -131,7 +131,7 @@ impl cluster_server::Cluster for Cluster {
 }
 
 fn maintenance(ledger: &Ledger) -> v2::Maintenance {
-    let listed = ledger.unextended().take(100).filter_map(|lease| ledger.holder(lease));
+    let listed = ledger.unextended().take(100).filter_map(|lease| ledger.holder_view(lease));
     v2::Maintenance {
         as_of: None,
         left_ms: ledger.maintenance_ms(),

@@ -152,7 +152,8 @@ async fn node_1_with(dial: impl Dial, machine: &Machine) -> (Acquaintances, Netw
     );
     assert!(clearance.give());
     let speeds = Speeds::new(1, Default::default(), log.clone());
-    let mut factory = Factory::new(peers, acquaintances.clone(), machine.view(), log, SNAPSHOTS, speeds);
+    let mut factory =
+        Factory::new(peers, acquaintances.clone(), machine.view(), log, SNAPSHOTS, speeds);
     (acquaintances, factory.new_client(2, &there).await)
 }
 
