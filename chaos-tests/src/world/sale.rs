@@ -34,7 +34,13 @@ impl World {
 
     /// The terms of a license for `seats` seats of [`PRODUCT`].
     pub fn terms(&self, request: &ClusterRequest, seats: u32) -> Terms {
-        self.inner.vendor.borrow().terms(request, seats)
+        let mut terms = self.inner.vendor.borrow().terms(request, seats);
+        if self.inner.is_single_server.get() {
+            let mut placement = terms.placement();
+            placement.hosting = license::hosting::Hosting::Server;
+            terms.set_placement(&placement);
+        }
+        terms
     }
 
     /// Has the vendor make a package in any way it can.
@@ -60,6 +66,13 @@ impl World {
         self.inner.sold.set(Some(seats));
         self.install(&package).await;
         self.until_serving().await;
+    }
+
+    /// Like [`Self::serve_license`], for a story with extended leases. The oracle knows only TTLs;
+    /// the site workload checks extensions against the ledger's model.
+    pub async fn serve_license_unjudged(&self, seats: u32) {
+        self.serve_license(seats).await;
+        self.inner.sold.set(None);
     }
 
     /// Waits until the license is listed as serving.

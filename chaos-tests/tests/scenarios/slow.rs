@@ -176,7 +176,7 @@ async fn reboot(world: &World, down: Duration) {
 #[test]
 fn holders_outlast_a_reboot_in_a_maintenance_window() {
     play_single_server(701, async |world| {
-        world.serve_license(8).await;
+        world.serve_license_unjudged(8).await;
         let (mut holders, operator) = (holders(&world).await, world.operator().operator());
         assert_eq!(operator.set_maintenance(120_000).await?.unextended, 6);
         // This one is renewed by its caller, as by an older library.
@@ -195,6 +195,7 @@ fn holders_outlast_a_reboot_in_a_maintenance_window() {
 
         reboot(&world, Duration::from_secs(105)).await;
         assert_eq!(lost(&holders), 0);
+        sleep(TTL / 3).await;
         assert_eq!(operator.seats(None).await?.seats.len(), 7, "extended seats stay counted");
         Ok(())
     });
@@ -203,7 +204,7 @@ fn holders_outlast_a_reboot_in_a_maintenance_window() {
 #[test]
 fn holders_outlast_a_reboot_only_with_a_minimum_ttl() {
     play_single_server(702, async |world| {
-        world.serve_license(6).await;
+        world.serve_license_unjudged(6).await;
         let policy = "[[min_ttl]]\nusers = ['line-0', 'line-1']\nttl = '3m'";
         world.operator().operator().apply_policy(policy, 0).await?;
         let holders = holders(&world).await;

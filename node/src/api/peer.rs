@@ -53,6 +53,7 @@ use crate::raft::membership::Roster;
 use crate::raft::message::{pack, unpack};
 use crate::raft::service::Service;
 use crate::raft::status::RaftRole;
+use crate::raft::timing::HEARTBEAT;
 use crate::raft::{LogId, Raft, Snapshot, SnapshotHeader, TypeConfig, Vote, spawn};
 use crate::store::log::Log;
 use crate::store::state_machine::SnapshotBytes;
@@ -353,7 +354,13 @@ impl Peer for PeerDoor {
     async fn pre_vote(&self, request: Request<Packed>) -> Result<Response<Packed>, Status> {
         let (message, promises) =
             self.message(request, |asked: &VoteRequest<TypeConfig>| &asked.vote).await?;
-        self.answer(self.raft.pre_vote(message).await, promises)
+        // The candidate's timer may have run out while this node synced its vote. A yes would
+        // overtake that vote and start another election.
+        let answer = self.raft.pre_vote(message).await.map(|mut answer| {
+            answer.vote_granted &= !self.log.has_voted_within(HEARTBEAT);
+            answer
+        });
+        self.answer(answer, promises)
     }
 
     async fn transfer_leader(&self, request: Request<Packed>) -> Result<Response<Packed>, Status> {

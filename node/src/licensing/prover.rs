@@ -27,6 +27,7 @@ use self::pair::Pair;
 use super::shares::{Edition, Opened, encode};
 use super::witness::{Witness, checkout, lock};
 use crate::peer::pool::Peers;
+use crate::raft::speed::Speeds;
 
 /// How long one pair of nodes may take before the next is asked.
 const PAIR_MAX: Duration = Duration::from_millis(600);
@@ -119,18 +120,20 @@ pub(crate) struct Prover {
     share_batches: Semaphore,
     /// The node that last failed or was slow, which is asked last.
     suspect: AtomicU64,
+    speeds: Speeds,
     /// The node's runtime, where a batch does not wait behind client tasks.
     runtime: Handle,
 }
 
 impl Prover {
-    pub(crate) fn new(witness: Arc<Witness>, peers: Peers) -> Self {
+    pub(crate) fn new(witness: Arc<Witness>, peers: Peers, speeds: Speeds) -> Self {
         Self {
             witness,
             peers,
             queues: Mutex::default(),
             share_batches: Semaphore::new(SHARE_BATCHES_MAX),
             suspect: AtomicU64::default(),
+            speeds,
             runtime: Handle::current(),
         }
     }
@@ -278,6 +281,12 @@ impl Prover {
         }
     }
 
+    /// This node comes first, and one that failed or lags last.
+    fn rank(&self, node: NodeId) -> impl Ord + use<> {
+        let is_other = node != self.witness.shares.node();
+        (node.0 == self.suspect.load(Ordering::Relaxed), is_other, self.speeds.lags(node.0))
+    }
+
     fn note_answer(&self, node: NodeId, asked: Instant) {
         if asked.elapsed() > SLOW_ANSWER && node != self.witness.shares.node() {
             self.suspect.store(node.0, Ordering::Relaxed);
@@ -294,9 +303,8 @@ impl Prover {
         F: Future<Output = Result<T, Status>>,
     {
         let shares = &self.witness.shares;
-        let suspect = self.suspect.load(Ordering::Relaxed);
         let mut nodes: Vec<_> = shares.signers(edition).into_iter().map(|(node, _)| node).collect();
-        nodes.sort_by_key(|node| (node.0 == suspect, *node != shares.node()));
+        nodes.sort_by_cached_key(|node| self.rank(*node));
         let mut first_failure = None;
         for (one, other, left_out) in [(1, 0, 2), (2, 0, 1), (2, 1, 0)] {
             let (Some(one), Some(other)) = (nodes.get(one), nodes.get(other)) else { break };

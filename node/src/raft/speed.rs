@@ -22,6 +22,7 @@ use super::leader_transfer::hand_over;
 use super::service::Service;
 use super::timing::{HEARTBEAT, SILENCE_MAX};
 use crate::base::clock::Clock;
+use crate::base::throttle::Throttle;
 use crate::store::log::Log;
 
 const HEADER: &str = "trine-speed-bin";
@@ -58,8 +59,8 @@ struct Findings {
     sync: Duration,
     /// No quorum's disks work.
     is_stuck: bool,
-    /// A starved node, if the two others are well.
-    starved: Option<u64>,
+    /// The two nodes that are well, if the third is slow, starved or silent.
+    well: Option<[u64; 2]>,
 }
 
 impl Findings {
@@ -68,16 +69,15 @@ impl Findings {
             speeds.iter().filter(|(_, it)| test(it)).map(|(node, _)| *node).collect()
         };
         let has_quorum = |test| those(test).len() >= 2;
-        let has_spare = has_quorum(|it| *it == Speed::default());
-        let starved = those(|it| it.is_starved).pop().filter(|_| has_spare);
+        let well = those(|it| *it == Speed::default()).try_into().ok();
         if speeds.len() < 2 || has_quorum(|it| it.sync.is_zero()) {
-            return Self { starved, ..Self::default() };
+            return Self { well, ..Self::default() };
         }
         Self {
             slow: those(|it| !it.sync.is_zero()),
             sync: speeds.values().map(|it| it.sync).max().unwrap_or_default(),
             is_stuck: !has_quorum(|it| !it.is_stuck),
-            starved,
+            well,
         }
     }
 }
@@ -128,7 +128,12 @@ impl Speeds {
 
     /// Whether this node is starved of CPU, and the others can do its work.
     pub(crate) fn is_to_be_avoided(&self) -> bool {
-        self.findings().starved == Some(self.0.own)
+        self.lags(self.0.own) && self.own().is_starved
+    }
+
+    /// Whether `node` is slow, starved or silent, while the two others are well.
+    pub(crate) fn lags(&self, node: u64) -> bool {
+        self.findings().well.is_some_and(|well| !well.contains(&node))
     }
 
     /// Names the disks that delay commits, if any do.
@@ -211,7 +216,7 @@ impl Speeds {
         service: &Service,
         clock: &dyn Clock,
     ) -> Infallible {
-        let mut transferred: Option<Instant> = None;
+        let (mut transferred, warning) = (None::<Instant>, Throttle::default());
         loop {
             let asleep = clock.boot();
             sleep(HEARTBEAT).await;
@@ -219,6 +224,9 @@ impl Speeds {
                 let late = &mut self.state().late;
                 late.drain(..late.len().saturating_sub(LATE_TIMES - 1));
                 late.push_back(Instant::now());
+            }
+            if self.is_to_be_avoided() && warning.allows() {
+                tracing::warn!("this node is short of CPU; its clients go to the others");
             }
             if !service.leads() {
                 continue;
@@ -231,9 +239,6 @@ impl Speeds {
             self.state().findings = Some((findings.clone(), Instant::now()));
             if findings.sync >= SILENCE_MAX && before.sync < SILENCE_MAX {
                 tracing::warn!(cause = self.slow_disks(), "answers are slow");
-            }
-            if let Some(node) = findings.starved.filter(|_| before.starved.is_none()) {
-                tracing::warn!(node, "a node is short of CPU; its clients go to the others");
             }
             if self.is_to_be_avoided() && transferred.is_none_or(|at| at.elapsed() > TRANSFER_GAP) {
                 drop(hand_over(raft, service, None).await);
@@ -271,7 +276,7 @@ mod tests {
 
     #[test]
     fn a_disk_counts_only_if_commits_must_wait_for_it() {
-        assert_eq!(of(&[STUCK, WELL, WELL]), Findings::default());
+        assert_eq!(of(&[STUCK, WELL, WELL]).sync, Duration::ZERO);
         assert_eq!(of(&[SLOW]), Findings::default(), "a lost quorum is no slow disk");
         assert_eq!(of(&[WELL, SLOW]).slow, [2]);
         assert!(!of(&[WELL, SLOW, STUCK]).is_stuck && of(&[WELL, STUCK, STUCK]).is_stuck);
@@ -279,9 +284,10 @@ mod tests {
 
     #[test]
     fn a_starved_node_is_avoided_only_if_two_others_are_well() {
-        assert_eq!(of(&[WELL, STARVED, WELL]).starved, Some(2));
+        assert_eq!(of(&[WELL, STARVED, WELL]).well, Some([1, 3]));
+        assert_eq!(of(&[WELL; 3]), Findings::default());
         for others in [&[STARVED, WELL][..], &[STARVED, STARVED, WELL], &[STARVED, SLOW, WELL]] {
-            assert_eq!(of(others).starved, None);
+            assert_eq!(of(others).well, None);
         }
     }
 }

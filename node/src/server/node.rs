@@ -388,7 +388,7 @@ pub(super) async fn run_with(
     let sources = api::Sources {
         service: service.clone(),
         entropy: entropy.clone(),
-        prover: Arc::new(Prover::new(witness.clone(), links.clone())),
+        prover: Arc::new(Prover::new(witness.clone(), links.clone(), speeds.clone())),
         reporter: reporter.clone(),
         formation,
         replacer,

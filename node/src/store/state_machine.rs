@@ -29,7 +29,7 @@ pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Snapsho
 
 /// Events that a slow listener may fall behind before it loses the oldest.
 const EVENTS_KEPT: usize = 4_096;
-/// A backup or snapshot above this size is decoded on a thread of its own.
+/// Above this size, a snapshot is encoded and decoded, and a backup decoded, on another thread.
 const LARGE_BYTES: u64 = 4 << 20;
 /// What a snapshot's bytes are framed for, in place of a key.
 const FRAMED_FOR: &[u8] = b"snapshot";
@@ -348,7 +348,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let ledger = self.ledger.take().ok_or_else(|| io::Error::other("written already"))?;
-        let snapshot = pack(ledger, &self.meta).await.map_err(io::Error::other)?;
+        let snapshot = pack(ledger, &self.meta).await?;
         // Saving syncs them; from then on the log may forget their entries.
         self.view.history().until_written(self.pages).await?;
         self.view.0.snapshots.save(&self.meta, &snapshot).await?;
@@ -358,27 +358,45 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 
 /// `what it covers · the ledger's own encoding`, framed. The latter carries the
 /// ledger's hash, which restoring compares (S19).
-async fn pack(ledger: Still, meta: &SnapshotMeta) -> Result<SnapshotBytes, postcard::Error> {
-    let mut framed = postcard::to_extend(meta, frame::OPEN.to_vec())?;
-    write_out(ledger, |piece| framed.extend(piece)).await;
-    frame::close(FRAMED_FOR, &mut framed);
-    Ok(SnapshotBytes(framed.into()))
+async fn pack(ledger: Still, meta: &SnapshotMeta) -> io::Result<SnapshotBytes> {
+    let mut framed = postcard::to_extend(meta, frame::OPEN.to_vec()).map_err(io::Error::other)?;
+    let mut pieces = ledger.into_pieces();
+    let is_large = !write_until(LARGE_BYTES, &mut pieces, |piece| framed.extend(piece)).await;
+    let finish = move || {
+        pieces.for_each(|piece| framed.extend(piece));
+        frame::close(FRAMED_FOR, &mut framed);
+        SnapshotBytes(framed.into())
+    };
+    // Growing the buffer and summing it would each stop Raft's thread for tens of milliseconds.
+    Ok(if is_large { spawn_blocking(finish).await? } else { finish() })
 }
 
 /// Between two turns of everybody else; to write so much takes about a millisecond.
-const TURN_BYTES: usize = 256 << 10;
+const TURN_BYTES: u64 = 256 << 10;
 
 /// Gives `write` a ledger piece by piece. A million leases take most of a second.
-pub(crate) async fn write_out(ledger: Still, mut write: impl FnMut(&[u8])) {
-    let mut written = 0;
-    for piece in ledger.into_pieces() {
+pub(crate) async fn write_out(ledger: Still, write: impl FnMut(&[u8])) {
+    write_until(u64::MAX, ledger.into_pieces(), write).await;
+}
+
+/// Stops after about `bytes_max`. True if the pieces ended first.
+async fn write_until(
+    bytes_max: u64,
+    pieces: impl Iterator<Item = Vec<u8>>,
+    mut write: impl FnMut(&[u8]),
+) -> bool {
+    let (mut written, mut turn_ends) = (0, TURN_BYTES);
+    for piece in pieces {
         write(&piece);
-        written += piece.len();
-        if written >= TURN_BYTES {
-            written = 0;
+        written += piece.len() as u64;
+        if written > bytes_max {
+            return false;
+        } else if written >= turn_ends {
+            turn_ends = written + TURN_BYTES;
             tokio::task::yield_now().await;
         }
     }
+    true
 }
 
 fn restore(meta: &SnapshotMeta, snapshot: &SnapshotBytes) -> Result<Applied, SnapshotError> {

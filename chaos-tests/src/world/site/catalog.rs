@@ -1,7 +1,6 @@
 //! The site's licenses and policies.
 
 use license::account::AccountName;
-use license::hosting::Hosting;
 use license::model::{DeviceQuota, Model, NamedUsers, Station};
 use license::product::{ProductCode, ProductName, Version, WallTime};
 use license::terms::{Counting, Terms};
@@ -35,11 +34,6 @@ impl Site {
             terms.set_account(account.and_then(|it| AccountName::parse(it).ok()).as_ref());
             edit(&mut terms, &mut model);
             terms.set_model(&model);
-            if self.plan.is_single_server {
-                let mut placement = terms.placement();
-                placement.hosting = Hosting::Server;
-                terms.set_placement(&placement);
-            }
             all.extend(self.has(feature).then_some((level, terms)));
         };
         sell((Counts, 1), 1, "cad", 4, &|_, _| ());

@@ -112,15 +112,18 @@ impl Index {
                 Due::Ends(time) => ends.push((time, *lease)),
                 Due::Forgotten(time) => forgets.push((time, *lease)),
             }
-            if let RequestState::Live(live) = &request.state {
-                seats.push((live.grant.token, *lease));
+            match &request.state {
+                RequestState::Live(live) => seats.push((live.grant.token, *lease, request)),
+                _ => self.count(*lease, request),
             }
             self.accounts.count(request, 1);
-            self.count(*lease, request);
         }
+        // Pools and names are ordered by token, so each lease is then appended to them.
+        seats.sort_unstable_by_key(|(token, ..)| *token);
+        seats.iter().for_each(|(_, lease, request)| self.count(*lease, request));
         self.ends = ends.into_iter().collect();
         self.forgets = forgets.into_iter().collect();
-        self.seats = seats.into_iter().collect();
+        self.seats = seats.into_iter().map(|(token, lease, _)| (token, lease)).collect();
     }
 
     /// Notes a request in every index it belongs to.

@@ -55,9 +55,8 @@ impl Prover {
 
     /// This node first; one that is silent or failed last at the end.
     fn members_in_order(&self) -> Option<[MemberView; 3]> {
-        let (own, suspect) = (self.witness.shares.node(), self.suspect.load(Ordering::Relaxed));
         let mut members = self.witness.view.look(ledger::Ledger::members);
-        members.sort_by_key(|it| (!it.live, it.node.0 == suspect, it.node != own));
+        members.sort_by_cached_key(|it| (!it.live, self.rank(it.node)));
         members.try_into().ok()
     }
 

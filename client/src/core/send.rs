@@ -1,0 +1,226 @@
+//! One try of a call at one endpoint: its deadline, its probes, and what its result says of the
+//! connection.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tonic::Status;
+use tonic_types::StatusExt as _;
+
+use super::{Answered, Core};
+use crate::connection::{Connection, Lane};
+use crate::endpoints::Endpoint;
+use crate::error::{Failure, Outcome, Reason};
+use crate::nudge;
+use crate::observe::Attempt;
+use crate::patience::Limit;
+use crate::proof::exchange::{self, Exchange, Proofs};
+use crate::protocol::{self, Call};
+use crate::retry::{self, Next};
+
+impl Core {
+    /// Sends one call once; without `proofs`, it adds and verifies nothing.
+    pub(crate) async fn send(
+        &self,
+        proofs: Option<&Proofs>,
+        call: &Call,
+        endpoint: &Endpoint,
+        lane: Lane,
+        limit: Limit,
+    ) -> Result<Answered, Failure> {
+        let (begun, within) = (self.now(), limit.usual);
+        let opened = self.connections.open(endpoint, lane, within, || self.lively_runtime()).await;
+        let sent = self.now();
+        // After a slow handshake, a slow reply is no reason to probe the server.
+        if opened.is_ok() && sent.since(begun) > nudge::SILENCE_MIN {
+            self.pace.learn(sent.since(begun));
+        }
+        // The machine slept: what was true when the call was made may not be now.
+        if within.is_zero() || (opened.is_ok() && sent.since(begun) > within) {
+            if opened.is_ok() {
+                self.connections.return_to(endpoint);
+            }
+            let message = format!("there was no time left to ask {endpoint}");
+            return Err(Failure::new(Outcome::NotDone, Reason::Unreachable, message));
+        }
+        let observed = self.observer.as_ref().and_then(|_| protocol::observed_call(call));
+        let attempt = observed.as_ref().map(|call| Attempt {
+            number: self.attempts.fetch_add(1, Ordering::Relaxed),
+            endpoint,
+            call,
+            sent,
+        });
+        let observation = self.observer.as_ref().zip(attempt);
+        if let Some((observer, attempt)) = &observation {
+            observer.sent(attempt);
+        }
+        let is_held_open = protocol::hold_open_ms(call) > 0;
+        let exchange = &proofs.map(|proofs| Exchange { proofs, call, nonce: self.nonce() });
+        let answer = match opened {
+            Ok(connection) => {
+                // A new connection may be one of thousands; replacing it would add to the load.
+                let is_established = connection.age() >= self.answer_within;
+                let delay = protocol::expected_delay(call);
+                let limits = (limit, self.probe_limit.filter(|_| is_established), delay);
+                self.on_connection(connection, endpoint, lane, limits, |connection| async move {
+                    let session = connection.session();
+                    // The rarer path is boxed, so that the usual one does not carry its state.
+                    let answer = async {
+                        let with_proof = exchange.as_ref().map(Exchange::request);
+                        let call = with_proof.as_ref().unwrap_or(call);
+                        if lane == Lane::Short && self.sessions {
+                            return session.ask(&connection, call).await;
+                        }
+                        // One that waits, so that hanging up frees its place at the server.
+                        Box::pin(session.alone(&connection, call)).await
+                    };
+                    // One that is held open does not say how soon others are answered.
+                    if is_held_open { answer.await } else { self.learn(delay, answer).await }
+                })
+                .await
+            }
+            Err(failure) => Err(failure),
+        };
+        let (mut proofs, mut as_sent) = (Vec::new(), None);
+        let answer = answer.and_then(|mut reply| {
+            if let Some(exchange) = exchange {
+                // A proof may have a later stamp than the log entry that the envelope names.
+                as_sent = observation.is_some().then(|| reply.clone());
+                proofs = exchange.check(&mut reply).map_err(exchange::refused)?;
+            }
+            Ok(reply)
+        });
+        let now = self.now();
+        let as_sent = as_sent.as_ref().filter(|_| !proofs.is_empty());
+        let observed = |reply| protocol::observed_reply(as_sent.unwrap_or(reply));
+        if let Some((observer, attempt)) = &observation
+            && let Some(answer) = answer.as_ref().map(observed).transpose()
+        {
+            observer.answered(attempt, answer.as_ref().map_err(|failure| *failure), now);
+        }
+        let reply = answer.map_err(|failure| {
+            let older = wire::seats::older_server(call, &failure.message);
+            older.map_or(failure, |why| Failure::new(Outcome::NotDone, Reason::LevelTooLow, why))
+        })?;
+        let stamp_ms =
+            protocol::stamp_ms(&reply).ok_or_else(|| Failure::bad_answer("it has no envelope"))?;
+        // Who was held open in vain is answered with the stamp of when it was queued.
+        if !(is_held_open && protocol::is_queued(&reply)) {
+            self.time().learn(stamp_ms, now);
+        }
+        Ok(Answered { reply, sent, proofs })
+    }
+
+    /// Makes one call, of any service, at one endpoint.
+    pub(crate) async fn exchange<T, F>(
+        &self,
+        endpoint: &Endpoint,
+        limit: Limit,
+        call: impl FnOnce(Connection) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let connection = self
+            .connections
+            .open(endpoint, Lane::Short, limit.usual, || self.lively_runtime())
+            .await?;
+        let call = |connection| self.learn(Duration::ZERO, call(connection));
+        // Not every such call may be repeated, so it is not given up early.
+        self.on_connection(connection, endpoint, Lane::Short, (limit, None, Duration::ZERO), call)
+            .await
+    }
+
+    /// Learns how soon answers come.
+    async fn learn<T>(&self, expected_delay: Duration, call: impl Future<Output = T>) -> T {
+        let began = self.now();
+        let answer = call.await;
+        let took = self.now().since(began);
+        self.pace.learn(took.saturating_sub(expected_delay));
+        if took > self.answer_within && self.is_busy() {
+            self.connections.load().note_overload(Duration::ZERO);
+        }
+        answer
+    }
+
+    async fn on_connection<T, F>(
+        &self,
+        connection: Connection,
+        endpoint: &Endpoint,
+        lane: Lane,
+        (limit, probe_limit, expected_delay): (Limit, Option<Duration>, Duration),
+        call: impl FnOnce(Connection) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let answers = connection.answers();
+        let answer = async {
+            let call = call(connection.clone());
+            // What lies on this lane is silent by its nature.
+            if lane == Lane::Waiting {
+                return Some(call.await);
+            }
+            let probing = async {
+                // Probes add to the load, and a busy node may be slow to answer them.
+                let (silence, limit) = match self.is_busy() {
+                    true => (self.answer_limit() / 2, None),
+                    false => (self.pace.silence() + expected_delay, probe_limit),
+                };
+                nudge::while_silent(&connection, silence, limit).await;
+            };
+            tokio::select! {
+                biased;
+                answer = call => Some(answer),
+                () = probing => None,
+            }
+        };
+        let answer = tokio::select! {
+            biased;
+            answer = answer => Ok(answer),
+            () = nudge::until_overdue(&connection, self.connections.load(), limit) => Err(()),
+        };
+        let status = match answer {
+            Ok(Some(Ok(reply))) => {
+                self.connections.served(&connection);
+                return Ok(reply);
+            }
+            Ok(Some(Err(status))) => status,
+            Ok(None) => {
+                self.connections.replace_silent(endpoint, lane, &connection);
+                let message = format!("{endpoint} stopped answering");
+                return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
+            }
+            Err(()) if !self.delay().is_zero() => {
+                let message =
+                    format!("{endpoint} did not answer in time: the server's disks are slow");
+                return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
+            }
+            Err(()) => {
+                self.connections.load().note_timeout();
+                // A connection that answered others meanwhile is slow, not dead.
+                if connection.answers() == answers {
+                    self.connections.replace_silent(endpoint, lane, &connection);
+                }
+                let message =
+                    format!("{endpoint} did not answer within {} ms", limit.usual.as_millis());
+                return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
+            }
+        };
+        let failure = Failure::from_status(&status);
+        if failure.reason == Reason::Overloaded {
+            let delay = status.get_details_retry_info().and_then(|info| info.retry_delay);
+            self.connections.load().note_overload(delay.unwrap_or_default());
+        } else if retry::may_be_overload(failure.reason) {
+            if failure.reason == Reason::NoQuorum {
+                self.connections.load().note_no_quorum();
+            }
+            if !self.connections.load().explains_failures() {
+                self.connections.replace_with_backoff(endpoint, lane, &connection);
+            }
+        } else if matches!(retry::after(&failure, 0, 0, 0), Next::Elsewhere(_)) {
+            self.connections.discard(endpoint, lane, &connection);
+        }
+        Err(failure)
+    }
+}
