@@ -158,9 +158,10 @@ impl Board {
     }
 
     /// The nodes to try for a new connection, best first.
-    pub(crate) fn route(&self) -> Vec<Target> {
+    pub(crate) fn route(&self, is_spread: bool) -> Vec<Target> {
         let mut state = self.state();
-        let order = state.topology.route();
+        let order =
+            if is_spread { state.topology.route_preferring(None) } else { state.topology.route() };
         order
             .into_iter()
             .filter_map(|node| {

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use ppp::v2::{Builder, Command, Protocol, Version};
 use prometheus_client::metrics::counter::Counter;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf, copy_bidirectional_with_sizes};
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt, ReadBuf, copy_bidirectional_with_sizes,
+};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -21,6 +23,14 @@ use crate::telemetry::{End, RefusalReason};
 
 /// Per direction and connection. Most connections carry only short messages.
 const BUFFER_LENGTH: usize = 4 * 1024;
+
+/// Beyond this many connections, new ones are spread over the nodes, so that one node's death
+/// makes only a third of the clients reconnect. Below it, the leader's shorter path matters more.
+const SPREAD_FROM: i64 = 500;
+/// The ALPN name by which a client says, in its TLS hello, that it needs no leader.
+const ANY_NODE: &[u8] = b"trine-any-node";
+/// How long that hello is waited for.
+const HELLO_WAIT: Duration = Duration::from_secs(1);
 
 /// How long a client may take to end a connection that its node has ended.
 ///
@@ -39,12 +49,22 @@ pub(crate) async fn carry<S, C>(
     S: AsyncRead + AsyncWrite + Unpin,
     C: Connector,
 {
-    let Accepted { stream, caller, called } = accepted;
-    let header = header(caller, called);
+    let Accepted { mut stream, caller, called } = accepted;
+    let reaching = async {
+        let mut hello = Vec::new();
+        if board.telemetry.connections() > SPREAD_FROM {
+            hello.reserve(1_024);
+            // Copying finds an end or an error again.
+            drop(tokio::time::timeout(HELLO_WAIT, stream.read_buf(&mut hello)).await);
+            board.telemetry.bytes_to_node.inc_by(hello.len() as u64);
+        }
+        let route = board.route(hello.windows(ANY_NODE.len()).any(|name| name == ANY_NODE));
+        reach(board, route, connector, limits, &[header(caller, called), hello].concat()).await
+    };
     let reached = tokio::select! {
         biased;
         () = leave.cancelled() => None,
-        reached = reach(board, connector, limits, &header) => reached,
+        reached = reaching => reached,
     };
     let Some((mut node, target)) = reached else {
         board.telemetry.refused(RefusalReason::NoNode);
@@ -77,14 +97,15 @@ pub(crate) async fn carry<S, C>(
     board.telemetry.ended(end);
 }
 
-/// The first node that takes the connection and its header, in the board's order.
+/// The first node of `route` that takes the connection and its first bytes.
 async fn reach<C: Connector>(
     board: &Board,
+    route: Vec<Target>,
     connector: &C,
     limits: &Limits,
     header: &[u8],
 ) -> Option<(C::Stream, Target)> {
-    for target in board.route() {
+    for target in route {
         let connect = async {
             let mut stream = connector.connect(&target.address).await?;
             stream.write_all(header).await?;

@@ -207,7 +207,11 @@ impl Topology {
     /// Nodes that are down are tried only when there is nobody else: a probe
     /// may be wrong. Equals take turns.
     pub fn route(&mut self) -> Vec<NodeId> {
-        let leader = self.leader().map(|leadership| leadership.node);
+        self.route_preferring(self.leader().map(|leadership| leadership.node))
+    }
+
+    /// Like [`Self::route`]; without a `leader`, all ready nodes are equal.
+    pub(crate) fn route_preferring(&mut self, leader: Option<NodeId>) -> Vec<NodeId> {
         let rank = |view: &View| {
             let ready = view.report.as_ref().is_some_and(|report| report.ready);
             match (view.health, ready) {

@@ -73,6 +73,9 @@ pub trait Connector: Send + Sync + 'static {
     }
 }
 
+/// An ALPN name that no server selects. It lets a busy balancer choose a follower.
+const ANY_NODE: &[u8] = b"trine-any-node";
+
 /// TLS over TCP. The server must show the cluster's name, whatever address was dialed.
 pub struct Tls {
     config: TlsConnector,
@@ -146,7 +149,11 @@ impl Tls {
         if let Some(proxy) = &proxy {
             proxy.tunnel(&mut tcp, endpoint).await?;
         }
-        let mut handshake = config.connect(name, tcp);
+        let mut protocols = config.config().alpn_protocols.clone();
+        if !protocols.is_empty() && progress.is_some_and(Progress::takes_any_node) {
+            protocols.push(ANY_NODE.to_vec());
+        }
+        let mut handshake = config.with_alpn(protocols).connect(name, tcp);
         let handshake = poll_fn(|cx| {
             // A node with a queue sends the first three bytes of its reply ahead, one at a time.
             if let (Some(progress), Some(tcp)) = (progress, handshake.get_ref())

@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "trine/peer/v1/peer.proto",
         "trine/peer/v2/witness.proto",
         "trine/peer/v2/reporter.proto",
+        "trine/peer/v2/forwarder.proto",
         "trine/v2/reports.proto",
         "trine/v2/devices.proto",
         "trine/v2/backup.proto",

@@ -14,6 +14,7 @@ struct Times {
     accepted: Option<Instant>,
     queued: Option<Instant>,
     expires: Option<Instant>,
+    takes_any_node: bool,
 }
 
 impl Progress {
@@ -27,8 +28,13 @@ impl Progress {
         self.times().queued = Some(Instant::now());
     }
 
-    pub(crate) fn reset(&self) {
-        *self.times() = Times::default();
+    /// Begins a dial, for a connection that may need no leader.
+    pub(crate) fn reset(&self, takes_any_node: bool) {
+        *self.times() = Times { takes_any_node, ..Times::default() };
+    }
+
+    pub(crate) fn takes_any_node(&self) -> bool {
+        self.times().takes_any_node
     }
 
     /// The dial will have ended by then, unless its runtime stands still.

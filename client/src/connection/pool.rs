@@ -6,7 +6,7 @@
 //! is *patient*. Dials outlive their callers, because every abandoned one adds to a storm.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -55,6 +55,7 @@ pub(crate) struct Connections {
     slots: Mutex<BTreeMap<(Endpoint, Lane), Arc<Slot>>>,
     /// When a connection was last replaced for lack of a quorum, and the gap until the next.
     redialed: Mutex<Option<(Instant, Duration)>>,
+    needs_leader: AtomicBool,
 }
 
 /// What the tasks that dial share.
@@ -104,11 +105,16 @@ impl Connections {
         let (load, slots, redialed, generations, recovery, connected) = Default::default();
         let dialer =
             Dialer { connector, bearer, connect_within, generations, load, recovery, connected };
-        Self { dialer: Arc::new(dialer), slots, redialed }
+        Self { dialer: Arc::new(dialer), slots, redialed, needs_leader: AtomicBool::new(false) }
     }
 
     pub(crate) fn load(&self) -> &Load {
         &self.dialer.load
+    }
+
+    /// Asks balancers for the leader from now on. Followers forward only seat calls.
+    pub(crate) fn prefer_leader(&self) {
+        self.needs_leader.store(true, Ordering::Relaxed);
     }
 
     /// Where to send a call instead of `picked`, if that saves a handshake.
@@ -292,7 +298,7 @@ impl Connections {
     }
 
     fn dial(&self, endpoint: &Endpoint, lane: Lane, slot: &Slot, home: Handle) -> Dialed {
-        slot.progress.reset();
+        slot.progress.reset(!self.needs_leader.load(Ordering::Relaxed));
         slot.progress.expires_at(Instant::now() + self.dialer.connect_within.saturating_mul(3));
         let (dialer, progress) = (Arc::clone(&self.dialer), Arc::clone(&slot.progress));
         let (endpoint, began) = (endpoint.clone(), Instant::now());
@@ -320,7 +326,7 @@ impl Dialer {
         let mut recovery = lock(&self.recovery);
         let (sender, turned_away) = dialed.inspect_err(|_| recovery.stop_awaiting(endpoint))?;
         (recovery.stalled, recovery.stalls) = (None, 0);
-        if progress.queued_at().is_some() {
+        if progress.queued_at().is_some() || began.elapsed() > self.connect_within {
             self.load.note_overload(Duration::ZERO);
         }
         if lane == Lane::Short {

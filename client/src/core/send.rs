@@ -121,6 +121,7 @@ impl Core {
     where
         F: Future<Output = Result<T, Status>>,
     {
+        self.connections.prefer_leader();
         let connection = self
             .connections
             .open(endpoint, Lane::Short, limit.usual, || self.lively_runtime())

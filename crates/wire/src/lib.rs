@@ -24,10 +24,17 @@ pub mod peer {
     tonic::include_proto!("trine.peer.v1");
 }
 
-/// Peer calls added after release 0.1.0: `trine.peer.v2`.
-pub mod peer_v2 {
-    #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
-    tonic::include_proto!("trine.peer.v2");
+pub use self::peers::v2 as peer_v2;
+
+/// The generated code finds `trine.peer.v1` beside its own module.
+mod peers {
+    use crate::peer as v1;
+
+    /// Peer calls added after release 0.1.0: `trine.peer.v2`.
+    pub mod v2 {
+        #![allow(missing_docs, unreachable_pub, clippy::all, reason = "generated")]
+        tonic::include_proto!("trine.peer.v2");
+    }
 }
 
 /// What the stubs were generated from: a `google.protobuf.FileDescriptorSet`,

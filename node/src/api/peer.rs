@@ -11,7 +11,6 @@ use std::time::Duration;
 use axum::Router;
 use axum::middleware::{self, Next};
 use futures_util::{Stream, StreamExt};
-use ledger::command::Command;
 use license::product::{ClusterId, NodeId};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::raft::{
@@ -31,13 +30,13 @@ use wire::peer::{
     ForwardReply, ForwardRequest, HelloReply, HelloRequest, HistoryReply, HistoryRequest,
     NodePromise, Packed, PresentReply, PresentRequest, RepairHalfReply, RepairHalfRequest,
     RepairReply, RepairRequest, RepairRestRequest, SignTermReply, SignTermRequest, VisitRequest,
-    forward_reply,
-};
+    };
+use wire::peer_v2::forwarder_server::ForwarderServer;
 use wire::peer_v2::reporter_server::ReporterServer;
 use wire::peer_v2::witness_server::WitnessServer;
 
 use crate::api::peer::arrival::Arrivals;
-use crate::api::peer::forward::may_be_forwarded;
+use crate::api::peer::forward::forwarded;
 use crate::cluster::history_backfill::{PAGES_BYTES_MAX, PAGES_MAX};
 use crate::cluster::join_probe::Visits;
 use crate::cluster::level_guard::Reach;
@@ -87,10 +86,13 @@ impl PeerDoor {
     /// read: a message of a peer may be long.
     pub(crate) fn routes(self, witness: Arc<Witness>, reporter: Arc<Reporter>) -> Router {
         let (roster, service) = (self.roster.clone(), self.service.clone());
-        let door = PeerServer::new(self)
+        let door = Arc::new(self);
+        let forwarder = ForwarderServer::from_arc(door.clone());
+        let door = PeerServer::from_arc(door)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
         let routes = tonic::service::Routes::new(door)
+            .add_service(forwarder.max_decoding_message_size(MESSAGE_BYTES_MAX))
             .add_service(WitnessServer::from_arc(witness))
             .add_service(ReporterServer::from_arc(reporter))
             .into_axum_router();
@@ -146,8 +148,10 @@ impl PeerDoor {
     /// Raft itself also waits for all later entries, so a slow disk would look like a dead node.
     async fn confirms(&self, vote: Vote, previous: Option<LogId>) {
         tokio::time::sleep(SYNC_WAIT).await;
-        let follows = self.raft.with_raft_state(move |state| *state.vote_ref() == vote).await;
-        if !(follows.is_ok_and(|follows| follows) && self.log.holds(&vote, previous)) {
+        // Unlike `with_raft_state`, this logs no error if Raft's own answer comes first.
+        let (tell, told) = tokio::sync::oneshot::channel();
+        drop(self.raft.external_request(move |state| _ = tell.send(*state.vote_ref())).await);
+        if !(told.await == Ok(vote) && self.log.holds(&vote, previous)) {
             std::future::pending().await
         }
     }
@@ -410,23 +414,8 @@ impl Peer for PeerDoor {
         &self,
         request: Request<ForwardRequest>,
     ) -> Result<Response<ForwardReply>, Status> {
-        let (_, ForwardRequest { command, within_ms }) = self.hear(request).await?;
-        let command: Command = unpack(&command.unwrap_or_default())?;
-        if !may_be_forwarded(&command) {
-            return Err(Status::permission_denied(
-                "only seat requests are forwarded; send other operator requests directly to the leader",
-            ));
-        }
-        // One hop only: a node that does not lead says so.
-        let within = Duration::from_millis(within_ms.into());
-        let result = match self.service.submit_forwarded(command, within).await {
-            Ok(reply) => forward_reply::Result::Reply(pack(&reply)?),
-            Err(why) => match why.to_wire() {
-                Some(not_done) => forward_reply::Result::NotDone(not_done),
-                None => forward_reply::Result::Unknown(why.to_string()),
-            },
-        };
-        Ok(Response::new(ForwardReply { result: Some(result) }))
+        let (_, request) = self.hear(request).await?;
+        Ok(Response::new(self.propose(forwarded(request)?).await?))
     }
 
     async fn container(

@@ -3,6 +3,7 @@
 //! Two to each: one for Raft, one for everything else, so that a crowd of
 //! forwarded requests never stands in the way of a heartbeat.
 
+mod forwarder;
 mod unhurried;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use wire::peer::peer_client::PeerClient;
 use wire::peer_v2::reporter_client::ReporterClient;
 use wire::peer_v2::witness_client::WitnessClient;
 
+pub(crate) use self::forwarder::{FORWARDED_MAX, Forwarder};
 use self::unhurried::Unhurried;
 use crate::peer::handshake::origin::Origin;
 
@@ -125,6 +127,7 @@ struct Lanes {
     calls: Client,
     witness: WitnessClient<Channel>,
     reporter: ReporterClient<Channel>,
+    forwarder: Forwarder,
     /// Held while the first is opened.
     opening: Arc<Semaphore>,
 }
@@ -186,9 +189,10 @@ impl Peers {
         let channel = channel(id, address.clone(), unhurried);
         let witness = WitnessClient::new(channel.clone());
         let reporter = ReporterClient::new(channel.clone());
+        let forwarder = Forwarder::new(channel.clone(), self.inner.introduction.clone());
         let calls = client(channel, self.inner.introduction.clone());
         let opening = Arc::new(Semaphore::new(1));
-        lanes.insert(id, Lanes { address, raft, calls, witness, reporter, opening });
+        lanes.insert(id, Lanes { address, raft, calls, witness, reporter, forwarder, opening });
     }
 
     /// Whether a stream to the peer opens now; if not, why.
@@ -227,6 +231,11 @@ impl Peers {
     /// The client for everything else.
     pub(crate) fn calls(&self, id: u64) -> Option<Client> {
         self.lanes().get(&id).map(|lanes| lanes.calls.clone())
+    }
+
+    /// The client for commands that the leader is to propose.
+    pub(crate) fn forwarder(&self, id: u64) -> Option<Forwarder> {
+        self.lanes().get(&id).map(|lanes| lanes.forwarder.clone())
     }
 
     /// The client for grant proofs and content keys.

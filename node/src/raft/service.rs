@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ledger::Ledger;
 use ledger::command::{Command, LeaseId, LogId, Outcome, Refusal, Reply};
+use ledger::level::Level;
 use ledger::time::ClusterTime;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -207,7 +208,7 @@ impl Service {
         command: &Command,
         deadline: Instant,
     ) -> Result<Reply, NotAnswered> {
-        let Some(mut client) = self.inner.peers.calls(leader) else {
+        let Some(forwarder) = self.inner.peers.forwarder(leader) else {
             let detail = format!("node-{leader} leads and is not known here yet");
             return Err(NotAnswered::NoQuorum { detail });
         };
@@ -221,19 +222,28 @@ impl Service {
             let detail = format!("the leader, node-{leader}, is unreachable");
             return Err(NotAnswered::NoQuorum { detail });
         }
+        let is_batched = level >= Level::FOUR && is_frequent(command);
         let command = pack(command).expect("a command encodes: it is bounded and holds no maps");
         let within = deadline.saturating_duration_since(Instant::now()).saturating_sub(WAY_BACK);
         let within_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
         let request = ForwardRequest { command: Some(command), within_ms };
+        // Boxed, so that calls at the leader do not carry its state.
+        let sending = Box::pin(async {
+            if is_batched {
+                forwarder.batched(request).await
+            } else {
+                forwarder.alone(request).await
+            }
+        });
         let answer = tokio::select! {
             biased;
-            answer = self.speeds().wait(deadline, client.forward(request)) => answer,
+            answer = self.speeds().wait(deadline, sending) => answer,
             _ = silent.wait_for(|silent| *silent == Some(leader)) => {
                 return Err(unknown(format!("node-{leader} stopped answering")));
             }
         };
         let answer = match answer {
-            Some(Ok(answer)) => answer.into_inner(),
+            Some(Ok(answer)) => answer,
             Some(Err(status)) if never_sent(&status) => {
                 let detail = format!("the leader, node-{leader}, is unreachable");
                 return Err(NotAnswered::NoQuorum { detail });
@@ -431,6 +441,13 @@ impl Elections {
     pub(crate) async fn next(&mut self) {
         or_never(self.0.changed()).await;
     }
+}
+
+/// Whether many clients send such commands at once. They are short.
+fn is_frequent(command: &Command) -> bool {
+    use Command::{Acquire, AcquireWith, Release, Renew, RenewIdle, RenewLonger, Unlock};
+    let is_renewal = matches!(command, Renew(_) | RenewIdle(_) | RenewLonger(_));
+    is_renewal || matches!(command, Acquire(_) | AcquireWith(_) | Release(_) | Unlock(_))
 }
 
 fn unknown(detail: impl Into<String>) -> NotAnswered {

@@ -33,7 +33,7 @@ const SYNC_MIN: Duration = Duration::from_millis(100);
 pub(crate) const SYNC_MAX: Duration = Duration::from_secs(8);
 
 /// A node is starved if its timer is [`HEARTBEAT`] late this often within [`LATE_WINDOW`].
-const LATE_TIMES: usize = 4;
+const LATE_TIMES: usize = 5;
 const LATE_WINDOW: Duration = Duration::from_secs(3);
 /// The least time between two attempts of a starved leader to hand over.
 const TRANSFER_GAP: Duration = Duration::from_secs(2);
@@ -47,7 +47,8 @@ struct Speed {
     /// The recent sync time; zero below [`SYNC_MIN`].
     sync: Duration,
     is_stuck: bool,
-    is_starved: bool,
+    /// Its timer was late more than once within [`LATE_WINDOW`].
+    is_late: bool,
 }
 
 /// The leader's view of the voters that answer it.
@@ -128,7 +129,7 @@ impl Speeds {
 
     /// Whether this node is starved of CPU, and the others can do its work.
     pub(crate) fn is_to_be_avoided(&self) -> bool {
-        self.lags(self.0.own) && self.own().is_starved
+        self.lags(self.0.own) && self.times_late() == LATE_TIMES
     }
 
     /// Whether `node` is slow, starved or silent, while the two others are well.
@@ -185,12 +186,15 @@ impl Speeds {
 
     fn own(&self) -> Speed {
         let times = self.0.log.sync_time();
-        let state = self.state();
         Speed {
             sync: Some(times.recent()).filter(|sync| *sync >= SYNC_MIN).unwrap_or_default(),
             is_stuck: times.current() > SYNC_MAX,
-            is_starved: state.late.len() == LATE_TIMES && state.late[0].elapsed() < LATE_WINDOW,
+            is_late: self.times_late() > 1,
         }
+    }
+
+    fn times_late(&self) -> usize {
+        self.state().late.iter().filter(|at| at.elapsed() < LATE_WINDOW).count()
     }
 
     fn of_follower(&self, follower: u64) -> Option<Speed> {
@@ -265,10 +269,10 @@ fn read<T: DeserializeOwned + Default>(headers: &MetadataMap) -> T {
 mod tests {
     use super::*;
 
-    const WELL: Speed = Speed { sync: Duration::ZERO, is_stuck: false, is_starved: false };
+    const WELL: Speed = Speed { sync: Duration::ZERO, is_stuck: false, is_late: false };
     const SLOW: Speed = Speed { sync: Duration::from_secs(2), ..WELL };
     const STUCK: Speed = Speed { sync: Duration::from_secs(9), is_stuck: true, ..WELL };
-    const STARVED: Speed = Speed { is_starved: true, ..WELL };
+    const STARVED: Speed = Speed { is_late: true, ..WELL };
 
     fn of(speeds: &[Speed]) -> Findings {
         Findings::of(&(1..).zip(speeds.iter().copied()).collect())

@@ -136,7 +136,7 @@ impl NodeStatus {
             () if leader.is_none() => Some("no leader is known"),
             () if !is_confirmed => Some(unconfirmed),
             () if speeds.are_disks_stuck() => Some("the disks do not finish their syncs"),
-            () if speeds.is_to_be_avoided() => Some("short of CPU"),
+            () if role != RaftRole::Leader && speeds.is_to_be_avoided() => Some("short of CPU"),
             () if !catch_up.is_done(applied_index) => Some("catching up with the leader"),
             () => None,
         };

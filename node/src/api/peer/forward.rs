@@ -2,14 +2,68 @@
 //!
 //! `node/tests/node/doorkeepers/forwarded.rs` sends every command through the door.
 
-use ledger::command::{Command, Restore};
+use std::time::Duration;
 
+use futures_util::future::try_join_all;
+use ledger::command::{Command, Restore};
+use tonic::{Request, Response, Status};
+use wire::peer::{ForwardReply, ForwardRequest, forward_reply};
+use wire::peer_v2::forwarder_server::Forwarder;
+use wire::peer_v2::{ForwardAllReply, ForwardAllRequest};
+
+use super::PeerDoor;
 use crate::net::identity::is_caller;
+use crate::peer::pool::FORWARDED_MAX;
+use crate::raft::message::{pack, unpack};
+
+/// A command that a follower may send, and how long that node waits for its answer.
+pub(super) fn forwarded(request: ForwardRequest) -> Result<(Command, Duration), Status> {
+    let command: Command = unpack(&request.command.unwrap_or_default())?;
+    if !may_be_forwarded(&command) {
+        return Err(Status::permission_denied(
+            "only seat requests are forwarded; send other operator requests directly to the leader",
+        ));
+    }
+    Ok((command, Duration::from_millis(request.within_ms.into())))
+}
+
+impl PeerDoor {
+    /// One hop only: a node that does not lead says so.
+    pub(super) async fn propose(
+        &self,
+        (command, within): (Command, Duration),
+    ) -> Result<ForwardReply, Status> {
+        let result = match self.service.submit_forwarded(command, within).await {
+            Ok(reply) => forward_reply::Result::Reply(pack(&reply)?),
+            Err(why) => match why.to_wire() {
+                Some(not_done) => forward_reply::Result::NotDone(not_done),
+                None => forward_reply::Result::Unknown(why.to_string()),
+            },
+        };
+        Ok(ForwardReply { result: Some(result) })
+    }
+}
+
+#[tonic::async_trait]
+impl Forwarder for PeerDoor {
+    async fn forward_all(
+        &self,
+        request: Request<ForwardAllRequest>,
+    ) -> Result<Response<ForwardAllReply>, Status> {
+        let (_, ForwardAllRequest { requests }) = self.hear(request).await?;
+        if requests.len() > FORWARDED_MAX {
+            return Err(Status::invalid_argument("too many commands in one call"));
+        }
+        let commands: Vec<_> = requests.into_iter().map(forwarded).collect::<Result<_, _>>()?;
+        let replies = try_join_all(commands.into_iter().map(|it| self.propose(it))).await?;
+        Ok(Response::new(ForwardAllReply { replies }))
+    }
+}
 
 /// What a node may hand on for somebody else, or says for itself. What only an
 /// operator may ask reaches the leader on the operator's own connection, so a
 /// follower cannot act as one.
-pub(super) fn may_be_forwarded(command: &Command) -> bool {
+fn may_be_forwarded(command: &Command) -> bool {
     match command {
         // Nodes take no seats: such a command is always some caller's.
         Command::Acquire(acquire) => is_caller(&acquire.subject),

@@ -88,7 +88,7 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
             Listener::Clients
         }
         "trine.peer.v1.Peer" | "trine.peer.v2.Witness" => Listener::Peers,
-        "trine.peer.v2.Reporter" => Listener::Peers,
+        "trine.peer.v2.Reporter" | "trine.peer.v2.Forwarder" => Listener::Peers,
         "trine.v2.Diagnostics" => Listener::Clients,
         "trine.v2.Backups" | "trine.v2.Accounts" => Listener::Clients,
         "trine.v2.Credentials" => Listener::Clients,

@@ -1,0 +1,103 @@
+//! Sends commands to the leader. Those that arrive close together share one call.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+use wire::peer::{ForwardReply, ForwardRequest};
+use wire::peer_v2::ForwardAllRequest;
+use wire::peer_v2::forwarder_client::ForwarderClient;
+
+use super::{Client, Introduction, MESSAGE_BYTES_MAX, client};
+
+/// The most commands in one call.
+pub(crate) const FORWARDED_MAX: usize = 256;
+/// After a call, further commands are collected for this long.
+const GAP: Duration = Duration::from_millis(2);
+
+type Pending = (ForwardRequest, oneshot::Sender<Result<ForwardReply, Status>>);
+
+#[derive(Clone)]
+pub(crate) struct Forwarder(Arc<Shared>);
+
+struct Shared {
+    one: Client,
+    all: ForwarderClient<InterceptedService<Channel, Introduction>>,
+    /// Present while a task sends them.
+    pending: Mutex<Option<Vec<Pending>>>,
+}
+
+impl Forwarder {
+    pub(super) fn new(channel: Channel, introduction: Introduction) -> Self {
+        let all = ForwarderClient::with_interceptor(channel.clone(), introduction.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        Self(Arc::new(Shared {
+            one: client(channel, introduction),
+            all,
+            pending: Mutex::default(),
+        }))
+    }
+
+    /// Sends one command in a call of its own.
+    pub(crate) async fn alone(&self, request: ForwardRequest) -> Result<ForwardReply, Status> {
+        self.0.one.clone().forward(request).await.map(Response::into_inner)
+    }
+
+    /// Sends a short command, with others if there are any. Needs feature level 4.
+    pub(crate) async fn batched(&self, request: ForwardRequest) -> Result<ForwardReply, Status> {
+        let (answer, answered) = oneshot::channel();
+        match &mut *self.pending() {
+            Some(pending) => pending.push((request, answer)),
+            idle => {
+                *idle = Some(vec![(request, answer)]);
+                tokio::spawn(self.clone().run());
+            }
+        }
+        answered.await.unwrap_or_else(|_| Err(Status::internal("the answer is missing")))
+    }
+
+    async fn run(self) {
+        while let Some(mut pending) = self.take() {
+            pending.retain(|(_, answer)| !answer.is_closed());
+            while !pending.is_empty() {
+                let batch = pending.drain(..pending.len().min(FORWARDED_MAX));
+                tokio::spawn(self.clone().send(batch.collect()));
+            }
+            tokio::time::sleep(GAP).await;
+        }
+    }
+
+    fn take(&self) -> Option<Vec<Pending>> {
+        let mut pending = self.pending();
+        pending.take_if(|pending| pending.is_empty());
+        pending.as_mut().map(std::mem::take)
+    }
+
+    async fn send(self, batch: Vec<Pending>) {
+        let (requests, mut answers): (_, Vec<_>) = batch.into_iter().unzip();
+        let mut client = self.0.all.clone();
+        let abandoned = async {
+            for answer in &mut answers {
+                answer.closed().await;
+            }
+        };
+        let reply = tokio::select! {
+            biased;
+            reply = client.forward_all(ForwardAllRequest { requests }) => reply,
+            () = abandoned => return,
+        };
+        // A caller may have left.
+        match reply {
+            Ok(reply) => (answers.into_iter().zip(reply.into_inner().replies))
+                .for_each(|(answer, reply)| drop(answer.send(Ok(reply)))),
+            Err(status) => answers.into_iter().for_each(|it| drop(it.send(Err(status.clone())))),
+        }
+    }
+
+    fn pending(&self) -> MutexGuard<'_, Option<Vec<Pending>>> {
+        self.0.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
