@@ -29,8 +29,8 @@ const BUFFER_LENGTH: usize = 4 * 1024;
 const SPREAD_FROM: i64 = 500;
 /// The ALPN name by which a client says, in its TLS hello, that it needs no leader.
 const ANY_NODE: &[u8] = b"trine-any-node";
-/// How long that hello is waited for.
-const HELLO_WAIT: Duration = Duration::from_secs(1);
+/// How long that hello is waited for. A node would close the connection sooner.
+const HELLO_WAIT: Duration = Duration::from_secs(10);
 
 /// How long a client may take to end a connection that its node has ended.
 ///

@@ -183,6 +183,11 @@ impl Core {
         self.connections.load().is_busy()
     }
 
+    /// Whether a call should outlast its usual patience.
+    pub(crate) fn is_worth_waiting(&self) -> bool {
+        self.connections.load().is_worth_waiting()
+    }
+
     /// How much longer answers take because the server's disks are slow.
     pub(crate) fn delay(&self) -> Duration {
         self.connections.load().delay()
@@ -265,7 +270,8 @@ impl Core {
                     avoid = Some(std::mem::replace(&mut endpoint, last));
                 }
             }
-            let left = patience.under_load(self.is_busy()).left(self.now());
+            let load = self.connections.load();
+            let left = patience.under_load(load.is_worth_waiting()).left(self.now());
             // A longer try must leave time for another server.
             let within = self.answer_limit().min(self.answer_within.max(left / 2)).min(left);
             let most = patience.left_at_most(self.now(), self.extension);
@@ -289,12 +295,11 @@ impl Core {
             let next = retry::after(&failure, failures, mistrusts, self.bits());
             mistrusts = if retry::is_mistrust(failure.reason) { mistrusts + 1 } else { 0 };
             let most = retry::most_telling(told.take(), failure.clone());
-            let is_busy = self.is_busy();
-            let stays = self.connections.load().explains_failures();
+            let (is_busy, stays) = (load.is_worth_waiting(), load.explains_failures());
             let pause = match next {
                 Next::Stop => return Err(retry::verdict(failure, doubt)),
                 Next::Again(pause) if failure.reason == Reason::Overloaded => {
-                    pause.max(self.connections.load().retry_delay(self.bits()))
+                    pause.max(load.retry_delay(self.bits()))
                 }
                 Next::Again(pause) => pause,
                 Next::Elsewhere(pause) if stays && retry::may_be_overload(failure.reason) => pause,

@@ -80,21 +80,30 @@ pub(crate) async fn while_silent(
 }
 
 /// Resolves when a call that begins now is overdue. Shortly before, it asks the server whether
-/// slow disks explain the delay, and then waits as much longer as the server says.
+/// slow disks explain the delay, and then waits as much longer as the server says. It also
+/// allows for this process's own lag.
 pub(crate) async fn until_overdue(connection: &Connection, load: &Load, limit: Limit) {
     let (began, Limit { usual, most }) = (Instant::now(), limit);
     if most <= usual {
         return sleep(usual).await;
     }
-    sleep(usual - DELAY_ASKED_EVERY.min(usual / 2)).await;
-    let end = || began + most.min(usual.saturating_add(load.delay()));
-    while Instant::now() < end() {
-        if load.take_turn_to_ask()
+    let (mut wake, mut lag) = (began + usual - DELAY_ASKED_EVERY.min(usual / 2), Duration::ZERO);
+    loop {
+        sleep_until(wake).await;
+        // A request and its reply each pass through several of this process's tasks.
+        lag = lag.max(4 * load.note_lag(wake));
+        let end = || began + most.min(usual.saturating_add(load.delay() + lag));
+        if Instant::now() < end()
+            && lag.is_zero()
+            && load.take_turn_to_ask()
             && let Ok(Some(delay)) = timeout_at(end(), Box::pin(ask_delay(connection))).await
         {
             load.note_delay(delay);
         }
-        sleep_until(end().min(Instant::now() + DELAY_ASKED_EVERY)).await;
+        if Instant::now() >= end() {
+            return;
+        }
+        wake = end().min(Instant::now() + DELAY_ASKED_EVERY);
     }
 }
 

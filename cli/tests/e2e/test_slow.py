@@ -1,8 +1,11 @@
-"""A single server that is slow or stopped: no job ends, and messages name the cause."""
+"""Servers that are slow, stopped or busy: no job ends, and messages name the cause."""
 
+import json
+import socket
 import subprocess
 import time
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from agent_support import Agent
@@ -80,3 +83,32 @@ def test_jobs_outlast_a_reboot(server, planned):
     for job in jobs:
         job.terminate()
     eventually(lambda: not server.holders())
+
+
+def test_a_busy_balancer_spreads_holders_and_sends_operators_to_the_leader(own_cluster):
+    cluster, host = own_cluster, own_cluster.hosts[0]
+    [balancer] = (it for it in cluster.ready["servers"] if it["name"] == "balancer-1")
+    env, leader = cluster.app_env | {"TRINE_HOST": host}, cluster.leader()
+
+    def at_followers():
+        with urlopen(f"http://{balancer['health']}/status") as page:
+            nodes = json.load(page)["nodes"]
+        return [it["connections"] for it in nodes if f"node-{it['id']}" != leader]
+
+    def start_jobs(total):
+        for _ in range(6):
+            job = ("run", "demo", "--vendor-root", cluster.vendor_root, "--", "sleep", "600")
+            cluster.start(*job, env=env)
+        eventually(lambda: len(cluster.json("seats")["seats"]) == total)
+
+    start_jobs(6)
+    assert at_followers() == [0, 0]
+    address, port = host.rsplit(":", 1)
+    for _ in range(900):
+        cluster.stack.enter_context(socket.create_connection((address, int(port))))
+    start_jobs(12)
+    spread = at_followers()
+    assert min(spread) >= 1
+    for _ in range(3):
+        cluster.run("seats", "--host", host)
+    assert at_followers() == spread

@@ -57,12 +57,12 @@ impl Progress {
     }
 
     /// Resolves when `limit` has passed since `began`, and since the connection was accepted.
-    pub(crate) async fn overdue(&self, began: Instant, limit: Duration) {
+    /// Returns that moment.
+    pub(crate) async fn overdue(&self, began: Instant, limit: Duration) -> Instant {
         sleep_until(began + limit).await;
-        let accepted = self.times().accepted;
-        if let Some(accepted) = accepted {
-            sleep_until(accepted + limit).await;
-        }
+        let due = self.times().accepted.map_or(began, |accepted| accepted.max(began)) + limit;
+        sleep_until(due).await;
+        due
     }
 
     fn times(&self) -> MutexGuard<'_, Times> {

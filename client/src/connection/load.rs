@@ -12,6 +12,12 @@ use tokio::time::Instant;
 /// How long one sign of overload counts. Longer than the default time between two renewals.
 const BUSY_FOR: Duration = Duration::from_secs(15);
 
+/// How long an acquire goes on after the server last showed that it works through its load.
+const PROGRESS_LASTS: Duration = Duration::from_secs(60);
+
+/// If this process runs a timer so late, it cannot tell whether the server is silent.
+const LAG_MIN: Duration = Duration::from_millis(400);
+
 /// The longest pause that a server can ask for.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(5);
 
@@ -26,6 +32,7 @@ const DELAY_LASTS: Duration = Duration::from_secs(3);
 pub(crate) struct Load {
     delay: Mutex<Delay>,
     overload: Mutex<Option<Overload>>,
+    progress: Mutex<Option<Instant>>,
     /// The first `NO_QUORUM` since the last success.
     no_quorum_since: Mutex<Option<Instant>>,
 }
@@ -69,7 +76,29 @@ impl Load {
         self.delay.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The server is busy, and alive.
     pub(crate) fn note_overload(&self, retry_delay: Duration) {
+        *self.progress() = Some(Instant::now());
+        self.suspect_overload(retry_delay);
+    }
+
+    /// How late a timer ran that was `due`; zero unless this machine is overloaded itself.
+    pub(crate) fn note_lag(&self, due: Instant) -> Duration {
+        let lag = Some(due.elapsed()).filter(|lag| *lag >= LAG_MIN);
+        lag.inspect(|_| self.suspect_overload(Duration::ZERO)).unwrap_or_default()
+    }
+
+    /// Whether a call should outlast its usual patience.
+    pub(crate) fn is_worth_waiting(&self) -> bool {
+        self.is_busy() || self.progress().is_some_and(|at| at.elapsed() < PROGRESS_LASTS)
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The server may be busy, or frozen.
+    pub(crate) fn suspect_overload(&self, retry_delay: Duration) {
         let has_timed_out = self.current().is_some_and(|it| it.has_timed_out);
         let retry_delay = retry_delay.min(RETRY_DELAY_MAX);
         *self.last() = Some(Overload { last_sign: Instant::now(), retry_delay, has_timed_out });

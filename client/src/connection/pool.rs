@@ -176,11 +176,12 @@ impl Connections {
             }
         };
         let overdue = slot.progress.overdue(began, self.dialer.connect_within);
-        tokio::select! {
+        let due = tokio::select! {
             biased;
             opened = dialing => return opened,
-            _ = timeout(within, overdue) => {}
-        }
+            due = timeout(within, overdue) => due.unwrap_or(began + within),
+        };
+        self.load().note_lag(due);
         if slot.progress.queued_at().is_none() {
             return Err(too_slow(endpoint));
         }
@@ -368,18 +369,19 @@ impl Dialer {
             let recovery = lock(&self.recovery);
             (recovery.stalled.is_some(), recovery.suspects(endpoint))
         };
-        progress.overdue(began, self.connect_within).await;
+        let lags =
+            !self.load.note_lag(progress.overdue(began, self.connect_within).await).is_zero();
         let has_stalled = self.connector.is_in_handshake();
         if has_stalled {
             let mut recovery = lock(&self.recovery);
             recovery.stalls = recovery.stalls.saturating_add(1);
             // A server may be too busy even to signal. This counts once, because it may be frozen.
             if recovery.stalls == 2 {
-                self.load.note_overload(Duration::ZERO);
+                self.load.suspect_overload(Duration::ZERO);
             }
         }
         let patience = self.connect_within.saturating_mul(PATIENT_TIMEOUTS);
-        let patient_until = (is_patient && has_stalled).then(|| began + patience);
+        let patient_until = (lags || (is_patient && has_stalled)).then(|| began + patience);
         loop {
             let queued_until = progress.queued_at().map(|at| at + SIGNAL_LASTS);
             let until = queued_until.max(patient_until).filter(|until| Instant::now() < *until);
@@ -394,6 +396,7 @@ impl Dialer {
                 () = self.connected.notified(), if lane == Lane::Short => return,
                 () = sleep_until(until) => {}
             }
+            self.load.note_lag(until);
         }
         if has_stalled {
             lock(&self.recovery).stalled = Some(endpoint.clone());

@@ -64,7 +64,7 @@ impl Sending<'_> {
             // id taken before another asks for a seat. The ledger remembers that for
             // a minute, longer than a copy is under way.
             let patience = self.patience_of(&attempts);
-            if patience.under_load(core.is_busy()).left(core.now()).is_zero()
+            if patience.under_load(core.is_worth_waiting()).left(core.now()).is_zero()
                 || withdrawal.carry_out(patience).await.is_err()
             {
                 return Err(error);

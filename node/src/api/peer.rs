@@ -30,7 +30,7 @@ use wire::peer::{
     ForwardReply, ForwardRequest, HelloReply, HelloRequest, HistoryReply, HistoryRequest,
     NodePromise, Packed, PresentReply, PresentRequest, RepairHalfReply, RepairHalfRequest,
     RepairReply, RepairRequest, RepairRestRequest, SignTermReply, SignTermRequest, VisitRequest,
-    };
+};
 use wire::peer_v2::forwarder_server::ForwarderServer;
 use wire::peer_v2::reporter_server::ReporterServer;
 use wire::peer_v2::witness_server::WitnessServer;

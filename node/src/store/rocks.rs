@@ -30,6 +30,8 @@ use super::{DiskError, Key, Limit, Operation, Pair, Write, Writes};
 
 /// Bytes of changes in memory before they go to a table file.
 const WRITE_BUFFER: usize = 8 << 20;
+/// Values from this size, which are snapshot chunks, lie in files that compaction does not rewrite.
+const BLOB_BYTES_MIN: u64 = 128 << 10;
 /// Well within the descriptors that a node keeps from its clients.
 const OPEN_FILES_MAX: i32 = 512;
 /// Bytes of write-ahead log before tables are written so that it can go.
@@ -56,6 +58,13 @@ impl Rocks {
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_write_buffer_size(WRITE_BUFFER);
+        // A flush that is a little late must not stop the log.
+        options.set_max_write_buffer_number(4);
+        // Every four flushes rewrite all of level 1, so it is no larger than they are.
+        options.set_max_bytes_for_level_base(4 * WRITE_BUFFER as u64);
+        options.set_target_file_size_base(2 * WRITE_BUFFER as u64);
+        options.set_enable_blob_files(true);
+        options.set_min_blob_size(BLOB_BYTES_MIN);
         options.set_max_open_files(OPEN_FILES_MAX);
         options.set_max_total_wal_size(WAL_MAX);
         options.set_keep_log_file_num(INFO_LOGS);

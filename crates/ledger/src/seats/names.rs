@@ -57,6 +57,26 @@ impl NameIndex {
     }
 }
 
+/// Builds a [`NameIndex`] of many leases faster than inserting each.
+#[derive(Default)]
+pub(crate) struct NameList(BTreeMap<Key, Vec<Token>>);
+
+impl NameList {
+    pub(crate) fn push(&mut self, requester: &Requester, token: Token) {
+        keys(requester).for_each(|key| self.0.entry(key).or_default().push(token));
+    }
+}
+
+impl From<NameList> for NameIndex {
+    fn from(list: NameList) -> Self {
+        let sorted = |(key, mut tokens): (Key, Vec<Token>)| {
+            tokens.sort_unstable();
+            (key, tokens.into_iter().collect())
+        };
+        Self(list.0.into_iter().map(sorted).collect())
+    }
+}
+
 fn keys(requester: &Requester) -> impl Iterator<Item = Key> {
     requester.user.iter().chain(&requester.machine).map(|name| key(name.as_str(), 0))
 }

@@ -108,7 +108,6 @@ impl Pool {
         subject: &Subject,
     ) {
         let demand = lease.wanted.by(subject);
-        self.leases.insert(lease.grant.token, id);
         self.reclaiming += lease.reclaiming_seats();
         for (license, count) in lease.parts() {
             self.charges.add(license, &rules.sharing(license, demand), count);
@@ -134,7 +133,6 @@ impl Pool {
         subject: &Subject,
     ) {
         let demand = lease.wanted.by(subject);
-        self.leases.remove(&lease.grant.token);
         self.reclaiming -= lease.reclaiming_seats();
         for (license, count) in lease.parts() {
             self.charges.remove(&license, &rules.sharing(license, demand), count);

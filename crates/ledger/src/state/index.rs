@@ -18,7 +18,7 @@ use crate::licenses::watch::Watch;
 use crate::name::Subject;
 use crate::policy::Compiled;
 use crate::seats::charge::Rules;
-use crate::seats::names::NameIndex;
+use crate::seats::names::{NameIndex, NameList};
 use crate::seats::pool::{LicenseRules, Pool};
 use crate::seats::quota::Quotas;
 use crate::seats::recent_rows::RecentRows;
@@ -107,23 +107,31 @@ impl Index {
     /// once are soon in their places.
     fn link_all(&mut self, state: &State) {
         let (mut ends, mut forgets, mut seats) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut names, mut pools) = (NameList::default(), BTreeMap::<_, Vec<_>>::new());
         for (lease, request) in state.requests.iter() {
             match request.due() {
                 Due::Ends(time) => ends.push((time, *lease)),
                 Due::Forgotten(time) => forgets.push((time, *lease)),
             }
-            match &request.state {
-                RequestState::Live(live) => seats.push((live.grant.token, *lease, request)),
-                _ => self.count(*lease, request),
+            if let RequestState::Live(live) = &request.state {
+                seats.push((live.grant.token, *lease));
+                pools.entry(&live.wanted.product).or_default().push((live.grant.token, *lease));
+                names.push(live.wanted.by(&request.subject).requester(), live.grant.token);
             }
             self.accounts.count(request, 1);
+            self.count_unlisted(*lease, request);
         }
-        // Pools and names are ordered by token, so each lease is then appended to them.
-        seats.sort_unstable_by_key(|(token, ..)| *token);
-        seats.iter().for_each(|(_, lease, request)| self.count(*lease, request));
+        // Collecting sorts too, but stably, which takes longer and needs a second buffer.
+        ends.sort_unstable();
+        seats.sort_unstable();
         self.ends = ends.into_iter().collect();
         self.forgets = forgets.into_iter().collect();
-        self.seats = seats.into_iter().map(|(token, lease, _)| (token, lease)).collect();
+        self.seats = seats.into_iter().collect();
+        self.names = names.into();
+        for (product, mut leases) in pools {
+            leases.sort_unstable();
+            pool_in(&mut self.pools, &self.policy, product).leases = leases.into_iter().collect();
+        }
     }
 
     /// Notes a request in every index it belongs to.
@@ -141,11 +149,20 @@ impl Index {
 
     /// Notes a request with its product and its subject.
     fn count(&mut self, lease: LeaseId, request: &Request) {
+        self.count_unlisted(lease, request);
+        if let RequestState::Live(live) = &request.state {
+            let pool = pool_in(&mut self.pools, &self.policy, &live.wanted.product);
+            pool.leases.insert(live.grant.token, lease);
+            self.names.insert(live.wanted.by(&request.subject).requester(), live.grant.token);
+        }
+    }
+
+    /// The same without the lists of leases by token.
+    fn count_unlisted(&mut self, lease: LeaseId, request: &Request) {
         match &request.state {
             RequestState::Live(live) => {
                 let pool = pool_in(&mut self.pools, &self.policy, &live.wanted.product);
                 pool.charge(&self.rules, lease, live, &request.subject);
-                self.names.insert(live.wanted.by(&request.subject).requester(), live.grant.token);
             }
             RequestState::Waiting(waiting) => {
                 let pool = pool_in(&mut self.pools, &self.policy, &waiting.wanted.product);
@@ -174,6 +191,7 @@ impl Index {
                 self.seats.remove(&live.grant.token);
                 self.names.remove(live.wanted.by(&request.subject).requester(), live.grant.token);
                 let pool = pool_in(&mut self.pools, &self.policy, &live.wanted.product);
+                pool.leases.remove(&live.grant.token);
                 pool.discharge(&self.rules, lease, live, &request.subject);
                 &live.wanted.product
             }

@@ -13,6 +13,7 @@ use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use devcluster::{DevCluster, PRODUCT, Server};
+use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use trine_client::clock::{BootClock, Clock};
@@ -67,7 +68,10 @@ impl Site {
         require_open_files(self.clients)?;
         let measure = async |spawned: &mut Spawned| self.measure(call, spawned).await;
         let measuring = self.cluster.measure(call, self.clients, measure);
-        let report = server::process::runtime()?.block_on(measuring)?;
+        // By default, a saturated runtime leaves its overflow queue waiting for many seconds while
+        // newer tasks run. No workstation starves another like that.
+        let runtime = Builder::new_multi_thread().global_queue_interval(1).enable_all().build();
+        let report = runtime.map_err(Failure::failed)?.block_on(measuring)?;
         call.console.result(&report, |page| report.show(page))?;
         report.verdict()
     }

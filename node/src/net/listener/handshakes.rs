@@ -18,14 +18,18 @@ use std::time::Duration;
 
 use futures_util::{pending, poll};
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// As many handshakes may be in progress as the rate allows in this time.
 const WINDOW: Duration = Duration::from_millis(25);
 /// A handshake counts as in progress for this long at most, so slow callers cannot lower the
-/// rate below a quarter.
+/// rate below a quarter while others are quick.
 const COUNTED_MAX: Duration = WINDOW.saturating_mul(4);
+/// If this many are unfinished and none has been [`QUICK`] of late, the clients or the balancer are
+/// the bottleneck. More would only make all of them time out, so one starts in each [`COUNTED_MAX`].
+const UNFINISHED_MAX: usize = 64;
+const QUICK: Duration = Duration::from_millis(400);
 /// Further callers from one address share a quarter of the turns while others wait, so a
 /// flood from one address cannot keep the others out.
 const FEW_PER_SECOND: u32 = 8;
@@ -46,6 +50,8 @@ pub(super) struct Turn {
     slot: OwnedSemaphorePermit,
     /// For the first step. Taking it before a caller is chosen keeps the backlog in the queues.
     thread: OwnedSemaphorePermit,
+    /// When a handshake was last quick. Each unfinished one holds a sender.
+    last_quick: watch::Sender<Option<Instant>>,
 }
 
 impl Handshakes {
@@ -66,12 +72,16 @@ impl Handshakes {
 
 impl Turn {
     pub(super) async fn run<F: Future + Unpin>(self, handshake: F) -> F::Output {
-        let mut handshake = pin!(in_steps(handshake, self.thread));
-        if let Ok(done) = timeout(COUNTED_MAX, &mut handshake).await {
-            return done;
-        }
+        let (mut handshake, began) = (pin!(in_steps(handshake, self.thread)), Instant::now());
+        let counted = timeout(COUNTED_MAX, &mut handshake).await;
         drop(self.slot);
-        handshake.await
+        let done = match counted {
+            Ok(done) => done,
+            Err(_) => handshake.await,
+        };
+        self.last_quick
+            .send_modify(|at| *at = (began.elapsed() < QUICK).then(Instant::now).or(*at));
+        done
     }
 }
 
@@ -93,7 +103,7 @@ async fn in_steps<F: Future + Unpin>(mut handshake: F, first: OwnedSemaphorePerm
 async fn admit(mut arrivals: mpsc::UnboundedReceiver<(Waiter, IpAddr)>, period: Duration) {
     let slots = Arc::new(Semaphore::new((WINDOW.div_duration_f64(period) as usize).max(1)));
     let threads = Arc::new(Semaphore::new((Handle::current().metrics().num_workers() / 2).max(1)));
-    let mut queues = Queues::default();
+    let (mut queues, (last_quick, mut finished)) = (Queues::default(), watch::channel(None));
     // When the rate used so far is paid off.
     let mut due = Instant::now();
     while let Ok(slot) = slots.clone().acquire_owned().await {
@@ -104,11 +114,17 @@ async fn admit(mut arrivals: mpsc::UnboundedReceiver<(Waiter, IpAddr)>, period: 
             let Some(arrival) = arrivals.recv().await else { return };
             queues.push(arrival);
         }
+        let may_start = |quick: &Option<Instant>| {
+            last_quick.sender_count() <= UNFINISHED_MAX
+                || quick.is_some_and(|at| at.elapsed() < COUNTED_MAX)
+        };
+        drop(timeout(COUNTED_MAX, finished.wait_for(may_start)).await);
         let Ok(thread) = threads.clone().acquire_owned().await else { return };
         while let Ok(arrival) = arrivals.try_recv() {
             queues.push(arrival);
         }
-        if queues.pop().is_some_and(|waiter| waiter.send(Turn { slot, thread }).is_ok()) {
+        let turn = Turn { slot, thread, last_quick: last_quick.clone() };
+        if queues.pop().is_some_and(|waiter| waiter.send(turn).is_ok()) {
             due = due.max(Instant::now()) + period;
         }
     }
@@ -166,10 +182,11 @@ mod tests {
         Handshakes::per_second(NonZeroU32::new(rate).expect("a rate"))
     }
 
-    /// Milliseconds until the last of 2,000 handshakes, which take `each`, has started.
-    async fn storm(each: Duration) -> u128 {
+    /// Milliseconds until the last of 2,000 handshakes has started. `each` gives their times.
+    async fn storm(each: impl Fn(u32) -> Duration) -> u128 {
         let (handshakes, began) = (limit(2_000), Instant::now());
-        let callers = (0..2_000).map(|_| handshakes.clone()).map(|handshakes| async move {
+        let callers = (0..2_000).map(|number| (handshakes.clone(), each(number)));
+        let callers = callers.map(|(handshakes, each)| async move {
             let turn = handshakes.turn(HOST).await.expect("a turn");
             let started = began.elapsed().as_millis();
             turn.run(Box::pin(sleep(each))).await;
@@ -181,10 +198,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn slow_handshakes_lower_the_rate_to_a_quarter_at_most() {
-        assert!((950..=1_000).contains(&storm(Duration::from_millis(1)).await));
-        assert!((1_900..=2_000).contains(&storm(2 * WINDOW).await));
-        assert!((3_800..=4_000).contains(&storm(Duration::from_secs(5)).await));
+    async fn slow_handshakes_lower_the_rate_to_a_quarter_at_most_while_some_are_quick() {
+        assert!((950..=1_000).contains(&storm(|_| Duration::from_millis(1)).await));
+        assert!((1_900..=2_000).contains(&storm(|_| 2 * WINDOW).await));
+        let one_in_ten = |number| if number % 10 == 0 { WINDOW } else { Duration::from_secs(5) };
+        assert!((3_400..=4_000).contains(&storm(one_in_ten).await));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn if_all_callers_lag_few_handshakes_are_unfinished() {
+        // 64 at a time, each for a second.
+        assert!((27_000..=32_000).contains(&storm(|_| Duration::from_secs(1)).await));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -14,6 +14,8 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
 use wire::peer::peer_client::PeerClient;
 use wire::peer::{ForwardRequest, Packed, PresentRequest};
+use wire::peer_v2::ForwardAllRequest;
+use wire::peer_v2::forwarder_client::ForwarderClient;
 
 use super::bed::{self, Doors, connect};
 
@@ -130,6 +132,7 @@ fn in_the_name_of(command: &Command, subject: &str) -> Command {
 /// A node at the peer door of another, as the process that the other has met.
 pub(crate) struct Member {
     pub(crate) door: PeerClient<tonic::transport::Channel>,
+    batches: ForwarderClient<tonic::transport::Channel>,
     incarnation: Vec<u8>,
 }
 
@@ -145,7 +148,11 @@ impl Member {
         let present = PeerClient::new(asked).present(PresentRequest {}).await.expect("an answer");
         let door = connect(&nodes[other - 1].peers, Some(CERTIFICATES[own - 1])).await;
         let incarnation = present.into_inner().incarnation;
-        Self { door: PeerClient::new(door), incarnation }
+        Self {
+            door: PeerClient::new(door.clone()),
+            batches: ForwarderClient::new(door),
+            incarnation,
+        }
     }
 
     /// A call of this very process.
@@ -160,8 +167,15 @@ impl Member {
     async fn hands_on(&mut self, command: &Command) -> bool {
         let body = postcard::to_allocvec(command).expect("it encodes");
         let command = Packed { format: FORMAT, body, ..Packed::default() };
-        let request = self.says(ForwardRequest { command: Some(command), within_ms: 2_000 });
-        match self.door.forward(request).await {
+        let request = ForwardRequest { command: Some(command), within_ms: 2_000 };
+        let batch = self.says(ForwardAllRequest { requests: vec![request.clone(); 2] });
+        let batched = self.batches.forward_all(batch).await.map(|it| it.into_inner().replies.len());
+        let alone = self.door.forward(self.says(request)).await;
+        assert_eq!(
+            batched.map_err(|it| it.code()),
+            alone.as_ref().map(|_| 2).map_err(|it| it.code())
+        );
+        match alone {
             Ok(_) => true,
             Err(status) if status.code() == Code::PermissionDenied => false,
             // Anything else would say nothing about who may hand on what.
