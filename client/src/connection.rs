@@ -49,7 +49,7 @@ impl Lane {
     fn keep_alive(self) -> (Duration, Duration) {
         match self {
             // Its calls send their own probes, and a large site has thousands of idle ones.
-            Self::Short => (Duration::from_secs(10), Duration::from_secs(20)),
+            Self::Short => (Duration::from_secs(20), Duration::from_secs(20)),
             Self::Waiting => (Duration::from_secs(2), Duration::from_secs(2)),
         }
     }

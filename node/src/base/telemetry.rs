@@ -407,6 +407,10 @@ impl Metrics {
         Waiting(self.handshakes_waiting.clone())
     }
 
+    pub(crate) fn client_connections(&self) -> i64 {
+        self.connections.get_or_create(&ListenerLabel { listener: Listener::Client.name() }).get()
+    }
+
     pub(crate) fn handshakes_waiting(&self) -> i64 {
         self.handshakes_waiting.get()
     }

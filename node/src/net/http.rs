@@ -25,8 +25,9 @@ use tower::ServiceExt;
 use crate::base::config::Limits;
 use crate::net::listener::{Connection, Incoming, Slot};
 
-/// How often an HTTP/2 connection is asked for a sign of life.
-const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// How often an HTTP/2 connection is asked for a sign of life. Longer than the time between two
+/// renewals, so that late ones cause no further work.
+const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
 /// How long it may take to give one. Half-open connections end by it. Under overload a
 /// working connection may need seconds, and closing it would cost a handshake.

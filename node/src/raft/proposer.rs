@@ -62,6 +62,11 @@ const STORM_HANDSHAKES: i64 = 256;
 /// much CPU time as a handshake, so small batches would halve the rate of handshakes.
 const STORM_BATCH_GAP: Duration = Duration::from_millis(50);
 
+/// A leader with this many clients leaves a shorter gap all the time, of so many commit times.
+/// Otherwise small batches take all spare CPU time, and late clients send ever more of them.
+const LARGE_SITE_CONNECTIONS: i64 = 1_000;
+const LARGE_SITE_GAP_COMMITS: u32 = 8;
+
 /// The time between two batches while earlier ones wait for slow disks. Those that are written
 /// during one sync share the next, so no command waits for more than two.
 const SLOW_BATCH_GAP: Duration = Duration::from_millis(150);
@@ -149,8 +154,8 @@ impl Proposer {
         let mut metrics = self.raft.metrics();
         loop {
             let asleep = Instant::now();
-            if self.is_in_storm() && self.waiting() < BATCH_COMMANDS_TARGET {
-                tokio::time::sleep_until(self.last_stamp + STORM_BATCH_GAP).await;
+            if let Some(gap) = self.batch_gap().filter(|_| self.waiting() < BATCH_COMMANDS_TARGET) {
+                tokio::time::sleep_until(self.last_stamp + gap).await;
             }
             let ticked = tokio::select! {
                 submission = self.queue.recv() => {
@@ -183,8 +188,13 @@ impl Proposer {
         }
     }
 
-    fn is_in_storm(&self) -> bool {
-        self.metrics.handshakes_waiting() >= STORM_HANDSHAKES
+    /// The least time between two batches that are not full.
+    fn batch_gap(&self) -> Option<Duration> {
+        if self.metrics.handshakes_waiting() >= STORM_HANDSHAKES {
+            return Some(STORM_BATCH_GAP);
+        }
+        let gap = || STORM_BATCH_GAP.min(self.in_flight.last_commit() * LARGE_SITE_GAP_COMMITS);
+        (self.metrics.client_connections() >= LARGE_SITE_CONNECTIONS).then(gap)
     }
 
     /// How many wait.

@@ -6,9 +6,11 @@
 //! however long a sync takes.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::BATCH_COMMANDS_TARGET;
 
@@ -25,6 +27,8 @@ struct Counts {
     batches: AtomicUsize,
     commands: AtomicUsize,
     returned: Notify,
+    /// How long the last batch took.
+    last_micros: AtomicU64,
 }
 
 impl InFlight {
@@ -44,7 +48,7 @@ impl InFlight {
             return None;
         }
         self.0.batches.fetch_add(1, Ordering::AcqRel);
-        Some(Place { counts: Arc::clone(&self.0), commands: 0 })
+        Some(Place { counts: Arc::clone(&self.0), commands: 0, began: Instant::now() })
     }
 
     /// A place for a crowd of `waiting` commands, if it need not wait for a better moment.
@@ -61,6 +65,11 @@ impl InFlight {
         is_free.then(|| self.place()).flatten()
     }
 
+    /// How long the last batch took to commit.
+    pub(super) fn last_commit(&self) -> Duration {
+        Duration::from_micros(self.0.last_micros.load(Ordering::Relaxed))
+    }
+
     /// Resolves when a batch has come home since it was last asked.
     pub(super) async fn returned(&self) {
         self.0.returned.notified().await;
@@ -72,6 +81,7 @@ impl InFlight {
 pub(super) struct Place {
     counts: Arc<Counts>,
     commands: usize,
+    began: Instant,
 }
 
 impl Place {
@@ -84,6 +94,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
+        self.counts.last_micros.store(self.began.elapsed().as_micros() as u64, Ordering::Relaxed);
         self.counts.commands.fetch_sub(self.commands, Ordering::AcqRel);
         self.counts.batches.fetch_sub(1, Ordering::AcqRel);
         self.counts.returned.notify_one();
