@@ -242,7 +242,8 @@ impl Leases {
         };
         let failure = match renewed {
             Some(Err(failure)) if failure.reason.is_outage() || has_expired(&failure) => failure,
-            Some(Ok(held)) if !may_extend => {
+            // Without a lock, the agent releases the lease a TTL after its revocation.
+            Some(Ok(held)) if !may_extend || lease.request.release_lock.is_none() => {
                 let expires_in_ms = held.expires_in_ms.min(lease.request.longest_ms());
                 return Ok(Held { expires_in_ms, ..held });
             }

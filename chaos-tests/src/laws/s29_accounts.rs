@@ -78,6 +78,7 @@ fn retarget(command: &mut Command, alone: &Ledger, leases: &[(Token, LeaseId)]) 
     let is_revocation = matches!(command, Command::Revoke(_));
     let token = match command {
         Command::Renew(Renew { token, .. }) => token,
+        Command::RenewIdle(it) | Command::RenewLonger(it) => &mut it.renew.token,
         Command::Release(it) => &mut it.token,
         Command::Unlock(Unlock { token: Some(token), .. }) => token,
         Command::Revoke(it) => &mut it.seat,

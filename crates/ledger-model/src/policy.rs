@@ -192,7 +192,8 @@ impl Model {
             _ => None,
         });
         let window = self.maintenance.saturating_sub(self.clock);
-        let mut lasts = minimums.fold(window + window / 5 + self.ttl(&ask), u64::max);
+        let mut lasts =
+            minimums.fold(window + window / 5 + self.ttl(&ask), u64::max).min(86_400_000);
         for (license, _) in &seat.parts {
             lasts = lasts.min(self.time_left(self.current(*license)).unwrap_or(lasts));
         }

@@ -85,7 +85,7 @@ impl From<backend::Lease> for Lease {
             product: lease.product,
             count: lease.count,
             token: lease.id.token,
-            renew_in: Seconds(lease.expires_in / 3),
+            renew_in: renew_in(lease.expires_in),
             expires_in: Seconds(lease.expires_in),
             features: Features { map: lease.feature_map, text: lease.feature_text },
             end_date: lease.ends_ms.map(date),
@@ -121,11 +121,16 @@ pub(crate) struct Renewal {
     proof: Option<String>,
 }
 
+/// Renewals also tell of a revocation or a maintenance window, so a long lease needs them too.
+fn renew_in(expires_in: std::time::Duration) -> Seconds {
+    Seconds((expires_in / 3).min(std::time::Duration::from_secs(45)))
+}
+
 impl Renewal {
     pub(crate) fn new(id: LeaseRef, renewal: &backend::Renewal) -> Self {
         Self {
             id: id.to_string(),
-            renew_in: Seconds(renewal.expires_in / 3),
+            renew_in: renew_in(renewal.expires_in),
             expires_in: Seconds(renewal.expires_in),
             trial: renewal.trial,
             emergency: renewal.emergency,

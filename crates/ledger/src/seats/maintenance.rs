@@ -7,6 +7,8 @@ use super::requests::Lease;
 use crate::command::{LeaseId, Outcome, Refusal, RenewIdle, SetMaintenance};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::MAINTENANCE_MILLIS_MAX;
+use crate::policy::Effect;
+use crate::time::Ttl;
 
 impl Ledger {
     pub(crate) fn set_maintenance(&mut self, body: &SetMaintenance) {
@@ -36,7 +38,15 @@ impl Ledger {
         let wanted =
             (window_ms + ttl_ms).max(minimum.unwrap_or(0).min(lease.wanted.ttl_limit_ms()));
         let ends = lease.parts().filter_map(|(license, _)| self.borrowable_ms(license));
-        Some(ends.fold(wanted, u64::min)).filter(|millis| *millis > ttl_ms)
+        // A restore waits no longer than this for the leases that it does not know.
+        Some(ends.fold(wanted.min(Ttl::MILLIS_MAX), u64::min)).filter(|millis| *millis > ttl_ms)
+    }
+
+    /// Whether the site extends any leases.
+    #[doc(hidden)]
+    pub fn extends_some(&self) -> bool {
+        let mut rules = self.index.policy.policy().rules.iter();
+        self.maintenance_ms() > 0 || rules.any(|rule| matches!(rule.effect, Effect::MinimumTtl(_)))
     }
 
     /// Whether the site would extend this lease.

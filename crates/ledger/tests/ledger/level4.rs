@@ -242,7 +242,7 @@ fn a_window_or_a_minimum_ttl_extends_a_lease_within_its_license() {
     assert_eq!(minutes_after(&mut cluster, 3), 10, "no deadline is taken back");
     let mut ending = license(1, 2, 2, PRO);
     ending.expiration = cluster.ledger.wall().map(|now| now.plus_millis(20 * MINUTE as i64));
-    cluster.license("root", ending).unwrap();
+    cluster.sell(ending);
     cluster.apply(window(60 * MINUTE)).unwrap();
     assert_eq!(minutes_after(&mut cluster, 0), 20);
 }

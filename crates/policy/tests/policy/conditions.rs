@@ -78,8 +78,10 @@ fn overridden_timeouts_and_restricted_versions_are_reported() {
 }
 
 #[test]
-fn only_new_keys_need_level_3() {
+fn only_new_keys_need_a_higher_level() {
     assert_eq!(policy::parse(EXAMPLE).unwrap().level(), Level::TWO);
-    let with_all = policy::parse(&EXAMPLE.replace("#> ", "")).unwrap();
+    let all_keys = EXAMPLE.replace("#> ", "");
+    assert_eq!(policy::parse(&all_keys).unwrap().level(), Level::FOUR);
+    let with_all = policy::parse(&all_keys.replace("[[min_ttl]]\nttl = \"5m\"", "")).unwrap();
     assert_eq!((with_all.level(), with_all.time_zone()), (Level::THREE, Some("Europe/Berlin")));
 }

@@ -132,7 +132,7 @@ impl Seats {
                 count,
                 display_name: license.terms.display_name(),
                 end_ms: license.end.map(|end| end.0),
-                extendable: ledger.maintenance_ms() > 0,
+                extendable: ledger.extends_some(),
                 ..Default::default()
             })
         };
