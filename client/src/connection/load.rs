@@ -72,6 +72,13 @@ impl Load {
         told.map_or(Duration::ZERO, |(delay, _)| delay)
     }
 
+    /// Whether the server's last recent word was that its disks are slow. A connection that is
+    /// closing cannot ask again.
+    pub(crate) fn was_delayed(&self) -> bool {
+        let told = self.known_delay().told;
+        told.is_some_and(|(delay, at)| !delay.is_zero() && at.elapsed() < BUSY_FOR)
+    }
+
     fn known_delay(&self) -> MutexGuard<'_, Delay> {
         self.delay.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -192,7 +192,7 @@ impl Core {
                 let message = format!("{endpoint} stopped answering");
                 return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
             }
-            Err(()) if !self.delay().is_zero() => {
+            Err(()) if self.connections.load().was_delayed() => {
                 let message =
                     format!("{endpoint} did not answer in time: the server's disks are slow");
                 return Err(Failure::new(Outcome::Unknown, Reason::NoAnswer, message));
