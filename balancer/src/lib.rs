@@ -8,6 +8,7 @@
 //! runs this same code and the same seed gives the same run.
 #![forbid(unsafe_code)]
 
+mod admission;
 mod board;
 pub mod config;
 mod health;

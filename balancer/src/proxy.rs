@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use crate::admission::{Admission, Place, SILENCE_MAX};
 use crate::board::{Board, Target};
 use crate::config::Limits;
 use crate::net::{Accepted, Connector};
@@ -41,6 +42,7 @@ const PARTING_MAX: Duration = Duration::from_secs(5);
 /// sides are done, the node goes down, it idles too long or `leave` is cancelled.
 pub(crate) async fn carry<S, C>(
     board: &Board,
+    admission: &Admission,
     connector: &C,
     limits: &Limits,
     accepted: Accepted<S>,
@@ -50,6 +52,7 @@ pub(crate) async fn carry<S, C>(
     C: Connector,
 {
     let Accepted { mut stream, caller, called } = accepted;
+    let mut place = None;
     let reaching = async {
         let mut hello = Vec::new();
         if board.telemetry.connections() > SPREAD_FROM {
@@ -58,17 +61,32 @@ pub(crate) async fn carry<S, C>(
             drop(tokio::time::timeout(HELLO_WAIT, stream.read_buf(&mut hello)).await);
             board.telemetry.bytes_to_node.inc_by(hello.len() as u64);
         }
-        let route = board.route(hello.windows(ANY_NODE.len()).any(|name| name == ANY_NODE));
-        reach(board, route, connector, limits, &[header(caller, called), hello].concat()).await
+        let takes_any_node = hello.windows(ANY_NODE.len()).any(|name| name == ANY_NODE);
+        place =
+            (takes_any_node && is_one_record(&hello)).then(|| admission.enter(caller)).flatten();
+        if let Some(place) = &mut place {
+            place.wait(&mut stream).await.ok_or(RefusalReason::Busy)?;
+        }
+        let first = [header(caller, called), hello].concat();
+        let mut reached =
+            pin!(reach(board, board.route(takes_any_node), connector, limits, &first));
+        let reached = match tokio::time::timeout(SILENCE_MAX, &mut reached).await {
+            Ok(reached) => reached,
+            Err(_) => {
+                place.iter_mut().for_each(Place::pass);
+                reached.await
+            }
+        };
+        reached.ok_or(RefusalReason::NoNode)
     };
     let reached = tokio::select! {
         biased;
-        () = leave.cancelled() => None,
+        () = leave.cancelled() => Err(RefusalReason::NoNode),
         reached = reaching => reached,
     };
-    let Some((mut node, target)) = reached else {
-        board.telemetry.refused(RefusalReason::NoNode);
-        return;
+    let (mut node, target) = match reached {
+        Ok(reached) => reached,
+        Err(reason) => return board.telemetry.refused(reason),
     };
     let _open = board.telemetry.connected(target.node);
     let (moved, parted) = (AtomicU64::new(0), Notify::new());
@@ -80,21 +98,30 @@ pub(crate) async fn carry<S, C>(
         read: &board.telemetry.bytes_to_node,
         written: &board.telemetry.bytes_to_client,
     };
+    let copying = async {
+        if let Some(place) = place {
+            place.relay_reply(&mut node, &mut client).await?;
+        }
+        copy_bidirectional_with_sizes(&mut client, &mut node, BUFFER_LENGTH, BUFFER_LENGTH).await
+    };
     let end = tokio::select! {
         biased;
         () = target.cut.cancelled() => End::NodeDown,
         () = leave.cancelled() => End::Drained,
         () = idled(&moved, limits.idle) => End::Idle,
         () = outstayed(&parted) => End::Finished,
-        copied = copy_bidirectional_with_sizes(
-            &mut client, &mut node, BUFFER_LENGTH, BUFFER_LENGTH,
-        ) => match copied {
+        copied = copying => match copied {
             Ok(_) => End::Finished,
             Err(_) => End::Broken,
         },
     };
     debug!(node = %target.node, %caller, ?end, "connection ended");
     board.telemetry.ended(end);
+}
+
+/// Whether these bytes are exactly one TLS record.
+fn is_one_record(bytes: &[u8]) -> bool {
+    matches!(bytes, [_, _, _, high, low, body @ ..] if body.len() == usize::from(u16::from_be_bytes([*high, *low])))
 }
 
 /// The first node of `route` that takes the connection and its first bytes.

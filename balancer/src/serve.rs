@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
+use crate::admission::Admission;
 use crate::board::Board;
 use crate::config::Config;
 use crate::net::{Accepted, Connector, Incoming};
@@ -94,6 +95,7 @@ pub async fn run<I: Incoming, H: Incoming, C: Connector>(
     let door = Door {
         board: board.clone(),
         connector,
+        admission: Arc::new(Admission::new()),
         room: Arc::new(Semaphore::new(config.limits.connections)),
         config: Arc::new(config),
         connections: connections.clone(),
@@ -140,6 +142,7 @@ struct Door<C> {
     board: Arc<Board>,
     connector: Arc<C>,
     config: Arc<Config>,
+    admission: Arc<Admission>,
     room: Arc<Semaphore>,
     connections: TaskTracker,
     leave: CancellationToken,
@@ -161,8 +164,10 @@ impl<C: Connector> Door<C> {
             let virtual_ip = self.config.keepalived.as_ref().map(|pair| pair.virtual_ip.address);
             let leave = if virtual_ip == Some(called) { &self.moved } else { &self.leave };
             let (config, leave) = (self.config.clone(), leave.clone());
+            let admission = self.admission.clone();
             self.connections.spawn(async move {
-                proxy::carry(&board, &*connector, &config.limits, accepted, &leave).await;
+                proxy::carry(&board, &admission, &*connector, &config.limits, accepted, &leave)
+                    .await;
                 drop((open, room));
             });
         }

@@ -18,6 +18,7 @@ use crate::topology::NodeId;
 pub(crate) enum RefusalReason {
     Limit,
     NoNode,
+    Busy,
 }
 
 /// How a connection that reached a node ended.
@@ -46,6 +47,7 @@ impl EncodeLabelValue for RefusalReason {
         let word = match self {
             Self::Limit => "limit",
             Self::NoNode => "no_node",
+            Self::Busy => "busy",
         };
         word.encode(encoder)
     }
@@ -156,7 +158,7 @@ impl Telemetry {
             drop(telemetry.connect_failures.get_or_create(&label));
             drop(telemetry.probe_latency.get_or_create(&label));
         }
-        for reason in [RefusalReason::Limit, RefusalReason::NoNode] {
+        for reason in [RefusalReason::Limit, RefusalReason::NoNode, RefusalReason::Busy] {
             drop(telemetry.refused.get_or_create(&RefusalLabel { reason }));
         }
         telemetry.stands(Standing::Unknown);

@@ -224,7 +224,6 @@ impl Topology {
         };
         let count = self.views.len().max(1);
         let turn = self.turn;
-        self.turn = (turn + 1) % count;
         let mut order: Vec<_> = self
             .views
             .iter()
@@ -232,6 +231,9 @@ impl Topology {
             .map(|(place, view)| (rank(view), (place + count - turn) % count, view.node))
             .collect();
         order.sort_unstable();
+        // Among equals, the turn passes the chosen node, so that none inherits a dead one's turns.
+        let chosen = order.first().filter(|(rank, ..)| *rank != Rank::Leader);
+        self.turn = (turn + 1 + chosen.map_or(0, |(_, skipped, _)| *skipped)) % count;
         let somebody_is_up = order.iter().any(|(rank, ..)| *rank != Rank::Down);
         order.retain(|(rank, ..)| !somebody_is_up || *rank != Rank::Down);
         order.into_iter().map(|(.., node)| node).collect()

@@ -86,6 +86,9 @@ fn without_a_leader_ready_nodes_take_turns() {
     }
     let firsts: Vec<_> = (0..6).map(|_| topology.route()[0].0).collect();
     assert_eq!(firsts, [1, 2, 3, 1, 2, 3]);
+    hear(&mut topology, 1, Observation::Failed);
+    let firsts: Vec<_> = (0..6).map(|_| topology.route()[0].0).collect();
+    assert_eq!(firsts, [2, 3, 2, 3, 2, 3]);
 }
 
 #[test]

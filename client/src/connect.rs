@@ -154,12 +154,20 @@ impl Tls {
             protocols.push(ANY_NODE.to_vec());
         }
         let mut handshake = config.with_alpn(protocols).connect(name, tcp);
+        let mut has_yielded = false;
         let handshake = poll_fn(|cx| {
             // A node with a queue sends the first three bytes of its reply ahead, one at a time.
             if let (Some(progress), Some(tcp)) = (progress, handshake.get_ref())
-                && let Poll::Ready(Ok(1..=3)) = tcp.poll_peek(cx, &mut ReadBuf::new(&mut [0; 4]))
+                && let Poll::Ready(Ok(length)) = tcp.poll_peek(cx, &mut ReadBuf::new(&mut [0; 4]))
             {
-                progress.queued();
+                if (1..=3).contains(&length) {
+                    progress.queued();
+                } else if !std::mem::replace(&mut has_yielded, true) {
+                    // Renewals that wait for this thread go first. The node then sees this
+                    // process's lag, even if a timer had already scheduled this task.
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
             }
             Pin::new(&mut handshake).poll(cx)
         });

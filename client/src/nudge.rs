@@ -29,6 +29,9 @@ const UNUSUAL: u32 = 4;
 /// The least time a node gets to tell the time. An election takes about as long.
 pub(crate) const PROBE_MIN: Duration = Duration::from_millis(600);
 
+/// The most that a call allows for this process's lag.
+const OWN_DELAY_MAX: Duration = Duration::from_secs(8);
+
 /// How long answers take of late, in microseconds: each counts for an eighth.
 #[derive(Debug, Default)]
 pub(crate) struct Pace(AtomicU64);
@@ -47,14 +50,15 @@ impl Pace {
     }
 }
 
-/// Probes `connection` after `silence`, and then ever less often, for as long as this is
-/// polled. Of all calls that wait on one connection, one does it at a time.
+/// Probes `connection` after `silence`, of which `waited` has passed, and then ever less often.
+/// Of all calls that wait on one connection, one does it at a time.
 ///
 /// Resolves only with a `limit`, when the server has left a probe unanswered for that long.
 pub(crate) async fn while_silent(
     connection: &Connection,
     silence: Duration,
     limit: Option<Duration>,
+    mut waited: Duration,
 ) {
     let mut failed = connection.turn_to_nudge().await;
     let limit = limit.map(|limit| limit.max(silence));
@@ -64,7 +68,12 @@ pub(crate) async fn while_silent(
         if limit.is_some() && *failed == Some(answers) {
             return;
         }
-        sleep(pause).await;
+        let due = Instant::now() + pause.saturating_sub(std::mem::take(&mut waited));
+        sleep_until(due).await;
+        let lag = own_delay(due);
+        if !lag.is_zero() {
+            sleep(lag.min(OWN_DELAY_MAX / 4)).await;
+        }
         pause *= 2;
         if connection.answers() == answers {
             let mut licensing = LicensingClient::with_origin(connection.aside(), origin());
@@ -79,22 +88,28 @@ pub(crate) async fn while_silent(
     }
 }
 
-/// Resolves when a call that begins now is overdue. Shortly before, it asks the server whether
+/// Resolves when a call is overdue. Shortly before, it asks the server whether
 /// slow disks explain the delay, and then waits as much longer as the server says. It also
 /// allows for this process's own lag.
-pub(crate) async fn until_overdue(connection: &Connection, load: &Load, limit: Limit) {
-    let (began, Limit { usual, most }) = (Instant::now(), limit);
+pub(crate) async fn until_overdue(
+    connection: &Connection,
+    load: &Load,
+    began: Instant,
+    limit: Limit,
+) {
+    let Limit { usual, most } = limit;
     if most <= usual {
-        return sleep(usual).await;
+        return sleep_until(began + usual).await;
     }
     let (mut wake, mut lag) = (began + usual - DELAY_ASKED_EVERY.min(usual / 2), Duration::ZERO);
     loop {
         sleep_until(wake).await;
-        // A request and its reply each pass through several of this process's tasks.
-        lag = lag.max(4 * load.note_lag(wake));
+        load.note_lag(wake);
+        // Time must remain for another server.
+        lag = lag.max(own_delay(wake)).min((most - usual) / 2);
         let end = || began + most.min(usual.saturating_add(load.delay() + lag));
         if Instant::now() < end()
-            && lag.is_zero()
+            && began + most.min(usual.saturating_add(lag)) <= Instant::now() + DELAY_ASKED_EVERY
             && load.take_turn_to_ask()
             && let Ok(Some(delay)) = timeout_at(end(), Box::pin(ask_delay(connection))).await
         {
@@ -105,6 +120,13 @@ pub(crate) async fn until_overdue(connection: &Connection, load: &Load, limit: L
         }
         wake = end().min(Instant::now() + DELAY_ASKED_EVERY);
     }
+}
+
+/// How much this process itself may delay a call, judged by a timer that was `due`. A request
+/// and its reply each pass through several tasks.
+fn own_delay(due: Instant) -> Duration {
+    let lag = due.elapsed();
+    if lag < SILENCE_MIN / 2 { Duration::ZERO } else { (8 * lag).min(OWN_DELAY_MAX) }
 }
 
 async fn ask_delay(connection: &Connection) -> Option<Duration> {

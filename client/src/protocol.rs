@@ -37,7 +37,8 @@ pub(crate) fn hold_open_ms(call: &Call) -> u32 {
 /// How much later than usual the answer may come, although nothing is wrong.
 pub(crate) fn expected_delay(call: &Call) -> Duration {
     match call {
-        Call::Renew(request) if request.background => wire::BACKGROUND_DELAY_MAX,
+        // It waits for its batch, and then for the rest of that batch to be answered.
+        Call::Renew(request) if request.background => 2 * wire::BACKGROUND_DELAY_MAX,
         _ => Duration::ZERO,
     }
 }

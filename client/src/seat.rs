@@ -329,22 +329,23 @@ impl Seat {
     }
 
     async fn release_lease(&mut self) -> Result<(), CallError> {
-        let state = self.close();
-        if state.is_vacant { Ok(()) } else { state.held.lease.release().await }
+        let lease = self.close();
+        if self.state.borrow().is_vacant { Ok(()) } else { lease.release().await }
     }
 
     /// Lets the seat live on without this process: it is neither renewed nor
     /// released any more, and ends by its TTL unless somebody does.
     pub fn detach(mut self) -> Ticket {
         self.owed = false;
-        self.close().held.grant.ticket()
+        self.close();
+        self.ticket()
     }
 
-    /// Stops the keeper, and returns the last state. The keeper may still run on another thread.
-    fn close(&mut self) -> State {
+    /// Stops the keeper, and returns the last lease. The keeper may still run on another thread.
+    fn close(&mut self) -> Arc<dyn crate::source::Lease> {
         self.keeper = None;
-        self.state.send_modify(|state| state.is_closed = true);
-        self.state.borrow().clone()
+        self.state.send_if_modified(|state| !std::mem::replace(&mut state.is_closed, true));
+        Arc::clone(&self.state.borrow().held.lease)
     }
 
     fn ticket(&self) -> Ticket {
@@ -354,7 +355,7 @@ impl Seat {
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        self.close().held.lease.end(self.owed);
+        self.close().end(self.owed);
     }
 }
 

@@ -519,8 +519,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
         mistake: "a renewal is answered without an entry in the log",
         changes: &[(
             "node/src/raft/service.rs",
-            "        let deadline = arrived + ANSWER_MAX;\n        loop {",
-            "        let deadline = arrived + ANSWER_MAX;
+            "        let deadline = arrived + (ANSWER_MAX - delay);",
+            "        let deadline = arrived + (ANSWER_MAX - delay);
         if MUTANT && matches!(command, Command::Renew(_)) {
             return Ok(self.inner.view.look(|ledger| {
                 let (index, term) = (ledger.applied() + 1, ledger.term());
@@ -528,8 +528,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
                 let batch = ledger::command::Batch { stamp, commands: vec![command.clone()] };
                 ledger.clone().apply(index, term, &batch).replies.remove(0)
             }));
-        }
-        loop {",
+        }",
         )],
     },
     Mutant {

@@ -146,6 +146,24 @@ impl Connections {
         within: Duration,
         home: impl FnOnce() -> Handle,
     ) -> Result<Connection, Failure> {
+        if self.recovery().is_idle()
+            && let Ok(dialed) = self.slot(endpoint, lane).dialed.try_lock()
+            && let Dialed::Open(open) = &*dialed
+            && self.is_usable(open)
+        {
+            return Ok(open.clone());
+        }
+        // Boxed, so that calls on an open connection do not carry its state.
+        Box::pin(self.reopen(endpoint, lane, within, home)).await
+    }
+
+    async fn reopen(
+        &self,
+        endpoint: &Endpoint,
+        lane: Lane,
+        within: Duration,
+        home: impl FnOnce() -> Handle,
+    ) -> Result<Connection, Failure> {
         let bridge = self.recovery().bridge(endpoint);
         if let Some(spare) = bridge.filter(|spare| lane == Lane::Short && self.is_usable(spare)) {
             return Ok(spare);
@@ -175,7 +193,15 @@ impl Connections {
                 _ => Err(unreachable(endpoint, "the client's runtime has shut down")),
             }
         };
-        let overdue = slot.progress.overdue(began, self.dialer.connect_within);
+        let overdue = async {
+            let due = slot.progress.overdue(began, self.dialer.connect_within).await;
+            // A retry would only wait for the same dial.
+            if slot.progress.queued_at().is_some() && self.recovery().spare.is_none() {
+                self.load().note_overload(Duration::ZERO);
+                std::future::pending::<()>().await;
+            }
+            due
+        };
         let due = tokio::select! {
             biased;
             opened = dialing => return opened,

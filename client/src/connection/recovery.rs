@@ -51,6 +51,11 @@ impl Spare {
 }
 
 impl Recovery {
+    /// Whether no connection is being replaced or waited for.
+    pub(super) fn is_idle(&self) -> bool {
+        self.spare.is_none() && self.awaited.is_none()
+    }
+
     /// Whether the server at `endpoint` may be frozen.
     pub(super) fn suspects(&self, endpoint: &Endpoint) -> bool {
         let is_silent =

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 use tonic_types::StatusExt as _;
 
@@ -33,8 +34,11 @@ impl Core {
         let sent = self.now();
         // After a slow handshake, a slow reply is no reason to probe the server.
         if opened.is_ok() && sent.since(begun) > nudge::SILENCE_MIN {
-            self.pace.learn(sent.since(begun));
+            self.pace.learn(sent.since(begun).min(self.answer_within / 2));
         }
+        // A wait in a server's queue counts against the caller's deadline.
+        let most = limit.most.saturating_sub(sent.since(begun + self.answer_within / 2));
+        let limit = Limit { usual: limit.usual.min(most), most };
         // The machine slept: what was true when the call was made may not be now.
         if within.is_zero() || (opened.is_ok() && sent.since(begun) > within) {
             if opened.is_ok() {
@@ -156,30 +160,37 @@ impl Core {
         F: Future<Output = Result<T, Status>>,
     {
         let answers = connection.answers();
-        let answer = async {
-            let call = call(connection.clone());
+        let (began, quick) =
+            (Instant::now(), (nudge::SILENCE_MIN / 2 + expected_delay).min(limit.usual / 2));
+        let probing = || async {
             // What lies on this lane is silent by its nature.
             if lane == Lane::Waiting {
-                return Some(call.await);
+                return std::future::pending().await;
             }
-            let probing = async {
-                // Probes add to the load, and a busy node may be slow to answer them.
-                let (silence, limit) = match self.is_busy() {
-                    true => (self.answer_limit() / 2, None),
-                    false => (self.pace.silence() + expected_delay, probe_limit),
-                };
-                nudge::while_silent(&connection, silence, limit).await;
+            // Probes add to the load, and a busy node may be slow to answer them.
+            let (silence, limit) = match self.is_busy() {
+                true => (self.answer_limit() / 2, None),
+                false => (self.pace.silence(), probe_limit),
             };
-            tokio::select! {
-                biased;
-                answer = call => Some(answer),
-                () = probing => None,
-            }
+            nudge::while_silent(&connection, silence, limit, quick.saturating_sub(expected_delay))
+                .await;
+        };
+        // Most answers are quick. They need one timer, and do not carry the state of the probes.
+        let unanswered = async {
+            sleep_until(began + quick).await;
+            Box::pin(async {
+                tokio::select! {
+                    biased;
+                    () = probing() => Ok(None),
+                    () = nudge::until_overdue(&connection, self.connections.load(), began, limit) => Err(()),
+                }
+            })
+            .await
         };
         let answer = tokio::select! {
             biased;
-            answer = answer => Ok(answer),
-            () = nudge::until_overdue(&connection, self.connections.load(), limit) => Err(()),
+            answer = call(connection.clone()) => Ok(Some(answer)),
+            unanswered = unanswered => unanswered,
         };
         let status = match answer {
             Ok(Some(Ok(reply))) => {

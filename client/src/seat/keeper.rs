@@ -55,18 +55,32 @@ impl Keeper {
             if let Standing::Lost(loss) = standing {
                 return tracing::info!(%loss, "the seat is lost");
             }
-            let nap = plan.wake_at(&self.state.borrow(), now, active).since(now);
+            let wake_at = plan.wake_at(&self.state.borrow(), now, active);
             if now == Moment::NEVER {
                 // The clock has failed, and everything is due at all times.
                 sleep(NAP_MAX).await;
             }
+            // A search changes the state by itself, and what it may take changes with time.
+            let wake_at = if search.is_some() { wake_at.min(now + NAP_MAX) } else { wake_at };
             event = tokio::select! {
                 biased;
                 event = finish(&mut renewal) => event,
                 event = finish(&mut search) => event,
                 () = self.activity.after(active), if plan.awaits_user() => Event::Tick,
-                () = sleep(nap.clamp(Duration::from_millis(1), NAP_MAX)) => Event::Tick,
+                () = self.until(wake_at, active) => Event::Tick,
             };
+        }
+    }
+
+    /// Resolves at `wake_at`, or within a nap of the user's next activity.
+    async fn until(&self, wake_at: Moment, active: Option<Moment>) {
+        let mut now = self.sources.core.now();
+        loop {
+            sleep(wake_at.since(now).clamp(Duration::from_millis(1), NAP_MAX)).await;
+            now = self.sources.core.now();
+            if now >= wake_at || self.activity.last() != active {
+                return;
+            }
         }
     }
 

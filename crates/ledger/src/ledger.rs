@@ -3,7 +3,7 @@
 use crate::command::{Batch, Command, GenesisRefusal, LogId, Outcome, Refusal, Reply};
 use crate::event::{Applied, Event};
 use crate::limits::{CHECKPOINT_EVERY, CHECKPOINTS_KEPT};
-use crate::seats::requests::{Names, Request};
+use crate::seats::requests::Request;
 use crate::seats::serve::Chances;
 use crate::state::State;
 use crate::state::codec::{self, CodecError};
@@ -266,8 +266,6 @@ impl Ledger {
     /// [`CodecError`] names what is wrong; nothing is repaired.
     pub fn restore(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut state = codec::decode_snapshot(bytes)?;
-        let mut names = Names::default();
-        state.requests.repack(|request| names.share(request));
         state.attach_checkouts();
         let index = Index::of(&state);
         let mut ledger = Self { state, index };

@@ -4,6 +4,7 @@ pub mod codec;
 pub(crate) mod cow_map;
 pub(crate) mod encoding;
 pub(crate) mod index;
+mod interner;
 pub(crate) mod table;
 mod tagged;
 

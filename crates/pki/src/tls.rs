@@ -8,7 +8,7 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::server::NoServerSessionStorage;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use rustls::{CipherSuite, ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use crate::credentials::{Ca, CredentialError};
@@ -104,7 +104,10 @@ pub fn client_config(
     trust: &Trust,
     shown: Option<&Shown>,
 ) -> Result<Arc<ClientConfig>, CredentialError> {
-    let config = ClientConfig::builder_with_provider(provider())
+    // It is as strong as the keys, and processors have instructions for its hash.
+    let mut provider = ring::default_provider();
+    provider.cipher_suites.sort_by_key(|it| it.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    let config = ClientConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&[&TLS13])
         .map_err(refused)?
         .dangerous()

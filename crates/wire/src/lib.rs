@@ -54,7 +54,7 @@ pub const DELAY_HEADER: &str = "trine-delay-ms";
 
 /// How long a node may delay a renewal that is marked as `background`.
 #[doc(hidden)]
-pub const BACKGROUND_DELAY_MAX: std::time::Duration = std::time::Duration::from_millis(100);
+pub const BACKGROUND_DELAY_MAX: std::time::Duration = std::time::Duration::from_millis(500);
 
 /// Default port of the client listener.
 pub const CLIENT_PORT: u16 = 22450;

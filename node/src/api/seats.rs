@@ -52,12 +52,6 @@ impl Seats {
         request: v2::RenewRequest,
     ) -> Result<v2::RenewReply, Status> {
         let nonce = self.valid(request::challenge(&request.nonce, request.proof_format))?;
-        if request.background {
-            // All of them wake together, and so share log entries and signatures.
-            let period = wire::BACKGROUND_DELAY_MAX.as_nanos();
-            let left = period - self.began.elapsed().as_nanos() % period;
-            tokio::time::sleep(Duration::from_nanos(left as u64)).await;
-        }
         let (reply, decided) = self.renewed(caller, request).await?;
         let prove = |stamp_ms| self.prove(Decided { stamp_ms, ..decided }, nonce);
         let proof = self.with_recent_stamp(decided.stamp_ms, prove).await?;
@@ -132,7 +126,7 @@ impl Seats {
     async fn renewed(
         &self,
         caller: Caller,
-        v2::RenewRequest { request, borrow_ms, idle_ms, may_extend, .. }: v2::RenewRequest,
+        v2::RenewRequest { request, borrow_ms, idle_ms, may_extend, background, .. }: v2::RenewRequest,
     ) -> Result<(v1::RenewReply, Decided), Status> {
         let request = request.unwrap_or_default();
         let renew = self.valid(convert::renew(&request, caller.subject))?;
@@ -149,13 +143,22 @@ impl Seats {
             0 => Command::Renew(renew),
             period_ms => Command::ExtendBorrow(ExtendBorrow { renew, period_ms }),
         };
-        let reply = self.answers.granted_to(Some(lease), self.service.submit(command).await)?;
+        let delay = if background { self.until_next_batch() } else { Duration::ZERO };
+        let reply = self.service.submit_after(delay, command).await;
+        let reply = self.answers.granted_to(Some(lease), reply)?;
         let Outcome::Renewed { deadline } = reply.outcome else {
             return Err(self.answers.mismatched());
         };
         let (index, stamp_ms, deadline_ms) = (reply.log_id.index, reply.stamp.0, deadline.0);
         let renewal = v1::RenewReply { envelope: envelope(&reply), deadline_ms };
         Ok((renewal, Decided { lease, named, index, stamp_ms, deadline_ms }))
+    }
+
+    /// Background renewals are submitted together, and so share log entries and signatures.
+    fn until_next_batch(&self) -> Duration {
+        let divisor = if self.answers.metrics.is_large_site() { 1 } else { 5 };
+        let period = wire::BACKGROUND_DELAY_MAX.as_nanos() / divisor;
+        Duration::from_nanos((period - self.began.elapsed().as_nanos() % period) as u64)
     }
 
     /// The ledger's reply, unless it is a refusal.

@@ -407,8 +407,10 @@ impl Metrics {
         Waiting(self.handshakes_waiting.clone())
     }
 
-    pub(crate) fn client_connections(&self) -> i64 {
-        self.connections.get_or_create(&ListenerLabel { listener: Listener::Client.name() }).get()
+    /// Whether this node has so many clients that larger batches matter more than latency.
+    pub(crate) fn is_large_site(&self) -> bool {
+        let clients = ListenerLabel { listener: Listener::Client.name() };
+        self.connections.get_or_create(&clients).get() >= 1_000
     }
 
     pub(crate) fn handshakes_waiting(&self) -> i64 {

@@ -36,6 +36,10 @@ const SLOW_ANSWER: Duration = Duration::from_millis(50);
 /// How long a caller waits for its proof.
 const PROOF_MAX: Duration = Duration::from_millis(1_500);
 
+/// While batches are this large, each waits briefly for the other claims of its log entry.
+const BUSY_BATCH: u64 = 8;
+const BUSY_GAP: Duration = Duration::from_millis(2);
+
 /// Batches of format 1 in progress. Each costs milliseconds of CPU time.
 const SHARE_BATCHES_MAX: usize = 8;
 
@@ -120,6 +124,8 @@ pub(crate) struct Prover {
     share_batches: Semaphore,
     /// The node that last failed or was slow, which is asked last.
     suspect: AtomicU64,
+    /// A moving average of the claims in a batch.
+    usual_batch: AtomicU64,
     speeds: Speeds,
     /// The node's runtime, where a batch does not wait behind client tasks.
     runtime: Handle,
@@ -133,6 +139,7 @@ impl Prover {
             queues: Mutex::default(),
             share_batches: Semaphore::new(SHARE_BATCHES_MAX),
             suspect: AtomicU64::default(),
+            usual_batch: AtomicU64::default(),
             speeds,
             runtime: Handle::current(),
         }
@@ -241,7 +248,12 @@ impl Prover {
                 Queue::Shares(_) => self.share_batches.acquire().await.ok(),
                 Queue::Paired => None,
             };
+            let usual = self.usual_batch.load(Ordering::Relaxed);
+            if usual >= BUSY_BATCH {
+                tokio::time::sleep(BUSY_GAP).await;
+            }
             let Some(batch) = self.next_batch(queue) else { return };
+            self.usual_batch.store((3 * usual + batch.len() as u64) / 4, Ordering::Relaxed);
             let proofs = match queue {
                 Queue::Shares(edition) => self.prove_with_shares(edition, &batch).await,
                 Queue::Paired => self.prove_paired(&batch).await,

@@ -62,9 +62,8 @@ const STORM_HANDSHAKES: i64 = 256;
 /// much CPU time as a handshake, so small batches would halve the rate of handshakes.
 const STORM_BATCH_GAP: Duration = Duration::from_millis(50);
 
-/// A leader with this many clients leaves a shorter gap all the time, of so many commit times.
+/// The leader of a large site always leaves a gap of so many commit times, up to a tick.
 /// Otherwise small batches take all spare CPU time, and late clients send ever more of them.
-const LARGE_SITE_CONNECTIONS: i64 = 1_000;
 const LARGE_SITE_GAP_COMMITS: u32 = 8;
 
 /// The time between two batches while earlier ones wait for slow disks. Those that are written
@@ -193,8 +192,8 @@ impl Proposer {
         if self.metrics.handshakes_waiting() >= STORM_HANDSHAKES {
             return Some(STORM_BATCH_GAP);
         }
-        let gap = || STORM_BATCH_GAP.min(self.in_flight.last_commit() * LARGE_SITE_GAP_COMMITS);
-        (self.metrics.client_connections() >= LARGE_SITE_CONNECTIONS).then(gap)
+        let gap = || TICK.min(self.in_flight.last_commit() * LARGE_SITE_GAP_COMMITS);
+        self.metrics.is_large_site().then(gap)
     }
 
     /// How many wait.

@@ -113,8 +113,20 @@ impl Service {
     /// # Errors
     /// [`NotAnswered`], within [`ANSWER_MAX`].
     pub async fn submit(&self, command: Command) -> Result<Reply, NotAnswered> {
-        let arrived = Instant::now();
-        let deadline = arrived + ANSWER_MAX;
+        self.submit_after(Duration::ZERO, command).await
+    }
+
+    /// Like [`Service::submit`], after a `delay` that counts towards [`ANSWER_MAX`].
+    pub(crate) async fn submit_after(
+        &self,
+        delay: Duration,
+        command: Command,
+    ) -> Result<Reply, NotAnswered> {
+        let arrived = Instant::now() + delay;
+        let deadline = arrived + (ANSWER_MAX - delay);
+        if !delay.is_zero() {
+            tokio::time::sleep_until(arrived).await;
+        }
         loop {
             let answer = match self.leader() {
                 Some(leader) if leader != self.inner.id => {

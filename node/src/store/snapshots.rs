@@ -19,6 +19,8 @@ use crate::store::state_machine::Snapshot;
 const CHUNK_BYTES: usize = 255 << 10;
 /// Chunks in one write, so that the log's own writes get their turn in between.
 const CHUNKS_PER_WRITE: usize = 4;
+/// Chunks in one read, so that a snapshot is not in memory twice.
+const CHUNKS_PER_READ: u32 = 16;
 /// The one in use, and its predecessor for whoever has to find out what happened.
 const KEPT: usize = 2;
 
@@ -106,13 +108,16 @@ impl Snapshots {
 
     /// The last but one is kept, so this one stays until two more have been saved.
     async fn read(&self, id: u64, header: &Header) -> io::Result<Arc<Vec<u8>>> {
-        let chunks = self.disk.scan(keys::chunks(id..id + 1), Limit::NONE).await?;
         let mut bytes = Vec::with_capacity(usize::try_from(header.bytes).unwrap_or(0));
-        let mut found = chunks.iter();
+        let mut found = Vec::new().into_iter();
         for number in 0..header.chunks {
             let wanted = keys::chunk(id, number);
+            if number.is_multiple_of(CHUNKS_PER_READ) {
+                let end = keys::chunk(id, number.saturating_add(CHUNKS_PER_READ));
+                found = self.disk.scan(wanted.clone()..end, Limit::NONE).await?.into_iter();
+            }
             match found.next() {
-                Some((key, value)) if *key == wanted => bytes.extend(frame::open(key, value)?),
+                Some((key, value)) if key == wanted => bytes.extend(frame::open(&key, &value)?),
                 _ => return Err(Damaged::missing(&wanted).into()),
             }
         }

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Ending, LeaseId, Requester};
 use crate::name::Subject;
-use crate::seats::recent_rows::RecentRows;
 use crate::seats::requests::{Lease, Request, RequestState, Wanted};
 use crate::state::State;
 
@@ -136,8 +135,6 @@ impl Request {
 impl State {
     /// Points each request of a decoded state to its rows.
     pub(crate) fn attach_checkouts(&mut self) {
-        let mut recent = RecentRows::default();
-        self.tagged.checkouts.repack(|row| recent.share(row));
         for (id, row) in self.tagged.checkouts.iter() {
             if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
                 wanted.row = Some(Arc::clone(row));

@@ -126,10 +126,6 @@ impl<K: Ord + Clone, V: Clone> Leaves<K, V> {
         Some(value)
     }
 
-    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.leaves.values_mut().flat_map(Arc::make_mut).map(|(_, value)| value)
-    }
-
     pub(crate) fn into_iter(self) -> impl Iterator<Item = (K, V)> {
         self.into_leaves().flat_map(Arc::unwrap_or_clone)
     }

@@ -38,6 +38,10 @@ impl Flavor for Hashing {
     type Output = [u8; 32];
 
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+        // Most numbers and lengths have one byte, which is not worth a call of `memcpy`.
+        if let [byte] = bytes {
+            return self.try_push(*byte);
+        }
         if bytes.len() > PIECE - self.length {
             self.hand_over();
         }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::state::cow_map::Leaves;
 use crate::state::encoding::{self, encode};
+use crate::state::interner::Interner;
 
 /// Four lanes of 64 bits, each added without carry into the next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
@@ -107,11 +108,6 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize, const KIND: u8> Table<K, 
         Some(result)
     }
 
-    /// Changes how values lie in memory, never what they are.
-    pub(crate) fn repack(&mut self, repack: impl FnMut(&mut V)) {
-        self.entries.values_mut().for_each(repack);
-    }
-
     /// The sum as it was kept.
     pub(crate) fn sum(&self) -> Sum {
         self.sum
@@ -145,7 +141,7 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize, const KIND: u8> Table<K, 
 impl<'de, K, V, const KIND: u8> Deserialize<'de> for Table<K, V, KIND>
 where
     K: Ord + Clone + Serialize + Deserialize<'de>,
-    V: Clone + Serialize + Deserialize<'de>,
+    V: Clone + Serialize + Deserialize<'de> + 'static,
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Rising(PhantomData))
@@ -157,7 +153,7 @@ struct Rising<K, V, const KIND: u8>(PhantomData<(K, V)>);
 impl<'de, K, V, const KIND: u8> Visitor<'de> for Rising<K, V, KIND>
 where
     K: Ord + Clone + Serialize + Deserialize<'de>,
-    V: Clone + Serialize + Deserialize<'de>,
+    V: Clone + Serialize + Deserialize<'de> + 'static,
 {
     type Value = Table<K, V, KIND>;
 
@@ -166,8 +162,9 @@ where
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut table = Self::Value::default();
-        while let Some((key, value)) = map.next_entry::<K, V>()? {
+        let (mut table, mut interner) = (Self::Value::default(), Interner::default());
+        while let Some((key, mut value)) = map.next_entry::<K, V>()? {
+            interner.share(&mut value);
             table.sum.add(Self::Value::item(&key, &value));
             if !table.entries.push(key, value) {
                 return Err(A::Error::custom("keys are not in ascending order"));

@@ -23,10 +23,16 @@ pub(super) const MAGIC: &[u8] = b"TRINEG\x02\x00";
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Proof<'a> {
+    #[serde(serialize_with = "in_one_piece")]
     pub(super) package: &'a [u8],
     pub(super) claim: Claim,
     /// By ascending position.
     signers: [Signer; 2],
+}
+
+/// Gives the same encoding as the default, which writes byte by byte.
+fn in_one_piece<S: serde::Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(bytes)
 }
 
 /// One container's signature of one claim.

@@ -4,7 +4,7 @@
 //! callers are slow. The number that run at once is half of the runtime's threads: a runtime
 //! full of handshakes reads its sockets so rarely that renewals time out.
 //!
-//! The newest caller goes first. In a long FIFO queue, every handshake would start just
+//! In a long queue the newest caller goes first. Otherwise every handshake would start just
 //! as its client gives up, and none would finish. Callers that have proved patient are the
 //! exception: the oldest of them is the closest to losing its seat.
 
@@ -28,12 +28,16 @@ const WINDOW: Duration = Duration::from_millis(25);
 const COUNTED_MAX: Duration = WINDOW.saturating_mul(4);
 /// If this many are unfinished and none has been [`QUICK`] of late, the clients or the balancer are
 /// the bottleneck. More would only make all of them time out, so one starts in each [`COUNTED_MAX`].
-const UNFINISHED_MAX: usize = 64;
-const QUICK: Duration = Duration::from_millis(400);
+const UNFINISHED_MAX: usize = 32;
+const QUICK: Duration = Duration::from_millis(200);
 /// Further callers from one address share a quarter of the turns while others wait, so a
 /// flood from one address cannot keep the others out.
 const FEW_PER_SECOND: u32 = 8;
 
+/// A queue within these limits is served in order, because its callers may have waited at a
+/// balancer before. Two balancers pass on this many at once.
+const SHORT_LENGTH: usize = 128;
+const SHORT_WAIT: Duration = Duration::from_secs(3);
 /// Clients of release 0.1.1 give up before this.
 const PATIENT_AFTER: Duration = Duration::from_secs(6);
 /// While patient callers wait, a new caller gets one turn in this many.
@@ -162,8 +166,11 @@ impl Queues {
         let is_patient = |(_, at): &(Waiter, Instant)| at.elapsed() >= PATIENT_AFTER;
         let takes_oldest =
             !self.popped.is_multiple_of(NEWEST_EVERY) || queue.back().is_some_and(is_patient);
-        let patient = queue.pop_front_if(|oldest| takes_oldest && is_patient(oldest));
-        patient.or_else(|| queue.pop_back()).map(|(waiter, _)| waiter)
+        let is_short = queue.len() <= SHORT_LENGTH;
+        let oldest = queue.pop_front_if(|oldest| {
+            (is_short && oldest.1.elapsed() < SHORT_WAIT) || (takes_oldest && is_patient(oldest))
+        });
+        oldest.or_else(|| queue.pop_back()).map(|(waiter, _)| waiter)
     }
 }
 
@@ -207,8 +214,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn if_all_callers_lag_few_handshakes_are_unfinished() {
-        // 64 at a time, each for a second.
-        assert!((27_000..=32_000).contains(&storm(|_| Duration::from_secs(1)).await));
+        // 32 at a time, each for a second.
+        assert!((54_000..=64_000).contains(&storm(|_| Duration::from_secs(1)).await));
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -235,16 +242,16 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_newest_caller_that_still_waits_goes_first() {
+    async fn a_queue_is_served_in_order_until_it_is_long_and_then_newest_first() {
         let (handshakes, began) = (limit(1), Instant::now());
         handshakes.turn(HOST).await;
-        let mut turns = [(); 3].map(|()| Box::pin(handshakes.turn(HOST)));
+        let mut turns = [(); 6].map(|()| Box::pin(handshakes.turn(HOST)));
         for turn in &mut turns {
             assert!(poll!(turn).is_pending());
         }
-        let [oldest, newer, left] = turns;
+        let [one, two, three, older, newer, left] = turns;
         drop(left);
-        for (second, turn) in (1..).zip([newer, oldest]) {
+        for (second, turn) in (1..).zip([one, two, three, newer, older]) {
             turn.await;
             assert_eq!(began.elapsed(), Duration::from_secs(second) - WINDOW);
         }

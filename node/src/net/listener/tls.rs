@@ -283,8 +283,8 @@ impl Door {
             Refused::Handshake(error)
         })?;
         let shown = stream.get_ref().1.peer_certificates();
-        let identity = pki::caller_of(shown)?;
         let own = shown.and_then(<[_]>::first).map(Summary::of).transpose()?;
+        let identity = own.as_ref().map(|own| own.identity.clone()).transpose()?;
         own.iter().for_each(|own| slot.note_certificate(own, address));
         let certificate = own.map(|own| own.fingerprint);
         if identity.is_none() && !slot.count_anonymous() {

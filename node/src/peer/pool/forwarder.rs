@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -15,8 +16,8 @@ use super::{Client, Introduction, MESSAGE_BYTES_MAX, client};
 
 /// The most commands in one call.
 pub(crate) const FORWARDED_MAX: usize = 256;
-/// After a call, further commands are collected for this long.
-const GAP: Duration = Duration::from_millis(2);
+/// Further commands are collected until a call is answered, or for this long.
+const GAP_MAX: Duration = Duration::from_millis(50);
 
 type Pending = (ForwardRequest, oneshot::Sender<Result<ForwardReply, Status>>);
 
@@ -62,11 +63,14 @@ impl Forwarder {
     async fn run(self) {
         while let Some(mut pending) = self.take() {
             pending.retain(|(_, answer)| !answer.is_closed());
+            let mut last = None;
             while !pending.is_empty() {
                 let batch = pending.drain(..pending.len().min(FORWARDED_MAX));
-                tokio::spawn(self.clone().send(batch.collect()));
+                last = Some(tokio::spawn(self.clone().send(batch.collect())));
             }
-            tokio::time::sleep(GAP).await;
+            if let Some(call) = last {
+                drop(timeout(GAP_MAX, call).await);
+            }
         }
     }
 

@@ -1,0 +1,230 @@
+//! Passes a storm of new connections to the nodes no faster than they answer.
+//!
+//! Otherwise thousands of half-made connections delay the open ones, and time out together.
+//! A caller that waits is told so as by a node: it gets the first bytes of the TLS reply ahead.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// Connections that wait for a node's TLS reply at once.
+const TURNS: usize = 64;
+/// A turn ends if its node is silent for this long. A busy one signals sooner.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(500);
+/// The same after the node has signaled.
+const BUSY_MAX: Duration = Duration::from_secs(4);
+const FROZEN_AFTER: Duration = Duration::from_secs(2);
+
+/// How every TLS server's reply begins.
+const RECORD_START: [u8; 3] = [0x16, 3, 3];
+const FIRST_SIGNAL: Duration = Duration::from_millis(200);
+/// Up to 2 s are added, so that callers who came together are not signaled together.
+const SIGNAL_EVERY: Duration = Duration::from_secs(6);
+
+pub(crate) struct Admission {
+    turns: Semaphore,
+    addresses: Mutex<BTreeSet<IpAddr>>,
+}
+
+/// A caller's place in the queue, and then its turn.
+pub(crate) struct Place<'a> {
+    admission: &'a Admission,
+    caller: SocketAddr,
+    turn: Option<SemaphorePermit<'a>>,
+    /// Bytes of [`RECORD_START`] that the caller has had.
+    ahead: usize,
+    signaled: Instant,
+}
+
+impl Admission {
+    pub(crate) fn new() -> Self {
+        Self { turns: Semaphore::new(TURNS), addresses: Mutex::default() }
+    }
+
+    /// `None` if the address has a place already. Its further connections go straight to a node,
+    /// which limits each address, so that a flood cannot fill this queue.
+    pub(crate) fn enter(&self, caller: SocketAddr) -> Option<Place<'_>> {
+        let is_first = self.addresses().insert(network(caller));
+        is_first.then(|| Place {
+            admission: self,
+            caller,
+            turn: None,
+            ahead: 0,
+            signaled: Instant::now(),
+        })
+    }
+
+    fn addresses(&self) -> MutexGuard<'_, BTreeSet<IpAddr>> {
+        self.addresses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One host can use all addresses of an IPv6 /64.
+fn network(caller: SocketAddr) -> IpAddr {
+    match caller.ip().to_canonical() {
+        IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        address => address,
+    }
+}
+
+impl Place<'_> {
+    /// Waits for the turn. `None` if the caller has left, or there is no signal left for it.
+    pub(crate) async fn wait<S>(&mut self, client: &mut S) -> Option<()>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let mut turn = pin!(self.admission.turns.acquire());
+        let mut due = Instant::now() + FIRST_SIGNAL;
+        while self.turn.is_none() {
+            tokio::select! {
+                biased;
+                // After its whole hello, a client sends nothing unless it gives up.
+                _ = client.read_u8() => return None,
+                turn = &mut turn => self.turn = Some(turn.ok()?),
+                () = sleep_until(due) => {
+                    self.signal(client).await?;
+                    let jitter = Duration::from_millis((self.caller.port() % 2_000).into());
+                    due = Instant::now() + SIGNAL_EVERY + jitter;
+                }
+            }
+        }
+        Some(())
+    }
+
+    async fn signal(&mut self, client: &mut (impl AsyncWrite + Unpin)) -> Option<()> {
+        client.write_u8(*RECORD_START.get(self.ahead)?).await.ok()?;
+        (self.ahead, self.signaled) = (self.ahead + 1, Instant::now());
+        Some(())
+    }
+
+    /// Ends the turn early.
+    pub(crate) fn pass(&mut self) {
+        self.turn = None;
+    }
+
+    /// Relays the start of the node's reply, without the bytes that were sent ahead.
+    pub(crate) async fn relay_reply(
+        mut self,
+        node: &mut (impl AsyncRead + Unpin),
+        client: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> io::Result<()> {
+        let (mut buffer, mut read, began) = (vec![0; 2_048], 0, Instant::now());
+        while read < self.ahead || (self.turn.is_some() && read <= RECORD_START.len()) {
+            let length = tokio::select! {
+                biased;
+                _ = client.read_u8() => return Err(io::ErrorKind::ConnectionAborted.into()),
+                length = node.read(&mut buffer) => length,
+                () = sleep(if read == 0 { SILENCE_MAX } else { BUSY_MAX }) => {
+                    // A caller that was signaled would wait long for a frozen node.
+                    if read == 0 && began.elapsed() >= FROZEN_AFTER {
+                        return Err(io::ErrorKind::TimedOut.into());
+                    }
+                    self.pass();
+                    continue;
+                }
+            };
+            let length @ 1.. = length? else { break };
+            client.write_all(&buffer[self.ahead.saturating_sub(read).min(length)..length]).await?;
+            read += length;
+            // The node's signal is a byte that the caller has had, so it gets the next one.
+            if read <= self.ahead && self.signaled.elapsed() >= SIGNAL_EVERY / 2 {
+                self.signal(client).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        self.admission.addresses().remove(&network(self.caller));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::duplex;
+
+    use super::*;
+
+    const REPLY: &[u8] = b"\x16\x03\x03 and the rest";
+
+    fn host(number: usize) -> SocketAddr {
+        ([10, 0, 0, number as u8], 0).into()
+    }
+
+    async fn all_turns(admission: &Admission) -> Vec<Place<'_>> {
+        let (mut places, (mut stream, _client)) = (Vec::new(), duplex(64));
+        for number in 1..=TURNS {
+            let mut place = admission.enter(host(number)).expect("a place");
+            place.wait(&mut stream).await.expect("a turn");
+            assert_eq!(place.ahead, 0);
+            places.push(place);
+        }
+        places
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_caller_gets_the_reply_unchanged_whoever_has_signaled() {
+        for (waits, ahead) in [(0, 0), (1, 1), (7, 2), (13, 3)] {
+            for node_signals in 0..=3 {
+                let admission = Admission::new();
+                let others = all_turns(&admission).await;
+                let ((mut front, mut client), (mut back, mut node)) = (duplex(64), duplex(64));
+                let mut place = admission.enter(host(0)).expect("a place");
+                let balancer = async move {
+                    place.wait(&mut front).await.expect("a turn");
+                    assert_eq!(place.ahead, ahead);
+                    place.relay_reply(&mut back, &mut front).await.expect("relayed");
+                    tokio::io::copy(&mut back, &mut front).await.expect("copied");
+                };
+                let server = async move {
+                    sleep(Duration::from_secs(waits)).await;
+                    drop(others);
+                    for byte in &REPLY[..node_signals] {
+                        node.write_u8(*byte).await.expect("sent");
+                        sleep(Duration::from_secs(8)).await;
+                    }
+                    node.write_all(&REPLY[node_signals..]).await.expect("sent");
+                };
+                tokio::join!(balancer, server);
+                let mut received = Vec::new();
+                client.read_to_end(&mut received).await.expect("read");
+                assert_eq!(received, REPLY, "{ahead} and {node_signals} signals");
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_frozen_node_keeps_a_turn_and_a_signaled_caller_only_briefly() {
+        let (admission, began) = (Admission::new(), Instant::now());
+        let mut others = all_turns(&admission).await;
+        let ((mut front, _client), (mut back, _node)) = (duplex(64), duplex(64));
+        let (mut next, (mut other, _caller)) =
+            (admission.enter(host(0)).expect("a place"), duplex(64));
+        let frozen = others.remove(0).relay_reply(&mut back, &mut other);
+        assert_eq!(tokio::join!(frozen, next.wait(&mut front)).1, Some(()));
+        assert_eq!(began.elapsed(), SILENCE_MAX);
+        assert!(next.relay_reply(&mut back, &mut front).await.is_err());
+        assert_eq!(began.elapsed(), SILENCE_MAX + FROZEN_AFTER);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_address_has_one_place_until_it_leaves_or_its_signals_end() {
+        let (admission, began) = (Admission::new(), Instant::now());
+        let (_others, (mut front, client)) = (all_turns(&admission).await, duplex(64));
+        let mut place = admission.enter(host(0)).expect("a place");
+        assert!(admission.enter(host(0)).is_none());
+        assert_eq!(place.wait(&mut front).await, None);
+        drop((place, client));
+        assert_eq!(admission.enter(host(0)).expect("a place").wait(&mut front).await, None);
+        assert_eq!(began.elapsed(), FIRST_SIGNAL + 3 * SIGNAL_EVERY);
+    }
+}
