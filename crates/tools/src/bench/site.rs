@@ -68,9 +68,9 @@ impl Site {
         require_open_files(self.clients)?;
         let measure = async |spawned: &mut Spawned| self.measure(call, spawned).await;
         let measuring = self.cluster.measure(call, self.clients, measure);
-        // By default, a saturated runtime leaves its overflow queue waiting for many seconds while
-        // newer tasks run. No workstation starves another like that.
-        let runtime = Builder::new_multi_thread().global_queue_interval(1).enable_all().build();
+        // This runtime polls tasks in order. Under load, the multi-threaded one leaves one of its
+        // queues waiting for many seconds, and no workstation starves another like that.
+        let runtime = Builder::new_current_thread().enable_all().build();
         let report = runtime.map_err(Failure::failed)?.block_on(measuring)?;
         call.console.result(&report, |page| report.show(page))?;
         report.verdict()
