@@ -38,7 +38,7 @@ pub(crate) fn hold_open_ms(call: &Call) -> u32 {
 pub(crate) fn expected_delay(call: &Call) -> Duration {
     match call {
         // It waits for its batch, and then for the rest of that batch to be answered.
-        Call::Renew(request) if request.background => 2 * wire::BACKGROUND_DELAY_MAX,
+        Call::Renew(request) if request.background => 3 * wire::BACKGROUND_DELAY_MAX,
         _ => Duration::ZERO,
     }
 }

@@ -38,7 +38,8 @@ impl Core {
         }
         // A wait in a server's queue counts against the caller's deadline.
         let most = limit.most.saturating_sub(sent.since(begun + self.answer_within / 2));
-        let limit = Limit { usual: limit.usual.min(most), most };
+        let delay = protocol::expected_delay(call);
+        let limit = Limit { usual: limit.usual.saturating_add(delay).min(most), most };
         // The machine slept: what was true when the call was made may not be now.
         if within.is_zero() || (opened.is_ok() && sent.since(begun) > within) {
             if opened.is_ok() {
@@ -64,7 +65,6 @@ impl Core {
             Ok(connection) => {
                 // A new connection may be one of thousands; replacing it would add to the load.
                 let is_established = connection.age() >= self.answer_within;
-                let delay = protocol::expected_delay(call);
                 let limits = (limit, self.probe_limit.filter(|_| is_established), delay);
                 self.on_connection(connection, endpoint, lane, limits, |connection| async move {
                     let session = connection.session();
@@ -164,7 +164,8 @@ impl Core {
             (Instant::now(), (nudge::SILENCE_MIN / 2 + expected_delay).min(limit.usual / 2));
         let probing = || async {
             // What lies on this lane is silent by its nature.
-            if lane == Lane::Waiting {
+            // If a site's background renewals were probed, the probes would keep them late.
+            if lane == Lane::Waiting || !expected_delay.is_zero() {
                 return std::future::pending().await;
             }
             // Probes add to the load, and a busy node may be slow to answer them.
@@ -172,8 +173,7 @@ impl Core {
                 true => (self.answer_limit() / 2, None),
                 false => (self.pace.silence(), probe_limit),
             };
-            nudge::while_silent(&connection, silence, limit, quick.saturating_sub(expected_delay))
-                .await;
+            nudge::while_silent(&connection, silence, limit, quick).await;
         };
         // Most answers are quick. They need one timer, and do not carry the state of the probes.
         let unanswered = async {
