@@ -1,5 +1,6 @@
 //! Finds seats for a request among all sources, as `order` directs.
 
+use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::task::Poll;
@@ -203,6 +204,10 @@ impl Search<'_> {
         }
         let leases = self.sources.all[source].take(ask).await?;
         if !leases.iter().all(|held| self.limits.admits_grant(source, held)) {
+            // A lease with a chosen id may be in use by an earlier copy of the request.
+            if self.ask.lease.is_none() {
+                self.give_back(leases).await;
+            }
             let why = "the free seats have other features";
             return Err(AcquireError::Refused(Failure::new(
                 Outcome::Refused,
@@ -215,6 +220,17 @@ impl Search<'_> {
             Found { source, kind, request, held }
         };
         Ok(leases.into_iter().enumerate().map(found).collect())
+    }
+
+    /// Frees seats that were granted but not chosen, so that the next request finds them. At a slow
+    /// server, the release goes on in the background.
+    async fn give_back(&self, leases: Vec<Held>) {
+        let release = async {
+            for held in leases {
+                let _ = held.lease.release().await;
+            }
+        };
+        let _ = tokio::time::timeout(self.sources.core.answer_within, release).await;
     }
 
     async fn until_outdated(
@@ -287,8 +303,8 @@ impl Search<'_> {
         let stagger = if ask.lease.is_some() { Duration::MAX } else { core.answer_within / 4 };
         let mut race = Race::new(servers.len(), stagger, core.now(), end);
         let mut running: Vec<(usize, Boxed<'_, _>)> = Vec::new();
-        let (mut errors, mut trial) = (vec![None; servers.len()], None);
-        loop {
+        let (mut errors, mut trials) = (vec![None; servers.len()], VecDeque::new());
+        let decided = loop {
             let now = core.now();
             let until = match race.next(now) {
                 Turn::Ask(server) => {
@@ -298,7 +314,7 @@ impl Search<'_> {
                     continue;
                 }
                 Turn::Wait(until) => until,
-                Turn::Over => break,
+                Turn::Over => break trials.pop_front().map(Ok),
             };
             let answer = poll_fn(|cx| {
                 let mut polled =
@@ -314,22 +330,26 @@ impl Search<'_> {
             running.retain(|(other, _)| *other != server);
             match answer {
                 Ok(leases) if ask.lease.is_none() && leases.iter().any(|it| it.held.is_trial()) => {
-                    trial.get_or_insert(leases);
+                    trials.push_back(leases);
                     race.has_trial(server, core.now(), core.answer_within);
                 }
                 Err(error) if ask.lease.is_none() || error.reason() == Reason::UnknownProduct => {
                     errors[server] = Some(error);
                     race.failed(server, core.now(), core.bits());
                 }
-                decided => return decided,
+                decided => break Some(decided),
             }
+        };
+        drop(running);
+        if !trials.is_empty() {
+            self.give_back(trials.into_iter().flatten().map(|it| it.held).collect()).await;
         }
-        trial.ok_or_else(|| {
+        decided.unwrap_or_else(|| {
             // A running program goes on looking while any server may still serve.
             let rank = |reason| (self.limits.is_move && !order::may_pass(reason), distance(reason));
             let closest = errors.into_iter().flatten().min_by_key(|it| rank(it.reason()));
-            closest
-                .unwrap_or_else(|| AcquireError::Refused(no_server(&ask.request.items[0].product)))
+            Err(closest
+                .unwrap_or_else(|| AcquireError::Refused(no_server(&ask.request.items[0].product))))
         })
     }
 }

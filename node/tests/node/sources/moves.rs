@@ -119,6 +119,19 @@ async fn bought_seats_come_first_the_richest_before_the_others_and_trials_last()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_trial_seat_that_was_not_chosen_is_free_when_the_request_returns() {
+    let mut site = Site::new(2).await;
+    site.sell(OURS, FIRST, |_, model| {
+        (model.trial, model.usage_period_ms) = (true, Some(3_600_000))
+    })
+    .await;
+    site.sell(OURS, SECOND, |_, _| {}).await;
+    let _seat = request(&site.client().await).send().await.unwrap();
+    site.connect(0, false);
+    assert_eq!(site.used().await, [(0, 0), (1, 0)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_waiter_gets_whichever_seat_comes_free_and_leaves_the_other_queues() {
     let mut site = Site::new(2).await;
     let (client, mut seats) = (site.client().await, Vec::new());
