@@ -144,8 +144,11 @@ impl Network {
     fn failed(&self, status: &Status) -> RpcError {
         self.peers.heed(status);
         let what = format!("{}: {}", self.target, status.message());
-        // A node that is still fenced has sent nothing.
-        if self.client().is_ok() && self.outages.failed(self.id, status.message()) {
+        // A node that is still fenced has sent nothing, and an overtaken message is no outage.
+        if self.client().is_ok()
+            && status.code() != Code::Aborted
+            && self.outages.failed(self.id, status.message())
+        {
             tracing::warn!(peer = self.target, error = status.message(), "a peer is failing");
         }
         let is_unknown = status.code() == Code::Unauthenticated;
@@ -323,7 +326,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
                         // Told of a failure, Raft purges what it may and sees what to send.
                         let why = "lags too far behind to be sent the log";
                         let lags = lags.load(Ordering::Relaxed).then(|| Status::out_of_range(why));
-                        return lags.map(|status| (Err(network.failed(&status)), None));
+                        // The follower ends a stream that a heartbeat has overtaken. Unless told of
+                        // a failure, Raft takes that for a refusal and delays each further append.
+                        let was_cut = !unanswered.all().is_empty();
+                        let failure = lags.or(was_cut.then(|| Status::aborted("the stream ended")));
+                        return failure.map(|status| (Err(network.failed(&status)), None));
                     };
                     let answer = answer.and_then(|(answer, remembered)| {
                         network.counted::<StreamAppendResult<TypeConfig>>(&answer, remembered)
