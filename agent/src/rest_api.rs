@@ -76,6 +76,7 @@ impl Backend for RestApi {
             product: request.product,
             units: request.units,
             not_after_ms: 0,
+            project: rest::Project::of(context),
             requester: Some(self.requester(caller, request.user, request.machine)),
         });
         match leases.relay(call).await.map_err(problem)? {

@@ -154,7 +154,8 @@ impl Seats {
     /// The client library also remembers which source has charged an id.
     async fn consume(&self, call: v2::ConsumeRequest) -> Result<Answer, Failure> {
         let v2::Requester { user, machine, user_verified } = call.requester.unwrap_or_default();
-        let consume = self.client.consume(&call.product, call.units).machine(machine);
+        let consume =
+            self.client.consume(&call.product, call.units).machine(machine).project(call.project);
         let consume = if user_verified { consume.verified_user(user) } else { consume.user(user) };
         let consumed = consume.id(LeaseId(id(&call.id).ok_or_else(no_such_lease)?)).send().await;
         let trine_client::Consumed { remaining, at, .. } = consumed.map_err(upstream)?;

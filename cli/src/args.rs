@@ -28,7 +28,8 @@ Identity: TRINE_CA with TRINE_CERT and TRINE_KEY, or with TRINE_TOKEN_FILE; else
 the context. The context is the file named by --context, TRINE_CREDENTIALS or
 TRINE_CONTEXT, else trine/context.toml in the user's configuration directory;
 `trine up` writes one. Without that, the context of a `trine serve`
-in its default directory. Without any, seat commands use the sign-in of `trine login`.";
+in its default directory. Without any, seat commands use what `trine join` or
+`trine login` has saved.";
 
 /// A high-availability floating-license server
 #[derive(Debug, Parser)]
@@ -97,4 +98,7 @@ pub enum Verb {
     Login(commands::login::Login),
     Logout(commands::login::Logout),
     Call(commands::call::CallFunction),
+    Join(commands::join::Join),
+    Machine(commands::machine::Machine),
+    Slurm(commands::slurm::Slurm),
 }

@@ -10,10 +10,12 @@ pub mod cluster;
 pub mod completions;
 pub(crate) mod console;
 pub(crate) mod device;
+pub(crate) mod join;
 pub mod license;
 pub mod lmstat;
 pub(crate) mod local;
 pub(crate) mod login;
+pub(crate) mod machine;
 pub(crate) mod man;
 pub mod pki;
 pub mod policy;
@@ -24,6 +26,7 @@ pub mod renew;
 pub mod run;
 pub mod seats;
 pub(crate) mod serve;
+pub(crate) mod slurm;
 pub mod token;
 pub mod trust;
 pub mod units;
@@ -61,6 +64,9 @@ pub fn run(cli: Cli, console: Console, world: World) -> Result<Exit, Failure> {
         Verb::Local(local) => local.run(&call),
         Verb::Login(login) => login.run(&call),
         Verb::Logout(logout) => logout.run(&call),
+        Verb::Join(join) => join.run(&call),
+        Verb::Machine(machine) => machine.run(&call),
+        Verb::Slurm(slurm) => slurm.run(&call),
         Verb::Node(node) => node.run(&call),
         Verb::Balancer(balancer) => balancer.run(&call),
         Verb::Agent(agent) => agent.run(&call),

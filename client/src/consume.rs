@@ -23,13 +23,14 @@ pub struct Consume {
     product: String,
     units: u64,
     requester: wire::v2::Requester,
+    project: String,
     id: Option<LeaseId>,
 }
 
 impl Consume {
     pub(crate) fn new(sources: Arc<Sources>, product: &str, units: u64) -> Self {
         let (product, requester) = (product.to_ascii_lowercase(), sources.core.requester.clone());
-        Self { sources, product, units, requester, id: None }
+        Self { project: sources.core.project.clone(), sources, product, units, requester, id: None }
     }
 
     /// See [`Acquire::user`](crate::Acquire::user).
@@ -50,6 +51,12 @@ impl Consume {
         self
     }
 
+    /// See [`Acquire::project`](crate::Acquire::project).
+    pub fn project(mut self, project: impl Into<String>) -> Self {
+        self.project = project.into();
+        self
+    }
+
     /// Uses this request id instead of a random one. To retry after [`CallError::Unknown`]
     /// without consuming twice, repeat it within 24 hours.
     pub fn id(mut self, id: LeaseId) -> Self {
@@ -66,7 +73,7 @@ impl Consume {
         validate_product(&self.product)
             .and_then(|()| requester::validate(&self.requester))
             .map_err(Failure::invalid)?;
-        let Self { sources, product, units, requester, id } = self;
+        let Self { sources, product, units, requester, project, id } = self;
         let (core, all) = (&sources.core, &sources.all);
         let journal = sources.local.as_ref().zip(id).map(|(store, id)| {
             Entry::new(&store.own_dir, store.clock.date_ms(), key(id, &product, &core.roots))
@@ -95,6 +102,7 @@ impl Consume {
             product,
             units,
             requester,
+            project,
             id,
             is_chosen,
             is_repeat: false,

@@ -30,9 +30,8 @@ pub fn with_codemeter(codemeter: Option<&str>, hosts: &str) -> String {
     joined.filter(|it| Endpoint::parse_list(it).is_ok()).unwrap_or_else(|| hosts.to_owned())
 }
 
-/// All credentials files but the first in `TRINE_CREDENTIALS`, in the order of their use and
-/// without copies.
-pub(crate) fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
+/// The user's directory of servers, and the machine's.
+pub(crate) fn dirs(var: impl Fn(&str) -> Option<String>) -> [Option<PathBuf>; 2] {
     let (user, machine) = if cfg!(windows) {
         (path_in(&var, "APPDATA"), path_in(&var, "ProgramData"))
     } else {
@@ -41,16 +40,22 @@ pub(crate) fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf
         let machine = ["PATH", "HOME"].into_iter().any(|name| var(name).is_some());
         (path_in(&var, "XDG_CONFIG_HOME").or_else(config), machine.then(|| "/etc".into()))
     };
-    let dirs = match path_in(&var, "TRINE_SERVERS_DIR") {
-        Some(dir) => vec![dir],
-        None => {
-            user.into_iter().chain(machine).map(|it| it.join("trine").join("servers")).collect()
-        }
-    };
+    let chosen = || path_in(&var, "TRINE_SERVERS_DIR");
+    [user, machine].map(|base| chosen().or_else(|| Some(base?.join("trine").join("servers"))))
+}
+
+/// All credentials files but the first in `TRINE_CREDENTIALS`, and the files of joined servers, in
+/// the order of their use and without copies.
+pub(crate) fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
+    let mut dirs: Vec<_> = dirs(&var).into_iter().flatten().collect();
+    dirs.dedup();
     let files_in = |dir: PathBuf| {
         let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
         let mut files: Vec<_> = paths
-            .filter(|it| it.extension().is_some_and(|it| it.eq_ignore_ascii_case("credentials")))
+            .filter(|it| {
+                crate::join::is_record(it)
+                    || it.extension().is_some_and(|it| it.eq_ignore_ascii_case("credentials"))
+            })
             .collect();
         files.sort();
         files

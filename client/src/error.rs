@@ -274,6 +274,8 @@ reasons! {
     FunctionFailed "FUNCTION_FAILED",
     /// No license has all the features that the request needs.
     FeatureMissing "FEATURE_MISSING",
+    /// A join code is wrong, used up or ended; the message says which.
+    JoinRefused "JOIN_REFUSED",
 }
 
 impl Reason {

@@ -70,6 +70,7 @@
 
 mod acquire;
 mod admission;
+mod anonymous;
 pub mod borrow;
 mod client;
 pub mod clock;
@@ -84,6 +85,7 @@ pub mod endpoints;
 mod error;
 pub mod hold;
 mod identity;
+pub mod join;
 mod lease;
 pub mod local;
 mod nudge;

@@ -20,6 +20,7 @@ mod devices;
 mod diagnostics;
 mod enrollment;
 mod entitlements;
+mod joining;
 mod policy;
 mod reports;
 mod v2;

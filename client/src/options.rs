@@ -15,6 +15,7 @@
 //! | `TRINE_LOCAL_DIR` | another directory of [node-locked licenses](crate::local) |
 //! | `TRINE_AUTO_SYNC` | `0` turns [automatic syncing](Options::auto_sync) off |
 //! | `TRINE_SIGN_IN_DIR` | another directory of [sign-ins](crate::sign_in), which are asked after the other servers |
+//! | `TRINE_DISCOVER` | `1` turns [discovery](Options::discover) on for [`Options::for_vendor`] |
 //! | `TRINE_PORTAL` | selects one sign-in |
 //!
 //! The files are read again whenever a connection is made anew. While this machine has a valid
@@ -84,6 +85,10 @@ pub struct Options {
     pub(crate) others: Vec<Self>,
     /// The server was found beside the one that is named, and may be any vendor's.
     pub(crate) is_further: bool,
+    /// It is asked without a credential, so it comes after the servers that have one.
+    pub(crate) is_last_resort: bool,
+    /// Any server's certificate is accepted, so no secret may be sent.
+    pub(crate) is_unverified: bool,
     pub(crate) auto_sync: bool,
     pub(crate) has_server: bool,
     pub(crate) proxy: Option<Proxy>,
@@ -97,7 +102,7 @@ pub struct Options {
 pub enum OptionsError {
     /// Nobody says where the servers are.
     #[error(
-        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450, or TRINE_CREDENTIALS to a credentials file; or activate a node-locked license, or sign in"
+        "no server is configured: set TRINE_HOST to host, host:port or a list such as a:22450,b:22450, or TRINE_CREDENTIALS to a credentials file; or join a server, activate a node-locked license, or sign in"
     )]
     NoHost,
     /// The list of servers cannot be read.
@@ -177,6 +182,8 @@ impl Options {
             home: None,
             others: Vec::new(),
             is_further: false,
+            is_last_resort: false,
+            is_unverified: false,
             auto_sync: true,
             has_server: true,
             proxy: None,
@@ -246,8 +253,12 @@ impl Options {
     /// `TRINE_CREDENTIALS`. A file that cannot be used is read again when it is needed.
     #[doc(hidden)]
     pub fn with_other_servers(mut self, var: impl Fn(&str) -> Option<String>) -> Self {
+        self.others.clear();
         for path in credentials::further_files(&var) {
             let load = move || {
+                if crate::join::is_record(&path) {
+                    return Self::joined(&path);
+                }
                 let path = path.to_string_lossy().into_owned();
                 Self::connection_from_vars(|name| {
                     (name == "TRINE_CREDENTIALS").then(|| path.clone())
@@ -331,9 +342,8 @@ impl Options {
         let [user, machine, project, proxy, auto_sync] =
             ["TRINE_USER", "TRINE_MACHINE", "TRINE_PROJECT", "TRINE_PROXY", "TRINE_AUTO_SYNC"]
                 .map(|name| var(name).filter(|value| !value.trim().is_empty()));
-        let is_off =
-            |text: String| ["0", "false", "no", "off"].contains(&&*text.trim().to_lowercase());
-        let (project, auto_sync) = (project.unwrap_or_default(), !auto_sync.is_some_and(is_off));
+        let (project, auto_sync) =
+            (project.unwrap_or_default(), !auto_sync.as_deref().is_some_and(is_off));
         proxy
             .as_deref()
             .into_iter()
@@ -362,7 +372,9 @@ impl Options {
         Ok(Self { connector, proxy: Some(proxy), ..self })
     }
 
-    fn connection_from_vars(var: impl Fn(&str) -> Option<String>) -> Result<Self, OptionsError> {
+    pub(crate) fn connection_from_vars(
+        var: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, OptionsError> {
         let var = |name: &'static str| {
             var(name).filter(|value| !value.trim().is_empty()).map(|value| (name, value))
         };
@@ -410,8 +422,12 @@ impl Options {
     /// Shows this bearer token with every call.
     ///
     /// # Errors
-    /// [`OptionsError::Token`] if it cannot be sent.
+    /// [`OptionsError::Token`] if it cannot be sent; [`OptionsError::NoCa`] if the server would
+    /// not be verified.
     pub fn token(mut self, token: &str) -> Result<Self, OptionsError> {
+        if self.is_unverified {
+            return Err(OptionsError::NoCa);
+        }
         self.bearer = Arc::new(Bearer::fixed(token)?);
         Ok(self)
     }
@@ -497,6 +513,10 @@ impl Options {
             None => Ok(Arc::new(Seeded::from_system().map_err(OptionsError::Randomness)?)),
         }
     }
+}
+
+pub(crate) fn is_off(setting: &str) -> bool {
+    ["0", "false", "no", "off"].contains(&&*setting.trim().to_lowercase())
 }
 
 /// `OptionsError` is exhaustive, so this has no variant of its own.

@@ -59,7 +59,7 @@ impl Renewer {
         }
         let Some(new) = ask(core, endpoint, &own).await else { return };
         let Some(renewed) = own.renewed(&new) else { return };
-        match replace(Path::new(path), &old, &new) {
+        match edit_file(Path::new(path), |before| Some(old.replaced_in(before, &new))) {
             Ok(()) => {
                 tracing::info!(path, "renewed the certificate");
                 ask(core, endpoint, &renewed).await;
@@ -85,14 +85,15 @@ async fn ask(core: &Core, endpoint: &Endpoint, own: &Credentials) -> Option<Summ
     Summary::read(Pem::new("", reply.certificate.as_bytes())).ok()
 }
 
-/// Replaces `old` in the file, keeping the file's other content, owner and permissions.
-fn replace(path: &Path, old: &Summary, new: &Summary) -> io::Result<()> {
+/// Replaces a file's contents with the result of `edit`, if any. Keeps its owner and permissions.
+pub(crate) fn edit_file(path: &Path, edit: impl FnOnce(&[u8]) -> Option<String>) -> io::Result<()> {
     let path = fs::canonicalize(path)?;
     let metadata = OpenOptions::new().write(true).open(&path)?.metadata()?;
     if metadata.permissions().readonly() {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     let before = input::read(&path, FILE_BYTES_MAX)?;
+    let Some(after) = edit(&before) else { return Ok(()) };
     let mut draft = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(&path))?;
     #[cfg(unix)]
     {
@@ -100,7 +101,7 @@ fn replace(path: &Path, old: &Summary, new: &Summary) -> io::Result<()> {
         fchown(draft.as_file(), Some(metadata.uid()), Some(metadata.gid()))?;
     }
     draft.as_file().set_permissions(metadata.permissions())?;
-    draft.write_all(old.replaced_in(&before, new).as_bytes())?;
+    draft.write_all(after.as_bytes())?;
     draft.as_file().sync_all()?;
     // An operator may have put another file there meanwhile.
     if input::read(&path, FILE_BYTES_MAX)? == before {

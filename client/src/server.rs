@@ -92,6 +92,7 @@ impl Server {
             units: charge.units,
             not_after_ms: now_ms.saturating_add(NOT_AFTER_AHEAD_MS),
             requester: Some(charge.requester.clone()),
+            project: charge.project.clone(),
         });
         match self.core.ask(&call, patience).await?.reply {
             Answer::Consume(v2::ConsumeReply { envelope: Some(envelope), remaining }) => {

@@ -136,6 +136,7 @@ pub(crate) struct Charge {
     pub(crate) product: String,
     pub(crate) units: u64,
     pub(crate) requester: v2::Requester,
+    pub(crate) project: String,
     pub(crate) id: LeaseId,
     /// The application chose the id, and so may repeat it.
     pub(crate) is_chosen: bool,

@@ -150,8 +150,8 @@ fn problem(failure: Failure) -> Problem {
     use common::exit::Exit;
     let (status, title) = match failure.exit() {
         Exit::Usage => return Problem::invalid(failure),
-        Exit::Refused => (StatusCode::CONFLICT, "The cluster refused this"),
-        Exit::Unreachable => (StatusCode::SERVICE_UNAVAILABLE, "The cluster did not answer"),
+        Exit::Refused => (StatusCode::CONFLICT, "The server refused this"),
+        Exit::Unreachable => (StatusCode::SERVICE_UNAVAILABLE, "The server did not answer"),
         _ => (StatusCode::BAD_GATEWAY, "The request failed"),
     };
     Problem::new(status, title, failure)

@@ -6,6 +6,7 @@ mod credentials;
 pub(crate) mod devices;
 mod license_actions;
 mod licenses;
+mod machines;
 mod maintenance;
 mod named_users;
 mod notifications;
@@ -31,6 +32,7 @@ use crate::show::Text;
 pub(crate) const SECTIONS: &[(&str, &str)] = &[
     ("Overview", "/"),
     ("Users", "/users"),
+    ("Machines", "/machines"),
     ("Refusals", "/refusals"),
     ("Licenses", "/licenses"),
     ("Devices", "/devices"),
@@ -50,6 +52,10 @@ pub(crate) fn routes() -> Router<Arc<App>> {
         .route("/products/{product}", get(product::show))
         .route("/products/{product}/revoke/{seat}", get(product::confirm).post(product::revoke))
         .route("/users", get(users::show))
+        .route("/machines", get(machines::show))
+        .route("/machines/invite", post(machines::invite))
+        .route("/machines/withdraw", get(machines::confirm_withdrawal).post(machines::withdraw))
+        .route("/machines/remove", get(machines::confirm_removal).post(machines::remove))
         .route("/refusals", get(refusals::show))
         .route("/maintenance", get(maintenance::show).post(maintenance::set))
         .route("/notifications", get(notifications::show))

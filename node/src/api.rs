@@ -149,6 +149,8 @@ pub(crate) fn routes(
         .add_service(diagnostics::service(balancers))
         .add_service(cluster::enroll::service(cluster.clone()))
         .add_service(cluster::credentials::service(cluster.clone()))
+        .add_service(cluster::credentials::callers(cluster.clone()))
+        .add_service(cluster::joining::service(cluster.clone()))
         .add_service(licensing_v2.max_decoding_message_size(seat_bytes_max))
         .add_service(
             EntitlementsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max),
@@ -176,8 +178,14 @@ pub(crate) fn routes(
     let calls = Arc::new(Calls::new(limits.request_bytes));
     let tokens = service.clone();
     let find_token = move |digest: &[u8; 32]| tokens.peek(|ledger| ledger.find_token(digest));
-    let revoked = service.clone();
+    let (revoked, site) = (service.clone(), service.clone());
+    let is_open_to = move |address| {
+        site.peek(|ledger| {
+            ledger.policy().policy().anonymous_subnets().iter().any(|it| it.contains(address))
+        })
+    };
     Gate::new(limits, metrics, find_token)
+        .open_to(is_open_to)
         .refusing(move |shown| revoked.peek(|ledger| ledger.is_revoked(&shown.0)))
         .waiting_while(move || !service.leads())
         .admitting(accounts)

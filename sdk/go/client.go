@@ -37,6 +37,8 @@ type Config struct {
 type Options struct {
 	// NoAutoSync keeps the client from syncing node-locked licenses.
 	NoAutoSync bool
+	// Discover lets a client with a vendor root find the server by DNS.
+	Discover bool
 
 	_ struct{}
 }
@@ -76,6 +78,9 @@ func NewClientWithOptions(config Config, more Options) (*Client, error) {
 		if value != "" {
 			C.trine_options_set(options, text(name), text(value))
 		}
+	}
+	if more.Discover {
+		C.trine_options_set(options, text("discover"), text("1"))
 	}
 	if more.NoAutoSync {
 		C.trine_options_set(options, text("auto_sync"), text("0"))

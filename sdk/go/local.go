@@ -100,6 +100,15 @@ func (l Local) SignInWithTicket(ctx context.Context, ticket string) error {
 	})
 }
 
+// Join joins a site's server with a code. For allUsers, that needs an administrator's rights.
+func (l Local) Join(ctx context.Context, code string, allUsers bool) error {
+	var all C.uint32_t
+	if allUsers {
+		all = 1
+	}
+	return l.WithVendorRoots().blocking(ctx, func(local *C.trine_local) C.trine_status { return C.trine_local_join(local, text(code), all) })
+}
+
 // SignOut ends this machine's sign-in at the Portal.
 func (l Local) SignOut(ctx context.Context) error {
 	return l.WithVendorRoots().blocking(ctx, func(local *C.trine_local) C.trine_status { return C.trine_local_sign_out(local) })

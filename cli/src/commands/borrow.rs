@@ -68,6 +68,8 @@ pub struct Return {
     /// The product
     #[arg(value_parser = super::product_name)]
     product: String,
+    #[command(flatten)]
+    pinned: Pinned,
 }
 
 /// `trine borrow --json`
@@ -153,7 +155,7 @@ impl Return {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         let (product, store) = (&self.product, Store::from_env().map_err(Failure::usage)?);
         connection::runtime()?.block_on(async {
-            let connection = Pinned::default().connect(call, None).await?;
+            let connection = self.pinned.connect(call, None).await?;
             let returned = connection.client.return_borrowed(product, &store).await;
             returned.map_err(|error| failed(&connection, &error))
         })?;

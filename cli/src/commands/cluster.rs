@@ -106,7 +106,9 @@ impl Cluster {
                 Action::Init(Init {}) => init(call, target()?).await,
                 Action::Status(status) => status.run(call, target()?).await,
                 Action::Backup(backup) if backup.is_offline() => backup.run_offline(call).await,
-                Action::Backup(backup) => backup.run(call, target()?, &[]).await,
+                Action::Backup(backup) => {
+                    backup.run(call, target()?, || Ok(Default::default())).await
+                }
                 Action::BackupKey(key) => key.run(call),
                 Action::Restore(restore) => restore.run(call).await,
                 Action::ClockReset(reset) => reset.run(call, target()?).await,

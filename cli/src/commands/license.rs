@@ -261,7 +261,9 @@ async fn list(
         hidden: hidden.into_iter().map(|license| license.id).collect(),
         pending_updates: PendingUpdate::list(&validity),
     };
+    let is_single = admin::doctor::single_server::is_reached(connection).await;
     call.console.result(&listed, |page| {
+page.is_single_server = is_single;
         match (&licenses[..], &listed.hidden[..]) {
             ([], []) => page.line(
                 "No licenses are installed. Ask the vendor for one with `trine license request`.",
@@ -293,8 +295,10 @@ impl Show {
             licenses: roots::fetch(&operator, &licenses, &validity).await.map_err(unread)?,
             pending_updates,
         };
+        let is_single = admin::doctor::single_server::is_reached(connection).await;
         call.console.result(&shown, |page| {
-            licenses.iter().for_each(|license| license.show_with(&validity, page));
+            page.is_single_server = is_single;
+            shown.licenses.iter().for_each(|it| it.as_counted().show_with(&validity, page));
             roots::show(&shown.licenses, page);
             shown.pending_updates.iter().for_each(|update| update.show(page));
         })?;

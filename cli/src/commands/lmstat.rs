@@ -151,32 +151,55 @@ fn select<'a>(products: &'a [v2::Product], feature: &str) -> Result<Vec<&'a v2::
     }
 }
 
+fn page(product: &str, cursor: u64) -> v2::ListSeatsRequest {
+    v2::ListSeatsRequest { product: product.to_owned(), limit: 1_000, cursor, ..Default::default() }
+}
+
+/// The cluster time, and the leases whose counts add up to the seats in use: of those that share
+/// seats, only the first of the largest.
+pub(super) async fn counted_holders(
+    operator: &Operator,
+    product: &str,
+) -> Result<(u64, Vec<v2::Holder>), CallError> {
+    let (mut as_of_ms, mut holders, mut stations) = (0, Vec::<v2::Holder>::new(), BTreeMap::new());
+    let count = |holder: &v2::Holder| holder.checkout.as_ref().map(|it| it.count);
+    let mut next = Some(0);
+    while let Some(cursor) = next {
+        let reply = operator.list_holders(&page(product, cursor)).await?;
+        (as_of_ms, next) = (reply.as_of.unwrap_or_default().stamp_ms, reply.next);
+        for holder in reply.holders {
+            let shared = holder.seat.as_ref().filter(|_| !holder.station.is_empty());
+            let row = shared.map(|it| {
+                *stations
+                    .entry((it.license.clone(), holder.station.clone()))
+                    .or_insert(holders.len())
+            });
+            match row.and_then(|row| holders.get_mut(row)) {
+                Some(listed) if count(listed) < count(&holder) => *listed = holder,
+                Some(_) => {}
+                None => holders.push(holder),
+            }
+        }
+    }
+    Ok((as_of_ms, holders))
+}
+
 /// The users of `product`, or of all products if it is empty, by product.
 async fn users(operator: &Operator, product: &str) -> Result<BTreeMap<String, Users>, CallError> {
-    let page = |cursor| v2::ListSeatsRequest {
-        product: product.to_owned(),
-        limit: 1_000,
-        cursor,
-        ..Default::default()
-    };
     let mut all = BTreeMap::<String, Users>::new();
     for reservation in operator.list_reservations(product).await? {
         all.entry(reservation.product.clone()).or_default().reservations.push(reservation);
     }
+    let (as_of_ms, holders) = counted_holders(operator, product).await?;
+    for holder in holders {
+        let product = holder.seat.as_ref().map(|seat| seat.product.clone());
+        let users = all.entry(product.unwrap_or_default()).or_default();
+        users.as_of_ms = as_of_ms;
+        users.holders.push(holder);
+    }
     let mut next = Some(0);
     while let Some(cursor) = next {
-        let reply = operator.list_holders(&page(cursor)).await?;
-        for holder in reply.holders {
-            let product = holder.seat.as_ref().map(|seat| seat.product.clone());
-            let users = all.entry(product.unwrap_or_default()).or_default();
-            users.as_of_ms = reply.as_of.unwrap_or_default().stamp_ms;
-            users.holders.push(holder);
-        }
-        next = reply.next;
-    }
-    next = Some(0);
-    while let Some(cursor) = next {
-        let reply = operator.list_waiters(&page(cursor)).await?;
+        let reply = operator.list_waiters(&page(product, cursor)).await?;
         for queued in reply.waiters {
             let product = queued.waiter.as_ref().map(|waiter| waiter.product.clone());
             all.entry(product.unwrap_or_default()).or_default().waiters.push(queued);

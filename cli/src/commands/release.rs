@@ -30,6 +30,8 @@ pub struct Release {
     /// The release secret that `trine acquire --vendor-root` printed
     #[arg(long, value_name = "HEX")]
     release_secret: Option<ReleaseSecret>,
+    #[command(flatten)]
+    pinned: Pinned,
 }
 
 /// `trine release --json`
@@ -44,7 +46,7 @@ struct Released {
 impl Release {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         connection::runtime()?.block_on(async {
-            let connection = Pinned::default().connect(call, self.release_secret).await?;
+            let connection = self.pinned.connect(call, self.release_secret).await?;
             let lease = self.lease;
             let released = match self.token {
                 Some(token) => connection.client.release(Ticket { lease, token }).await,

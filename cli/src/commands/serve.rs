@@ -42,6 +42,28 @@ enum Action {
     Credentials(WriteCredentials),
     Backup(BackUpServer),
     Restore(RestoreServer),
+    RotateCa(RotateCa),
+}
+
+/// Move the running server to a new CA, as after a theft of its key
+///
+/// The first run trusts a new CA beside the old one, and writes a new file for every credential.
+/// Hand those out, then run it with --finish. Joined machines need nothing. Programs keep their
+/// seats. If interrupted, run it again.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trine serve rotate-ca
+  trine serve rotate-ca --finish")]
+struct RotateCa {
+    /// Switch to the new CA and remove the old one; exits with 3 while callers still use that
+    #[arg(long)]
+    finish: bool,
+    /// Switch even so
+    #[arg(long, requires = "finish")]
+    force: bool,
+    #[command(flatten)]
+    dir: DirArg,
 }
 
 /// Write an application's credentials file: address, CA, certificate and key
@@ -76,7 +98,7 @@ struct WriteCredentials {
 
 /// Write an encrypted backup of the running server: ledger, history, CA, containers and settings
 ///
-/// The containers stay bound to this machine, or to the key file that the settings name.
+/// The file and its key are enough to restore the server, with its licenses, on any machine.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -92,9 +114,8 @@ struct BackUpServer {
 
 /// Restore a backup into a new directory, for `trine serve` to start
 ///
-/// Applications keep their credentials files. On another machine the vendor must reissue
-/// the licenses, unless the server had a key file. Seats granted after the backup may
-/// still be in use, so nothing is granted for 24h, or for --quiet.
+/// Applications keep their credentials files. Seats granted after the backup may still be
+/// in use, so nothing is granted for 24h, or for --quiet.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -118,6 +139,7 @@ impl Serve {
             None => self.server.run(call).map(|()| Exit::Done),
             Some(Action::Credentials(credentials)) => credentials.run(call),
             Some(Action::Backup(command)) => command.run(call),
+            Some(Action::RotateCa(command)) => command.run(call),
             Some(Action::Restore(command)) => command.run(call),
         }
     }
@@ -146,15 +168,45 @@ impl WriteCredentials {
     }
 }
 
+impl RotateCa {
+    fn run(self, call: &Call) -> Result<Exit, Failure> {
+        let dir = self.dir.resolve()?;
+        let rotating = dir.rotate_ca((self.finish, self.force), &call.world);
+        let rotation = admin::connection::runtime()?.block_on(rotating)?;
+        call.console.result(&rotation, |page| {
+            let serve::Rotation { finished, credentials, ca, tokens, old_callers } = &rotation;
+            page.line(match finished {
+                true => "The new CA has replaced the old one. Take a backup, and make new join codes.",
+                false => "The server trusts both CAs, and has not switched yet.",
+            });
+            let mut list = |title: &str, lines: &[String]| {
+                if !lines.is_empty() {
+                    page.line(title);
+                    lines.iter().for_each(|line| page.line(format_args!("  {line}")));
+                }
+            };
+            let files: Vec<_> = credentials.iter().map(|it| it.display().to_string()).collect();
+            if *finished {
+                return list("If the old key was stolen, hand these out again; they no longer trust it:", &files);
+            }
+            list("Hand out these files:", &files);
+            list(&format!("These tokens' holders need {} as TRINE_CA:", ca.display()), tokens);
+            list("These callers have not connected with their new files, and could be locked out:", old_callers);
+            page.line("Then run this with --finish. Add --force if all listed callers have their new files.");
+        })?;
+        Ok(if self.finish && !rotation.finished { Exit::Refused } else { Exit::Done })
+    }
+}
+
 impl BackUpServer {
     fn run(self, call: &Call) -> Result<Exit, Failure> {
         if self.backup.is_offline() {
             return admin::connection::runtime()?.block_on(self.backup.run_offline(call));
         }
         let dir = self.dir.resolve()?;
-        let keys = dir.keys()?.encode()?;
+        dir.started()?;
         let target = Target::operator_of(&dir.context())?;
-        admin::connection::runtime()?.block_on(self.backup.run(call, target, &keys))
+        admin::connection::runtime()?.block_on(self.backup.run(call, target, || dir.keys()))
     }
 }
 

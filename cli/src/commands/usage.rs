@@ -4,6 +4,7 @@ mod changes;
 mod export;
 mod list;
 mod progress;
+mod pseudonyms;
 mod report;
 mod retain;
 mod summary;
@@ -130,6 +131,8 @@ struct List {
     /// (exit code 9)
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
+    #[command(flatten)]
+    key: pseudonyms::KeyArg,
 }
 
 impl List {

@@ -211,3 +211,9 @@ def test_concurrent_runs_give_each_product_its_own_code(cluster: Cluster) -> Non
     ids = {it["license"] for run in runs for it in json.load(run.stdout)["licenses"]}
     assert len(ids) == 20
     assert all(f'"{license}"' in log(cluster) for license in ids)
+
+
+def test_a_spreadsheets_numbers_and_dates_are_read(cluster):
+    text = "product,seats,expiration\nplain,8,2037-11-12\nformatted,8.0,12 Nov 2037\n"
+    plain, formatted = issue(cluster, text)
+    assert formatted["sold"] == plain["sold"]

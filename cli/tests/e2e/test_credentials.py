@@ -219,6 +219,12 @@ def test_ending_credentials_are_reported_until_they_are_replaced(site):
     eventually(lambda: series % ("used", "certificate") in site.metrics())
     eventually(lambda: series % ("ci", "token") in site.metrics())
 
+    # A restart is no all-clear.
+    for node in NODES:
+        site.restart(node)
+    eventually(lambda: site.run("cluster", "status", code=None).returncode == 0)
+    eventually(lambda: wanted <= site.ending())
+
     site.using(site.client("application", "used", day=0), "products")
     site.run("token", "issue", "ci")
     site.run("pki", "revoke", "operator-unused", "--dir", site.pki)

@@ -126,6 +126,8 @@ def test_three_machines_replace_a_node_and_rotate_the_ca_while_a_seat_is_held(si
     assert (stale["reason"], cluster.members("node-1")) == ("STALE_BUNDLE", [1, 2, 4])
 
     (old_ca,) = cluster.cas()
+    laptop = site.bare_env | {"HOME": str(site.home / "laptop")}
+    site.run("join", site.json("machine", "invite", "lab")["code"], env=laptop)
     site.run("pki", "issue", "operator", "guest", "--days", 30, "--dir", "cluster/pki")
     eventually(lambda: cluster.alive() == [1, 2, 4])
     assert site.error("cluster", "rotate-ca", "--wait", "0s")["reason"] == "NOT_READY"
@@ -146,6 +148,7 @@ def test_three_machines_replace_a_node_and_rotate_the_ca_while_a_seat_is_held(si
     assert "operator-guest" in expiring.stdout
     cluster.take_a_seat(farm)
     cluster.take_a_seat("old/farm.credentials", code=5)
+    site.run("run", "cad", "--", "true", env=laptop)
     retired = next(site.dir.glob("pki.retired-*"))
     assert "used that CA before" in cluster.refuses("rotate-ca", "--from", retired)["message"]
     assert site.error("cluster", "plan", "--dir", "old")["reason"] == "PLAN_STALE"

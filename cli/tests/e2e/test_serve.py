@@ -26,7 +26,7 @@ class Site(Cluster):
 
     def __init__(self, home, stack, vendor):
         self.home, self.stack, self.vendor, self.dir = home, stack, vendor, home / "server"
-        self.port = stack.enter_context(port_block())
+        self.host, self.port = "127.0.0.1", stack.enter_context(port_block())
         self.bare_env = {"HOME": str(home), "PATH": os.environ["PATH"]}
         self.env = self.bare_env | {
             "TRINE_CONTEXT": str(self.dir / "context.toml"),
@@ -36,7 +36,7 @@ class Site(Cluster):
         stack.callback(self.stop)
 
     def command(self, *flags):
-        flags = ("--dir", self.dir, "--listen", f"127.0.0.1:{self.port}", *flags)
+        flags = ("--dir", self.dir, "--listen", f"{self.host}:{self.port}", *flags)
         words = ["serve", "--json", "--while-stdin-open", *flags]
         return [*self.prefix, TRINE, *map(str, words)]
 
@@ -142,6 +142,11 @@ def test_one_process_and_one_port_serve_everything(site):
     link = read_json(site.start("--json", "console").stdout)["login_link"]
     browser.get(link)
     eventually(lambda: "A single server" in browser.get(link.split("/login")[0]).text)
+    pages = ("/", "/licenses", "/licenses/activate", "/machines")
+    texts = [browser.get(link.split("/login")[0] + page).text for page in pages]
+    commands = ("cluster status", "license list", "license show cad")
+    for text in texts + [site.run(*command.split()).stdout for command in commands]:
+        assert not re.findall(r".*\bnodes?\b.*", text)
 
     # Operators follow the leader within the process, and seats survive a crash.
     (site.home / "policy.toml").write_text(
@@ -301,7 +306,8 @@ def test_a_backup_restores_on_a_new_machine(site, key_file):
     held, history = site.holders(), site.run("usage", "--csv").stdout
     recipient = site.run("cluster", "backup-key", "-o", "key").stdout.strip()
     flags = ("--dir", site.dir, "--recipient", recipient, "--force")
-    taken = site.json("serve", "backup", "backup", *flags)
+    command = [*site.prefix, TRINE, "--json", "serve", "backup", "backup", *flags]
+    taken = json.loads(subprocess.check_output(command, env=site.env, cwd=site.home))
     opening = ("--identity", "key", "--sha256", taken["sha256"])
     site.run("serve", "backup", "--verify", "backup", *opening)
     site.stop()
@@ -323,15 +329,17 @@ def test_a_backup_restores_on_a_new_machine(site, key_file):
     shutil.rmtree(site.dir)
     (site.home / "half").write_bytes((site.home / "backup").read_bytes()[:-9])
     assert restore("half").returncode == 3 and not site.dir.exists()
+    if key_file:
+        key.unlink()
+        assert "remove [container]" in restore().stderr
+        (site.dir / "settings.toml").write_text("")
     restored = json.loads(restore().stdout)
-    assert len(restored["licenses" if key_file else "to_reissue"]) == 1
+    assert len(restored["licenses"]) == 1 and not restored["to_reissue"]
     assert json.loads(restore().stdout)["already"]
 
     assert site.serve()["cluster"] == cluster
     assert site.holders() == held
     eventually(lambda: site.run("usage", "--csv", code=None).stdout.startswith(history))
-    if not key_file:
-        site.license("cad", "--seats", 2, "--containers-gone")
     site.take_a_seat()
 
 
@@ -384,6 +392,7 @@ def test_it_grows_into_a_cluster_while_a_seat_is_held(site):
     assert site.json("cluster", "status")["cluster"]["single_server"]
 
     site.credentials("carol")
+    site.credentials("dave")
     site.run("pki", "issue", "operator", "ops", "--dir", site.dir / "pki")
 
     # Both the command and the server are killed after the first replacement.
@@ -419,6 +428,25 @@ def test_it_grows_into_a_cluster_while_a_seat_is_held(site):
     site.run("cluster", "plan", "--without-server")
     site.run("cluster", "install", "cluster/node-4.bundle", "--root", "node-4", "--no-start")
     assert '"127.0.0.1"' not in (site.home / "node-4/etc/trine/node.toml").read_text()
+
+    # A rotation covers the server's live credentials, and names who still needs a new file.
+    site.env["TRINE_HOST"] = ",".join(f"127.0.0.1{n}:{site.port + 10}" for n in "123")
+    site.run("products", env=site.as_user("dave") | {"TRINE_HOST": site.env["TRINE_HOST"]})
+    begun = site.run("cluster", "rotate-ca", "--wait", "0s", code=4).stderr
+    assert "dave.credentials" in begun and "app:dave" in begun and "carol" not in begun
+
+
+def test_a_short_start_with_the_clock_ahead_ends_no_license(site):
+    site.set_up()
+    until = time.strftime("%F", time.gmtime(time.time() + 10 * 86_400))
+    site.license("term", "--seats", 1, "--hosting", "server", "--expiration", until)
+    site.prefix = ["faketime", "-m", "--exclude-monotonic", "-f", "+30d"]
+    site.serve()
+    eventually(lambda: not site.json("license", "show", "term")["licenses"][0]["serving"])
+    assert site.error("acquire", "term")["reason"] == "LICENSE_EXPIRED"
+    site.prefix = []
+    site.serve()
+    eventually(lambda: site.run("run", "term", "--", "true", code=None).returncode == 0)
 
 
 def test_a_connected_client_is_served_in_spaced_batches_during_a_reconnect_storm(site):

@@ -1,8 +1,8 @@
 //! The operator calls of `trine.v2.Credentials`.
 
-use wire::v2::{self, credentials_client::CredentialsClient};
+use wire::v2::{self, callers_client::CallersClient, credentials_client::CredentialsClient};
 
-use super::AtNode;
+use super::{AtNode, Operator};
 use crate::connection::Connection;
 use crate::core::origin;
 use crate::error::CallError;
@@ -25,8 +25,32 @@ impl AtNode {
     pub async fn list_expiring(&self) -> Result<v2::ListExpiringReply, CallError> {
         call!(self, service.list_expiring(v2::ListExpiringRequest {}))
     }
+
+    /// The certificate that each of this node's callers has shown last.
+    #[doc(hidden)]
+    pub async fn list_callers(&self) -> Result<Vec<v2::CallerCertificate>, CallError> {
+        Ok(call!(self, callers.list_callers(v2::ListCallersRequest {}))?.callers)
+    }
+}
+
+#[doc(hidden)]
+impl Operator {
+    /// Revokes a subject's earlier certificates.
+    pub async fn revoke_name(&self, name: v2::RevokedName) -> Result<v2::RevokedName, CallError> {
+        call!(self, callers.revoke_name(name))
+    }
+
+    /// The subjects whose earlier certificates are revoked.
+    pub async fn revoked_names(&self) -> Result<Vec<v2::RevokedName>, CallError> {
+        Ok(call!(self, callers.list_revoked_names(v2::ListRevokedNamesRequest {}))?.names)
+    }
 }
 
 fn service(connection: Connection) -> CredentialsClient<Connection> {
     CredentialsClient::with_origin(connection, origin())
+}
+
+fn callers(connection: Connection) -> CallersClient<Connection> {
+    CallersClient::with_origin(connection, origin())
+        .max_decoding_message_size(crate::paging::REPLY_BYTES_MAX)
 }

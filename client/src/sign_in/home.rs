@@ -78,6 +78,12 @@ impl Options {
                 all.push(self.at_home(&store, record)?);
             }
         }
+        if self.is_last_resort {
+            let anonymous = all.remove(0);
+            if !all.iter().flat_map(|it| &it.endpoints).any(|it| self.endpoints.contains(it)) {
+                all.push(anonymous);
+            }
+        }
         Ok(if all.is_empty() { vec![self] } else { all })
     }
 

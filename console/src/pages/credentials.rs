@@ -23,7 +23,7 @@ const PATH: &str = "/access";
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Which {
-    id: String,
+    pub(super) id: String,
 }
 
 #[derive(Template)]

@@ -34,6 +34,15 @@ struct Licenses<'a> {
     found: Found<'a, License>,
 }
 
+impl Licenses<'_> {
+    fn is_single(&self) -> bool {
+        self.inventory
+            .value
+            .as_ref()
+            .is_some_and(|it| admin::doctor::single_server::address(&it.status).is_some())
+    }
+}
+
 #[derive(Template)]
 #[template(path = "license_request.html")]
 struct Request {

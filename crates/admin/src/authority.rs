@@ -48,8 +48,8 @@ impl Certificate {
     pub fn file_stem(&self) -> String {
         match self {
             Self::Node { id, .. } => format!("node-{id}"),
-            Self::Application(name) => format!("application-{name}"),
-            Self::Operator(name) => format!("operator-{name}"),
+            Self::Application(name) => format!("application-{}", input::escape_name(name)),
+            Self::Operator(name) => format!("operator-{}", input::escape_name(name)),
         }
     }
 }

@@ -157,6 +157,21 @@ pub fn all(dir: &Path) -> Result<Vec<Filed>, Failure> {
     Ok(found)
 }
 
+/// One certificate for each client that has any which is valid and not revoked: the current one, or
+/// else one that it has superseded.
+#[doc(hidden)]
+pub fn live_clients(dir: &Path, now: pki::UnixTime) -> Result<Vec<Filed>, Failure> {
+    let (mut live, mut seen) = (all(dir)?, BTreeSet::new());
+    live.retain(|Filed { certificate, revoked, superseded, .. }| {
+        let Ok(identity) = &certificate.identity else { return false };
+        // Whoever's current certificate is revoked gets no new one.
+        let is_first = (!superseded || (!revoked && certificate.expires > now))
+            && seen.insert(identity.clone());
+        is_first && !revoked && certificate.expires > now && identity.role() != pki::Role::Peer
+    });
+    Ok(live)
+}
+
 /// The fingerprints of those that were revoked from this directory.
 pub fn revoked(dir: &Path) -> Result<BTreeSet<String>, Failure> {
     let path = dir.join(REVOKED);

@@ -192,7 +192,8 @@ impl Connection {
 
     fn hint(&self, reason: Reason, failure: Failure) -> Failure {
         if matches!(reason, Reason::NoQuorum | Reason::SharesMissing) && self.target.is_sign_in() {
-            return failure.next("try again, or tell the vendor");
+            let whom = if self.target.is_joined() { "license administrator" } else { "vendor" };
+            return failure.next(format!("try again, or tell the {whom}"));
         }
         let failure = hints::with_command(failure);
         // It names the next step already.

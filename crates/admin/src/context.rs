@@ -112,6 +112,7 @@ impl Target {
             SERVERS.into_iter().find_map(|name| Some((name, environment(name)?)))
         else {
             return match environment("TRINE_CREDENTIALS") {
+                _ if self.is_joined() => "the join code",
                 _ if self.is_sign_in() => "the sign-in",
                 Some(_) => "--host or TRINE_CREDENTIALS",
                 None => "--host or the context file",
@@ -166,7 +167,7 @@ impl Target {
 /// The variables that name servers, the first that is set counts.
 const SERVERS: [&str; 2] = ["TRINE_HOST", "CODEMETER_HOST"];
 
-const HOW_TO_CONNECT: &str = "run `trine up` for a development cluster, set TRINE_CREDENTIALS, or set TRINE_HOST, TRINE_CA, \
+const HOW_TO_CONNECT: &str = "run `trine join CODE`, or `trine up` for a development cluster, set TRINE_CREDENTIALS, or set TRINE_HOST, TRINE_CA, \
      and TRINE_CERT with TRINE_KEY or TRINE_TOKEN_FILE; for seats that a vendor hosts, run `trine login`; \
      for a node-locked license, see `trine local --help`";
 

@@ -52,6 +52,7 @@ pub fn command(code: &str, message: &str) -> Option<String> {
         }
         "TOO_MANY_DEVICES" if message.contains("portal") => "run `trine logout` on another device",
         "TOO_MANY_DEVICES" => "`trine license users remove` clears a user's devices",
+        "MACHINE_REMOVED" => "run `trine join CODE`",
         "NAMED_USERS_FULL" => "see `trine license users`",
         "ALREADY_BORROWED" => "`trine borrow --extend` extends it",
         "CERTIFICATE_REVOKED" => "`trine pki issue` issues a certificate",

@@ -31,6 +31,8 @@ pub mod call;
 #[doc(hidden)]
 pub mod installed;
 #[doc(hidden)]
+pub mod joining;
+#[doc(hidden)]
 pub mod progress;
 #[doc(hidden)]
 pub mod receipts;
@@ -38,6 +40,8 @@ pub mod receipts;
 pub mod renewal;
 #[doc(hidden)]
 pub mod roots;
+#[doc(hidden)]
+pub mod rotation;
 #[doc(hidden)]
 pub mod summary;
 #[doc(hidden)]

@@ -177,7 +177,7 @@ impl License {
         let title = page.tone(Tone::Strong, &format!("{} ({})", self.product, self.id));
         page.line(title);
         let (tone, serving) = self.serving_in_words();
-        let facts = [
+        let mut facts = vec![
             ("serving", page.tone(tone, &serving)),
             ("seats held", self.seats_in_words()),
             ("waiting", self.waiting.to_string()),
@@ -192,6 +192,10 @@ impl License {
             ("vendor", self.vendor.clone()),
             ("serial", self.serial.to_string()),
         ];
+        if hides_shares(std::slice::from_ref(self), page) {
+            facts.retain(|(name, _)| !["shares", "signed for this term"].contains(name));
+            return page.facts(&facts);
+        }
         page.facts(&facts);
         let containers =
             self.shares.iter().map(|share| format!("node-{} {}", share.node, share.container));
@@ -223,7 +227,7 @@ pub fn license_table_with(
     withheld: bool,
     page: &mut Page,
 ) {
-    let validity = validity::by_license(validity);
+    let (validity, has_shares) = (validity::by_license(validity), !hides_shares(licenses, page));
     let rows = licenses.iter().map(|license| {
         let current = validity.get(license.id.as_str()).and_then(|it| it.current.as_ref());
         let serving = match license.serving {
@@ -231,21 +235,23 @@ pub fn license_table_with(
             true => Cell::toned(Tone::Good, "yes"),
             false => Cell::toned(Tone::Bad, "no"),
         };
-        vec![
+        let mut row = vec![
             Cell::from(license.product.clone()),
             license.id.clone().into(),
             license.serial.to_string().into(),
             license.seats_in_words().into(),
             license.waiting.to_string().into(),
             license.until(current).into(),
-            Cell::toned(license.shares_tone(), license.shares_in_words()),
-            serving,
-        ]
+        ];
+        row.extend(
+            has_shares.then(|| Cell::toned(license.shares_tone(), license.shares_in_words())),
+        );
+        row.push(serving);
+        row
     });
-    page.table(
-        &["product", "license", "serial", "held", "waiting", "until", "shares by node", "serving"],
-        rows,
-    );
+    let mut header = vec!["product", "license", "serial", "held", "waiting", "until"];
+    header.extend(has_shares.then_some("shares by node").into_iter().chain(["serving"]));
+    page.table(&header, rows);
     // Below the table, whose rows they would make too long to read.
     show_problems(licenses, page);
 }
@@ -268,7 +274,7 @@ pub fn license_summary(
         "licenses",
         format!("{} installed, {serving} serving; see `trine license list`", licenses.len()),
     )];
-    facts.extend(shares.iter().map(|(words, group)| {
+    facts.extend(shares.iter().filter(|_| !hides_shares(licenses, page)).map(|(words, group)| {
         (
             "shares by node",
             page.tone(group[0].shares_tone(), &format!("{} with {words}", group.len())),
@@ -276,6 +282,11 @@ pub fn license_summary(
     }));
     page.facts(&facts);
     show_problems(licenses, page);
+}
+
+/// A single server's shares matter only when one is missing.
+fn hides_shares(licenses: &[License], page: &Page) -> bool {
+    page.is_single_server && licenses.iter().all(|it| matches!(it.shares_tone(), Tone::Good))
 }
 
 fn show_problems(licenses: &[License], page: &mut Page) {

@@ -41,8 +41,12 @@ impl Console {
             text.push('\n');
             return self.raw(text.as_bytes());
         }
-        let mut page =
-            Page { text: String::new(), terminal: self.stdout_is_terminal, color: self.color };
+        let mut page = Page {
+            text: String::new(),
+            terminal: self.stdout_is_terminal,
+            color: self.color,
+            is_single_server: false,
+        };
         human(&mut page);
         self.raw(page.text.as_bytes())
     }
@@ -120,6 +124,9 @@ pub struct Page {
     text: String,
     terminal: bool,
     color: bool,
+    /// Leaves out the nodes within a single server while they are healthy.
+    #[doc(hidden)]
+    pub is_single_server: bool,
 }
 
 /// How a word stands out, on a terminal only.

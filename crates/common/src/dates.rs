@@ -18,10 +18,7 @@ pub fn parse_date(text: &str) -> Result<WallTime, String> {
     if let Ok(timestamp) = text.parse::<Timestamp>() {
         return Ok(WallTime(timestamp.as_millisecond()));
     }
-    let iso = text.parse::<Date>().ok().filter(|_| text.len() == "2027-01-31".len());
-    // In 27-jan-31, either number could be the year.
-    let named_month = || Date::strptime("%d-%b-%Y", text).ok().filter(|date| date.year() >= 1000);
-    iso.or_else(named_month)
+    parse_day(text)
         .map(DateTime::from)
         .or_else(|| DateTime::strptime("%Y-%m-%dT%H:%M:%SZ", text).ok())
         .map(|time| WallTime(time.duration_since(EPOCH).as_secs() * 1_000))
@@ -29,6 +26,18 @@ pub fn parse_date(text: &str) -> Result<WallTime, String> {
             "write a date as 2027-01-31 or 31-jan-2027 (UTC), or a time as 2027-01-31T18:00:00Z"
                 .to_owned()
         })
+}
+
+/// Reads `2027-01-31`, or a day with its month in English, such as `31 Jan 2027`.
+fn parse_day(text: &str) -> Option<Date> {
+    let iso = text.parse::<Date>().ok().filter(|_| text.len() == "2027-01-31".len());
+    let words = text.split(|it: char| it.is_whitespace() || "-.,/".contains(it));
+    let words = words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join("-");
+    let named = ["%d-%b-%Y", "%d-%B-%Y", "%b-%d-%Y", "%B-%d-%Y"].into_iter();
+    // In 27-jan-31, either number could be the year.
+    iso.or_else(|| {
+        named.flat_map(|format| Date::strptime(format, &words)).find(|date| date.year() >= 1000)
+    })
 }
 
 /// Whether an end date means "no end": `permanent`, or FlexNet's year 0, as in `1-jan-0`.
@@ -59,7 +68,7 @@ pub fn parse_last_day(text: &str) -> Result<WallTime, String> {
     /// 9999-12-31T23:59:59Z
     const LATEST: WallTime = WallTime(253_402_300_799_000);
     let time = parse_date(text)?;
-    let is_day = text.trim().len() <= "31-jan-2027".len();
+    let is_day = parse_day(text.trim()).is_some();
     Ok(if is_day { time.plus_millis(86_400_000).min(LATEST) } else { time })
 }
 

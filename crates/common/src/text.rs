@@ -14,6 +14,21 @@ pub fn product_name(text: &str) -> Result<String, InvalidName> {
     parse_product(text).map(|name| name.to_string())
 }
 
+/// A name without the invisible characters that pasting adds. A joiner stays within scripts such as
+/// Persian, where it is part of the spelling.
+#[doc(hidden)]
+pub fn without_invisible(name: &str) -> std::borrow::Cow<'_, str> {
+    if name.is_ascii() {
+        return name.into();
+    }
+    let shown: Vec<char> = name.chars().filter(|it| !license::product::is_invisible(*it)).collect();
+    let is_joiner = |it: char| matches!(it, '\u{200c}' | '\u{200d}');
+    let joins = |at: usize| shown.get(at).is_some_and(|it| *it > '\u{52f}' && !is_joiner(*it));
+    let kept = (0..shown.len())
+        .filter(|at| !is_joiner(shown[*at]) || (joins(at.wrapping_sub(1)) && joins(at + 1)));
+    kept.map(|at| shown[at]).collect()
+}
+
 /// Escapes invisible characters that reorder or break a line, as in `\u{202e}`.
 /// Joiners stay: Persian, Indic scripts and emoji need them.
 pub fn visible(text: &str) -> String {
@@ -60,6 +75,7 @@ mod tests {
     fn ordinary_names_are_unchanged() {
         for name in ["", "ci@build-7", "cn=press;o=works", "שלום", "می\u{200c}روم"] {
             assert_eq!(csv_field(name), name);
+            assert_eq!(without_invisible(&format!("\u{200d}{name}\u{200b}\u{200c}\u{ad}")), name);
         }
     }
 }

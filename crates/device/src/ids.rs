@@ -102,7 +102,21 @@ fn from_text(text: &str, reader: Reader<'_>) -> Result<IdList, String> {
     if text.contains('\0') {
         return Err("it is not a text file; save the sheet as CSV".into());
     }
-    let text = text.replace("\r\n", "\n").replace('\r', "\n").replace(input::BOM, "");
+    let mut text = text.replace("\r\n", "\n").replace('\r', "\n").replace(input::BOM, "");
+    let head: Vec<_> =
+        text.lines().filter(|it| !it.is_empty() && !it.starts_with("# ")).take(HEAD_ROWS).collect();
+    let spaced =
+        head.iter().filter(|it| !it.contains(['|', ',', ';', '\t']) && notation::are_columns(it));
+    if 2 * spaced.filter(|it| it.split_whitespace().any(is_id)).count() >= head.len() {
+        let cells = |line: &str| {
+            line.split_whitespace().collect::<Vec<_>>().join(if line.starts_with("# ") {
+                " "
+            } else {
+                "\t"
+            }) + "\n"
+        };
+        text = text.lines().map(cells).collect();
+    }
     let split_rows = |delimiter: &u8| {
         rows(&text, *delimiter).take(HEAD_ROWS).filter(|row| row.cells.len() > 1).count()
     };
@@ -396,6 +410,17 @@ mod tests {
             let message = from_text(text, None).expect_err(text);
             assert!(message.contains(expected), "{message}");
         }
+    }
+
+    #[test]
+    fn spaces_can_separate_columns() {
+        let ids = ["00124b0001a2b301", "00124b0001a2b302"].map(|id| parse(id).unwrap());
+        let text = "# lot 7\n 9 00124b0001a2b301\n10  00:12:4b:00:01:a2:b3:02\n";
+        assert!(from_text(text, None).unwrap_err().contains("--column"));
+        assert_eq!(from_text(text, Some("2")).unwrap().ids, ids);
+        assert_eq!(from_text(&format!("no uid\n{text}"), None).unwrap().ids, ids);
+        assert!(parse("00124b0001a2b301 07").unwrap_err().contains("columns"));
+        assert_eq!(parse("00 12 4b 00 01 a2 b3 01"), Ok(ids[0]));
     }
 
     #[test]

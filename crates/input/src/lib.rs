@@ -7,12 +7,14 @@
 
 mod armor;
 mod file;
+mod name;
 mod pasted;
 mod place;
 mod text;
 
 pub use armor::{ArmorError, to_armor, to_binary};
 pub use file::{read, read_text};
-pub use pasted::to_code;
+pub use name::{escape_name, unescape_name};
+pub use pasted::{to_code, to_plain};
 pub use place::place;
 pub use text::{BOM, to_pem, to_utf8};

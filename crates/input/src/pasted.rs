@@ -15,7 +15,8 @@ pub fn to_code(pasted: &str, length: usize) -> String {
 
 /// Removes invisible characters, and turns each dash into `-`. Bytes that are not UTF-8 are
 /// taken as Windows-1252.
-pub(crate) fn to_plain(bytes: &[u8]) -> String {
+#[doc(hidden)]
+pub fn to_plain(bytes: &[u8]) -> String {
     let legacy = |byte: &u8| if matches!(byte, 0x96 | 0x97) { '-' } else { char::from(*byte) };
     let characters = bytes
         .utf8_chunks()

@@ -111,6 +111,8 @@ pub struct Model {
     held: Vec<Id>,
     /// Waiting ids, in order of arrival.
     queue: Vec<Id>,
+    /// Requests that found no seat, and when. They count as waiting for idle ones.
+    refused: Vec<(Ask, Options, u64)>,
     /// By product. A queue without an entry is due for a review.
     reviewed: BTreeMap<&'static str, review::Conditions>,
     level: u16,
@@ -152,6 +154,7 @@ impl Model {
             known: BTreeMap::new(),
             held: Vec::new(),
             queue: Vec::new(),
+            refused: Vec::new(),
             reviewed: BTreeMap::new(),
             level: 1,
             tokens: 0,

@@ -94,7 +94,10 @@ impl Model {
             return Said::Refused("heartbeat_stale");
         }
         self.heard.insert(node, (self.clock, count));
-        self.date.hear(node, wall, self.clock, self.members);
+        if let Some(lasted) = self.date.hear(node, wall, self.clock, self.members, self.level) {
+            let date = self.date.at(self.clock).map(|date| date - lasted);
+            self.used.values_mut().for_each(|used| used.first = used.first.min(date));
+        }
         self.promote();
         Said::Done
     }
@@ -128,6 +131,7 @@ impl Model {
             if self.serves(&next).is_ok() {
                 let id = next.id;
                 self.licenses[place] = (next, None);
+                self.note_begun(id);
                 self.mark_surplus(id);
             }
         }

@@ -208,8 +208,14 @@ impl Model {
         let is_awaited = || {
             let others =
                 self.leases(ask.product).filter(|(it, seat)| it.id != ask.id && seat.reclaiming);
-            self.line(ask.product).len() as u64
-                > self.free(ask.product, &Vec::new()) + others.count() as u64
+            let refused = self.refused.iter().filter(|(it, options, at)| {
+                it.product == ask.product
+                    && self.clock - at < 300_000
+                    && !self.denies(it, options, None)
+            });
+            (self.level < 4 || self.serves(self.current(seat.parts[0].0)).is_ok())
+                && (self.line(ask.product).len() + refused.count()) as u64
+                    > self.free(ask.product, &Vec::new()) + others.count() as u64
         };
         self.matching(ask).any(|rule| match rule.effect {
             Effect::Idle { timeout, if_waiting } => {

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use super::counts::{Parts, Refused};
+use super::policy::{Effect, Rule};
 use super::{AHEAD, Ask, Extras, Fate, Id, Known, Model, SESSION, Said, Seat, Stands, Subject};
 
 /// What a request states besides [`Ask`] and [`Extras`]. Users and machines are numbered like
@@ -78,6 +79,8 @@ impl Model {
         if options.more.iter().any(|item| self.get(item.id).is_some()) {
             return Said::Refused("id_reused");
         }
+        let who = |ask: &Ask, it: &Options| (ask.product, ask.subject, it.user, it.machine);
+        self.refused.retain(|it| who(&it.0, &it.1) != who(ask, &options));
         let known = Known {
             id: ask.id,
             subject: ask.subject,
@@ -99,7 +102,12 @@ impl Model {
                 self.wait(ask)
             }
             Err((why @ "term_unsigned", _)) => Said::Refused(why),
-            Err((why, _)) => {
+            Err((why, may_wait)) => {
+                let counts_waiters =
+                    |it: &Rule| matches!(it.effect, Effect::Idle { if_waiting: true, .. });
+                if may_wait && self.level >= 4 && self.rules.iter().any(counts_waiters) {
+                    self.refused.push((ask.clone(), known.options, self.clock));
+                }
                 self.refuse(ask.id, why);
                 Said::Refused(why)
             }

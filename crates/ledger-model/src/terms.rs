@@ -56,7 +56,7 @@ pub enum Station {
 /// What has happened to a license. It outlives updates.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Used {
-    first: Option<i64>,
+    pub(super) first: Option<i64>,
     in_emergency: bool,
     is_removed: bool,
     /// The machines of each named user.
@@ -214,8 +214,16 @@ impl Model {
         }
     }
 
+    /// The date never returns to before the start of a license that has served.
+    pub(super) fn note_begun(&mut self, license: u32) {
+        if let Some(start) = self.terms(self.current(license)).from {
+            self.date.raise(start, self.clock);
+        }
+    }
+
     /// A grant starts the usage period and assigns a named user.
     pub(super) fn note_use(&mut self, license: u32, options: &Options) {
+        self.note_begun(license);
         let (terms, date) = (self.terms(self.current(license)), self.date.at(self.clock));
         let used = self.used.entry(license).or_default();
         used.first = used.first.or(terms.usage_period.and(date));

@@ -3,5 +3,6 @@
 
 pub(crate) mod bearer;
 pub(crate) mod firm;
+pub(crate) mod joining;
 pub(crate) mod revoked;
 pub(crate) mod trust;

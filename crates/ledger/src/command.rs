@@ -38,6 +38,8 @@ pub use terms::{Consume, NamedUser, RuleRefusal, StartEmergency};
 pub use trust::{Anchor, AnchorId, Anchors, Distrust, Trust, TrustRefusal};
 
 pub use self::restore::{Blob, Restore, RestoreFinish, RestorePart, RestorePlan, RestoreRefusal};
+#[doc(hidden)]
+pub use crate::auth::joining::{AccessChange, JoinCode, JoinRefusal, Machine};
 pub use crate::bound::Bound;
 use crate::name::{HolderName, Subject};
 use crate::policy::{ApplyPolicy, PolicyPart};
@@ -190,6 +192,12 @@ pub enum Command {
     /// A renewal whose holder accepts a lease beyond its TTL.
     #[doc(hidden)]
     RenewLonger(RenewIdle),
+    /// Changes who may call.
+    #[doc(hidden)]
+    Access(Box<AccessChange>),
+    /// Uses up units for a project.
+    #[doc(hidden)]
+    ConsumeFor(Consume, crate::name::Name),
 }
 
 /// Who forms the cluster, and whom it trusts.

@@ -205,7 +205,11 @@ impl Ledger {
             Command::RemoveLicense(body) => return done(self.remove_license(body, entry)),
             Command::PolicyPart(body) => return done(self.stage_policy(body)),
             Command::ApplyPolicy(body) => return done(self.apply_policy(body, entry)),
-            Command::Consume(body) => return done(self.consume(body, entry)),
+            Command::Consume(body) => return done(self.consume(body, None, entry)),
+            Command::ConsumeFor(body, project) => {
+                return done(self.consume(body, Some(project), entry));
+            }
+            Command::Access(body) => return done(self.change_access(body, entry)),
             Command::StartEmergency(body) => return done(self.start_emergency(body, entry)),
             Command::AddNamedUser(body) => return done(self.add_named_user(body, entry)),
             Command::RemoveNamedUser(body) => return done(self.remove_named_user(body, entry)),

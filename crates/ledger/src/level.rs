@@ -37,7 +37,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::FOUR,
-        "licenses chosen by the features that a request needs, bought licenses before trials, free seats for the leases of an ended license, automatic syncing with a portal, usage reports by license, maintenance windows, and a minimum TTL",
+        "licenses chosen by the features that a request needs, bought licenses before trials, free seats for the leases of an ended license, automatic syncing with a portal, usage reports by license, maintenance windows, a minimum TTL, join codes, callers without a credential, required projects, revoking certificates by name, a corrected idle rule, and undoing a short jump of the date",
     ),
 ];
 
@@ -83,7 +83,11 @@ impl Command {
             | Self::SignNodeTerm(_)
             | Self::RenewIdle(_)
             | Self::Account(_) => Level::THREE,
-            Self::RecordPortal(_) | Self::SetMaintenance(_) | Self::RenewLonger(_) => Level::FOUR,
+            Self::RecordPortal(_)
+            | Self::SetMaintenance(_)
+            | Self::RenewLonger(_)
+            | Self::Access(_)
+            | Self::ConsumeFor(..) => Level::FOUR,
             Self::Unlock(_)
             | Self::RotateRoot(_)
             | Self::RemoveLicense(_)
@@ -160,6 +164,7 @@ impl Refusal {
             | Self::Trust(_) => Level::LOWEST,
             Self::Rule(rule) => rule.level(),
             Self::Policy(rule) if matches!(**rule, PolicyRefusal::Unborrowable(..)) => Level::THREE,
+            Self::Policy(rule) if matches!(**rule, PolicyRefusal::Project(..)) => Level::FOUR,
             Self::Policy(_) => Level::TWO,
             Self::ReleaseLocked | Self::OptionsInvalid | Self::Firm(_) | Self::TableFull { .. } => {
                 Level::TWO

@@ -224,3 +224,16 @@ pub const MAINTENANCE_MILLIS_MAX: u64 = 4 * 60 * 60 * 1_000;
 /// The highest minimum TTL, in milliseconds.
 #[doc(hidden)]
 pub const MINIMUM_TTL_MILLIS_MAX: u64 = 60 * 60 * 1_000;
+
+/// Join codes.
+pub(crate) const JOIN_CODES_MAX: u64 = 10_000;
+/// Joined machines.
+pub(crate) const MACHINES_MAX: u64 = 250_000;
+/// A joined machine's credential ends when it has not been used for so long.
+pub(crate) const MACHINE_UNUSED_MILLIS: u64 = 400 * 86_400_000;
+/// Subjects whose certificates are revoked by name.
+pub(crate) const REVOKED_NAMES_MAX: u64 = 10_000;
+/// How long a request that was refused for lack of seats counts as waiting for idle ones.
+pub(crate) const REFUSAL_WAITS_MILLIS: u64 = 5 * 60_000;
+/// The cluster time after which a large jump of the date is permanent.
+pub(crate) const JUMP_LASTS_MILLIS: u64 = 86_400_000;

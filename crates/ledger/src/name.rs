@@ -56,6 +56,13 @@ impl Subject {
         Self::parse(&format!("{ACCOUNT_PREFIX}{account}/{user}{device}"))
     }
 
+    /// Whether it is a caller without a credential.
+    #[doc(hidden)]
+    pub fn is_anonymous(&self) -> bool {
+        let id = self.as_str().strip_prefix("app:anonymous/");
+        id.is_some_and(|id| id.len() == 24 && id.bytes().all(|it| it.is_ascii_hexdigit()))
+    }
+
     /// The account that it belongs to.
     pub fn account(&self) -> Option<&str> {
         Some(self.split()?.0)

@@ -146,6 +146,9 @@ pub enum Effect {
     /// Extends their leases to this many milliseconds, if their clients accept that (level 4).
     #[doc(hidden)]
     MinimumTtl(u64),
+    /// Refuses their requests without one of [`Policy::projects`] (level 4).
+    #[doc(hidden)]
+    RequireProject,
 }
 
 /// Whose seats count toward a maximum.
@@ -190,7 +193,7 @@ impl Rule {
         let is_new =
             matches!(self.effect, Idle { .. } | MaximumTtl(_) | ShowHolders | Unborrowable(_));
         match self.effect {
-            Effect::MinimumTtl(_) => Level::FOUR,
+            Effect::MinimumTtl(_) | Effect::RequireProject => Level::FOUR,
             _ if is_new || self.conditions.is_some() => Level::THREE,
             _ => Level::TWO,
         }
@@ -267,6 +270,14 @@ pub fn is_valid_name(name: &str) -> bool {
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(char::is_control)
 }
 
+/// What all spellings of a project have in common: lower case, single spaces between words, and
+/// no invisible characters.
+#[doc(hidden)]
+pub fn project_key(name: &str) -> String {
+    let visible = fold(&name.replace(license::product::is_invisible, ""));
+    visible.split([' ', '\u{a0}']).filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
+}
+
 impl Policy {
     /// The users that a group has from LDAP; `None` if it was never synced.
     pub fn synced_users(&self, group: &Group) -> Option<&Vec<String>> {
@@ -283,6 +294,18 @@ impl Policy {
     #[doc(hidden)]
     pub fn time_zone(&self) -> Option<&str> {
         self.settings()?.hosts.first().map(String::as_str)
+    }
+
+    /// The projects that satisfy a rule which requires one; any if empty (level 4).
+    #[doc(hidden)]
+    pub fn projects(&self) -> &[String] {
+        self.settings().map_or(&[], |settings| &settings.subjects)
+    }
+
+    /// From where applications need no credential (level 4).
+    #[doc(hidden)]
+    pub fn anonymous_subnets(&self) -> &[Subnet] {
+        self.settings().map_or(&[], |settings| &settings.subnets)
     }
 
     fn settings(&self) -> Option<&Members> {
@@ -316,6 +339,7 @@ impl Policy {
             (self.rules.len(), RULES_MAX, "rules"),
             (self.groups.len(), RULES_MAX, "groups"),
             (self.user_domains().len(), DOMAINS_MAX, "user domains"),
+            (self.anonymous_subnets().len(), PATTERNS_MAX, "anonymous subnets"),
             (members, MEMBERS_MAX, "members"),
             (names().filter(|name| matcher::is_pattern(name)).count(), PATTERNS_MAX, "patterns"),
             (self.rules.iter().map(pairs).sum(), PAIRS_MAX, "pairs of a product and a group"),

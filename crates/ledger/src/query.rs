@@ -174,7 +174,7 @@ impl Ledger {
 
     /// Whom a bearer token stands for, unless it has expired on the wall floor.
     pub fn find_token(&self, digest: &[u8; 32]) -> Option<Subject> {
-        let bearer = self.state.bearers.get(digest)?;
+        let Some(bearer) = self.state.bearers.get(digest) else { return self.find_machine(digest) };
         self.is_valid(bearer).then(|| bearer.subject.clone())
     }
 

@@ -23,6 +23,7 @@ pub(crate) mod pool;
 pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod recent_rows;
+pub(crate) mod reclaim;
 pub(crate) mod requests;
 pub(crate) mod serve;
 mod surplus;

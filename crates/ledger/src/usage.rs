@@ -13,6 +13,7 @@ pub mod audit;
 mod denials;
 pub mod detail;
 pub(crate) mod history;
+mod rename;
 
 use license::product::{ClusterId, LicenseId, LicenseSerial, ProductName, WallTime};
 use license::terms::Counting;

@@ -310,6 +310,16 @@ impl fmt::Display for NodeId {
     }
 }
 
+/// Whether a character shows nothing and belongs to no spelling. The two joiners are not among
+/// these, because Persian and Indic scripts need them. The ledger uses this list, so it is fixed.
+#[doc(hidden)]
+pub fn is_invisible(character: char) -> bool {
+    matches!(
+        u32::from(character),
+        0xad | 0x34f | 0x61c | 0x115f | 0x1160 | 0x180e | 0x200b | 0x200e | 0x200f | 0x2028..=0x202e | 0x2060..=0x206f | 0x3164 | 0xfe00..=0xfe0f | 0xfeff | 0xffa0 | 0xe0000..=0xe007f
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

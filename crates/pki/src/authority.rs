@@ -30,7 +30,7 @@ pub struct Validity {
 
 impl Validity {
     /// How far clocks may differ between the issuer and whoever checks.
-    const SLACK: Duration = Duration::from_secs(60 * 60);
+    pub(crate) const SLACK: Duration = Duration::from_secs(60 * 60);
 
     /// Valid for `period` from `now`, and from an hour before, so that a clock
     /// that is a little slow does not refuse a new certificate.

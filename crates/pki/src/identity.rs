@@ -66,8 +66,8 @@ impl Restricted {
 /// Who is at the other end: shown and parsed as `trine://ROLE/NAME`.
 ///
 /// A name is 1 to 120 of `A-Z a-z 0-9` and `-._~!$&'()*+,;=:@`: what a URI
-/// path segment holds without escapes, so it has one spelling only. A peer's
-/// name is always `node-N`.
+/// path segment holds without escapes, so it has one spelling only. Other letters and `\` are
+/// percent-encoded. A peer's name is always `node-N`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     role: Role,
@@ -115,10 +115,19 @@ impl Identity {
     /// An identity of this role and name.
     pub fn new(role: Role, name: &str) -> Result<Self, InvalidIdentity> {
         let invalid = |rule| InvalidIdentity { value: name.chars().take(80).collect(), rule };
+        let name = &input::escape_name(name);
         if name.is_empty() || name.len() > Self::NAME_LENGTH_MAX {
-            return Err(invalid("a name is 1 to 120 characters long"));
+            return Err(invalid(
+                "a name is 1 to 120 characters long; one outside ASCII counts as 6 to 12",
+            ));
         }
-        if !name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&b)) {
+        let plain = input::unescape_name(name);
+        if plain.contains('%')
+            || input::escape_name(&plain) != *name
+            || !name
+                .bytes()
+                .all(|b| b.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@%".contains(&b))
+        {
             return Err(invalid("a name is made of letters, digits and -._~!$&'()*+,;=:@"));
         }
         if role == Role::Peer && node_number(name).is_none() {
@@ -204,8 +213,11 @@ impl FromStr for Identity {
             value: uri.chars().take(80).collect(),
             rule: "write it as trine://peer/node-N, or trine://ROLE/NAME with application, operator, viewer or backup",
         };
-        let (role, name) =
-            uri.strip_prefix(SCHEME).and_then(|path| path.split_once('/')).ok_or_else(wrong)?;
+        let (role, name) = uri
+            .strip_prefix(SCHEME)
+            .filter(|it| input::escape_name(it) == *it)
+            .and_then(|path| path.split_once('/'))
+            .ok_or_else(wrong)?;
         if let Some(role) = Restricted::parse(role) {
             return Self::restricted(role, name);
         }

@@ -17,6 +17,8 @@ mod container;
 mod credentials;
 mod enroller;
 mod identity;
+#[doc(hidden)]
+pub mod joining;
 mod pem;
 mod profile;
 mod public;

@@ -2,7 +2,7 @@
 //! that were revoked, and what the date is. Replaced while the
 //! process runs; every handshake asks anew.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -88,6 +88,8 @@ impl OutOfDate for CredentialError {
 struct Believed {
     cas: Vec<Ca>,
     revoked: Arc<BTreeSet<Fingerprint>>,
+    /// Subjects whose certificates are revoked if they were issued before the time.
+    revoked_names: Arc<BTreeMap<String, UnixTime>>,
     /// Nodes that belong to the cluster no more.
     gone: Arc<BTreeSet<u64>>,
     /// `None` while no CA is believed.
@@ -117,6 +119,7 @@ impl Trust {
         let believed = Believed {
             cas: Vec::new(),
             revoked: Arc::default(),
+            revoked_names: Arc::default(),
             gone: Arc::default(),
             judges: None,
         };
@@ -146,6 +149,21 @@ impl Trust {
         if *self.current().revoked != revoked {
             self.change(|believed| believed.revoked = Arc::new(revoked));
         }
+    }
+
+    /// Refuses the certificates of exactly these subjects that were issued before the time.
+    #[doc(hidden)]
+    pub fn refuse_names(&self, names: BTreeMap<String, UnixTime>) {
+        if *self.current().revoked_names != names {
+            self.change(|believed| believed.revoked_names = Arc::new(names));
+        }
+    }
+
+    /// Whether a certificate of this subject, valid `from` then, is refused by its name.
+    #[doc(hidden)]
+    pub fn is_name_revoked(&self, subject: &str, from: UnixTime) -> bool {
+        let issued = from.as_secs().saturating_add(crate::Validity::SLACK.as_secs());
+        self.current().revoked_names.get(subject).is_some_and(|before| issued < before.as_secs())
     }
 
     /// These nodes belong to the cluster no more, and are to hear that from its
@@ -229,7 +247,12 @@ impl Trust {
     /// Those who judge `certificate`, unless it is refused at once.
     fn judges_of(&self, certificate: &CertificateDer<'_>) -> Result<Judges, Error> {
         let current = self.current();
-        if current.revoked.contains(&Fingerprint::of(certificate)) {
+        let is_named = |it: Summary| {
+            it.identity.is_ok_and(|who| self.is_name_revoked(&who.subject(), it.from))
+        };
+        if current.revoked.contains(&Fingerprint::of(certificate))
+            || (!current.revoked_names.is_empty() && Summary::of(certificate).is_ok_and(is_named))
+        {
             return Err(CertificateError::Revoked.into());
         }
         current.judges.clone().ok_or_else(|| CertificateError::UnknownIssuer.into())
@@ -352,6 +375,25 @@ impl ServerCertVerifier for Servers {
         let verify =
             |at| judges.servers.verify_server_cert(certificate, intermediates, name, ocsp, at);
         self.0.in_date(now, verify)
+    }
+
+    tls_signatures!();
+}
+
+/// Accepts any server's certificate.
+#[derive(Debug)]
+pub(crate) struct AnyServer;
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        Ok(ServerCertVerified::assertion())
     }
 
     tls_signatures!();

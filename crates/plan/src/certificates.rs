@@ -197,17 +197,14 @@ impl Certificates {
     }
 
     /// The operators and applications whose certificates are in use. One that was issued for
-    /// less than a year keeps its end.
+    /// less than a year, or has more than that left, keeps its end.
     pub(crate) fn clients(&self) -> Result<Vec<Subject>, Failure> {
         let mut clients = Vec::new();
-        for Filed { certificate, superseded, revoked, .. } in certificates::all(&self.dir)? {
+        for Filed { certificate, .. } in certificates::live_clients(&self.dir, self.now)? {
             let Ok(identity) = &certificate.identity else { continue };
-            let left = certificate.expires.as_secs().saturating_sub(self.now.as_secs());
-            if left > 0 && !superseded && !revoked && identity.role() != Role::Peer {
-                let period =
-                    if certificate.lifetime() < YEAR { Duration::from_secs(left) } else { YEAR };
-                clients.push(Subject { period, ..Subject::of(identity, &[])? });
-            }
+            let left = Duration::from_secs(certificate.expires.as_secs() - self.now.as_secs());
+            let period = if certificate.lifetime() < YEAR { left } else { left.max(YEAR) };
+            clients.push(Subject { period, ..Subject::of(identity, &[])? });
         }
         Ok(clients)
     }

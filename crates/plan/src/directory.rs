@@ -127,7 +127,21 @@ impl PlanDir<'_> {
         let first = self.0.join(format!("{}.credentials", spec.application));
         write_credentials(&first, spec, &certificates, &spec.application()?)?;
         planned.credentials = Some(first);
-        for (file, subject) in self.credentials_files()? {
+        let mut files = self.credentials_files()?;
+        // A rotation covers those whose first file came from elsewhere, such as a single server.
+        for client in if self.is_rotating() { certificates.clients()? } else { Vec::new() } {
+            if client.stem != spec.operator()?.stem
+                && files.iter().all(|it| it.1.stem != client.stem)
+            {
+                let names =
+                    client.stem.strip_prefix("application-").into_iter().chain([&*client.stem]);
+                let path = names
+                    .map(|name| self.0.join(format!("{name}.credentials")))
+                    .find(|path| !path.exists() && files.iter().all(|it| it.0 != *path));
+                files.extend(path.map(|path| (path, client)));
+            }
+        }
+        for (file, subject) in files {
             // One that has expired must not keep the others from being written.
             if certificates.load(&subject).is_ok() {
                 write_credentials(&file, spec, &certificates, &subject)?;

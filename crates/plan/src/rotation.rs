@@ -199,6 +199,14 @@ impl PlanDir<'_> {
         Ok(())
     }
 
+    /// Who last called with a certificate of the old CA, and the names of the tokens.
+    pub async fn old_callers(self) -> Result<(Vec<String>, Vec<String>), Failure> {
+        let connection = Connection::to(self.target()?).await?;
+        let nodes: Vec<_> = self.nodes()?.iter().map(|node| node.endpoint()).collect();
+        let callers = admin::rotation::old_callers(&connection, &nodes, &self.pki(), &[]).await?;
+        Ok((callers, admin::rotation::token_names(&connection).await?.into_iter().collect()))
+    }
+
     /// Removes the old CA if all nodes use the new one, and rewrites all files. Tries once.
     pub async fn finish_rotation(self, now: WallTime) -> Result<Planned, Failure> {
         let live = self.follow(now).await?;

@@ -125,6 +125,7 @@ fn describe(policy: &Policy, rule: &Rule) -> String {
         }
         Effect::MaximumTtl(millis) => &format!("limits the TTL to {} for", show_millis(millis)),
         Effect::MinimumTtl(millis) => &format!("raises the TTL to {} for", show_millis(millis)),
+        Effect::RequireProject => "requires a project from",
         Effect::ShowHolders => "shows the holders to",
         Effect::Unborrowable(seats) => &format!("keeps {seats} from being borrowed by"),
     };

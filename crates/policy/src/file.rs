@@ -25,7 +25,7 @@ const MEMBER_KEYS: &[&str] = &["users", "hosts", "subnets", "credentials"];
 /// A kind of rule: its table, its own keys, and how to read them.
 struct Kind(&'static str, &'static [&'static str], fn(&mut Reader, &Value<'_>) -> Option<Effect>);
 
-const KINDS: [Kind; 14] = [
+const KINDS: [Kind; 15] = [
     Kind("allow", &[], |_, _| Some(Effect::Allow)),
     Kind("deny", &[], |_, _| Some(Effect::Deny)),
     Kind("reserve", &["seats"], reserve),
@@ -35,6 +35,7 @@ const KINDS: [Kind; 14] = [
     Kind("deny_borrow", &[], |_, _| Some(Effect::DenyBorrow)),
     Kind("max_borrow", &["period"], maximum_borrow),
     Kind("require", &["authenticated"], require),
+    Kind("require_project", &[], |_, _| Some(Effect::RequireProject)),
     Kind("idle", &["timeout", "only_if_waiting"], idle),
     Kind("max_ttl", &["ttl"], maximum_ttl),
     Kind("min_ttl", &["ttl"], minimum_ttl),
@@ -111,9 +112,17 @@ fn settings(reader: &mut Reader, document: &DeTable<'_>) -> Option<Group> {
         Err(why) if !jiff::tz::db().is_definitively_empty() => Err(why),
         _ => name(text),
     };
-    let domains = document.get("user_domains").into_iter().flat_map(items);
-    let domains = domains.filter_map(|value| reader.text(value, domain)).collect();
-    Group::settings(domains, document.get("time_zone").and_then(|value| reader.text(value, zone)))
+    let list = |key| document.get(key).into_iter().flat_map(items);
+    // See `Group::settings`.
+    let members = Members {
+        users: list("user_domains").filter_map(|value| reader.text(value, domain)).collect(),
+        hosts: Vec::from_iter(document.get("time_zone").and_then(|value| reader.text(value, zone))),
+        subjects: list("projects").filter_map(|value| reader.text(value, name)).collect(),
+        subnets: list("anonymous_subnets")
+            .filter_map(|value| reader.text(value, subnet::parse))
+            .collect(),
+    };
+    (members != Members::default()).then(|| Group { members, ..Group::default() })
 }
 
 /// The groups, sorted by name.
@@ -149,8 +158,8 @@ fn rule(reader: &mut Reader, kind: &Kind, value: &Value<'_>, groups: &[&str]) ->
     let form = format!("a table that begins with [[{heading}]]");
     let table = reader.expect(value, value.get_ref().as_table(), &form)?;
     reader.check_keys(table, &[RULE_KEYS, MEMBER_KEYS, own_keys].concat());
-    // Showing all holders to everyone needs no key.
-    if table.is_empty() && heading != "show_holders" {
+    // These need no key to apply to everyone.
+    if table.is_empty() && !matches!(heading, "show_holders" | "require_project") {
         reader.report(value, "this rule is empty; add products or requesters, or remove it");
     }
     if let Some(products) = table.get("products").filter(|products| items(products).is_empty()) {
@@ -249,6 +258,7 @@ fn members(reader: &mut Reader, table: &Value<'_>) -> Members {
 
 /// The subject of a credential: an application's, unless the name begins with `op:`.
 pub fn subject(credential: &str) -> String {
+    let credential = &input::escape_name(credential);
     match credential.split_once(':') {
         Some(("app" | "op", _)) => credential.to_owned(),
         _ => format!("app:{credential}"),
@@ -256,8 +266,9 @@ pub fn subject(credential: &str) -> String {
 }
 
 pub(crate) fn name(text: &str) -> Result<String, String> {
-    if is_valid_name(text) && text.trim() == text {
-        return Ok(text.to_owned());
+    let visible = common::text::without_invisible(text);
+    if is_valid_name(&visible) && visible.trim() == visible {
+        return Ok(visible.into_owned());
     }
     Err(format!(
         "{} is not a valid name; use 1 to {NAME_BYTES_MAX} bytes without control characters or outer spaces",

@@ -217,10 +217,11 @@ impl Session {
                 continue;
             }
             let login = names.iter().find_map(|attribute| values(&entry, attribute).next());
+            let login = login.map(|login| common::text::without_invisible(login).into_owned());
             if let Some(login) = login.filter(|login| is_valid_name(login)) {
                 enabled.extend((!is_disabled(&entry, now)).then(|| login.to_lowercase()));
                 self.logins.insert(login.to_lowercase());
-                self.users.insert(entry.dn.to_lowercase(), login.clone());
+                self.users.insert(entry.dn.to_lowercase(), login);
             }
         }
         Ok(&self.logins - &enabled)

@@ -21,3 +21,5 @@ pub use crate::explain::{Explanation, describe_requesters, explain, explain_in};
 pub use crate::file::{parse, subject};
 pub use crate::reader::Problem;
 pub use crate::review::{Capacities, diff, warnings};
+#[doc(hidden)]
+pub use crate::subnet::parse as parse_subnet;

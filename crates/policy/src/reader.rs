@@ -16,7 +16,8 @@ pub(crate) fn misplaced(key: &str) -> String {
 }
 
 /// The keys that precede all tables.
-pub(crate) const SETTINGS: &[&str] = &["user_domains", "time_zone"];
+pub(crate) const SETTINGS: &[&str] =
+    &["user_domains", "time_zone", "projects", "anonymous_subnets"];
 
 pub(crate) type Value<'a> = Spanned<DeValue<'a>>;
 

@@ -8,7 +8,7 @@ use ledger::policy::Subnet;
 use crate::reader::quoted;
 
 /// Reads `10.1.0.0/16`, `10.1.*.*`, a single address, or their IPv6 forms.
-pub(crate) fn parse(text: &str) -> Result<Subnet, String> {
+pub fn parse(text: &str) -> Result<Subnet, String> {
     match text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
         Ok(net) => Ok(Subnet::new(net.network(), net.netmask())),
         Err(_) => wildcards(text).ok_or_else(|| {

@@ -16,6 +16,7 @@ use common::failure::Failure;
 use jiff::Timestamp;
 use ledger::command::{Ending, Requester, Token};
 use ledger::name::{HolderName, Name, Subject};
+use ledger::policy::project_key;
 use ledger::time::ClusterTime;
 use ledger::usage::detail::Detail;
 use ledger::usage::{Fact, Held};
@@ -69,6 +70,8 @@ pub(crate) struct Tally<'a> {
     live: BTreeMap<Token, Live>,
     /// The projects of all live leases.
     projects: BTreeMap<Token, Name>,
+    /// The project of the units that are recorded next.
+    units_project: Option<Name>,
     /// That of the latest slot.
     month: String,
     spans: Vec<Span>,
@@ -86,8 +89,8 @@ struct Caller<'a> {
     subject: &'a Subject,
     holder: Option<&'a HolderName>,
     requester: &'a Requester,
-    /// `None` for denials and units, which record no project.
-    project: Option<&'a str>,
+    /// Denials record none.
+    project: Option<&'a Name>,
 }
 
 impl Reader for Tally<'_> {
@@ -117,8 +120,12 @@ impl Reader for Tally<'_> {
         self.clock.within = at.within;
         self.clock.steps += u64::from(at.within);
         self.expire_denials(Some(at.time));
+        let project = self.units_project.take();
         match (fact, detail) {
             (Some(fact), _) => self.fact(at, fact, detail),
+            (_, Some(Detail::UnitsProject { project, .. })) => {
+                self.units_project = Some(project.clone())
+            }
             (_, Some(Detail::Reduced { seat, since, .. })) => {
                 self.replace(at, &Lease::new(seat.clone(), *since, detail));
             }
@@ -143,7 +150,7 @@ impl Reader for Tally<'_> {
                 _,
                 Some(Detail::UnitsConsumed { product, license, subject, requester, units, .. }),
             ) if at.within => {
-                let caller = Caller { subject, holder: None, requester, project: None };
+                let caller = Caller { subject, holder: None, requester, project: project.as_ref() };
                 let Some(accounts) = self.accounts_of(product, &caller) else { return };
                 add(&mut self.counts(product).units, *units);
                 if let Some(it) =
@@ -163,7 +170,11 @@ impl Reader for Tally<'_> {
 impl<'a> Tally<'a> {
     pub(crate) fn new(query: &Query, groups: Option<Groups<'a>>) -> Self {
         Self {
-            query: Query { user: query.user.as_deref().map(str::to_lowercase), ..query.clone() },
+            query: Query {
+                user: query.user.as_deref().map(str::to_lowercase),
+                project: query.project.as_deref().map(project_key),
+                ..query.clone()
+            },
             window_ms: u64::try_from(query.window.as_millis()).unwrap_or(u64::MAX),
             groups,
             clock: Clock::default(),
@@ -176,6 +187,7 @@ impl<'a> Tally<'a> {
             denials: Denials::default(),
             live: BTreeMap::new(),
             projects: BTreeMap::new(),
+            units_project: None,
             month: String::new(),
             spans: Vec::new(),
         }
@@ -256,7 +268,7 @@ impl<'a> Tally<'a> {
     fn hold(&mut self, at: Moment, lease: &Lease) {
         let Held { token, product, subject, holder, .. } = &lease.seat;
         let project = self.projects.get(token).cloned();
-        let project = Some(project.as_ref().map_or(NONE, Name::as_str));
+        let project = project.as_ref();
         let caller =
             Caller { subject, holder: Some(holder), requester: &lease.detail.requester, project };
         let Some(accounts) = self.accounts_of(product, &caller) else { return };
@@ -294,17 +306,20 @@ impl<'a> Tally<'a> {
     fn accounts_of(&mut self, product: &ProductName, caller: &Caller<'_>) -> Option<Vec<usize>> {
         let (query, &Caller { subject, holder, requester, project }) = (&self.query, caller);
         let user = user_name(requester.user.as_ref(), holder, Some(subject));
+        let project =
+            project.map(|it| it.as_str().trim()).filter(|it| !it.is_empty()).unwrap_or(NONE);
         let is_wanted = self.wants(product)
             && query.subject.as_ref().is_none_or(|wanted| wanted == subject)
             && query.holder.as_ref().is_none_or(|wanted| Some(wanted) == holder)
-            && query.project.as_deref().is_none_or(|wanted| Some(wanted) == project)
+            && query.project.as_deref().is_none_or(|wanted| wanted == project_key(project))
             && query.user.as_ref().is_none_or(|wanted| *wanted == user.to_lowercase());
         is_wanted.then(|| {
             let Some(groups) = self.groups else { return Vec::new() };
             let groups = groups(subject, requester).into_iter().map(|name| (Kind::Group, name));
             let machine = requester.machine.as_ref().map_or(NONE, Name::as_str);
             let names = groups.chain([(Kind::User, user), (Kind::Machine, machine)]);
-            let names = names.chain(project.map(|project| (Kind::Project, project)));
+            let project = self.accounts.project(project);
+            let names = names.chain([(Kind::Project, &*project)]);
             let mut rows: Vec<_> =
                 names.map(|(kind, name)| self.accounts.row(kind, product, name)).collect();
             // Several groups can fall into the row for all others.

@@ -165,6 +165,18 @@ pub struct Consume {
     pub machine: Option<String>,
 }
 
+/// The project of a [`Consume`]. It is in the call's context, because that struct cannot grow.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct Project(pub(crate) String);
+
+impl Project {
+    /// Empty if the request names none.
+    pub fn of(context: &Extensions) -> String {
+        context.get::<Self>().map(|it| it.0.clone()).unwrap_or_default()
+    }
+}
+
 /// A live lease.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Lease {

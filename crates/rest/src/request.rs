@@ -167,6 +167,9 @@ pub(crate) struct ConsumeRequest {
     /// Where they are used, in up to 128 bytes.
     #[schema(max_length = 128, pattern = r"^[^\x00-\x1f\x7f-\x9f]*$")]
     machine: Option<String>,
+    /// What they are charged to in reports, in up to 128 bytes.
+    #[schema(max_length = 128, pattern = r"^[^\x00-\x1f\x7f-\x9f]*$")]
+    project: Option<String>,
 }
 
 impl LeaseRequest {
@@ -290,6 +293,10 @@ impl HoldersQuery {
 }
 
 impl ConsumeRequest {
+    pub(crate) fn project(&self) -> Result<crate::Project, Problem> {
+        Ok(crate::Project(label("project", self.project.clone())?.unwrap_or_default()))
+    }
+
     pub(crate) fn validate(
         self,
         name: &str,

@@ -190,6 +190,7 @@ async fn consume<B: Backend>(
     let (mut head, body) = request.into_parts();
     let body: ConsumeRequest = read_json(&head.headers, body).await?;
     let key = IdempotencyKey::read(&head.headers, "consume")?;
+    head.extensions.insert(body.project()?);
     let request = body.validate(&path_parameter(&mut head).await, key)?;
     let has_key = request.key.is_some();
     match backend.consume(&head.extensions, request).await {

@@ -5,6 +5,7 @@ mod directory;
 mod forward;
 mod keys;
 mod owner;
+mod rotation;
 mod syncing;
 
 use std::convert::Infallible;
@@ -28,6 +29,7 @@ use node::clock::SystemClock;
 use node::config::Format;
 use node::host::Machine;
 use node::host::single::{self, Nodes};
+pub use rotation::Rotation;
 use serde::Serialize;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -102,6 +104,7 @@ impl ServeArgs {
         let dir = self.dir.resolve()?;
         let (address, names) = self.addresses()?;
         let _lock = dir.enter(false)?;
+        dir.complete_switch()?;
         let before = dir.state()?;
         let state =
             State { listen: self.listen, address, names, ..before.clone().unwrap_or_default() };
@@ -291,7 +294,8 @@ impl Ready {
             page.line(format_args!(
                 "  trine --context {context} license activate TICKET --portal URL"
             ));
-            page.line(format_args!("  trine serve credentials NAME --dir {dir}"));
+            page.line(format_args!("  trine --context {context} machine invite NAME --uses COUNT"));
+            page.line(format_args!("  or: trine serve credentials NAME --dir {dir}"));
         }
     }
 }

@@ -5,6 +5,7 @@ mod cost;
 mod crowd;
 mod expiry;
 mod failover;
+mod machines;
 mod pace;
 mod plan;
 mod policy;
@@ -139,6 +140,9 @@ pub struct Bench {
     /// each connection keeps to one of them
     #[arg(long, value_name = "N", requires = "spawn", conflicts_with = "products", value_parser = clap::value_parser!(u32).range(1..100_000))]
     accounts: Option<u32>,
+    /// With --spawn: join this many machines; the connections use their credentials
+    #[arg(long, value_name = "N", requires = "spawn", conflicts_with = "accounts", value_parser = clap::value_parser!(u32).range(1..=250_000))]
+    machines: Option<u32>,
     /// Do not ask for confirmation; implied by --spawn
     #[arg(long)]
     yes: bool,
@@ -353,7 +357,12 @@ impl Bench {
             let creating = Accounts::create(spawned, count, most, call.console);
             accounts = stop.run_until_cancelled(creating).await.transpose()?;
         }
-        let tokens = accounts.as_ref().map(|it| it.tokens(connections)).unwrap_or_default();
+        let mut tokens = accounts.as_ref().map(|it| it.tokens(connections)).unwrap_or_default();
+        if let Some((spawned, count)) = ground.spawned.zip(self.machines) {
+            call.console.progress(format_args!("Joining {count} machines"));
+            let joining = machines::join(spawned, count, connections);
+            tokens = stop.run_until_cancelled(joining).await.transpose()?.unwrap_or_default();
+        }
         let hosts = ground.spawned.map(|_| Workstations::with_tokens(&ground.application, tokens));
         let hosts = hosts.transpose()?;
         let crowd =

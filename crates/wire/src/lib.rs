@@ -56,6 +56,15 @@ pub const DELAY_HEADER: &str = "trine-delay-ms";
 #[doc(hidden)]
 pub const BACKGROUND_DELAY_MAX: std::time::Duration = std::time::Duration::from_millis(500);
 
+/// Begins the bearer token of a joined machine.
+#[doc(hidden)]
+pub const JOINED_PREFIX: &str = "trine_joined_";
+
+/// Begins what a caller without a credential sends in place of a bearer token. The rest names its
+/// machine.
+#[doc(hidden)]
+pub const ANONYMOUS_PREFIX: &str = "trine_anonymous_";
+
 /// Default port of the client listener.
 pub const CLIENT_PORT: u16 = 22450;
 

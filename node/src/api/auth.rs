@@ -3,6 +3,7 @@
 //! [`turnstile`](super::turnstile).
 
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +31,9 @@ use crate::base::outcome::NotAnswered;
 use crate::base::telemetry::Metrics;
 use crate::base::throttle::Throttle;
 use crate::net::http::Admission;
-use crate::net::identity::{Caller, NoCaller, Peer, Role, application, bearer_token, caller_of};
+use crate::net::identity::{
+    Caller, NoCaller, Peer, Role, application, bearer_token, caller_of, token_digest,
+};
 
 /// A call whose answer has not begun by then is ended. The longest that is meant to be so long
 /// holds a queued acquire open for 5 s; this ends those whose body never comes.
@@ -59,6 +62,8 @@ pub struct Gate {
     is_revoked: Box<dyn Fn(&Fingerprint) -> bool + Send + Sync>,
     /// Whether a token may be there that `find_token` does not find yet.
     may_lag: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Whether the policy admits callers without a credential from an address.
+    is_open_to: Box<dyn Fn(IpAddr) -> bool + Send + Sync>,
     tokens_sought: Semaphore,
     token_warnings: Throttle,
     accounts: Option<Arc<Verifier>>,
@@ -91,6 +96,7 @@ impl Gate {
             find_token: Box::new(find_token),
             is_revoked: Box::new(|_| false),
             may_lag: Box::new(|| false),
+            is_open_to: Box::new(|_| false),
             tokens_sought: Semaphore::new(TOKENS_SOUGHT_MAX),
             token_warnings: Throttle::default(),
             accounts: None,
@@ -127,6 +133,14 @@ impl Gate {
         Self { accounts, ..self }
     }
 
+    /// Also admits applications without a credential, from the addresses that it `is_open_to`.
+    pub(super) fn open_to(
+        self,
+        is_open_to: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
+    ) -> Self {
+        Self { is_open_to: Box::new(is_open_to), ..self }
+    }
+
     /// Puts the gate before `routes`. What passes carries its
     /// [`Caller`](crate::net::identity::Caller) and its [`Place`] in its extensions, and a
     /// [`Turnstile`] if it opens a session.
@@ -145,9 +159,12 @@ impl Gate {
         }
         let caller = match self.account_token(request) {
             Some((verifier, token)) => self.account_caller(verifier, &token).await?,
-            None => self.caller(request).await.map_err(|why| error::no_caller(&why))?,
+            None => self.site_caller(request).await?,
         };
         match caller.restriction() {
+            None if caller.is_anonymous() && !call.is_open_to_anonymous() => {
+                return Err(error::needs_credential(call.name));
+            }
             Some(role) if !call.is_open_to(role) => return Err(error::restricted(role, call.name)),
             None if caller.subject.account().is_some() && !call.is_open_to_accounts() => {
                 return Err(error::not_for_accounts(call.name));
@@ -240,6 +257,29 @@ impl Gate {
         let name = name.map_err(|why| error::account_rejected(&why))?;
         let subject = application(&name).map_err(|why| error::invalid_name(&why))?;
         Ok(Caller { subject, role: Role::Application })
+    }
+
+    pub(super) fn require_open_to(&self, address: IpAddr) -> Result<(), No> {
+        (self.is_open_to)(address).then_some(()).ok_or_else(|| error::not_admitted(address))
+    }
+
+    /// A caller with a certificate, with a token of the ledger, or without a credential.
+    async fn site_caller(&self, request: &Parts) -> Result<Caller, No> {
+        let token = bearer_token(&request.headers).unwrap_or_default();
+        let peer = request.extensions.get::<Peer>().filter(|peer| peer.identity.is_none());
+        if let Some(peer) = peer.filter(|_| token.starts_with(wire::ANONYMOUS_PREFIX)) {
+            self.require_open_to(peer.address)?;
+            let subject =
+                application(&format!("anonymous/{}", hex::encode(&token_digest(token)[..12])));
+            let subject = subject.map_err(|why| error::invalid_name(&why))?;
+            return Ok(Caller { subject, role: Role::Application });
+        }
+        self.caller(request).await.map_err(|why| match why {
+            NoCaller::UnknownToken if token.starts_with(wire::JOINED_PREFIX) => {
+                error::machine_removed()
+            }
+            why => error::no_caller(&why),
+        })
     }
 
     /// Who asks. Waits a moment for a token that may be on its way to this node.

@@ -9,6 +9,7 @@ pub(super) mod devices;
 pub(super) mod enroll;
 mod entitlements;
 mod history;
+pub(super) mod joining;
 pub(super) mod policy;
 pub(super) mod recovery;
 mod reports;

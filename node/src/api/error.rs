@@ -379,6 +379,43 @@ pub(super) fn no_caller(why: &NoCaller) -> No {
     No::new(verdict, why.to_string(), NOT_DONE, [])
 }
 
+/// A caller without a credential, from outside the policy's subnets.
+pub(super) fn not_admitted(address: std::net::IpAddr) -> No {
+    let message = format!(
+        "this server needs a credential from {address}; ask the license administrator for a join code, or to add your network to `anonymous_subnets`"
+    );
+    No::new((Code::Unauthenticated, "NO_IDENTITY"), message, NOT_DONE, [])
+}
+
+/// A caller without a credential, beyond its calls.
+pub(super) fn needs_credential(call: &str) -> No {
+    let message =
+        format!("{call} needs a credential; ask the license administrator for a join code");
+    No::new((Code::PermissionDenied, "WRONG_ROLE"), message, NOT_DONE, [])
+}
+
+/// The token of a joined machine is not known.
+pub(super) fn machine_removed() -> No {
+    let message = "the server no longer knows this machine; ask the license administrator for a join code, and join again";
+    No::new(
+        (Code::Unauthenticated, "NO_IDENTITY"),
+        Cause::MachineRemoved.tag(message),
+        NOT_DONE,
+        [],
+    )
+}
+
+/// The caller's address has sent too many unknown join codes.
+pub(super) fn too_many_guesses() -> No {
+    let message = "too many unknown join codes came from this address; try again in a minute";
+    No::new(
+        (Code::ResourceExhausted, "JOIN_REFUSED"),
+        Cause::TooManyAttempts.tag(message),
+        NOT_DONE,
+        [],
+    )
+}
+
 /// A ServiceAccount token is not accepted.
 pub(super) fn account_rejected(why: &service_accounts::Rejection) -> No {
     No::new((Code::Unauthenticated, "NO_IDENTITY"), why.to_string(), NOT_DONE, [])

@@ -41,9 +41,10 @@ impl Origin {
     /// Combines the credential with what the request claims.
     pub(super) fn requester(&self, claimed: Option<v2::Requester>) -> Result<Requester, No> {
         let claimed = claimed.unwrap_or_default();
-        let user = self.caller.subject.user().or(self.attribute("user="));
-        let agent = self.attribute("agent=");
-        let machine = self.attribute("machine=").or(agent);
+        let [user, agent, machine] = ["user=", "agent=", "machine="]
+            .map(|prefix| self.attribute(prefix).map(input::unescape_name));
+        let user = self.caller.subject.user().or(user.as_deref());
+        let machine = machine.as_deref().or(agent.as_deref());
         let is_vouched = agent.is_some() && claimed.user_verified && !claimed.user.is_empty();
         Ok(Requester {
             user: name("user", user.unwrap_or(&claimed.user))?,
@@ -63,6 +64,7 @@ impl Origin {
 
 /// `None` for an empty text.
 pub(super) fn name(field: &str, text: &str) -> Result<Option<Name>, No> {
+    let text = &*common::text::without_invisible(text);
     let name = (!text.is_empty()).then(|| Name::parse(text)).transpose();
     name.map_err(|invalid| error::invalid(format!("{field}: {invalid}")))
 }

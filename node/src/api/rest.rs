@@ -79,6 +79,7 @@ impl Backend for Rest {
             requester: Some(requester(request.user.as_deref(), request.machine.as_deref())),
             product: request.product,
             units: request.units,
+            project: rest::Project::of(context),
             not_after_ms: self.service().cluster_time().0 + NOT_AFTER_AHEAD_MS,
         };
         Ok(self.seats.consume(origin, request).await.map_err(problem)?.remaining)

@@ -35,6 +35,8 @@ const BACKUPS: &str = "trine.v2.Backups";
 const POLICY: &str = "trine.v2.SitePolicy";
 const CATALOG: &str = "trine.v2.Catalog";
 const ACCOUNTS: &str = "trine.v2.Accounts";
+const CALLERS: &str = "trine.v2.Callers";
+const JOINING: &str = "trine.v2.Joining";
 const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
 const REFLECTION_ALPHA: &str = "grpc.reflection.v1alpha.ServerReflection";
 const HEALTH: &str = "grpc.health.v1.Health";
@@ -72,6 +74,16 @@ pub const CALLS: &[Call] = &[
     call(CREDENTIALS, "GetRenewal", ANYONE),
     call(CREDENTIALS, "PublishRenewal", OPERATORS),
     call(CREDENTIALS, "ListExpiring", OPERATORS),
+    call(CALLERS, "ListCallers", OPERATORS),
+    call(CALLERS, "RevokeName", OPERATORS),
+    call(CALLERS, "ListRevokedNames", OPERATORS),
+    call(JOINING, "GetAuthorities", PUBLIC),
+    call(JOINING, "Join", PUBLIC),
+    call(JOINING, "AddJoinCode", OPERATORS),
+    call(JOINING, "ListJoinCodes", OPERATORS),
+    call(JOINING, "EndJoinCodes", OPERATORS),
+    call(JOINING, "ListMachines", OPERATORS),
+    call(JOINING, "RemoveMachines", OPERATORS),
     call(CLUSTER, "Init", OPERATORS),
     call(CLUSTER, "Status", OPERATORS),
     call(CLUSTER, "NodeStatus", OPERATORS),
@@ -174,6 +186,8 @@ const VIEWER_CALLS: &[(&str, &[&str])] = &[
     (LICENSING, &["Clock"]),
     (CATALOG, &["Products", "Holders"]),
     (CREDENTIALS, &["GetRenewal", "ListExpiring"]),
+    (CALLERS, &["ListRevokedNames"]),
+    (JOINING, &["ListJoinCodes", "ListMachines"]),
     (CLUSTER, &["Status", "NodeStatus", "Seats", "ListLicenses", "UsagePages"]),
     (CLUSTER, &["ListTokens", "ListRevoked", "ListTrust"]),
     (CLUSTER_V2, &["Status", "ListValidity", "ListLicenseRoots"]),
@@ -241,8 +255,10 @@ impl Call {
 
     /// Its longest request, in bytes, where no call may have more than `most`.
     pub(crate) fn request_bytes(&self, most: u32) -> u32 {
-        if matches!(self.service, LICENSING | LICENSING_V2 | CATALOG | CREDENTIALS)
-            || STANDARD_CALLS.contains(self)
+        if matches!(
+            self.service,
+            LICENSING | LICENSING_V2 | CATALOG | CREDENTIALS | CALLERS | JOINING
+        ) || STANDARD_CALLS.contains(self)
         {
             most.min(SEAT_REQUEST_BYTES)
         } else if self.service == DEVICES {
@@ -268,6 +284,10 @@ impl Call {
 
     pub(super) fn is_open_to_accounts(&self) -> bool {
         self.is_among(ACCOUNT_CALLS)
+    }
+
+    pub(super) fn is_open_to_anonymous(&self) -> bool {
+        matches!((self.service, self.name), (LICENSING | LICENSING_V2, _) | (CATALOG, "Products"))
     }
 
     fn is_among(&self, calls: &[(&str, &[&str])]) -> bool {

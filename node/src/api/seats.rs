@@ -100,9 +100,14 @@ impl Seats {
         origin: Origin,
         request: v2::ConsumeRequest,
     ) -> Result<v2::ConsumeReply, Status> {
+        let project = self.valid(super::origin::name("project", &request.project))?;
         let consume = self.valid(request::consume(&origin, request))?;
         let id = consume.id;
-        let reply = self.decide(Command::Consume(consume)).await?;
+        let command = match project.filter(|_| self.service.peek(Ledger::level) >= Level::FOUR) {
+            Some(project) => Command::ConsumeFor(consume, project),
+            None => Command::Consume(consume),
+        };
+        let reply = self.decide(command).await?;
         let remaining = self.read(reply.log_id, |ledger| ledger.consumed(id)).await?;
         Ok(v2::ConsumeReply {
             envelope: envelope(&reply),

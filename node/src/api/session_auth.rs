@@ -30,6 +30,8 @@ enum Proof {
     /// A token, by its digest.
     Token([u8; 32]),
     ServiceAccount(Arc<Verifier>, Token),
+    /// An address from which no credential is needed.
+    Address(std::net::IpAddr),
 }
 
 /// A call that was let in: its place and its count last as long as their fields.
@@ -51,6 +53,7 @@ impl Turnstile {
         let proof = match gate.account_token(request) {
             Some((verifier, token)) => Proof::ServiceAccount(verifier.clone(), token),
             None if peer.identity.is_some() => Proof::Certificate(peer.clone()),
+            None if caller.is_anonymous() => Proof::Address(peer.address),
             None => Proof::Token(shown_token(&request.headers)?),
         };
         Ok(Self { gate: gate.clone(), call, caller: caller.clone(), proof })
@@ -84,6 +87,7 @@ impl Turnstile {
     pub(super) fn caller(&self) -> Result<Caller, No> {
         let valid = match &self.proof {
             Proof::Certificate(peer) => self.gate.require_unrevoked(peer),
+            Proof::Address(address) => Ok(self.gate.require_open_to(*address)?),
             Proof::Token(token) => {
                 let bearer = self.gate.bearer(token).filter(|who| *who == self.caller.subject);
                 bearer.map(drop).ok_or(NoCaller::UnknownToken)

@@ -10,7 +10,9 @@ use wire::peer::{NotDone, not_done};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotAnswered {
     /// Definitely not done.
-    #[error("no quorum: {detail}; nothing was done, ask again when two of the three nodes are up")]
+    #[error(
+        "no quorum: {detail}; nothing was done, ask again when the server, or most of the cluster, is up"
+    )]
     NoQuorum {
         /// What is missing.
         detail: String,

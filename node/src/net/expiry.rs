@@ -4,6 +4,7 @@
 //! are often issued on one day.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,13 +57,28 @@ pub(crate) async fn run(
     certificates: Certificates,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
+    data: Option<PathBuf>,
 ) {
+    // A warning must not end only because the node has restarted.
+    let file = data.map(|data| data.join("expiring.json"));
+    let read = |file: &PathBuf| serde_json::from_slice(&input::read(file, 1 << 20).ok()?).ok();
+    let mut saved: Vec<_> = file.as_ref().and_then(read).unwrap_or_default();
+    metrics.callers.restore(&saved);
     let mut told = Told::default();
     loop {
         let in_use = certificates.in_use();
         metrics.set_expiries(&in_use);
         let (callers, tokens) = (&metrics.callers, view.look(Ledger::bearer_tokens));
-        callers.report(&callers.expiring(tokens, &certificates.trust, clock.wall()));
+        let expiring = callers.expiring(tokens, &certificates.trust, clock.wall());
+        callers.report(&expiring);
+        let before = std::mem::replace(&mut saved, callers.save(&expiring));
+        if let Some(file) = file.clone().filter(|_| saved != before) {
+            let bytes = serde_json::to_vec(&saved);
+            let written = tokio::task::spawn_blocking(move || std::fs::write(file, bytes?)).await;
+            if let Ok(Err(error)) = written {
+                tracing::warn!(%error, "cannot save the list of expiring certificates");
+            }
+        }
         for (InUse { which, fingerprint, .. }, days) in told.next(&in_use, clock.wall()) {
             if which == "public" {
                 // ACME clients renew it about 30 days before its end.

@@ -39,6 +39,11 @@ impl Caller {
         Restricted::parse(self.subject.as_str().split_once(':')?.0)
     }
 
+    /// Whether it has no credential, and was admitted by its address.
+    pub(crate) fn is_anonymous(&self) -> bool {
+        self.subject.is_anonymous()
+    }
+
     /// Whether its listings cover every account.
     pub(crate) fn sees_all_accounts(&self) -> bool {
         self.role == Role::Operator || self.restriction() == Some(Restricted::Viewer)

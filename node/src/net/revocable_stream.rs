@@ -18,6 +18,8 @@ pub struct Guarded<S> {
 
 struct Guard {
     shown: Fingerprint,
+    /// The certificate's subject and the start of its validity.
+    name: Option<(String, pki::UnixTime)>,
     trust: Trust,
     /// The version of the trust that let it go on; `None` before the first look.
     judged: Option<u64>,
@@ -27,8 +29,16 @@ impl<S> Guarded<S> {
     /// Guards `stream`, at whose other end this certificate was shown; `None`
     /// lets it be.
     pub(crate) fn new(stream: S, shown: Option<(Fingerprint, Trust)>) -> Self {
-        let guard = shown.map(|(shown, trust)| Guard { shown, trust, judged: None });
+        let guard = shown.map(|(shown, trust)| Guard { shown, name: None, trust, judged: None });
         Self { stream, guard }
+    }
+
+    /// Also breaks when this certificate is revoked by its name.
+    pub(crate) fn named(mut self, certificate: Option<pki::Summary>) -> Self {
+        if let Some(guard) = &mut self.guard {
+            guard.name = certificate.and_then(|it| Some((it.identity.ok()?.subject(), it.from)));
+        }
+        self
     }
 
     fn check(&mut self) -> io::Result<()> {
@@ -37,7 +47,12 @@ impl<S> Guarded<S> {
         if guard.judged == Some(version) {
             return Ok(());
         }
-        if guard.trust.is_revoked(&guard.shown) {
+        if guard.trust.is_revoked(&guard.shown)
+            || guard
+                .name
+                .as_ref()
+                .is_some_and(|(name, from)| guard.trust.is_name_revoked(name, *from))
+        {
             let what = "the certificate at the other end was revoked";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, what));
         }

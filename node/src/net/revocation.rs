@@ -25,9 +25,17 @@ const ANSWERS_FIRST: Duration = Duration::from_millis(100);
 /// The date moves on with cluster time, which entries carry: at least one a second.
 pub(crate) async fn run(view: View, certificates: Certificates) {
     let mut progress = view.progress();
-    let mut told = view.look(Ledger::revoked_mark);
+    let marks = |ledger: &Ledger| (ledger.revoked_mark(), ledger.revoked_names_mark());
+    let names = |ledger: &Ledger| {
+        ledger.revoked_names().map(|(name, before)| (name.to_string(), unix(*before))).collect()
+    };
+    let refuse = || {
+        certificates.trust.refuse(view.look(fingerprints));
+        certificates.trust.refuse_names(view.look(names));
+    };
+    let mut told = view.look(marks);
     let mut own_told = BTreeSet::new();
-    certificates.trust.refuse(view.look(fingerprints));
+    refuse();
     loop {
         certificates.trust.tell(view.look(gone));
         if let Some(date) = view.look(Ledger::wall) {
@@ -42,11 +50,11 @@ pub(crate) async fn run(view: View, certificates: Certificates) {
             }
         }
         now_and_then(&mut progress).await;
-        let mark = view.look(Ledger::revoked_mark);
+        let mark = view.look(marks);
         if mark != told {
             told = mark;
             sleep(ANSWERS_FIRST).await;
-            certificates.trust.refuse(view.look(fingerprints));
+            refuse();
         }
     }
 }

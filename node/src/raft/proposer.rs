@@ -463,7 +463,7 @@ fn is_for_a_seat(ledger: &Ledger, command: &Command) -> bool {
         Command::Acquire(body) => !ledger.is_waiting(body.lease),
         Command::AcquireWith(body) => !ledger.is_waiting(body.acquire.lease),
         Command::Renew(_) | Command::RenewIdle(_) | Command::RenewLonger(_) => true,
-        Command::ExtendBorrow(_) | Command::Consume(_) => true,
+        Command::ExtendBorrow(_) | Command::Consume(_) | Command::ConsumeFor(..) => true,
         Command::Device(command) => command.spends(),
         _ => false,
     }

@@ -31,7 +31,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::seal::Host;
-pub use self::seal::{Seal, Standing, look};
+pub use self::seal::{Seal, Standing, look, seal_here, unseal};
 use crate::base::certificates::{Certificates, Refused};
 use crate::base::clock::Clock;
 use crate::base::config::{Checked, Config, ConfigError, Extras, Limits};

@@ -362,6 +362,7 @@ pub(super) async fn run_with(
         certificates.clone(),
         clock.clone(),
         metrics.clone(),
+        setup.data.clone(),
     )));
     background.spawn(within(revocation::run(view.clone(), certificates.clone())));
     background.spawn(within(heartbeat::run(

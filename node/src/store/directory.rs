@@ -185,7 +185,7 @@ fn refuse_foreign(dir: &Path) -> Result<(), OpenError> {
         let entry = entry.map_err(io_error("list", dir))?;
         let name = entry.file_name().to_string_lossy().into_owned();
         let ours = match name.as_str() {
-            "lock" | "engine.part" | "renewals" => true,
+            "lock" | "engine.part" | "renewals" | "expiring.json" => true,
             // Made by enrolling before the first start, or put back before a
             // restore, so that the node's shares open again.
             "container" | "container.part" | "container.pem" => true,

@@ -39,6 +39,11 @@ fn declared() -> BTreeSet<(String, String)> {
     calls.collect()
 }
 
+/// All but the two calls with which a machine gets its credential.
+fn guarded() -> impl Iterator<Item = (String, String)> {
+    declared().into_iter().filter(|(_, name)| !matches!(&**name, "GetAuthorities" | "Join"))
+}
+
 fn limits() -> Limits {
     let example = include_str!("../../../deploy/node.example.toml");
     Config::parse(example, "node.toml".as_ref()).expect("the example holds").limits
@@ -98,7 +103,7 @@ fn every_call_has_one_row() {
 
 #[tokio::test]
 async fn each_role_makes_its_calls_and_no_others() {
-    for (service, name) in declared() {
+    for (service, name) in guarded() {
         let path = format!("/{service}/{name}");
         let is_licensing =
             [".Licensing", ".Catalog", ".Devices"].iter().any(|it| service.ends_with(it));
@@ -136,13 +141,13 @@ async fn viewers_and_backup_credentials_make_exactly_these_calls() {
         ListLicenses UsagePages ListTokens ListRevoked ListTrust ListValidity ListLicenseRoots \
         ListHolders ListWaiters ListTerms ListNamedUsers ListChanges GetPolicy ListReservations \
         ListDeviceQuotas ListBalancers GetLastBackup ListAccounts GetAccount \
-        products holders license-usage product-usage \
+        ListRevokedNames ListJoinCodes ListMachines products holders license-usage product-usage \
         seat-usage";
     let backup = "Clock GetRenewal Backup UsagePages Status NodeStatus GetRecovery RecordBackup \
         GetLastBackup";
     let routes =
         include_str!("../../src/api/roles.rs").split('"').filter(|it| it.starts_with("/v1/"));
-    let calls = declared().into_iter().map(|(service, name)| format!("/{service}/{name}"));
+    let calls = guarded().map(|(service, name)| format!("/{service}/{name}"));
     let paths: Vec<_> = calls.chain(routes.map(|it| it.replace(['{', '}'], ""))).collect();
     for (role, allowed) in [("viewer", viewer), ("backup", backup)] {
         let uri = format!("trine://{role}/x");

@@ -375,8 +375,9 @@ trine_status trine_acquire_pinned(const char *product,
 trine_options *trine_options_new(void);
 
 // Sets "credentials", "host", "ca", "cert", "key", "token_file", "user", "machine", "project",
-// "proxy" or "auto_sync", in place of the variable TRINE_HOST, TRINE_CA and so on. With
-// "auto_sync" set to "0", the client does not sync node-locked licenses.
+// "proxy", "auto_sync" or "discover", in place of the variable TRINE_HOST, TRINE_CA and so on. With
+// "auto_sync" set to "0", the client does not sync node-locked licenses. With "discover" set to "1"
+// and a vendor root, it asks the host `trine` in the DNS search domain if no server is named.
 trine_status trine_options_set(trine_options *options, const char *name, const char *value);
 
 // Sets how long calls retry without a definite answer: up to 24 h. The default is 10 s,
@@ -682,6 +683,12 @@ trine_status trine_local_sign_in(const trine_local *local,
 
 // Removes this device at the "portal", and deletes its sign-in. Succeeds if there is none.
 trine_status trine_local_sign_out(const trine_local *local);
+
+// Joins a site's server with a code from its administrator. Clients that are created afterward use
+// it. If `all_users` is not 0, all users of this machine can, which needs an administrator's rights.
+trine_status trine_local_join(const trine_local *local,
+                              const char *code,
+                              uint32_t all_users);
 
 #ifdef __cplusplus
 }  // extern "C"

@@ -117,6 +117,7 @@ class Options {
     return *this;
   }
   Options &auto_sync(bool on) { return set("auto_sync", on ? "1" : "0"); }
+  Options &discover(bool on) { return set("discover", on ? "1" : "0"); }
   trine_options *get() const { return handle_.get(); }
 
  private:
@@ -335,6 +336,9 @@ class Local {
     check(trine_local_sign_in(get(), nullptr, show ? notify : nullptr, &show));
   }
   void sign_out() const { check(trine_local_sign_out(get())); }
+  void join(const std::string &code, bool all_users = false) const {
+    check(trine_local_join(get(), detail::text(code), all_users ? 1 : 0));
+  }
   trine_local *get() const { return handle_.get(); }
 
  private:

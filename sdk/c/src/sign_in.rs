@@ -1,4 +1,4 @@
-//! Signing in to seats that the vendor hosts.
+//! Signing in to seats that the vendor hosts, and joining a site's server.
 
 use std::ffi::{c_char, c_void};
 
@@ -40,4 +40,18 @@ pub unsafe extern "C" fn trine_local_sign_in(
 #[unsafe(no_mangle)]
 pub extern "C" fn trine_local_sign_out(local: Option<&trine_local>) -> trine_status {
     status(|| block(|| get(local)?.sign_out()))
+}
+
+/// Joins a site's server with a code from its administrator. Clients that are created afterward use
+/// it. If `all_users` is not 0, all users of this machine can, which needs an administrator's rights.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn trine_local_join(
+    local: Option<&trine_local>,
+    code: *const c_char,
+    all_users: u32,
+) -> trine_status {
+    status(|| {
+        let code = required("code", unsafe { optional_text("code", code) }?)?;
+        block(|| get(local)?.join(code, all_users != 0))
+    })
 }

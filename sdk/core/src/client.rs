@@ -15,7 +15,7 @@ use crate::executor::Executor;
 use crate::{Borrowed, Error, Holder, ProcessLocal, Product, Request, Result, Seat, Task, log};
 
 /// Each setting replaces the variable with its name in upper case after `TRINE_`.
-const SETTINGS: [&str; 11] = [
+const SETTINGS: [&str; 12] = [
     "credentials",
     "host",
     "ca",
@@ -27,6 +27,7 @@ const SETTINGS: [&str; 11] = [
     "project",
     "proxy",
     "auto_sync",
+    "discover",
 ];
 const CLUSTER: [&str; 3] = ["TRINE_HOST", "CODEMETER_HOST", "TRINE_CA"];
 const IDENTITY: [&str; 3] = ["TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"];
@@ -64,14 +65,15 @@ impl Settings {
             None if has_file && CLUSTER.contains(&name) => None,
             None => std::env::var(name).ok(),
         };
-        let mut options = Options::from_vars_with(var, local::Store::from_env().ok())?;
+        let mut options =
+            Options::pinned(self.vendor_roots.clone(), var, local::Store::from_env().ok())?;
         if let Some(timeout) = self.timeout {
             if timeout.is_zero() || timeout > Duration::from_hours(24) {
                 return Err(Error::invalid("the timeout must be above zero and at most 24 h"));
             }
             options = options.patience(timeout);
         }
-        Ok(self.vendor_roots.iter().cloned().fold(options, Options::vendor_root))
+        Ok(options)
     }
 }
 

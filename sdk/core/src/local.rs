@@ -113,6 +113,14 @@ impl Local {
         run(async move { store.sign_out(&url).await })
     }
 
+    /// Joins a site's server with a code from its administrator.
+    pub fn join(&self, code: &str, all_users: bool) -> Result<Task<()>> {
+        use trine_client::join::Store;
+        let store = if all_users { Store::for_all_users() } else { Store::for_user() }?;
+        let code = code.to_owned();
+        run(async move { store.join(&code).await.map(drop) })
+    }
+
     fn required_portal(&self) -> Result<Portal> {
         self.portal().ok_or_else(no_portal)
     }

@@ -249,6 +249,9 @@ internal static unsafe partial class Lib
     [LibraryImport(Name)]
     public static partial int trine_local_sign_out(nint local);
 
+    [LibraryImport(Name, StringMarshalling = Utf8)]
+    public static partial int trine_local_join(nint local, string code, uint allUsers);
+
     [LibraryImport(Name)]
     public static partial void trine_local_free(nint local);
 

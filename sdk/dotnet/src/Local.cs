@@ -51,6 +51,10 @@ public sealed record Local(string? Portal = null)
     public Task SignOutAsync(CancellationToken cancellationToken = default) =>
         RunAsync(Lib.trine_local_sign_out, cancellationToken);
 
+    /// <summary>Joins a site's server with a code. For all users, that needs an administrator's rights.</summary>
+    public Task JoinAsync(string code, bool allUsers = false, CancellationToken cancellationToken = default) =>
+        RunAsync(local => Lib.trine_local_join(local, Text(code), allUsers ? 1u : 0u), cancellationToken);
+
     /// <summary>Redeems a ticket, installs its licenses, and saves the portal's address.</summary>
     public Task ActivateAsync(string ticket, CancellationToken cancellationToken = default) =>
         RunAsync(local => Lib.trine_local_activate(local, Text(ticket)), cancellationToken);

@@ -44,6 +44,9 @@ public sealed record TrineOptions
     /// <summary>Whether the client syncs node-locked licenses. Replaces TRINE_AUTO_SYNC.</summary>
     public bool? AutoSync { get; init; }
 
+    /// <summary>Whether a client with a vendor root finds the server by DNS. Replaces TRINE_DISCOVER.</summary>
+    public bool? Discover { get; init; }
+
     internal Handle NewClient()
     {
         var options = Lib.trine_options_new();
@@ -53,7 +56,8 @@ public sealed record TrineOptions
                 (name, value) => Lib.trine_options_set(options, name, value),
                 ("credentials", Credentials), ("host", Host), ("ca", Ca), ("cert", Cert), ("key", Key),
                 ("token_file", TokenFile), ("user", User), ("machine", Machine), ("project", Project),
-                ("proxy", Proxy), ("auto_sync", AutoSync switch { true => "1", false => "0", null => null }));
+                ("proxy", Proxy), ("auto_sync", AutoSync switch { true => "1", false => "0", null => null }),
+                ("discover", Discover switch { true => "1", false => "0", null => null }));
             Arguments.Pin(VendorRoots, root => Lib.trine_options_add_vendor_root(options, root, root.Length));
             if (Timeout is not null)
             {

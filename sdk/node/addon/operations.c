@@ -151,6 +151,8 @@ static trine_status read_chunk(call *c, trine_reader *reader) {
   X(deactivateOffline, "Ls", file, trine_local_deactivate_offline(P(0), P(1), OUT))             \
   X(status, "L", local_licenses, trine_local_status(P(0), OUT))                                 \
   X(signIn, "Ls", none, trine_local_sign_in(P(0), P(1), on_approval, c))                        \
+  X(join, "Ls", none, trine_local_join(P(0), P(1), 0))                                          \
+  X(joinForAll, "Ls", none, trine_local_join(P(0), P(1), 1))                                    \
   X(signOut, "L", none, trine_local_sign_out(P(0)))
 
 #define DEFINE(name, parameters, output, expression) \

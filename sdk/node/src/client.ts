@@ -21,6 +21,7 @@ const { text, path, signal, milliseconds } = check;
 const CLIENT = {
   vendorRoot: check.roots,
   autoSync: (name: string, value: unknown) => (check.flag(name, value) ? '1' : '0'),
+  discover: (name: string, value: unknown) => (check.flag(name, value) ? '1' : '0'),
   timeout: milliseconds,
   ...{ credentials: path, ca: path, cert: path, key: path, tokenFile: path },
   ...{ host: text, user: text, machine: text, project: text, proxy: text },

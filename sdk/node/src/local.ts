@@ -40,6 +40,15 @@ export class Local {
     await this.#start('signOut', undefined, abortable(options));
   }
 
+  /** Joins a site's server with a code. For `allUsers`, that needs an administrator's rights. */
+  async join(
+    code: string,
+    options: Abortable & { allUsers?: boolean | undefined } = {},
+  ): Promise<void> {
+    const { allUsers, ...control } = check.options(options, { allUsers: check.flag, signal });
+    await this.#start(allUsers ? 'joinForAll' : 'join', text('code', code), control);
+  }
+
   /** Redeems a ticket at the `portal`, and installs its licenses. */
   async activate(ticket: string, options: Abortable = {}): Promise<void> {
     await this.#start('activate', text('ticket', ticket), abortable(options));

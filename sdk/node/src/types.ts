@@ -16,6 +16,8 @@ export interface ClientOptions {
   timeout?: number | undefined;
   /** Whether the client syncs node-locked licenses. */
   autoSync?: boolean | undefined;
+  /** Whether a client with a vendor root finds the server by DNS. */
+  discover?: boolean | undefined;
   host?: string | undefined;
   credentials?: string | URL | undefined;
   ca?: string | URL | undefined;

@@ -60,6 +60,10 @@ impl Local {
         Task::new(self.0.request_approval(), |py, approval| Approval(approval).into_py_any(py))
     }
 
+    fn join(&self, code: &str, all_users: bool) -> PyResult<Task> {
+        Task::new(self.0.join(code, all_users), |py, ()| Ok(py.None()))
+    }
+
     fn sign_out(&self) -> PyResult<Task> {
         Task::new(self.0.sign_out(), |py, ()| Ok(py.None()))
     }

@@ -155,6 +155,7 @@ public final class Main {
           local.withPortal(words[1]).signIn((url, code) -> print("approve", List.of(url, code)));
         }
       }
+      case "join" -> local.join(words[1], words.length > 2);
       case "sign-out" -> local.withPortal(words[1]).signOut();
       default -> throw new UnsupportedOperationException(words[0]);
     }
@@ -167,6 +168,7 @@ public final class Main {
         case "root" -> builder.vendorRoot(read(option[1]));
         case "timeout" -> builder.timeout(millis(option[1]));
         case "user" -> builder.user(option[1]);
+        case "discover" -> builder.discover(true);
         case "auto_sync" -> builder.autoSync(option[1].equals("1"));
         default -> throw new UnsupportedOperationException(option[0]);
       }

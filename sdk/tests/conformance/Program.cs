@@ -160,6 +160,7 @@ internal sealed class Commands : IProgress<QueuePosition>
         ["install", var file] => Local.InstallAsync(File.ReadAllBytes(file), token),
         ["sign-in", var portal, var ticket] => new Local(portal).SignInAsync(ticket, token),
         ["sign-in", var portal] => new Local(portal).SignInAsync(it => Print("approve", it.Url, it.Code), token),
+        ["join", var code, .. var all] => new Local().JoinAsync(code, all.Length > 0, token),
         ["sign-out", var portal] => new Local(portal).SignOutAsync(token),
         _ => throw new NotSupportedException(words[0]),
     };
@@ -169,6 +170,7 @@ internal sealed class Commands : IProgress<QueuePosition>
         ["root", var file] => options with { VendorRoots = [File.ReadAllBytes(file)] },
         ["timeout", var value] => options with { Timeout = Millis(value) },
         ["user", var value] => options with { User = value },
+        ["discover", _] => options with { Discover = true },
         ["auto_sync", var value] => options with { AutoSync = value == "1" },
         _ => throw new NotSupportedException(option),
     };

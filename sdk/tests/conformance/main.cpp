@@ -58,6 +58,7 @@ static void connect(const Words &words) {
   for (auto &[name, value] : options(words)) {
     if (name == "root") settings.vendor_root(contents(value).data(), contents(value).size());
     else if (name == "timeout") settings.timeout(ms(value));
+    else if (name == "discover") settings.discover(true);
     else if (name == "auto_sync") settings.auto_sync(value == "1");
     else settings.set(name, value);
   }
@@ -192,6 +193,7 @@ static Words run(const Words &w) {
   else if (command == "sign-in") {
     local.set("portal", w[1]).sign_in([](auto &url, auto &code) { say("approve", {url, code}); });
   } else if (command == "sign-out") local.set("portal", w[1]).sign_out();
+  else if (command == "join") local.join(w[1], w.size() > 2);
   else if (command == "bench") return bench(w[1], std::stoi(w[2]));
   else throw std::logic_error("unknown command " + command);
   return fields;

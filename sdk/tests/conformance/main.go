@@ -143,6 +143,8 @@ func execute(ctx context.Context, command string, words []string) ([]any, error)
 			return nil, local.SignInWithTicket(ctx, words[1])
 		}
 		return nil, local.SignIn(ctx, func(url, code string) { say("approve", url, code) })
+	case "join":
+		return nil, trine.Local{}.Join(ctx, words[0], len(words) > 1)
 	case "sign-out":
 		return nil, trine.Local{Portal: words[0]}.SignOut(ctx)
 	case "bench":
@@ -163,7 +165,7 @@ func newClient(options map[string]string) error {
 	if root := options["root"]; root != "" {
 		config.VendorRoots = [][]byte{read(root)}
 	}
-	created, err := trine.NewClientWithOptions(config, trine.Options{NoAutoSync: options["auto_sync"] == "0"})
+	created, err := trine.NewClientWithOptions(config, trine.Options{NoAutoSync: options["auto_sync"] == "0", Discover: options["discover"] == "1"})
 	if err == nil {
 		client = created
 	}

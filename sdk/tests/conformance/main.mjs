@@ -37,10 +37,11 @@ const named = (words) => Object.fromEntries(words.map((word) => word.split(/=(.*
 /** @type {Record<string, (...words: string[]) => unknown>} */
 const commands = {
   async client(...words) {
-    const { root, timeout, user, auto_sync } = named(words);
+    const { root, timeout, user, auto_sync, discover } = named(words);
     const vendorRoot = root === undefined ? undefined : await readFile(root);
     const autoSync = auto_sync === undefined ? undefined : auto_sync === '1';
-    currentClient = await createClient({ vendorRoot, timeout: number(timeout), user, autoSync });
+    const options = { vendorRoot, timeout: number(timeout), user, autoSync };
+    currentClient = await createClient({ ...options, discover: discover === '1' });
   },
   close: () => client().close(),
   async acquire(list, ...words) {
@@ -118,6 +119,7 @@ const commands = {
       onApproval: (url, code) => print('approve', url, code),
       ...abortable(),
     }),
+  join: (code, all) => new Local().join(code, { allUsers: Boolean(all), ...abortable() }),
   'sign-out': (portal) => new Local({ portal }).signOut(abortable()),
   async bench(product, rounds) {
     const times = [];

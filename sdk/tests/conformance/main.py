@@ -53,6 +53,7 @@ def keywords(words):
         "root": ("vendor_root", read),
         "timeout": ("timeout", seconds),
         "user": ("user", str),
+        "discover": ("discover", bool),
         "auto_sync": ("auto_sync", lambda value: value == "1"),
         "features": ("features", int),
         "others": ("others", int),
@@ -150,6 +151,8 @@ async def run(words):
             await done(local(portal).sign_in(ticket))
         case ["sign-in", portal]:
             await done(local(portal).sign_in(on_approval=lambda *at: say("approve", *at)))
+        case ["join", code, *everyone]:
+            await done(local().join(code, all_users=bool(everyone)))
         case ["sign-out", portal]:
             await done(local(portal).sign_out())
         case ["bench", product, rounds]:

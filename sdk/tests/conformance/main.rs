@@ -162,6 +162,10 @@ impl App {
                 println!("approve\t{}\t{}", pending.url, pending.user_code);
                 pending.wait().await?;
             }
+            ["join", code] => drop(trine_client::join::Store::for_user()?.join(code).await?),
+            ["join", code, _] => {
+                drop(trine_client::join::Store::for_all_users()?.join(code).await?)
+            }
             ["sign-out", url] => sign_in::Store::from_env()?.sign_out(url).await?,
             ["bench", product, rounds] => return self.bench(product, rounds.parse()?).await,
             _ => panic!("unknown command {words:?}"),
@@ -227,10 +231,14 @@ impl App {
 }
 
 async fn connect(given: &BTreeMap<&str, &str>) -> Result<Client> {
-    let mut options = Options::from_env()?;
+    let mut options = match given.get("root") {
+        Some(file) if given.contains_key("discover") => Options::discover(root(file)?),
+        Some(file) => Options::for_vendor(root(file)?),
+        None => Options::from_env(),
+    }?;
     for (&name, &value) in given {
         options = match name {
-            "root" => options.vendor_root(root(value)?),
+            "root" | "discover" => options,
             "timeout" => options.patience(ms(value)?),
             "user" => options.user(value),
             "auto_sync" => options.auto_sync(value == "1"),

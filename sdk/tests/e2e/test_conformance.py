@@ -28,6 +28,7 @@ RELEASE_AT_EXIT = ("python", "asyncio", "java", "dotnet", "node")
 # Rust's types rule out negative numbers and the use of a released seat.
 BINDINGS = [language for language in PROGRAMS if language != "rust"]
 POLICY = """
+anonymous_subnets = ["127.0.0.0/8"]
 idle = [{ products = ["shared"], timeout = "2s" }]
 show_holders = [{ products = ["single"] }]
 """
@@ -579,3 +580,24 @@ def test_seats_and_waits_survive_a_leader_kill(cluster, start, everyone):
     each(everyone, "release")
     assert [waiter.reply() for waiter in waiters] == [["cad-pro"]] * len(PROGRAMS)
     each(waiters, "release")
+
+
+def test_a_program_joins_with_a_code(cluster, start, language, tmp_path):
+    code = cluster.json("machine", "invite", language)["code"]
+    app = start(language, cluster.bare_env | {"TRINE_SERVERS_DIR": str(tmp_path / "servers")})
+    with refused("JOIN_REFUSED", code="JOIN_CODE_MISTYPED"):
+        app("join", code[:-1])
+    app("join", code, "all")
+    app("client", root=cluster.vendor_root)
+    app("acquire", "single")
+    assert sdk.held(cluster)[0]["subject"].startswith(f"app:joined/{language}/")
+    app("release")
+
+
+def test_a_pinned_program_in_a_listed_subnet_needs_only_the_host(cluster, start, language):
+    app = start(language, cluster.bare_env | {"TRINE_HOST": cluster.hosts[0]}, discover=1)
+    app("acquire", "single")
+    assert sdk.held(cluster)[0]["subject"].startswith("app:anonymous/")
+    with refused("NO_IDENTITY", "FORBIDDEN"):
+        app("holders", "single")
+    app("release")

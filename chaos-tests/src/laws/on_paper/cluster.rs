@@ -77,7 +77,7 @@ impl Cluster {
                 let token = it.token.map(|token| token.0);
                 model.unlock(it.lease.0, names.subject(&it.subject), token, Some(hash(&it.key)))
             }
-            Command::Consume(it) => {
+            Command::Consume(it) | Command::ConsumeFor(it, _) => {
                 let pool = names.text(it.subject.pool(&it.product));
                 model.consume(it.id.0, (names.subject(&it.subject), pool, it.units), it.not_after.0)
             }

@@ -129,6 +129,6 @@ fn effect(effect: policy::Effect) -> Option<Effect> {
         Idle { timeout_ms, if_waiting } => Effect::Idle { timeout: timeout_ms, if_waiting },
         MaximumTtl(millis) => Effect::MaximumTtl(millis),
         MinimumTtl(millis) => Effect::MinimumTtl(millis),
-        Require { .. } | ShowHolders => return None,
+        Require { .. } | RequireProject | ShowHolders => return None,
     })
 }

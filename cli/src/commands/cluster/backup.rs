@@ -19,6 +19,7 @@ use common::files::{self, Existing};
 use ledger::backup::Header;
 use license::keyfile::PASSPHRASE_MIN;
 use serde::Serialize;
+use server::serve::Keys;
 use trine_client::Reason;
 
 use self::contents::Opened;
@@ -58,6 +59,9 @@ pub(crate) struct Backup {
     /// Write a dated file into the directory, then remove all but the latest COUNT
     #[arg(long, value_name = "COUNT", conflicts_with = "force", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
+    /// If the server is down or the file cannot be written, try again for so long
+    #[arg(long, value_name = "DURATION", value_parser = common::dates::parse_short_duration, conflicts_with_all = ["verify", "from_data"])]
+    retry_for: Option<Duration>,
     /// Leave out history, containers and plan, so that release 0.1.1 can read the file
     #[arg(long)]
     ledger_only: bool,
@@ -139,6 +143,19 @@ struct Included {
     /// Whether something that a restore needs could not be read.
     incomplete: bool,
     warnings: Vec<String>,
+}
+
+impl Included {
+    /// Counts a single server's containers. Two of them restore its licenses.
+    fn add_keys(&mut self, call: &Call, keys: &Keys) {
+        self.containers += keys.portable().unwrap_or(0);
+        if keys.portable().is_some_and(|count| count < 2) {
+            let what = "its licenses restore only on the same machine, or with the server's key file; \
+                        for a backup that restores anywhere, run `trine serve backup` with the server's rights";
+            call.console.progress(format_args!("warning: {what}"));
+            self.warnings.push(what.to_owned());
+        }
+    }
 }
 
 /// What a backup holds.
@@ -232,6 +249,7 @@ impl Backup {
                 included.warnings.push(failure.message().to_owned());
             }
         }
+        included.add_keys(call, &opened.keys);
         let mut report = Report::of(&opened.header, self.file, included);
         report.contents = Some(Contents {
             licenses: ledger.license_ids(None).count(),
@@ -249,16 +267,38 @@ impl Backup {
         Ok(Exit::Done)
     }
 
-    /// Writes `keys` in front of the ledger: a single server's encoded keys, or nothing.
+    /// Writes `keys` in front of the ledger: a single server's, or none.
     pub(crate) async fn run(
         self,
         call: &Call,
         target: Target,
-        keys: &[u8],
+        keys: impl Fn() -> Result<Keys, Failure>,
     ) -> Result<Exit, Failure> {
         let existing = Existing::forced(self.force || self.keep.is_some());
         files::must_be_new("backup", &self.file, existing)?;
-        let lock = self.lock()?;
+        let (lock, began) = (self.lock()?, tokio::time::Instant::now());
+        loop {
+            match self.take(call, target.clone(), &keys()?, (&lock, existing)).await {
+                Err(failure)
+                    if matches!(failure.exit(), Exit::Unreachable | Exit::Failed)
+                        && Some(began.elapsed()) < self.retry_for =>
+                {
+                    let seconds = (began.elapsed().as_secs() / 4).clamp(1, 600);
+                    call.console.progress(format_args!("{failure}; trying again in {seconds} s"));
+                    tokio::time::sleep(Duration::from_secs(seconds)).await;
+                }
+                ended => return ended,
+            }
+        }
+    }
+
+    async fn take(
+        &self,
+        call: &Call,
+        target: Target,
+        keys: &Keys,
+        (lock, existing): (&Lock, Existing),
+    ) -> Result<Exit, Failure> {
         let connection = Connection::patient(target, ANSWER_MAX).await?;
         let status = connection.operator().status_without_licenses().await;
         let status = status.map_err(|error| connection.unread(&error))?;
@@ -266,12 +306,13 @@ impl Backup {
         let mut file = series.as_ref().map_or_else(|| self.file.clone(), Series::incomplete);
 
         let part = Unfinished::create(&file)?;
-        let mut taking = Taking::new(call, &lock, &part)?;
-        let header = taking.ledger(keys, &connection).await?;
+        let mut taking = Taking::new(call, lock, &part)?;
+        let header = taking.ledger(&keys.encode()?, &connection).await?;
         if !self.ledger_only {
             taking.extras(&connection, &status).await?;
         }
-        let included = taking.finish()?;
+        let mut included = taking.finish()?;
+        included.add_keys(call, keys);
         if let Some(series) = series.as_ref().filter(|_| !included.incomplete) {
             file = series.name(header.taken);
         }
@@ -297,15 +338,18 @@ impl Backup {
             report.included.warnings.push(what);
         }
         call.console.result(&report, |page| {
-            let (what, command) =
-                if keys.is_empty() { ("cluster", "cluster") } else { ("server", "serve") };
-            let opens = match &lock {
+            let (what, command) = if keys.portable().is_none() {
+                ("cluster", "cluster")
+            } else {
+                ("server", "serve")
+            };
+            let opens = match lock {
                 Lock::Passphrase(_) => "--passphrase",
                 Lock::Recipients(_) => "--identity KEY",
             };
             page.line(format_args!("The {what} is backed up"));
             report.show(page);
-            if keys.is_empty() && report.included.containers == 0 {
+            if keys.portable().is_none() && report.included.containers == 0 {
                 page.line(
                     "It holds no containers, so keep those separately: see docs/operate/backup.md",
                 );

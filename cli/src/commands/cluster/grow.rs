@@ -48,6 +48,10 @@ pub(super) struct Grow {
 pub(super) async fn origin(dir: Option<&Path>) -> Result<Origin, Failure> {
     let dir = ServerDir::new(dir)?;
     let state = dir.started()?;
+    if dir.is_rotating() {
+        return Err(Failure::usage("the server is changing its CA")
+            .next("first run `trine serve rotate-ca --finish`"));
+    }
     let status = status(&Connection::to(Target::operator_of(&dir.context())?).await?).await?;
     Ok(Origin {
         dir: dir.path().to_owned(),

@@ -62,9 +62,23 @@ impl RotateCa {
         let mut planned = plan.begin_rotation(ca, now()).await?;
         let changed = planned.requests.is_empty() && plan.is_rotating();
         if changed {
-            call.console.progress(self.instructions(&planned)?);
+            call.console.progress(self.instructions(&planned).await?);
             let waiting = |why: &str| call.console.progress(format_args!("waiting: {why}"));
-            let finish = async || plan.finish_rotation(now()).await;
+            let finish = async || {
+                // Unknown while a node restarts.
+                let (callers, _) = plan.old_callers().await.unwrap_or_default();
+                plan.finish_rotation(now()).await.map_err(|failure| match failure.exit() {
+                    Exit::Unreachable if !callers.is_empty() => {
+                        let message = format!(
+                            "{}, and by these callers, who need their new files first: {}",
+                            failure.message(),
+                            callers.join(", ")
+                        );
+                        Failure::unreachable(failure.reason(), message)
+                    }
+                    _ => failure,
+                })
+            };
             let next = format!(
                 "hand out {0}/*.credentials, install {0}/node-*.bundle, and run this again",
                 quoted(&self.dir)
@@ -87,7 +101,7 @@ impl RotateCa {
         Ok(Exit::Done)
     }
 
-    fn instructions(&self, planned: &Planned) -> Result<String, Failure> {
+    async fn instructions(&self, planned: &Planned) -> Result<String, Failure> {
         let plan = PlanDir(&self.dir);
         let mut lines = vec![
             "The cluster trusts both CAs. From another terminal:".to_owned(),
@@ -98,6 +112,16 @@ impl RotateCa {
             "  Other clients need {} as TRINE_CA, and their new certificate and key beside it.",
             quoted(&plan.target()?.ca)
         ));
+        let (_, tokens) = plan.old_callers().await.unwrap_or_default();
+        if !tokens.is_empty() {
+            lines.push(format!(
+                "  These tokens' holders need only that CA file: {}",
+                tokens.join(", ")
+            ));
+        }
+        lines.push(
+            "  Joined machines need nothing. Join codes from before now end in step 2.".into(),
+        );
         lines.push("2. Install these bundles, one at a time.".into());
         let nodes = planned.bundles.iter().filter(|one| one.server.starts_with("node-"));
         lines.extend(nodes.map(|one| format!("  {}", install_line(one))));

@@ -27,6 +27,15 @@ pub(super) struct WithRoot<'a> {
     described: Vec<String>,
 }
 
+impl WithRoot<'_> {
+    /// The license with its counting as the vendor states it, such as `per-user`.
+    pub(super) fn as_counted(&self) -> License {
+        let station = self.terms.as_ref().and_then(|terms| terms["station"].as_str());
+        let counting = self.license.counting.replace("station", station.unwrap_or("station"));
+        License { counting, ..self.license.clone() }
+    }
+}
+
 pub(super) async fn fetch<'a>(
     operator: &Operator,
     licenses: &'a [License],

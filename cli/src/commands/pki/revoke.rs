@@ -1,5 +1,7 @@
 //! `trine pki revoke` and `trine pki revoked`: shutting certificates out.
 
+mod names;
+
 use std::path::PathBuf;
 
 use admin::certificates::{self, Filed};
@@ -15,6 +17,7 @@ use serde::Serialize;
 use trine_client::Endpoint;
 use wire::v1;
 
+use self::names::Name;
 use crate::commands::Call;
 
 /// Revoke certificates immediately on all nodes
@@ -22,6 +25,7 @@ use crate::commands::Call;
 /// The cluster rejects the certificates and closes their open connections. A NAME
 /// selects every certificate of that name in the CA's directory. That includes
 /// superseded ones and expired ones, which a node with a slow clock would still accept.
+/// It also ends earlier ones that the directory lacks, as after a restore.
 /// A FILE selects the certificate in it. A revoked application's leases expire at their
 /// deadlines. Revocation cannot be undone; issue a new certificate instead.
 #[derive(Debug, Args)]
@@ -63,6 +67,8 @@ pub(super) struct Revoked {}
 struct Report {
     /// By fingerprint, or in the order they were revoked.
     revoked: Vec<Row>,
+    /// Subjects whose earlier certificates are all revoked.
+    names: Vec<Name>,
 }
 
 #[derive(Debug, Serialize)]
@@ -95,16 +101,34 @@ impl Revoked {
             let listed = connection.operator().list_revoked().await;
             let listed = listed.map_err(|error| connection.unread(&error))?;
             let revoked = listed.certificates.into_iter().map(Row::from).collect();
-            show(call, Report { revoked }, "No certificate is revoked.")
+            show(
+                call,
+                Report { revoked, names: names::list(&connection).await? },
+                "No certificate is revoked.",
+            )
         })
     }
 }
 
 impl Revoke {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        let mut chosen = self.chosen()?;
+        let name = self.which.as_ref().filter(|it| !it.is_file() && !self.superseded);
+        let identity = name.and_then(|it| names::identity(&it.to_string_lossy()));
         connection::runtime()?.block_on(async {
-            let connection = Connection::find(&call.global, Purpose::Operator).await?;
+            let connection = Connection::find(&call.global, Purpose::Operator).await;
+            let mut chosen = match (self.chosen(), &identity, &connection) {
+                // A restore forgets the certificates that were issued after its backup.
+                (Err(_), Some(identity), Ok(connection)) if names::was_restored(connection).await => {
+                    let dir = self.dir.display();
+                    let doubt = format!("{dir} has no certificate of {identity}, so check the spelling");
+                    if !self.yes {
+                        confirm(call, &[doubt])?;
+                    }
+                    Vec::new()
+                }
+                (chosen, ..) => chosen?,
+            };
+            let connection = connection?;
             let own = certificates::own(&connection.target).map(|own| own.fingerprint);
             // One's own last: nothing can be revoked with it afterwards.
             chosen.sort_by_key(|filed| Some(filed.certificate.fingerprint) == own);
@@ -120,6 +144,12 @@ impl Revoke {
                     confirm(call, &consequences)?;
                 }
             }
+            let mut names = if self.again { names::recorded(&self.dir) } else { Vec::new() };
+            // Revoking its own name would end this command's connection too early.
+            let caller = certificates::own(&connection.target).and_then(|own| own.identity.ok());
+            let other = identity.filter(|it| Some(it) != caller.as_ref());
+            names.extend(other.map(|it| Name::of(&it, call.world.wall_time())));
+            let names = names::revoke(call, &connection, &self.dir, names, chosen.is_empty()).await?;
             let mut revoked = Vec::new();
             for filed in chosen {
                 let der = filed.certificate.der.to_vec();
@@ -132,7 +162,7 @@ impl Revoke {
                     call.console.note(format_args!("the certificate is revoked, but this could not be recorded locally: {failure}"));
                 }
             }
-            show(call, Report { revoked }, "Nothing was revoked.")
+            show(call, Report { revoked, names }, "Nothing was revoked.")
         })
     }
 
@@ -160,7 +190,7 @@ impl Revoke {
             let name = which.display().to_string();
             return Ok(vec![certificates::read(which, name, false)?]);
         }
-        let name = which.to_string_lossy();
+        let name = input::escape_name(&which.to_string_lossy());
         let mut filed = certificates::all(&self.dir)?;
         filed.retain(|filed| filed.name == name && (filed.superseded || !self.superseded));
         if filed.is_empty() {
@@ -250,8 +280,12 @@ fn confirm(call: &Call, consequences: &[String]) -> Result<(), Failure> {
 
 fn show(call: &Call, report: Report, none: &str) -> Result<Exit, Failure> {
     call.console.result(&report, |page| {
+        report.names.iter().for_each(|name| page.line(name));
         if report.revoked.is_empty() {
-            return page.line(none);
+            if report.names.is_empty() {
+                page.line(none);
+            }
+            return;
         }
         let row = |row: &Row| {
             vec![

@@ -114,7 +114,12 @@ impl Import {
                     "{}: line {} may widen access; nothing was written",
                     first.file, first.line
                 );
-                return Err(Failure::usage(what).next("rewrite that line, or leave out --strict"));
+                let remedy = if first.message.contains("--format") {
+                    "give --format flexnet or --format rlm"
+                } else {
+                    "rewrite that line, or leave out --strict"
+                };
+                return Err(Failure::usage(what).next(remedy));
             }
             call.console.progress("warning: review the lines marked WIDER ACCESS before applying");
         }

@@ -197,6 +197,7 @@ fn restricted_groups(policy: &Policy) -> BTreeSet<&str> {
         | Effect::MinimumTtl(_) => false,
         Effect::Priority(level) => level < 0,
         Effect::Deny
+        | Effect::RequireProject
         | Effect::DenyBorrow
         | Effect::Maximum(..)
         | Effect::MaximumBorrow(_)

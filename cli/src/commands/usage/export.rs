@@ -4,19 +4,22 @@ use std::path::PathBuf;
 
 use admin::report::hex;
 use admin::usage::file::Writer;
-use admin::usage::source::Dates;
+use admin::usage::source::{Dates, Source};
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
+use ledger::usage::audit::Ends;
 use serde::Serialize;
 
+use super::pseudonyms::{KeyArg, Pseudonyms};
 use super::source;
 use crate::commands::Call;
 
 /// Export the whole history to a file for offline verification
 ///
 /// The file contains the original records and their hash. Over a separate channel,
-/// compare that hash with the one from `trine usage verify` on the cluster.
+/// compare that hash with the one from `trine usage verify` on the cluster. With --pseudonyms, the
+/// records and so the hash differ from the cluster's.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -25,6 +28,8 @@ Examples:
 pub(super) struct Export {
     /// Output file; must not exist
     file: PathBuf,
+    #[command(flatten)]
+    key: KeyArg,
 }
 
 /// `trine usage export --json`
@@ -41,9 +46,18 @@ struct Exported {
 impl Export {
     pub(super) async fn run(self, call: &Call) -> Result<Exit, Failure> {
         let source = source(call, None).await?;
-        let ends = source.told(Dates::default()).await?.ends;
+        let (mut ends, pseudonyms) =
+            (source.told(Dates::default()).await?.ends, self.key.open(call)?);
+        if let Some(pseudonyms) = &pseudonyms {
+            // The file begins with the hash of its last page.
+            ends.head = renamed(&source, &ends, pseudonyms, |_| Ok(())).await?;
+            ends.live.values_mut().for_each(|it| it.subject = pseudonyms.of(it.subject.as_str()));
+        }
         let mut writer = Writer::create(&self.file, &ends)?;
-        let written = source.each(ends.first..ends.pages, |page| writer.page(page)).await;
+        let written = match &pseudonyms {
+            Some(it) => renamed(&source, &ends, it, |page| writer.page(page)).await.map(drop),
+            None => source.each(ends.first..ends.pages, |page| writer.page(page)).await,
+        };
         if let Err(failure) = written.and_then(|()| writer.finish()) {
             // Half a history is none; the first error is the one to tell.
             let _ = std::fs::remove_file(&self.file);
@@ -60,4 +74,24 @@ impl Export {
         })?;
         Ok(Exit::Done)
     }
+}
+
+/// Hands over the pages with pseudonyms, in a hash chain of their own. Returns its end.
+async fn renamed(
+    source: &Source,
+    ends: &Ends,
+    pseudonyms: &Pseudonyms,
+    mut take: impl FnMut(&[u8]) -> Result<(), Failure>,
+) -> Result<[u8; 32], Failure> {
+    let mut head = ends.previous;
+    let rename = |bytes: &[u8]| {
+        let mut detailed = reports::decode(bytes)?;
+        detailed.rename(&|name| pseudonyms.of(name));
+        detailed.page.previous = head;
+        let bytes = detailed.encode();
+        head = ledger::usage::hash(&bytes);
+        take(&bytes)
+    };
+    source.each(ends.first..ends.pages, rename).await?;
+    Ok(head)
 }

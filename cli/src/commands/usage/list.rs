@@ -67,7 +67,11 @@ impl List {
         let mut listing = Listing::new(self.filter(), self.user.as_deref(), self.window)
             .of_project(self.project.clone())
             .of_account(self.account.clone());
-        let mut out = Out::new(&self, call)?;
+        let (pseudonyms, mut out) = (self.key.open(call)?, Out::new(&self, call)?);
+        let mut print = |mut entry| {
+            pseudonyms.iter().for_each(|it| it.hide(&mut entry));
+            out.row(entry)
+        };
         let (progress, pages) = (Progress::new(call), &told.dated);
         let shows_rows = self.csv && std::io::stdout().is_terminal();
         source
@@ -77,11 +81,11 @@ impl List {
                     progress
                         .set(page.page.number.saturating_sub(pages.start), pages.end - pages.start);
                 }
-                listing.read(&page).into_iter().try_for_each(|entry| out.row(entry))
+                listing.read(&page).into_iter().try_for_each(&mut print)
             })
             .await?;
         drop(progress);
-        listing.finish().try_for_each(|entry| out.row(entry))?;
+        listing.finish().try_for_each(print)?;
         let (as_of, as_of_ms) = (told.ends.log_id.to_string(), told.ends.time.0);
         match out {
             Out::Csv { mut writer, .. } => {

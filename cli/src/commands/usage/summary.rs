@@ -30,13 +30,13 @@ impl List {
         source: &Source,
         told: &Told,
     ) -> Result<Exit, Failure> {
-        let mut query = Query::default();
+        let (pseudonyms, mut query) = (self.key.open(call)?, Query::default());
         (query.from, query.to, query.window) = (self.from, self.to, self.window);
         (query.product, query.user) = (self.product, self.user);
         (query.holder, query.subject) = (self.holder, self.subject);
         (query.zone, query.points) = (self.time_zone.unwrap_or(TimeZone::UTC), self.points.into());
         (query.project, query.account) = (self.project, self.account);
-        let report = {
+        let mut report = {
             let progress = Progress::new(call);
             let progress = &|read, total| progress.set(read, total);
             match source {
@@ -46,6 +46,15 @@ impl List {
                 }
             }
         };
+        if let Some(pseudonyms) = pseudonyms {
+            for rows in [&mut report.users, &mut report.machines] {
+                pseudonyms.replace(rows.iter_mut().map(|it| &mut it.name));
+                // Rows with equal use were in the order of their real names.
+                rows.sort_by(|one, other| {
+                    other.seat_hours.total_cmp(&one.seat_hours).then(one.name.cmp(&other.name))
+                });
+            }
+        }
         report.notes.iter().for_each(|note| call.console.progress(note));
         if self.by == Some(View::Month)
             && self.month.is_none()

@@ -1,4 +1,4 @@
-//! Deciding whether a command uses the sign-in of `trine login`.
+//! Deciding whether a command uses the sign-in of `trine login`, or the server of `trine join`.
 
 use std::path::PathBuf;
 
@@ -9,11 +9,15 @@ use super::{ContextFile, Credential, Environment, Purpose, Target};
 use crate::global::Global;
 
 impl Target {
-    /// Whether this is a sign-in. Its file then stands for both the CA and the token.
+    /// Whether this is a sign-in or a joined server. Its file stands for both the CA and the token.
     #[doc(hidden)]
     pub fn is_sign_in(&self) -> bool {
         let is_both = matches!(&self.credential, Credential::TokenFile(it) if *it == self.ca);
         is_both && !self.is_agent() && self.ca.extension().is_some_and(|it| it == "json")
+    }
+
+    pub(crate) fn is_joined(&self) -> bool {
+        self.is_sign_in() && trine_client::join::is_record(&self.ca)
     }
 }
 
@@ -33,7 +37,8 @@ pub(super) fn find(
     if has_context || purpose != Purpose::Application {
         return None;
     }
-    let (file, hosts) = sign_ins(environment).into_iter().next()?;
+    let joined = trine_client::join::servers(|name| environment(name)?.into_string().ok());
+    let (file, hosts) = joined.into_iter().chain(sign_ins(environment)).next()?;
     let credential = Credential::TokenFile(file.clone());
     Some(Target { nodes: hosts.clone(), hosts, ca: file, credential, development: None })
 }

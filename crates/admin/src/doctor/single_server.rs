@@ -14,6 +14,12 @@ pub fn address(status: &v1::StatusReply) -> Option<&str> {
     shared(status.nodes.iter().map(|node| &node.client_address))
 }
 
+/// Whether the connection leads to a single server that answers.
+#[doc(hidden)]
+pub async fn is_reached(connection: &crate::connection::Connection) -> bool {
+    connection.operator().status_without_licenses().await.is_ok_and(|it| address(&it).is_some())
+}
+
 /// Like [`address`], from what one node says; it needs no quorum.
 pub(super) fn address_in(node: &v1::NodeStatusReply) -> Option<&str> {
     shared(node.checkup.as_ref()?.members.iter().map(|member| &member.client_address))

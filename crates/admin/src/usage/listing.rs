@@ -6,6 +6,7 @@ use std::time::Duration;
 use common::dates::{show_date, show_millis};
 use ledger::command::LogId;
 use ledger::name::Name;
+use ledger::policy::project_key;
 use ledger::usage::detail::{Detail, DetailedPage};
 use ledger::usage::{Fact, Held, Page};
 use ledger::view::Flags;
@@ -62,20 +63,32 @@ pub struct Listing {
     products: BTreeMap<LicenseId, ProductName>,
     /// By seat, for the records that do not repeat them.
     live: BTreeMap<u64, Details>,
+    /// The project of the units that are recorded next.
+    units_project: Option<String>,
 }
 
 impl Listing {
     /// The entries that pass `filter` and, if it is set, belong to `user`.
     pub fn new(filter: Filter, user: Option<&str>, window: Duration) -> Self {
         let (user, rows) = (user.map(str::to_lowercase), Rows::new(Filter::default(), window));
-        let (details, products, live) = Default::default();
-        Self { filter, user, project: None, account: None, rows, details, products, live }
+        let (details, products, live, units_project) = Default::default();
+        Self {
+            filter,
+            user,
+            project: None,
+            account: None,
+            rows,
+            details,
+            products,
+            live,
+            units_project,
+        }
     }
 
     /// Keeps only the entries of a project's leases, if one is given.
     #[must_use]
     pub fn of_project(self, project: Option<String>) -> Self {
-        Self { project, ..self }
+        Self { project: project.as_deref().map(project_key), ..self }
     }
 
     /// Keeps only the entries of an account's products, if one is given.
@@ -158,7 +171,11 @@ impl Listing {
             (_, Some(Reclaimed { seat, .. } | Lingering { seat, .. } | Reduced { seat, .. })) => {
                 seat
             }
-            _ => return Details::default(),
+            (_, Some(Detail::UnitsProject { project, .. })) => {
+                self.units_project = text(project);
+                return Details::default();
+            }
+            _ => return Details { project: self.units_project.take(), ..Details::default() },
         };
         let known = self.live.entry(seat.token.0).or_default();
         match detail {
@@ -185,7 +202,8 @@ impl Listing {
             && self.account.as_ref().is_none_or(|it| account == Some(it.as_str()))
             && holder.as_ref().is_none_or(|it| row.holder.as_deref() == Some(it.as_str()))
             && subject.as_ref().is_none_or(|it| row.subject.as_deref() == Some(it.as_str()))
-            && (self.project.is_none() || details.project == self.project)
+            && (self.project.is_none()
+                || details.project.as_deref().map(project_key) == self.project)
             && (self.user.is_none() || user.map(|name| name.to_lowercase()) == self.user)
     }
 }

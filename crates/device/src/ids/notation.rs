@@ -31,6 +31,9 @@ impl Notation {
         if is_formatted_number(text) {
             return refuse("is a spreadsheet number; enter the original id in a text column");
         }
+        if are_columns(text) {
+            return refuse("looks like several columns; give only the id");
+        }
         let id = DeviceId::parse(text).map_err(|error| error.to_string())?;
         if groups.len() > 2 && text.matches(':').count() == 1 && text.contains(": ") {
             return refuse("begins with an address; give only the id");
@@ -91,6 +94,15 @@ fn is_formatted_number(text: &str) -> bool {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((&number, ""));
     let is_formatted = mantissa.contains('.') || exponent.starts_with(['+', '-']);
     is_formatted && exponent.len() <= 4 && number.parse::<f64>().is_ok()
+}
+
+/// Whether spaces separate a whole id from something else, such as a row number.
+pub(super) fn are_columns(text: &str) -> bool {
+    let lengths = text.split_whitespace().map(|part| groups(part).concat().len());
+    let (shortest, longest) = (lengths.clone().min().unwrap_or(0), lengths.max().unwrap_or(0));
+    let is_uuid = groups(text).iter().map(String::len).eq([8, 4, 4, 4, 12]);
+    // The first half of a long id may have lost a few leading zeros.
+    longest > WORD_DIGITS && shortest + 4 <= longest && !is_uuid
 }
 
 /// Some words may have lost their leading zeros.

@@ -68,6 +68,15 @@ impl Accounts {
 impl Ledger {
     /// Whether the subject's account may have one more request of this kind.
     pub(crate) fn check_share(&self, subject: &Subject, what: Bound) -> Result<(), Refusal> {
+        // Callers without a credential leave half of each table to the others.
+        if subject.is_anonymous() {
+            let all = if what == Bound::Leases {
+                self.index.ends.len() as u64
+            } else {
+                self.state.requests.len()
+            };
+            return what.check_room(2 * all);
+        }
         let Some(account) = subject.account() else { return Ok(()) };
         let held = self.index.accounts.get(account);
         let (own, all) = match what {

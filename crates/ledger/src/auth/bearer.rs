@@ -65,7 +65,7 @@ impl Ledger {
 
     /// Forgets tokens that have expired, a bounded number per entry.
     pub(crate) fn forget_bearers(&mut self) {
-        let Some(date) = self.wall() else { return };
+        let Some(date) = self.state.lasting_date() else { return };
         for _ in 0..FORGETS_PER_ENTRY {
             match self.index.bearer_ends.first() {
                 Some((expires, digest)) if *expires <= date => self.forget_bearer(&digest.clone()),

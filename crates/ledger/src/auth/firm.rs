@@ -76,11 +76,13 @@ impl Ledger {
             return;
         }
         let clock = self.clock();
-        let bindings = &mut self.state.tagged.firm_roots;
-        if let Some(date) = bindings.get(&(firm, root)).and_then(|binding| binding.date) {
-            self.state.scalars.calendar.issued(firm, date.at(clock), clock);
+        if let Some(date) = self.state.tagged.firm_roots.get(&(firm, root)).and_then(|it| it.date) {
+            self.state.date_reached(firm, date.at(clock));
         }
-        bindings.insert((firm, root), Binding { active: true, used: true, date: None });
+        self.state
+            .tagged
+            .firm_roots
+            .insert((firm, root), Binding { active: true, used: true, date: None });
     }
 
     /// Binds the firms of the licenses that were installed at level 1.

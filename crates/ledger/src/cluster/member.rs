@@ -85,7 +85,8 @@ impl Ledger {
         let heard = self.clock();
         let vitals = Vitals { heard, count, wall, boot, applied, checkpoint, build, ca };
         self.state.vitals.insert(said.node, vitals);
-        self.raise_walls();
+        self.raise_walls(entry);
+        self.forget_old_refusals();
         self.refresh_service(None, entry);
         Ok(())
     }

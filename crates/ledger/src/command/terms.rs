@@ -140,6 +140,9 @@ pub enum RuleRefusal {
         "license {license} of {product} lacks the features {missing:#x}; ask the vendor for an upgrade"
     )]
     FeatureMissing { product: ProductName, license: LicenseId, missing: u32 },
+    #[doc(hidden)]
+    #[error(transparent)]
+    Join(super::JoinRefusal),
 }
 
 impl RuleRefusal {
@@ -165,6 +168,7 @@ impl RuleRefusal {
             Self::AccountFull { .. } => "LEDGER_FULL",
             Self::TokensInvalid => "INVALID",
             Self::FeatureMissing { .. } => "FEATURE_MISSING",
+            Self::Join(_) => "JOIN_REFUSED",
         }
     }
 
@@ -180,7 +184,7 @@ impl RuleRefusal {
             | Self::NotAssigned { .. }
             | Self::AccountFull { .. }
             | Self::TokensInvalid => Level::THREE,
-            Self::FeatureMissing { .. } => Level::FOUR,
+            Self::FeatureMissing { .. } | Self::Join(_) => Level::FOUR,
             _ => Level::TWO,
         }
     }

@@ -127,8 +127,8 @@ impl Ledger {
 
     /// Raises the firm's date to the time of issue, and binds the firm to the root.
     fn note_issue(&mut self, edition: &Edition) {
-        let (terms, clock) = (edition.license.terms(), self.clock());
-        self.state.scalars.calendar.issued(terms.license.firm, terms.issued, clock);
+        let terms = edition.license.terms();
+        self.state.date_reached(terms.license.firm, terms.issued);
         self.bind(terms.license.firm, edition.root());
     }
 

@@ -84,7 +84,19 @@ impl Ledger {
             self.index.watch.schedule(&self.state);
             entry.note_detail(Detail::UsagePeriodStarted { license, end: moved_on(date, period) });
         }
+        self.note_begun(license);
         self.assign_on_use(license, requester, entry);
+    }
+
+    /// Keeps the date from going back before this license's start if a jump is undone. Otherwise a
+    /// jump would lend a license before it begins.
+    pub(crate) fn note_begun(&mut self, license: LicenseId) {
+        if self.state.tagged.before_jump.len() > 0
+            && let Some(start) = self.terms(license).and_then(|terms| terms.activation)
+            && Some(start) <= self.date_of(license.firm)
+        {
+            self.state.date_reached(license.firm, start);
+        }
     }
 
     /// The time until the license or its emergency mode ends, which no borrow may outlast.

@@ -141,6 +141,8 @@ impl Ledger {
                 installed.current = next;
             }
         });
+        // The revision that it replaces is gone.
+        self.note_begun(id);
         self.come_into_force(id, false, entry);
         true
     }

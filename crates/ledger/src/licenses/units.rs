@@ -10,7 +10,7 @@ use crate::ledger::{Entry, Ledger};
 use crate::limits::{
     ACCOUNT_CONSUMPTIONS_MIN, CONSUMPTION_MEMORY_MILLIS, CONSUMPTIONS_MAX, FORGETS_PER_ENTRY,
 };
-use crate::name::Subject;
+use crate::name::{Name, Subject};
 use crate::seats::placement::keep_most_useful;
 use crate::seats::requests::BodyDigest;
 use crate::time::ClusterTime;
@@ -33,7 +33,12 @@ impl Ledger {
         self.state.tagged.consumptions.get(&id)?.outcome.as_ref().ok().copied()
     }
 
-    pub(crate) fn consume(&mut self, body: &Consume, entry: &mut Entry) -> Result<(), Refusal> {
+    pub(crate) fn consume(
+        &mut self,
+        body: &Consume,
+        project: Option<&Name>,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
         let digest = BodyDigest::of(&(&body.subject, &body.product, body.units));
         let timely = self.check_times(body.not_after, None);
         let outcome = match self.state.tagged.consumptions.get(&body.id).cloned() {
@@ -43,11 +48,11 @@ impl Ledger {
             }
             Some(Consumption { outcome: Ok(left), .. }) => Ok(left),
             // A later attempt may succeed where an earlier one was refused.
-            Some(_) => self.take_units(body, entry),
+            Some(_) => self.take_units(body, project, entry),
             None => {
                 timely?;
                 self.make_room_for_consumption(&body.subject)?;
-                self.take_units(body, entry)
+                self.take_units(body, project, entry)
             }
         };
         match &outcome {
@@ -65,6 +70,7 @@ impl Ledger {
             }
             Ok(_) => {}
         }
+        self.note_caller(&body.subject);
         self.forget_consumption(body.id);
         let remembered = Consumption {
             digest,
@@ -82,8 +88,13 @@ impl Ledger {
     }
 
     /// Returns the units left.
-    fn take_units(&mut self, body: &Consume, entry: &mut Entry) -> Result<u64, Refusal> {
-        let balances = self.balances(body)?;
+    fn take_units(
+        &mut self,
+        body: &Consume,
+        project: Option<&Name>,
+        entry: &mut Entry,
+    ) -> Result<u64, Refusal> {
+        let balances = self.balances(body, project)?;
         let total: u64 = balances.iter().map(|(_, left)| left).sum();
         let mut missing = body.units;
         for (license, left) in balances {
@@ -97,6 +108,9 @@ impl Ledger {
             let (product, subject) = (body.subject.pool(&body.product), body.subject.clone());
             let requester = self.normalized(&body.requester).into_owned();
             let used = self.state.used(license).units;
+            if let Some(project) = project.cloned() {
+                entry.note_detail(Detail::UnitsProject { project });
+            }
             entry.note_detail(Detail::UnitsConsumed {
                 product,
                 license,
@@ -110,13 +124,17 @@ impl Ledger {
     }
 
     /// The units left on each license that the caller may use, if they are enough.
-    fn balances(&self, body: &Consume) -> Result<Vec<(LicenseId, u64)>, Refusal> {
+    fn balances(
+        &self,
+        body: &Consume,
+        project: Option<&Name>,
+    ) -> Result<Vec<(LicenseId, u64)>, Refusal> {
         let product = body.product.bare();
         let Some(pool) = self.index.pools.get(&body.subject.pool(&product)) else {
             return Err(Refusal::UnknownProduct { product });
         };
         let ruling = self.ruling_for(&body.subject, &body.requester, &product, (None, None));
-        if let Some(denial) = ruling.denial {
+        if let Some(denial) = self.with_project(ruling, &product, project).denial {
             return Err(*denial);
         }
         let (mut balances, mut refusal) = (Vec::new(), None);
@@ -146,6 +164,9 @@ impl Ledger {
     /// A full table drops its oldest id, unless an attempt with that id could still arrive.
     /// An account that has its share of the table drops an id of its own.
     fn make_room_for_consumption(&mut self, subject: &Subject) -> Result<(), Refusal> {
+        if subject.is_anonymous() && self.state.tagged.consumptions.len() >= CONSUMPTIONS_MAX / 2 {
+            return Err(Refusal::LedgerFull { what: Bound::Memories, limit: CONSUMPTIONS_MAX / 2 });
+        }
         if let Some(own) = subject.account().map(|it| &self.index.accounts.get(it).consumptions)
             && own.len() >= ACCOUNT_CONSUMPTIONS_MIN
             && own.len() as u64 + self.state.tagged.consumptions.len() >= CONSUMPTIONS_MAX

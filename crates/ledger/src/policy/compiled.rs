@@ -2,14 +2,14 @@
 //!
 //! A rule for a product applies to its pool in every account.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use license::product::{FirmCode, ProductName};
 
 use super::matcher::{ListId, Matcher, fold};
 use super::spelling::Domains;
-use super::{Citation, Context, Effect, Per, Policy, PolicyRefusal, Rule, Who};
+use super::{Citation, Context, Effect, Per, Policy, PolicyRefusal, Rule, Who, project_key};
 use crate::command::Refusal;
 use crate::level::{HIGHEST, Level};
 
@@ -66,6 +66,9 @@ pub struct Decision {
     pub may_list_holders: bool,
     /// The most seats that its borrows must leave unborrowed.
     pub(crate) unborrowable: Option<(u32, RuleId)>,
+    /// The first rule that requires a project.
+    #[doc(hidden)]
+    pub project: Option<RuleId>,
     context: Context,
     user_authenticated: bool,
     machine_authenticated: bool,
@@ -81,6 +84,10 @@ pub struct Compiled {
     by_product: BTreeMap<ProductName, Scope>,
     by_vendor: BTreeMap<FirmCode, Scope>,
     every_product: Scope,
+    /// The listed projects, as [`project_key`] spells them.
+    projects: BTreeSet<String>,
+    /// Whether any idle rule depends on waiters.
+    pub(crate) reclaims_for_waiters: bool,
 }
 
 /// The rules of one product or vendor, or those for all products.
@@ -119,6 +126,7 @@ impl Compiled {
     pub(crate) fn at_level(policy: Arc<Policy>, level: Level) -> Self {
         let mut this = Self { level, ..Self::default() };
         this.matcher.domains = Domains::new(policy.user_domains());
+        this.projects = policy.projects().iter().map(|name| project_key(name)).collect();
         for (list, group) in policy.groups.iter().enumerate().filter(|(_, it)| !it.name.is_empty())
         {
             this.matcher.add(list, &group.members);
@@ -129,6 +137,8 @@ impl Compiled {
         for (id, rule) in (0..).map(RuleId).zip(&policy.rules) {
             let own_list = policy.groups.len() + id.0 as ListId;
             this.matcher.add(own_list, &rule.members);
+            this.reclaims_for_waiters |=
+                matches!(rule.effect, Effect::Idle { if_waiting: true, .. });
             if let Some(conditions) = &rule.conditions {
                 this.matcher.add(own_list + policy.rules.len(), &conditions.except);
             }
@@ -203,6 +213,7 @@ impl Compiled {
                 Effect::MinimumTtl(millis) => {
                     decision.ttl_min_ms = decision.ttl_min_ms.max(Some(millis));
                 }
+                Effect::RequireProject => decision.project = decision.project.or(Some(rule)),
                 Effect::ShowHolders => decision.may_list_holders = true,
                 Effect::Unborrowable(seats) => {
                     decision.unborrowable = decision.unborrowable.max(Some((seats, rule)));
@@ -263,6 +274,21 @@ impl Compiled {
             return Err(PolicyRefusal::BorrowDenied(self.cite(id), product.clone()).into());
         }
         Ok(())
+    }
+
+    /// Applies a rule that requires a project.
+    #[doc(hidden)]
+    pub fn check_project(
+        &self,
+        rule: RuleId,
+        product: &ProductName,
+        project: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let key = project.map(project_key).filter(|key| !key.is_empty());
+        if key.as_ref().is_some_and(|key| self.projects.is_empty() || self.projects.contains(key)) {
+            return Ok(());
+        }
+        Err(PolicyRefusal::Project(self.cite(rule), product.clone(), key.is_some()).into())
     }
 
     /// The name in lower case and without the site's domains.

@@ -29,6 +29,12 @@ impl Subnet {
         let mask = if mask.is_ipv4() { bits(mask) | (u128::MAX << 32) } else { bits(mask) };
         Self { network: bits(network) & mask, mask }
     }
+
+    /// Whether an address is in it.
+    #[doc(hidden)]
+    pub fn contains(&self, address: IpAddr) -> bool {
+        bits(address) & self.mask == self.network
+    }
 }
 
 impl fmt::Display for Subnet {

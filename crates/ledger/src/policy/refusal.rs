@@ -75,6 +75,13 @@ pub enum PolicyRefusal {
         "{0} keeps {2} of the seats of {1} from being borrowed; take an ordinary seat, or try later"
     )]
     Unborrowable(Citation, ProductName, u32),
+    /// The request names no listed project. True if it names another (level 4).
+    #[doc(hidden)]
+    #[error(
+        "{0} requires a project for {1}{other}; set TRINE_PROJECT to one from the license administrator's list",
+        other = if *.2 { ", and this one is not listed" } else { "" }
+    )]
+    Project(Citation, ProductName, bool),
 }
 
 fn period(millis: &u64) -> String {
@@ -96,6 +103,7 @@ impl PolicyRefusal {
             | Self::BorrowTooLong(rule, ..)
             | Self::Maximum(rule, ..)
             | Self::Unborrowable(rule, ..)
+            | Self::Project(rule, ..)
             | Self::Reserved(rule, _) => Some(rule),
             Self::Changed(_) | Self::Incomplete | Self::Invalid => None,
         }

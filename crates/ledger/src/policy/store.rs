@@ -57,7 +57,13 @@ impl Policy {
     /// The lowest feature level that can apply it.
     #[doc(hidden)]
     pub fn level(&self) -> Level {
-        let least = if self.settings().is_some() { Level::THREE } else { Level::TWO };
+        let least = match self.settings() {
+            None => Level::TWO,
+            Some(_) if self.projects().is_empty() && self.anonymous_subnets().is_empty() => {
+                Level::THREE
+            }
+            Some(_) => Level::FOUR,
+        };
         self.rules.iter().map(Rule::level).fold(least, Level::max)
     }
 

@@ -113,6 +113,9 @@ pub struct HolderView {
     pub idle_since: Option<ClusterTime>,
     /// Whether its holder was told to give it up, because it is idle.
     pub reclaiming: bool,
+    /// The user, machine or credential whose leases share their seats.
+    #[doc(hidden)]
+    pub station: Option<Name>,
 }
 
 /// A queued request. One for several products appears in each of their queues.
@@ -280,9 +283,10 @@ impl Ledger {
     /// One live lease.
     #[doc(hidden)]
     pub fn holder_view(&self, id: LeaseId) -> Option<HolderView> {
-        let (lease, _) = self.state.lease(id)?;
+        let (lease, subject) = self.state.lease(id)?;
         let checkout = lease.wanted.checkout();
         Some(HolderView {
+            station: self.sharing(lease.charged, lease.wanted.by(subject)).station().cloned(),
             seat: self.seat(id)?,
             requester: checkout.requester.clone(),
             count: checkout.count,

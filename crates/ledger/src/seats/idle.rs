@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{LeaseId, Refusal, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::IDLE_MILLIS;
 use crate::name::Subject;
 use crate::seats::charge::Sharing;
@@ -48,14 +49,19 @@ impl Ledger {
         idle_ms: u64,
         entry: &mut Entry,
     ) -> Result<(), Refusal> {
-        let Some((lease, subject)) = self.state.lease(id) else { return Ok(()) };
+        let Some((lease, _)) = self.state.lease(id) else { return Ok(()) };
         let idle_ms = idle_ms.min(self.clock().millis_since(lease.grant.granted));
         let since = ClusterTime(self.clock().0 - idle_ms);
         let threshold = self.idle_timeout_ms(lease, true).unwrap_or(IDLE_MILLIS).min(IDLE_MILLIS);
         let is_past = |someone_waits| {
             self.idle_timeout_ms(lease, someone_waits).is_some_and(|timeout| idle_ms >= timeout)
         };
-        let reclaiming = is_past(false) || (is_past(true) && self.is_awaited(lease));
+        let reclaiming = match (is_past(false), is_past(true)) {
+            (false, true) if self.level() < Level::FOUR => self.is_awaited(lease),
+            (false, true) => self.serves_a_waiter(id),
+            (always, _) => always,
+        };
+        let Some((lease, subject)) = self.state.lease(id) else { return Ok(()) };
         let (before, is_idle) = (lease.idle(), idle_ms >= threshold);
         // Reports of one period differ by network delays. The next begins a threshold later.
         let continued = before.filter(|it| is_idle && since.millis_since(it.since) < threshold);
@@ -89,7 +95,7 @@ impl Ledger {
     }
 
     /// Whether a waiter needs this lease's seats beyond those that are free or being reclaimed,
-    /// so that one waiter does not cost every idle holder its seat.
+    /// so that one waiter does not cost every idle holder its seat. This is the rule of level 3.
     fn is_awaited(&self, lease: &Lease) -> bool {
         let Some(pool) = self.index.pools.get(&lease.wanted.product) else { return false };
         let covered = Highest::from(self.terms(lease.charged).and_then(|terms| terms.version_max));

@@ -39,6 +39,8 @@ impl Ledger {
         }
         self.check_room_for(&body.subject, &lines)
             .inspect_err(|full| self.note_denial(lines[0].wanted.by(&body.subject), full, entry))?;
+        self.note_caller(&body.subject);
+        self.forget_refusal(&body.subject, &lines);
         // From here on the request is remembered, whatever its outcome.
         let open = Request {
             subject: self.index.interned_subject(&body.subject),
@@ -72,10 +74,13 @@ impl Ledger {
                 Err(full) => blocked = full,
             }
         }
-        let Blocked { refusal, line, .. } = blocked;
+        let Blocked { refusal, line, may_wait } = blocked;
         if matches!(refusal, Refusal::TermUnsigned { .. }) {
             self.put(body.lease, open);
         } else {
+            if may_wait {
+                self.remember_refusal(&open.subject, &lines);
+            }
             self.note_denial(lines[line].wanted.by(&open.subject), &refusal, entry);
             let forget_at = Request::forget_at(body.not_after, self.clock());
             let state = RequestState::Refused { refusal: Box::new(refusal.clone()), forget_at };
@@ -204,6 +209,7 @@ impl Ledger {
             self.carry_over(body.lease, why, entry)?;
         }
         self.note_late_renewal(body, before, ttl, entry);
+        self.note_caller(&body.subject);
         let deadline = before.max(self.clock().plus_millis(ttl.millis()));
         self.index.postpone(body.lease, before, deadline);
         self.update_lease(body.lease, |lease| {

@@ -16,7 +16,7 @@ use crate::seats::requests::{Lease, Request, RequestState};
 use crate::time::ClusterTime;
 use crate::usage::detail::Detail;
 
-/// Who may reuse a lingering seat. The subject stands in for an unknown user.
+/// Who may reuse a lingering seat. The subject stands in for an unknown or anonymous user.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner {
     user: Name,
@@ -26,7 +26,11 @@ pub(crate) struct Owner {
 impl Owner {
     pub(crate) fn of(demand: Demand<'_>) -> Self {
         let requester = demand.requester();
-        let user = requester.user.clone().unwrap_or_else(|| demand.subject.into());
+        let user = requester
+            .user
+            .clone()
+            .filter(|_| !demand.subject.is_anonymous())
+            .unwrap_or_else(|| demand.subject.into());
         Self { user, machine: requester.machine.clone() }
     }
 }

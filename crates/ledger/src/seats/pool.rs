@@ -31,6 +31,8 @@ pub(crate) struct Pool {
     pub(crate) borrowed: u64,
     /// Seats of idle leases whose holders were told to give them up.
     pub(crate) reclaiming: u64,
+    /// The idle leases, each with whether its holder was told.
+    pub(crate) idle: BTreeSet<(bool, LeaseId)>,
     /// Seats of borrowed and lingering leases, by their fixed deadlines.
     pub(crate) pinned: BTreeMap<(ClusterTime, LeaseId), u32>,
     pub(crate) lingering: BTreeSet<(Owner, LeaseId)>,
@@ -109,12 +111,8 @@ impl Pool {
     ) {
         let demand = lease.wanted.by(subject);
         self.reclaiming += lease.reclaiming_seats();
-        for (license, count) in lease.parts() {
-            self.charges.add(license, &rules.sharing(license, demand), count);
-        }
-        if let Some(ruling) = &lease.wanted.ruling {
-            self.quotas.add(ruling, &rules.sharing(lease.charged, demand), demand.count());
-        }
+        self.idle.extend(lease.idle().map(|idle| (idle.reclaiming, id)));
+        self.count(rules, lease, subject);
         if lease.is_borrowed() {
             self.borrowed += u64::from(demand.count());
         } else if lease.lingering().is_some() {
@@ -134,18 +132,37 @@ impl Pool {
     ) {
         let demand = lease.wanted.by(subject);
         self.reclaiming -= lease.reclaiming_seats();
-        for (license, count) in lease.parts() {
-            self.charges.remove(&license, &rules.sharing(license, demand), count);
+        if let Some(idle) = lease.idle() {
+            self.idle.remove(&(idle.reclaiming, id));
         }
-        if let Some(ruling) = &lease.wanted.ruling {
-            self.quotas.remove(ruling, &rules.sharing(lease.charged, demand), demand.count());
-        }
+        self.uncount(rules, lease, subject);
         if lease.is_borrowed() {
             self.borrowed -= u64::from(demand.count());
         } else if lease.lingering().is_some() {
             self.lingering.remove(&(Owner::of(demand), id));
         }
         self.pinned.remove(&(lease.deadline, id));
+    }
+
+    /// Adds a lease's seats to the licenses' and the policy's counters.
+    pub(crate) fn count(&mut self, rules: &LicenseRules, lease: &Lease, subject: &Subject) {
+        let demand = lease.wanted.by(subject);
+        for (license, count) in lease.parts() {
+            self.charges.add(license, &rules.sharing(license, demand), count);
+        }
+        if let Some(ruling) = &lease.wanted.ruling {
+            self.quotas.add(ruling, &rules.sharing(lease.charged, demand), demand.count());
+        }
+    }
+
+    pub(crate) fn uncount(&mut self, rules: &LicenseRules, lease: &Lease, subject: &Subject) {
+        let demand = lease.wanted.by(subject);
+        for (license, count) in lease.parts() {
+            self.charges.remove(&license, &rules.sharing(license, demand), count);
+        }
+        if let Some(ruling) = &lease.wanted.ruling {
+            self.quotas.remove(ruling, &rules.sharing(lease.charged, demand), demand.count());
+        }
     }
 
     pub(crate) fn enqueue(&mut self, lease: LeaseId, waiting: &Waiting, subject: &Subject) {

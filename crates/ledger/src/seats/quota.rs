@@ -37,6 +37,8 @@ pub(crate) struct Ruling {
     pub(crate) ttl_min_ms: Option<u64>,
     /// For a borrow: the seats that must stay unborrowed.
     unborrowable: Option<(u32, RuleId)>,
+    /// The first rule that requires a project.
+    project: Option<RuleId>,
 }
 
 pub(crate) static NO_RULE: Ruling = Ruling {
@@ -49,6 +51,7 @@ pub(crate) static NO_RULE: Ruling = Ruling {
     ttl_max_ms: None,
     ttl_min_ms: None,
     unborrowable: None,
+    project: None,
 };
 
 impl Ruling {
@@ -343,6 +346,7 @@ impl Ledger {
                 .check(&decision, &product.bare(), borrow_ms)
                 .err()
                 .map(Box::new),
+            project: decision.project,
             priority: decision.priority,
             reservations: decision.reservations,
             maximums: decision
@@ -351,6 +355,21 @@ impl Ledger {
                 .map(|it| ((it.rule, it.key), it.seats))
                 .collect(),
         }
+    }
+
+    /// Adds the denial of a request that lacks a required project.
+    pub(crate) fn with_project(
+        &self,
+        mut ruling: Ruling,
+        product: &ProductName,
+        project: Option<&Name>,
+    ) -> Ruling {
+        if let (None, Some(rule)) = (&ruling.denial, ruling.project.take()) {
+            let checked =
+                self.policy().check_project(rule, &product.bare(), project.map(Name::as_str));
+            ruling.denial = checked.err().map(Box::new);
+        }
+        ruling
     }
 
     /// `None` if no rule applies. A request for several products has the lowest of their
@@ -372,7 +391,8 @@ impl Ledger {
                 (version, checkout.borrow_ms),
             )
         };
-        let mut ruling = of(&demand.wanted.product, demand.wanted.version);
+        let ruling = of(&demand.wanted.product, demand.wanted.version);
+        let mut ruling = self.with_project(ruling, &demand.wanted.product, demand.wanted.project());
         // Priority rules have no versions, so all lines of a request agree on this.
         let others = group.filter(|product| **product != demand.wanted.product);
         ruling.priority =

@@ -19,7 +19,7 @@ use crate::state::encoding;
 use crate::time::{ClusterTime, Ttl};
 
 /// The first half of SHA-256 over all that a retry must repeat.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct BodyDigest([u8; 16]);
 
 impl BodyDigest {

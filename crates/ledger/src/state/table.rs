@@ -91,6 +91,12 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize, const KIND: u8> Table<K, 
         Some(value)
     }
 
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&V) -> bool) {
+        let ended: Vec<K> =
+            self.iter().filter(|(_, it)| !keeps(it)).map(|(key, _)| key.clone()).collect();
+        ended.iter().for_each(|key| drop(self.remove(key)));
+    }
+
     /// Removes the entry under the lowest key.
     pub(crate) fn pop_first(&mut self) -> Option<(K, V)> {
         let (key, _) = self.entries.iter().next()?;

@@ -14,7 +14,7 @@ use license::report::Statement;
 
 use crate::accounts::tokens::Access;
 use crate::auth::firm::{Binding, Root};
-use crate::command::{Action, Blob, LeaseId, RecordPortal};
+use crate::command::{Action, Blob, JoinCode, LeaseId, Machine, RecordPortal};
 use crate::devices::store::Page;
 use crate::devices::{Account, StationDraw};
 use crate::level::Level;
@@ -25,8 +25,12 @@ use crate::name::{Name, Subject};
 use crate::policy::StoredPolicy;
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
+use crate::seats::reclaim::Refused;
+use crate::seats::requests::BodyDigest;
 use crate::state::Installed;
 use crate::state::table::{Sum, Table};
+use crate::time::ClusterTime;
+use crate::time::calendar::Calendar;
 use crate::usage::Denial;
 use crate::usage::detail::RequestDetail;
 use crate::usage::history::Tally;
@@ -58,10 +62,12 @@ macro_rules! tables {
             }
 
             pub(crate) fn into_pieces(self) -> impl Iterator<Item = Vec<u8>> {
-                iter::empty()$(.chain({
+                // Boxed, because a chain of all tables exceeds the compiler's recursion limit.
+                [$({
                     let used = Some(self.$name).filter(|table| table.len() > 0).into_iter();
-                    used.flat_map(|table| iter::once(vec![$tag]).chain(table.into_pieces()))
-                }))*
+                    let pieces = used.flat_map(|it| iter::once(vec![$tag]).chain(it.into_pieces()));
+                    Box::new(pieces) as Box<dyn Iterator<Item = Vec<u8>> + Send + Sync>
+                }),*].into_iter().flatten()
             }
 
             /// Reads the rest of a snapshot. Strict, so that a state has one encoding.
@@ -134,7 +140,19 @@ tables! {
     /// Each firm's portal, and the date of its last sync or else of its first activation.
     51, Level::FOUR, portals: FirmCode => (RecordPortal, Option<WallTime>);
     /// The end of the latest maintenance window.
-    52, Level::FOUR, maintenance: () => crate::time::ClusterTime;
+    52, Level::FOUR, maintenance: () => ClusterTime;
+    /// Join codes, by the digest of their secret.
+    53, Level::FOUR, join_codes: [u8; 32] => JoinCode;
+    /// Joined machines.
+    54, Level::FOUR, machines: Subject => Machine;
+    /// Their subjects, by the digest of their token.
+    55, Level::FOUR, machine_tokens: [u8; 32] => Subject;
+    /// Subjects whose certificates are revoked if they were issued before the date.
+    56, Level::FOUR, revoked_names: Subject => WallTime;
+    /// Recent refusals that count as waiting, by pool and requester.
+    57, Level::FOUR, refused: (ProductName, Option<BodyDigest>) => Refused;
+    /// The dates without a large jump that has not lasted yet, and the time of that jump.
+    58, Level::FOUR, before_jump: () => (Calendar, ClusterTime);
 }
 
 #[cfg(test)]

@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::membership::Charter;
 use crate::command::{Refusal, ResetClock};
 use crate::ledger::{Entry, Ledger};
-use crate::limits::WALL_WORD_MILLIS;
+use crate::level::Level;
+use crate::limits::{JUMP_LASTS_MILLIS, WALL_WORD_MILLIS};
 use crate::state::{State, Vitals};
 use crate::time::ClusterTime;
-use crate::time::wall::{WallFloor, moved_on, uncontradicted};
+use crate::time::wall::{WallFloor, is_disproved, moved_on, uncontradicted};
 
 /// The wall floors.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,15 +95,41 @@ impl Calendar {
 }
 
 impl Ledger {
-    /// The clocks have their say.
-    pub(crate) fn raise_walls(&mut self) {
+    /// Applies the nodes' clocks. A jump of more than a day counts at once, but from level 4 it is
+    /// undone if the clocks return before it has lasted.
+    pub(crate) fn raise_walls(&mut self, entry: &mut Entry) {
         if self.state.awaits_a_clock() {
             return;
         }
         let words = self.state.wall_words();
         let clocks: Vec<WallTime> = words.into_iter().map(|(_, wall)| wall).collect();
         let clock = self.clock();
-        self.state.scalars.calendar.heard(&clocks, clock);
+        let before_jump = &mut self.state.tagged.before_jump;
+        before_jump.retain(|(_, since)| clock.millis_since(*since) < JUMP_LASTS_MILLIS);
+        let (calendar, mut earlier) = (&mut self.state.scalars.calendar, None);
+        let agreed = |calendar: &Calendar| uncontradicted(&clocks, calendar.common(clock));
+        let is_undone = clocks.iter().all(|it| is_disproved(*it, calendar.common(clock)))
+            && before_jump.get(&()).is_some_and(|(before, _)| agreed(before).is_some());
+        let mut lasted = 0;
+        if is_undone && let Some((before, since)) = before_jump.remove(&()) {
+            (*calendar, lasted) = (before, clock.millis_since(since));
+        }
+        if calendar.common(clock).is_some_and(|date| is_disproved(date, agreed(calendar))) {
+            // A further jump does not prolong the time in which the first can be undone.
+            earlier = before_jump.get(&()).is_none().then(|| calendar.clone());
+        }
+        calendar.heard(&clocks, clock);
+        if let Some(earlier) = earlier.filter(|_| self.state.scalars.level >= Level::FOUR) {
+            before_jump.insert((), (earlier, clock));
+        }
+        if is_undone {
+            let firms: Vec<_> = self.state.scalars.calendar.firms(clock).collect();
+            // A period that began during the jump counts from the jump's start.
+            for (firm, date, _) in firms {
+                self.state.reset_periods(firm, date.plus_millis(-(lasted as i64)));
+            }
+            self.refresh_all(entry);
+        }
     }
 
     /// A vendor turns the date of its licenses back.
@@ -118,6 +145,7 @@ impl Ledger {
         self.admit_reset(firm, *file.claimed_certificate().issuer())?;
         let clock = self.clock();
         self.state.scalars.calendar.reset(firm, &reset, clock);
+        self.state.tagged.before_jump.update(&(), |(before, _)| before.reset(firm, &reset, clock));
         self.state.reset_periods(firm, reset.to);
         self.refresh_all(entry);
         Ok(())
@@ -172,6 +200,19 @@ impl Ledger {
 }
 
 impl State {
+    /// Raises a firm's date, also if a jump is undone later.
+    pub(crate) fn date_reached(&mut self, firm: FirmCode, date: WallTime) {
+        let clock = self.scalars.clock;
+        self.scalars.calendar.issued(firm, date, clock);
+        self.tagged.before_jump.update(&(), |(before, _)| before.issued(firm, date, clock));
+    }
+
+    /// The common date without a jump that can still be undone.
+    pub(crate) fn lasting_date(&self) -> Option<WallTime> {
+        let before = self.tagged.before_jump.get(&()).map(|(before, _)| before);
+        before.unwrap_or(&self.scalars.calendar).common(self.scalars.clock)
+    }
+
     /// What every member's wall clock shows now, as far as its word still counts.
     ///
     /// A node that has gone silent keeps its say for ten minutes, carried on by

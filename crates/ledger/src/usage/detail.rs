@@ -122,6 +122,9 @@ pub enum Detail {
     Reclaimed { seat: Held, idle_ms: u64 },
     /// The license's account came from a cluster where it had `used` so many units (level 3).
     UnitsCarriedOver { license: LicenseId, used: u64 },
+    /// What the `UnitsConsumed` that follows is charged to (level 4).
+    #[doc(hidden)]
+    UnitsProject { project: Name },
 }
 
 impl Detail {
@@ -134,6 +137,7 @@ impl Detail {
             | Self::Active { .. }
             | Self::UnitsCarriedOver { .. }
             | Self::Reclaimed { .. } => Level::THREE,
+            Self::UnitsProject { .. } => Level::FOUR,
             _ => Level::TWO,
         }
     }

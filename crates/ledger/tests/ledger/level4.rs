@@ -1,5 +1,9 @@
 //! The rules of feature level 4: needed features, bought licenses before trials, and moves.
 
+mod access;
+mod jumps;
+mod reclaim;
+
 use ledger::command::{
     AcquireOption, AcquireWith, Batch, Command, Item, LeaseId, Outcome, RecordPortal, Refusal,
     Renew, RenewIdle, SetMaintenance,

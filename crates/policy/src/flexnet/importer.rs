@@ -7,7 +7,7 @@ use common::text::parse_product;
 use ledger::policy::NAME_BYTES_MAX;
 use license::product::{FirmCode, ProductName, Version};
 
-use super::keywords::{Kind, detect, is_keyword, is_license_id, kind};
+use super::keywords::{Kind, ambiguity, detect, is_keyword, is_license_id, kind};
 use super::lines::{self, Directive};
 use super::maximums::Maximums;
 use super::output::{self, Table, string};
@@ -72,6 +72,12 @@ impl Importer {
         let (name, vendor) = (source.name.to_owned(), source.vendor);
         let format = source.format.unwrap_or_else(|| detect(&directives));
         let mut this = Self { name, label, format, vendor, size, ..Self::default() };
+        if (source.format, format) == (None, Format::FlexNet)
+            && let Some((line, how)) = ambiguity(&directives)
+        {
+            let remedy = "the file was read as FlexNet's; give --format flexnet or --format rlm";
+            this.note_at(line, Impact::Wider, format!("{how}; {remedy}"));
+        }
         // A rule may precede its group, and an exemption its maximum.
         directives.sort_by_cached_key(|directive| match kind(&directive.keyword()) {
             Some(Kind::Group(_)) => 0,
@@ -167,6 +173,8 @@ impl Importer {
             (Kind::BorrowHours, [feature, hours]) => {
                 self.replace("max_borrow", feature, &format!("period = \"{}h\"", number(hours, 0)?))
             }
+            // This turns roaming off.
+            (Kind::RoamDays, ["-1", product]) => self.replace("deny_borrow", product, ""),
             (Kind::RoamDays, [days, product]) => {
                 self.replace("max_borrow", product, &format!("period = \"{}d\"", number(days, 0)?))
             }

@@ -42,9 +42,39 @@ pub(super) fn detect(directives: &[Directive]) -> Format {
     if directives.iter().any(is_rlm) { Format::Rlm } else { Format::FlexNet }
 }
 
-/// RLM's `id=17`, which selects one license of a product.
+/// The first line that RLM would read differently, and how, unless only FlexNet accepts the file.
+pub(super) fn ambiguity(directives: &[Directive]) -> Option<(u32, &'static str)> {
+    let shared = "GROUP HOST_GROUP INCLUDE INCLUDEALL EXCLUDE EXCLUDEALL RESERVE MAX TIMEOUTALL DEBUGLOG REPORTLOG NOLOG";
+    let is_flexnet = |it: &Directive| {
+        is_keyword(&it.keyword()) && !shared.split(' ').any(|word| word == it.keyword())
+    };
+    if directives.iter().any(is_flexnet) {
+        return None;
+    }
+    let find = |keyword| directives.iter().find(|it| it.keyword() == keyword);
+    if let Some((all, _)) = find("INCLUDEALL").zip(find("INCLUDE")) {
+        return Some((
+            all.line,
+            "FlexNet admits whom INCLUDEALL or INCLUDE lists, and RLM only whom both list",
+        ));
+    }
+    let mut spellings = std::collections::BTreeMap::new();
+    let respelled = directives.iter().find(|it| {
+        let mut groups = it
+            .words
+            .windows(2)
+            .filter(|pair| matches!(kind(&pair[0].to_uppercase()), Some(Kind::Group(_))));
+        groups.any(|pair| {
+            *spellings.entry(pair.join(" ").to_lowercase()).or_insert(pair[1].clone()) != pair[1]
+        })
+    });
+    respelled.map(|it| (it.line, "RLM ignores the case of a group's name, and FlexNet does not"))
+}
+
+/// RLM's `id=17` or `_id=17`, which selects one license of a product.
 pub(super) fn is_license_id(word: &str) -> bool {
-    word.split_once('=').is_some_and(|(key, _)| key.eq_ignore_ascii_case("id"))
+    word.split_once('=')
+        .is_some_and(|(key, _)| key.trim_start_matches('_').eq_ignore_ascii_case("id"))
 }
 
 fn ignored(why: &'static str) -> Kind {

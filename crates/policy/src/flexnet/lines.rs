@@ -30,7 +30,7 @@ pub(super) fn split(bytes: &[u8]) -> Vec<Directive> {
         let utf8 = str::from_utf8(raw);
         let text = utf8.map_or_else(|_| raw.iter().map(windows_1252).collect(), str::to_owned);
         // Concatenated files have marks in the middle, and DOS editors end with Ctrl-Z.
-        let text = text.replace(['\u{feff}', '\u{1a}'], "");
+        let text = common::text::without_invisible(&text).replace('\u{1a}', "");
         let continued = text.trim_end().strip_suffix('\\');
         let known = current.words.len();
         if known == 0 {

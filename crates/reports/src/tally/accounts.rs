@@ -28,6 +28,8 @@ pub(super) enum Kind {
 pub(super) struct Accounts {
     names: BTreeMap<(Kind, ProductName), BTreeMap<Box<str>, usize>>,
     counts: [usize; 5],
+    /// The first spelling of each project.
+    projects: BTreeMap<String, String>,
     pub(super) rows: Vec<Account>,
     pub(super) overflowed: bool,
 }
@@ -53,6 +55,18 @@ impl Account {
 }
 
 impl Accounts {
+    /// The one name under which all spellings of a project are listed.
+    pub(super) fn project(&mut self, name: &str) -> std::borrow::Cow<'static, str> {
+        if name == NONE {
+            return NONE.into();
+        }
+        let key = ledger::policy::project_key(name);
+        if self.projects.len() >= ROWS_MAX && !self.projects.contains_key(&key) {
+            return key.into();
+        }
+        self.projects.entry(key).or_insert_with(|| name.to_owned()).clone().into()
+    }
+
     /// The index of an account, which is opened if it is new.
     pub(super) fn row(&mut self, kind: Kind, product: &ProductName, mut name: &str) -> usize {
         let names = self.names.entry((kind, product.clone())).or_default();

@@ -15,6 +15,7 @@ use pki::{Authority, Identity, Profile, Role, UnixTime, Validity};
 use trine_client::credentials::CredentialsFile;
 
 use super::directory::{ServerDir, State, sync};
+use super::rotation::BOTH_CAS;
 use super::{owner, with_remedy};
 
 /// The operator and the application of the server's own context.
@@ -32,26 +33,38 @@ const CA_SECONDS: [u64; 2] = [946_684_800, 7_258_118_400];
 /// Creates the CA if the server is new, and issues each of the server's own certificates
 /// that is missing, invalid now, revoked, for other names or close to its end.
 pub(super) async fn renew(dir: &ServerDir, state: &State, world: &World) -> Result<(), Failure> {
-    let pki = dir.pki();
-    if state.cluster.is_none() && !pki.join("ca.pem").exists() {
-        let [not_before, not_after] =
-            CA_SECONDS.map(|seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
-        let ca = Authority::create("Trine server CA", Validity { not_before, not_after });
-        files::private_dir("CA directory", &pki)?;
-        authority::write_pair(&pki, "ca", ca.map_err(Failure::failed)?.pem(), Existing::Replace)?;
-        sync(&pki)?;
-        sync(dir.path())?;
+    if state.cluster.is_none() && !dir.pki().join("ca.pem").exists() {
+        create_ca(&dir.pki())?;
     }
-    let ca = authority::open_authority(&pki)?;
+    renew_in(dir, &dir.pki(), state, world).await
+}
+
+pub(super) fn create_ca(pki: &Path) -> Result<(), Failure> {
+    let [not_before, not_after] =
+        CA_SECONDS.map(|seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds)));
+    let ca = Authority::create("Trine server CA", Validity { not_before, not_after });
+    files::private_dir("CA directory", pki)?;
+    authority::write_pair(pki, "ca", ca.map_err(Failure::failed)?.pem(), Existing::Replace)?;
+    sync(pki)?;
+    sync(files::parent(pki))
+}
+
+pub(super) async fn renew_in(
+    dir: &ServerDir,
+    pki: &Path,
+    state: &State,
+    world: &World,
+) -> Result<(), Failure> {
+    let ca = authority::open_authority(pki)?;
     // Now, or root's first `trine pki renew` would create it as its own.
     files::private_dir("directory", &pki.join("superseded"))?;
     let issue = |identity: &Identity| {
-        let name = reissue(&ca, &pki, identity, &state.names, DAYS, world)?;
+        let name = reissue(&ca, pki, identity, &state.names, DAYS, world)?;
         tracing::info!(name, "issued a certificate");
-        sync(&pki)
+        sync(pki)
     };
     let is_due =
-        |identity: &Identity| valid(&pki, identity, &state.names, RENEW_DAYS, world).is_none();
+        |identity: &Identity| valid(pki, identity, &state.names, RENEW_DAYS, world).is_none();
     let (configs, extras) = dir.configs(state)?;
     let mut failed = None;
     for config in &configs {
@@ -62,7 +75,7 @@ pub(super) async fn renew(dir: &ServerDir, state: &State, world: &World) -> Resu
             match crate::node::ask_with_extras(config, &extras).await {
                 Ok(request) => {
                     let (days, anew) = (admin::enroll::DAYS, Existing::Replace);
-                    authority::certify(&ca, &pki, &request, days, anew, world)?;
+                    authority::certify(&ca, pki, &request, days, anew, world)?;
                 }
                 // The server runs without one of its nodes, which reports the cause itself.
                 Err(failure) => failed.replace(with_remedy(failure)).map_or(Ok(()), Err)?,
@@ -75,7 +88,7 @@ pub(super) async fn renew(dir: &ServerDir, state: &State, world: &World) -> Resu
     let own = [Role::Operator, Role::Application].map(|role| Identity::new(role, ADMIN));
     own.iter().flatten().filter(|it| is_due(it)).try_for_each(issue)?;
     // A damaged client certificate must not stop the server from starting.
-    if let Err(failure) = renew_clients(&ca, &pki, &configs, world) {
+    if let Err(failure) = renew_clients(&ca, pki, &configs, world) {
         tracing::error!(%failure, "cannot renew the clients' certificates");
     }
     Ok(())
@@ -113,31 +126,47 @@ impl ServerDir {
         days: Option<u32>,
         world: &World,
     ) -> Result<(CredentialsFile, WallTime), Failure> {
-        let pki = self.pki();
+        let is_next = self.next_pki().join(BOTH_CAS).exists();
+        let pki = if is_next { self.next_pki() } else { self.pki() };
+        let link = || if is_next { self.link_next_pki() } else { Ok(()) };
         if identity.name() == ADMIN {
             return Err(Failure::usage(format!("the server itself uses the name {ADMIN}"))
                 .next("choose another"));
         }
-        let hosts = self.started()?.address;
+        self.started()?;
         if self.growth()?.is_some_and(|growth| growth.done) {
             return Err(Failure::usage("this server has grown into a cluster")
                 .next("use `trine cluster credentials`"));
         }
         let stem = identity.file_stem();
         let [pem, key] = ["pem", "key"].map(|end| pki.join(format!("{stem}.{end}")));
+        link()?;
         if days.is_some() || valid(&pki, identity, &[], REUSE_DAYS, world).is_none() {
             let ca = authority::open_authority(&pki)?;
             reissue(&ca, &pki, identity, &[], days.unwrap_or(10 * DAYS), world)?;
-            let old = std::fs::read_dir(pki.join("superseded")).into_iter().flatten().flatten();
-            for file in old.map(|entry| entry.path()).chain([pem.clone(), key.clone()]) {
+            link()?;
+            let old = [&pki, &self.pki()].map(|it| it.join("superseded"));
+            let kept =
+                old.iter().flat_map(std::fs::read_dir).flatten().flatten().map(|it| it.path());
+            for file in kept.chain(old.clone()).chain([pem.clone(), key]).filter(|it| it.exists()) {
                 owner::give(&file, self.path())?;
             }
             sync(&pki)?;
         }
-        let text = |path: &Path| files::read_text("file", path, certificates::PEM_BYTES_MAX);
-        let (certificate, key, ca) = (text(&pem)?, text(&key)?, text(&pki.join("ca.pem"))?);
-        let expires = certificates::read(&pem, stem, false)?.expires();
-        Ok((CredentialsFile { hosts, certificate, key, ca }, expires))
+        Ok((self.credentials_in(&pki, &stem)?, certificates::read(&pem, stem, false)?.expires()))
+    }
+
+    /// During a rotation, the file trusts both CAs.
+    pub(super) fn credentials_in(
+        &self,
+        pki: &Path,
+        stem: &str,
+    ) -> Result<CredentialsFile, Failure> {
+        let text =
+            |name: &str| files::read_text("file", &pki.join(name), certificates::PEM_BYTES_MAX);
+        let (certificate, key) = (text(&format!("{stem}.pem"))?, text(&format!("{stem}.key"))?);
+        let ca = text(if pki.join(BOTH_CAS).exists() { BOTH_CAS } else { "ca.pem" })?;
+        Ok(CredentialsFile { hosts: self.started()?.address, certificate, key, ca })
     }
 }
 

@@ -6,6 +6,8 @@
 //! context.toml    the operator's context
 //! growth.json     written by `trine cluster grow`
 //! pki/            the CA and all certificates, as `trine pki` keeps them
+//! pki.next/       the same for the new CA, during a rotation
+//! rotated-credentials/  the files that a rotation has written
 //! node-N/         the data directory of each of its three nodes
 //! ```
 

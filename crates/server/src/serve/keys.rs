@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
+use std::sync::Arc;
 
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
@@ -13,12 +14,14 @@ use ledger::backup::Backup;
 use node::config::SingleServer;
 
 use super::directory::{ServerDir, State, sync};
-use crate::node::failure_of;
+use crate::node::{SystemEntropy, failure_of};
 
 const MAGIC: &[u8] = b"trine single server 1\n";
+/// A container that is not sealed to a host. It exists only inside the encryption.
+const PORTABLE: &str = "container.portable";
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The CA, the clients' certificates, the sealed containers and the settings, by relative path.
+/// The CA, the clients' certificates, the containers and the settings, by relative path.
 #[derive(Default)]
 pub struct Keys(BTreeMap<String, Vec<u8>>);
 
@@ -26,7 +29,15 @@ impl Keys {
     /// The limit of the encoded form.
     pub const BYTES_MAX: usize = 64 << 20;
 
+    /// How many of its containers open on any machine. `None` for a cluster's backup.
+    pub fn portable(&self) -> Option<usize> {
+        (!self.0.is_empty()).then(|| self.0.keys().filter(|name| name.ends_with(PORTABLE)).count())
+    }
+
     pub fn encode(&self) -> Result<Vec<u8>, Failure> {
+        if self.0.is_empty() {
+            return Ok(Vec::new());
+        }
         let files: BTreeMap<_, _> =
             self.0.iter().map(|(name, it)| (name, hex::encode(it))).collect();
         let json = serde_json::to_vec(&files).map_err(Failure::failed)?;
@@ -66,9 +77,9 @@ fn belongs(path: &str) -> bool {
     match path.split('/').collect::<Vec<_>>()[..] {
         [name] => name == SingleServer::SETTINGS,
         // A restore issues the nodes' certificates again.
-        ["pki", name] => is_name(name) && !name.starts_with("node-"),
+        ["pki" | "pki.next", name] => is_name(name) && !name.starts_with("node-"),
         ["pki", "superseded", name] => is_name(name),
-        [node, "container"] => node.starts_with("node-"),
+        [node, "container" | PORTABLE] => node.starts_with("node-"),
         _ => false,
     }
 }
@@ -82,8 +93,9 @@ impl ServerDir {
                 .next("use `trine cluster backup`"));
         }
         let mut keys = Keys::default();
-        for folder in
-            ["", "pki/", "pki/superseded/"].into_iter().chain(nodes.iter().map(|it| &**it))
+        for folder in ["", "pki/", "pki/superseded/", "pki.next/"]
+            .into_iter()
+            .chain(nodes.iter().map(|it| &**it))
         {
             let path = self.path().join(folder);
             let unreadable = |error| Failure::reading("directory", &path, &error);
@@ -96,6 +108,12 @@ impl ServerDir {
                 if belongs(&name) && entry.path().is_file() {
                     keys.0.insert(name, files::read_raw("file", &entry.path(), FILE_BYTES_MAX)?);
                 }
+            }
+        }
+        // The backup warns if too few of them open.
+        for config in self.configs(&self.started()?).into_iter().flat_map(|it| it.0) {
+            if let Ok(Some(container)) = node::host::unseal(&config) {
+                keys.0.insert(format!("{}/{PORTABLE}", config.id), container);
             }
         }
         Ok(keys)
@@ -131,7 +149,9 @@ impl ServerDir {
         for (name, bytes) in &keys.0 {
             let path = self.path().join(name);
             let folder = path.parent().unwrap_or(self.path());
-            if !path.exists() {
+            let is_portable =
+                name.ends_with(PORTABLE) || keys.0.contains_key(&format!("{name}.portable"));
+            if !path.exists() && !is_portable {
                 files::private_dir("directory", folder)?;
                 files::write("file", &path, bytes, Access::Secret, Existing::Replace)?;
                 sync(folder)?;
@@ -139,7 +159,19 @@ impl ServerDir {
         }
         // A container of the backup that does not open here gives way to a new one.
         let (mut unusable, mut failed) = (Vec::new(), None);
-        for config in self.configs(&state)?.0 {
+        let (configs, extras) = self.configs(&state)?;
+        for config in configs {
+            if let Some(container) = keys.0.get(&format!("{}/{PORTABLE}", config.id)) {
+                files::private_dir("directory", &config.data)?;
+                let sealed =
+                    node::host::seal_here(&config, &extras, container, Arc::new(SystemEntropy));
+                sealed.map_err(|error| {
+                    failure_of(error).next(format!(
+                        "if this machine lacks the key file or TPM, remove [container] from {}, and run this again",
+                        self.path().join("settings.toml").display()
+                    ))
+                })?;
+            }
             let opens = match node::host::look(&config) {
                 Ok(seal) => seal.container.is_none_or(|(_, standing)| standing.opens),
                 // One may be damaged. If more fail, the key file or the TPM is missing.

@@ -4,9 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ledger::Ledger;
+use ledger::command::{AccessChange, Command};
+use ledger::name::Subject;
+use license::product::WallTime;
 use pki::{Identity, Pem, Summary};
 use tonic::{Request, Response, Status};
 use wire::v2;
+use wire::v2::callers_server::{Callers, CallersServer};
 use wire::v2::credentials_server::{Credentials, CredentialsServer};
 
 use super::Cluster;
@@ -18,6 +22,10 @@ use crate::net::identity::{NoCaller, Peer};
 
 pub(in crate::api) fn service(cluster: Arc<Cluster>) -> CredentialsServer<Cluster> {
     CredentialsServer::from_arc(cluster).max_decoding_message_size(SEAT_REQUEST_BYTES as usize)
+}
+
+pub(in crate::api) fn callers(cluster: Arc<Cluster>) -> CallersServer<Cluster> {
+    CallersServer::from_arc(cluster).max_decoding_message_size(SEAT_REQUEST_BYTES as usize)
 }
 
 #[tonic::async_trait]
@@ -73,6 +81,48 @@ impl Credentials for Cluster {
             address: one.address.map(|address| address.to_string()).unwrap_or_default(),
         });
         Ok(Response::new(v2::ListExpiringReply { credentials: credentials.collect() }))
+    }
+}
+
+#[tonic::async_trait]
+impl Callers for Cluster {
+    async fn list_callers(
+        &self,
+        _: Request<v2::ListCallersRequest>,
+    ) -> Result<Response<v2::ListCallersReply>, Status> {
+        let callers = self.answers.metrics.callers.last_shown().into_iter();
+        let callers = callers.map(|(subject, address, fingerprint)| v2::CallerCertificate {
+            subject: subject.to_string(),
+            address: address.to_string(),
+            fingerprint: fingerprint.to_string(),
+        });
+        Ok(Response::new(v2::ListCallersReply { callers: callers.collect() }))
+    }
+
+    async fn revoke_name(
+        &self,
+        request: Request<v2::RevokedName>,
+    ) -> Result<Response<v2::RevokedName>, Status> {
+        let (by, name) = (self.operator(&request)?, request.into_inner());
+        let subject = Subject::parse(&name.subject).ok().filter(|it| it.as_str().contains(':'));
+        let subject = subject.ok_or_else(|| self.invalid("name a subject such as app:cad"))?;
+        // A later date would also refuse the certificates that replace these.
+        let before = WallTime(name.before_ms).min(self.formation.clock.wall());
+        self.command(Command::Access(AccessChange::RevokeName(subject, before).into())).await?;
+        tracing::info!(%by, subject = name.subject, "earlier certificates of a name revoked");
+        Ok(Response::new(v2::RevokedName { before_ms: before.0, ..name }))
+    }
+
+    async fn list_revoked_names(
+        &self,
+        _: Request<v2::ListRevokedNamesRequest>,
+    ) -> Result<Response<v2::ListRevokedNamesReply>, Status> {
+        let show = |(subject, before): (&Subject, &WallTime)| v2::RevokedName {
+            subject: subject.to_string(),
+            before_ms: before.0,
+        };
+        let (_, names) = self.read(|ledger| ledger.revoked_names().map(show).collect()).await?;
+        Ok(Response::new(v2::ListRevokedNamesReply { names }))
     }
 }
 

@@ -104,8 +104,9 @@ impl entitlements_server::Entitlements for Cluster {
 
     async fn add_named_user(
         &self,
-        request: Request<v2::NamedUserRequest>,
+        mut request: Request<v2::NamedUserRequest>,
     ) -> Result<Response<v2::NamedUserReply>, Status> {
+        request.get_mut().user = common::text::without_invisible(&request.get_ref().user).into();
         self.change_named_user(request, Command::AddNamedUser, "added").await
     }
 
@@ -190,6 +191,7 @@ pub(super) fn holder(holder: ledger::view::HolderView) -> v2::Holder {
         lingering: holder.flags.lingering,
         idle_since_ms: holder.idle_since.map(|since| since.0),
         reclaiming: holder.reclaiming,
+        station: text(holder.station),
     }
 }
 

@@ -68,7 +68,7 @@ fn may_be_forwarded(command: &Command) -> bool {
         // Nodes take no seats: such a command is always some caller's.
         Command::Acquire(acquire) => is_caller(&acquire.subject),
         Command::AcquireWith(with) => is_caller(&with.acquire.subject) && with.is_canonical(),
-        Command::Consume(consume) => is_caller(&consume.subject),
+        Command::Consume(consume) | Command::ConsumeFor(consume, _) => is_caller(&consume.subject),
         Command::Unlock(unlock) => is_caller(&unlock.subject),
         Command::Renew(renew) => is_caller(&renew.subject),
         Command::RenewIdle(idle) | Command::RenewLonger(idle) => is_caller(&idle.renew.subject),
@@ -110,6 +110,7 @@ fn may_be_forwarded(command: &Command) -> bool {
         | Command::RecordAction(_)
         | Command::RecordPortal(_)
         | Command::SetMaintenance(_)
+        | Command::Access(_)
         | Command::RotateRoot(_)
         | Command::RemoveLicense(_) => false,
     }

@@ -23,7 +23,7 @@ pub(in crate::api) fn visible_holders(
 ) -> Option<v2::HoldersReply> {
     let product = &caller.subject.pool(product);
     if caller.role == Role::Application
-        && !ledger.may_list_holders(&caller.subject, requester, product)
+        && (caller.is_anonymous() || !ledger.may_list_holders(&caller.subject, requester, product))
     {
         return None;
     }

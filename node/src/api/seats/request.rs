@@ -42,7 +42,9 @@ pub(super) struct Ids {
 pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, No> {
     let (first, more) = request.items.split_first().ok_or_else(|| invalid("name a product"))?;
     let nonce = challenge(&request.nonce, request.proof_format)?;
-    let lock = lock(&first.release_lock, nonce.is_some() || request.borrow_ms > 0)?;
+    // Without a credential, only the lock keeps others from ending the lease.
+    let needs_lock = nonce.is_some() || request.borrow_ms > 0 || origin.caller.is_anonymous();
+    let lock = lock(&first.release_lock, needs_lock)?;
     if request.hold_open_ms > HOLD_OPEN_MS_MAX {
         return Err(invalid(format!(
             "hold_open_ms {} is too long: a call is held open for at most {HOLD_OPEN_MS_MAX} \

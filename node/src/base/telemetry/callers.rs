@@ -10,7 +10,7 @@ use std::time::Duration;
 use ledger::name::Subject;
 use ledger::view::BearerView;
 use license::product::WallTime;
-use pki::{Fingerprint, Summary, Trust};
+use pki::{Fingerprint, Summary, Trust, UnixTime};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -18,7 +18,7 @@ use prometheus_client::registry::Registry;
 use tokio::time::Instant;
 
 use super::seconds;
-use crate::base::certificates::wall;
+use crate::base::certificates::{unix, wall};
 
 const DAY: Duration = Duration::from_hours(24);
 /// A credential is reported so long before it ends.
@@ -38,10 +38,14 @@ pub(crate) struct Expiring {
     pub(crate) address: Option<IpAddr>,
 }
 
+/// A certificate's subject, last address, fingerprint, start and end.
+type Saved = (Subject, IpAddr, [u8; 32], WallTime, WallTime);
+
 /// The certificate that is tracked for one subject.
 #[derive(Debug)]
 struct Seen {
     fingerprint: Fingerprint,
+    from: UnixTime,
     expires: WallTime,
     address: IpAddr,
     used: Instant,
@@ -60,6 +64,8 @@ struct Labels {
 #[derive(Debug)]
 pub(crate) struct Callers {
     seen: Mutex<BTreeMap<Subject, Seen>>,
+    /// What each subject has shown last from each address.
+    last_shown: Mutex<BTreeMap<(Subject, IpAddr), (Fingerprint, Instant)>>,
     /// What the last update reported.
     reported: Mutex<BTreeSet<(&'static str, Subject, WallTime)>>,
     gauge: Family<Labels, Gauge>,
@@ -69,7 +75,12 @@ impl Callers {
     pub(super) fn new(registry: &mut Registry) -> Self {
         let help = "End of a caller's certificate or token within 14 days, in Unix time";
         let gauge = seconds(registry, "credential_expiry_timestamp", help, Family::default());
-        Self { seen: Mutex::default(), reported: Mutex::default(), gauge }
+        Self {
+            seen: Mutex::default(),
+            last_shown: Mutex::default(),
+            reported: Mutex::default(),
+            gauge,
+        }
     }
 
     /// Notes a caller's certificate. It counts as in use until the result is dropped.
@@ -80,12 +91,18 @@ impl Callers {
         let (fingerprint, expires, used) = (shown.fingerprint, wall(shown.expires), Instant::now());
         let mut new = Seen {
             fingerprint,
+            from: shown.from,
             expires,
             address,
             used,
             latest: expires,
             connections: Arc::default(),
         };
+        let (mut last_shown, key) = (lock(&self.last_shown), (subject.clone(), address));
+        if last_shown.len() < SUBJECTS_MAX || last_shown.contains_key(&key) {
+            last_shown.insert(key, (fingerprint, used));
+        }
+        drop(last_shown);
         let mut seen = lock(&self.seen);
         match seen.get(&subject) {
             Some(old) if expires == old.expires => {
@@ -127,15 +144,56 @@ impl Callers {
             }
             let unused_max = if seen.expires < now { DAY } else { UNUSED_MAX };
             let is_kept = this_moment.duration_since(seen.used) <= unused_max
-                && !trust.is_revoked(&seen.fingerprint);
+                && !trust.is_revoked(&seen.fingerprint)
+                && !trust.is_name_revoked(subject.as_str(), seen.from);
             if is_kept {
                 add("certificate", subject, seen.expires, Some(seen.address));
             }
             is_kept
         });
+        lock(&self.last_shown).retain(|_, (shown, used)| {
+            this_moment.duration_since(*used) <= UNUSED_MAX && !trust.is_revoked(shown)
+        });
         found.sort();
         found.truncate(REPORTED_MAX);
         found
+    }
+
+    pub(crate) fn last_shown(&self) -> Vec<(Subject, IpAddr, Fingerprint)> {
+        lock(&self.last_shown)
+            .iter()
+            .map(|((subject, address), it)| (subject.clone(), *address, it.0))
+            .collect()
+    }
+
+    /// The certificates among `expiring`, to be [restored](Self::restore) after a restart.
+    pub(crate) fn save(&self, expiring: &[Expiring]) -> Vec<Saved> {
+        let seen = lock(&self.seen);
+        let save = |it: &Expiring| {
+            let seen = seen.get(&it.subject)?;
+            Some((
+                it.subject.clone(),
+                it.address?,
+                seen.fingerprint.0,
+                wall(seen.from),
+                seen.expires,
+            ))
+        };
+        expiring.iter().filter_map(save).collect()
+    }
+
+    pub(crate) fn restore(&self, saved: &[Saved]) {
+        for (subject, address, fingerprint, from, expires) in saved.iter().cloned() {
+            lock(&self.seen).entry(subject).or_insert_with(|| Seen {
+                fingerprint: Fingerprint(fingerprint),
+                from: unix(from),
+                expires,
+                address,
+                used: Instant::now(),
+                latest: expires,
+                connections: Arc::default(),
+            });
+        }
     }
 
     /// Sets the metric, and logs each credential once.
@@ -161,7 +219,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
-    use pki::{Authority, Pem, UnixTime, Validity};
+    use pki::{Authority, Pem, Validity};
 
     use super::*;
 

@@ -240,7 +240,7 @@ impl Shared {
 
 /// What one client can be told by: an IPv4 address, or the /64 of an IPv6
 /// address, of which a single machine commonly has every address.
-pub(super) fn station(address: IpAddr) -> IpAddr {
+pub(crate) fn station(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => IpAddr::V4(address),
         IpAddr::V6(address) => {

@@ -286,7 +286,7 @@ impl Door {
         let own = shown.and_then(<[_]>::first).map(Summary::of).transpose()?;
         let identity = own.as_ref().map(|own| own.identity.clone()).transpose()?;
         own.iter().for_each(|own| slot.note_certificate(own, address));
-        let certificate = own.map(|own| own.fingerprint);
+        let certificate = own.as_ref().map(|own| own.fingerprint);
         if identity.is_none() && !slot.count_anonymous() {
             return Err(Refused::TooManyAnonymous);
         }
@@ -301,7 +301,7 @@ impl Door {
         // Who was let in with a revoked certificate is to be told something.
         let shown = certificate.filter(|shown| !self.trust.is_revoked(shown));
         let guard = shown.map(|shown| (shown, self.trust.clone()));
-        let stream = Guarded::new(stream, guard);
+        let stream = Guarded::new(stream, guard).named(own);
         Ok(Connection::counted(stream, Peer { address, identity, certificate }, slot))
     }
 }

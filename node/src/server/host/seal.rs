@@ -196,6 +196,27 @@ pub fn look(config: &Config) -> Result<Seal, HostError> {
     Ok(Seal { traits, tolerance, container })
 }
 
+/// The node's container without its seal, for an encrypted backup. `None` if it has none.
+#[doc(hidden)]
+pub fn unseal(config: &Config) -> Result<Option<Vec<u8>>, HostError> {
+    let opened = container::read(&config.data, &Host::of(config, &Extras::default())?)?;
+    Ok(opened.map(|opened| opened.container.encode().to_vec()))
+}
+
+/// Seals the result of [`unseal`] to this host, as the node's container.
+#[doc(hidden)]
+pub fn seal_here(
+    config: &Config,
+    extras: &Extras,
+    unsealed: &[u8],
+    entropy: Arc<dyn Entropy>,
+) -> Result<(), HostError> {
+    let path = container::file(&config.data);
+    let container = Container::decode(unsealed)
+        .map_err(|error| failed(&path, format!("its copy in the backup is unusable: {error}")))?;
+    Host::of(config, extras)?.seal(&path, &container, &entropy)
+}
+
 fn decode(path: &Path, file: &[u8]) -> Result<SealedContainer, HostError> {
     SealedContainer::decode(file)
         .map_err(|error| failed(path, format!("{error}; restore it from this node's own backup")))

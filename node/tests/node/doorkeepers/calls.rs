@@ -91,7 +91,7 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
         "trine.peer.v2.Reporter" | "trine.peer.v2.Forwarder" => Listener::Peers,
         "trine.v2.Diagnostics" => Listener::Clients,
         "trine.v2.Backups" | "trine.v2.Accounts" => Listener::Clients,
-        "trine.v2.Credentials" => Listener::Clients,
+        "trine.v2.Credentials" | "trine.v2.Callers" | "trine.v2.Joining" => Listener::Clients,
         "trine.v2.SitePolicy" | "trine.v2.Reports" => Listener::Clients,
         "trine.v2.Devices" | "trine.v2.DeviceAdmin" => Listener::Clients,
         other => panic!("nobody has said who may call {other}"),
@@ -102,6 +102,7 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
     match (service, caller) {
         (_, Certificate(Peer)) if home == Listener::Peers => Heard::LetIn,
         _ if home == Listener::Peers => Heard::NotYours,
+        ("trine.v2.Joining", _) if matches!(name, "GetAuthorities" | "Join") => Heard::LetIn,
         (_, Anonymous | Guesser) => Heard::Nobody,
         (_, Certificate(Peer) | Stranger) => Heard::NotYours,
         (_, Certificate(Operator)) => Heard::LetIn,

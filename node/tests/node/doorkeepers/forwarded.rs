@@ -20,7 +20,7 @@ use wire::peer_v2::forwarder_client::ForwarderClient;
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 9] = [
+const EVERY_COMMAND: [&[u8]; 10] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
@@ -30,6 +30,7 @@ const EVERY_COMMAND: [&[u8]; 9] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-3-account.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-portal.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-maintenance.bin"),
+    include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-access.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.
@@ -108,6 +109,8 @@ table! {
     Command::RecordPortal(_) => "RecordPortal" Nobody,
     Command::SetMaintenance(_) => "SetMaintenance" Nobody,
     Command::RenewLonger(_) => "RenewLonger" OnBehalf,
+    Command::Access(_) => "Access" Nobody,
+    Command::ConsumeFor(..) => "ConsumeFor" OnBehalf,
 }
 
 /// The same command in this subject's name.
@@ -121,7 +124,7 @@ fn in_the_name_of(command: &Command, subject: &str) -> Command {
         Command::ExtendBorrow(extend) => extend.renew.subject = subject,
         Command::Release(release) => release.subject = subject,
         Command::Cancel(cancel) => cancel.subject = subject,
-        Command::Consume(consume) => consume.subject = subject,
+        Command::Consume(consume) | Command::ConsumeFor(consume, _) => consume.subject = subject,
         Command::AcquireWith(with) => with.acquire.subject = subject,
         Command::Unlock(unlock) => unlock.subject = subject,
         other => panic!("{other:?} is in nobody's name"),

@@ -39,13 +39,15 @@ class BaseClient:
         vendor_root: bytes | Sequence[bytes] | None = None,
         timeout: Duration | None = None,
         auto_sync: bool | None = None,
+        discover: bool | None = None,
     ) -> None:
         """Omitted settings come from TRINE_HOST, TRINE_CA and so on.
 
         `vendor_root` is the contents of one or more vendor.root files; each grant and renewal
         then needs a proof. Calls retry for `timeout` without a definite answer: by default
         10 s, and up to 60 s for an acquire while the cluster is overloaded. With `auto_sync`
-        set to False, the client does not sync node-locked licenses.
+        set to False, the client does not sync node-locked licenses. With `discover` and a root,
+        it finds the server by DNS if none is named.
         """
         files = {
             "credentials": credentials,
@@ -57,8 +59,8 @@ class BaseClient:
         names = {"host": host, "user": user, "machine": machine, "project": project, "proxy": proxy}
         given = names | files
         options = [(name, os.fspath(value)) for name, value in given.items() if value is not None]
-        if auto_sync is not None:
-            options.append(("auto_sync", "1" if auto_sync else "0"))
+        switches = {"auto_sync": auto_sync, "discover": discover}
+        options += [(name, "1" if on else "0") for name, on in switches.items() if on is not None]
         self._settings = (options, _roots(vendor_root), timeout)
         self._by_pid: dict[int, _native.Client] = {}
         self._closed = False

@@ -224,6 +224,10 @@ class Local(BaseLocal):
             wait(self._local.sign_in(ticket))
         self._sign_in_changed()
 
+    def join(self, code: str, *, all_users: bool = False) -> None:
+        """Joins a site's server. For `all_users`, that needs an administrator's rights."""
+        wait(self._local.join(code, all_users))
+
     def sign_out(self) -> None:
         """Removes this device at the portal, and deletes its sign-in if there is one."""
         wait(self._local.sign_out())

@@ -240,6 +240,10 @@ class Local(BaseLocal):
             await wait(self._local.sign_in(ticket))
         self._sign_in_changed()
 
+    async def join(self, code: str, *, all_users: bool = False) -> None:
+        """Joins a site's server. For `all_users`, that needs an administrator's rights."""
+        await wait(self._local.join(code, all_users))
+
     async def sign_out(self) -> None:
         """Removes this device at the portal, and deletes its sign-in if there is one."""
         await wait(self._local.sign_out())

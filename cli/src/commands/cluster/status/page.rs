@@ -21,6 +21,7 @@ impl Report {
             }
         }
         let is_single = self.cluster.as_ref().is_some_and(|whole| whole.single_server.is_some());
+        page.is_single_server = is_single;
         if !is_single || self.nodes.iter().any(|node| node.alive == Some(false)) {
             page.table(
                 &[

@@ -85,9 +85,10 @@ impl Cluster {
     /// Restores a backup of this moment into an empty ledger. Its shares must be proved again.
     pub(crate) fn restore(&mut self, freeze_ms: u64) {
         let snapshot = std::mem::take(&mut self.ledger).snapshot();
-        self.world.epoch = Epoch(7);
+        let epoch = self.world.epoch.0 + 7;
+        self.world.epoch = Epoch(epoch);
         let steps = [
-            Restore::Begin(self.world.plan(&snapshot, 7, freeze_ms)),
+            Restore::Begin(self.world.plan(&snapshot, epoch, freeze_ms)),
             Restore::Part(self.world.part(&snapshot, 0)),
             Restore::Finish(RestoreFinish { backup: digest_of(&snapshot) }),
         ];

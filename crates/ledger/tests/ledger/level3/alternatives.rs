@@ -28,7 +28,12 @@ fn deny(name: &str) -> Rule {
 }
 
 impl Cluster {
-    fn ask_any(&mut self, id: u128, names: &[&str], change: impl Fn(Ask) -> Ask) -> Answer {
+    pub(crate) fn ask_any(
+        &mut self,
+        id: u128,
+        names: &[&str],
+        change: impl Fn(Ask) -> Ask,
+    ) -> Answer {
         let item = |(place, name): (u128, &&str)| Item {
             lease: LeaseId(1_000 * place + id),
             product: product(name),

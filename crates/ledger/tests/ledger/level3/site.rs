@@ -15,7 +15,10 @@ pub(crate) fn for_everyone(effect: Effect) -> Rule {
 
 impl Cluster {
     pub(crate) fn set_rules(&mut self, rules: impl IntoIterator<Item = Rule>) {
-        let policy = Policy { rules: rules.into_iter().collect(), ..Policy::default() };
+        self.set_policy(&Policy { rules: rules.into_iter().collect(), ..Policy::default() });
+    }
+
+    pub(crate) fn set_policy(&mut self, policy: &Policy) {
         let revision = self.ledger.stored_policy().map_or(0, |stored| stored.revision);
         for command in policy.commands(revision, &subject("ops")) {
             self.apply(command).unwrap();

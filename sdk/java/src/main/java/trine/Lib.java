@@ -192,6 +192,8 @@ final class Lib {
 
   static native int trine_local_sign_out(Pointer local);
 
+  static native int trine_local_join(Pointer local, byte[] code, int allUsers);
+
   static native void trine_local_free(Pointer local);
 
   static native Pointer trine_local_licenses_get(Pointer licenses, long index);

@@ -79,6 +79,11 @@ public final class Local {
         });
   }
 
+  /** Joins a site's server with a code. For all users, that needs an administrator's rights. */
+  public void join(String code, boolean allUsers) {
+    run(local -> Lib.trine_local_join(local, text("code", code), allUsers ? 1 : 0));
+  }
+
   /** Ends the stored sign-in at the portal. */
   public void signOut() {
     run(Lib::trine_local_sign_out);

@@ -226,6 +226,11 @@ public final class TrineClient implements AutoCloseable {
       return set("proxy", proxy);
     }
 
+    /** Sets whether a client with a vendor root finds the server by DNS. */
+    public Builder discover(boolean discover) {
+      return set("discover", discover ? "1" : "0");
+    }
+
     /** Sets whether the client syncs node-locked licenses. Replaces TRINE_AUTO_SYNC. */
     public Builder autoSync(boolean autoSync) {
       return set("auto_sync", autoSync ? "1" : "0");

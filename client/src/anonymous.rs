@@ -1,0 +1,130 @@
+//! Servers that admit applications without a credential.
+//!
+//! Only a client that pins a vendor root uses them. The proof then authenticates each grant, and
+//! the release lock protects the lease, so the server's certificate need not be verified.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use sha2::{Digest, Sha256};
+
+use crate::connect::local::{Local, is_agent};
+use crate::connect::{Connecting, Connector, Misconfigured, Proxy, Tls};
+use crate::proof::VendorRoot;
+use crate::{Endpoint, Options, OptionsError, borrow, local};
+
+impl Options {
+    /// [`from_env`](Self::from_env) with a [pinned root](Self::vendor_root). If the site's policy
+    /// admits this machine's subnet, `TRINE_HOST` or `CODEMETER_HOST` is then the only setting.
+    ///
+    /// # Errors
+    /// A variable is missing or invalid.
+    pub fn for_vendor(root: VendorRoot) -> Result<Self, OptionsError> {
+        Self::pinned(vec![root], |name| std::env::var(name).ok(), local::Store::from_env().ok())
+    }
+
+    /// Like [`for_vendor`](Self::for_vendor), but if no server is named, it also asks the host
+    /// `trine` in the DNS search domain. That host learns the user's and the machine's name.
+    ///
+    /// # Errors
+    /// A variable is invalid.
+    pub fn discover(root: VendorRoot) -> Result<Self, OptionsError> {
+        let var = |name: &str| {
+            std::env::var(name).ok().or((name == "TRINE_DISCOVER").then(|| "1".into()))
+        };
+        Self::pinned(vec![root], var, local::Store::from_env().ok())
+    }
+
+    /// Like [`from_vars_with`](Self::from_vars_with), with any number of pinned roots.
+    #[doc(hidden)]
+    pub fn pinned(
+        roots: Vec<VendorRoot>,
+        var: impl Fn(&str) -> Option<String>,
+        local: Option<local::Store>,
+    ) -> Result<Self, OptionsError> {
+        // Beside other sources of seats, `CODEMETER_HOST` alone may be meant for other software.
+        let is_meant = |_: &Self| {
+            ["TRINE_HOST", "TRINE_CA", "TRINE_DISCOVER"]
+                .into_iter()
+                .filter_map(&var)
+                .any(|it| !it.trim().is_empty())
+                || !(Self::without_server().with_other_servers(&var).has_servers()
+                    || local.as_ref().is_some_and(local::Store::has_licenses))
+        };
+        let options = match Self::anonymous(&roots, &var).filter(is_meant) {
+            Some(server) => {
+                let borrowed = borrow::Store::from_vars(&var);
+                Self { borrowed, local, ..server.with_other_servers(&var) }.with_settings(var)?
+            }
+            None => Self::from_vars_with(var, local)?,
+        };
+        Ok(roots.into_iter().fold(options, Self::vendor_root))
+    }
+
+    /// The server that the variables name without a credential, if there are `roots` to pin.
+    #[doc(hidden)]
+    pub fn anonymous(roots: &[VendorRoot], var: impl Fn(&str) -> Option<String>) -> Option<Self> {
+        let var = |name: &str| var(name).filter(|value| !value.trim().is_empty());
+        let identity = ["TRINE_CREDENTIALS", "TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"];
+        if roots.is_empty() || identity.into_iter().any(|name| var(name).is_some()) {
+            return None;
+        }
+        let discovered = var("TRINE_DISCOVER").filter(|it| !crate::options::is_off(it));
+        let hosts = var("TRINE_HOST")
+            .or(var("CODEMETER_HOST"))
+            .or(discovered.map(|_| pki::SERVER_NAME.into()))?;
+        let endpoints = Endpoint::parse_list(&hosts)
+            .ok()
+            .filter(|all| all.iter().all(|it| it.socket().is_none()))?;
+        let (may_be_agent, tls) =
+            (is_agent(&endpoints, |_| false), Tls::new(pki::joining::unverified_config().ok()?));
+        let options = match var("TRINE_CA") {
+            Some(_) => Self::connection_from_vars(|name| {
+                if name == "TRINE_HOST" { Some(hosts.clone()) } else { var(name) }
+            })
+            .ok()?,
+            None if may_be_agent => {
+                Self::new(endpoints, Arc::new(Loopback { tls, is_server: false.into() }))
+            }
+            None => Self::new(endpoints, Arc::new(tls)),
+        };
+        // Not a secret: it only makes this machine one station, whatever its address.
+        let machine =
+            [machine_uid::get().ok(), whoami::hostname().ok()].map(Option::unwrap_or_default);
+        let id = Sha256::digest(format!("trine anonymous {}", machine.join(" ")));
+        let options =
+            options.token(&format!("{}{}", wire::ANONYMOUS_PREFIX, hex::encode(id))).ok()?;
+        Some(Self {
+            is_last_resort: !may_be_agent,
+            is_unverified: var("TRINE_CA").is_none(),
+            ..options
+        })
+    }
+}
+
+/// A loopback address, which is an agent's unless it speaks TLS.
+struct Loopback {
+    tls: Tls,
+    is_server: AtomicBool,
+}
+
+impl Connector for Loopback {
+    fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
+        Box::pin(async move {
+            let plain = Local.connect(endpoint).await;
+            let cause = plain.as_ref().err().and_then(std::io::Error::get_ref);
+            let is_server =
+                cause.is_some_and(|it| it.is::<Misconfigured>()) && !endpoint.loopback().is_empty();
+            self.is_server.store(is_server, Ordering::Relaxed);
+            if is_server { self.tls.connect(endpoint).await } else { plain }
+        })
+    }
+
+    fn carries_credentials(&self) -> bool {
+        self.is_server.load(Ordering::Relaxed)
+    }
+
+    fn through(self: Arc<Self>, _: Proxy) -> Option<Arc<dyn Connector>> {
+        Some(self)
+    }
+}

@@ -1,0 +1,178 @@
+//! Joining a site's license server with a code from its administrator.
+//!
+//! A client made with [`Options::from_env`] afterward uses that server.
+//!
+//! ```no_run
+//! # async fn join(code: &str) -> Result<(), trine_client::CallError> {
+//! let joined = trine_client::join::Store::for_user()?.join(code).await?;
+//! println!("Joined {}", joined.hosts);
+//! # Ok(())
+//! # }
+//! ```
+
+mod code;
+mod connector;
+mod record;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use common::code::Code as Cause;
+use pki::{Ca, Trust};
+use sha2::{Digest, Sha256};
+use wire::v2;
+
+#[doc(hidden)]
+pub use self::code::Code;
+use self::record::Record;
+#[doc(hidden)]
+pub use self::record::is_record;
+use crate::connect::{Proxy, Tls};
+use crate::error::{CallError, Failure, Outcome, Reason};
+use crate::local::{invalid, proxy_from_env, refused};
+use crate::{Client, Endpoint, Options, credentials, requester};
+
+/// Where the credentials of joined servers are saved.
+#[derive(Debug, Clone)]
+pub struct Store {
+    dir: PathBuf,
+    is_shared: bool,
+    machine: Option<String>,
+    proxy: Option<Proxy>,
+}
+
+/// This machine's credential for one server or cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Joined {
+    /// The server's addresses.
+    pub hosts: String,
+    /// The name under which the server lists the credential.
+    pub subject: String,
+    /// Where it is saved. Delete the file to leave.
+    pub file: PathBuf,
+    /// False if the machine had joined with this code before.
+    pub is_new: bool,
+}
+
+impl Store {
+    /// `TRINE_SERVERS_DIR`, or else `trine/servers` in the user's configuration directory.
+    ///
+    /// # Errors
+    /// The environment names no directory, or an invalid proxy.
+    pub fn for_user() -> Result<Self, CallError> {
+        Self::from_env(false)
+    }
+
+    /// `TRINE_SERVERS_DIR`, or else the machine's directory, which needs an administrator's rights.
+    /// Every user of the machine can read its credentials.
+    ///
+    /// # Errors
+    /// As for [`Store::for_user`].
+    pub fn for_all_users() -> Result<Self, CallError> {
+        Self::from_env(true)
+    }
+
+    fn from_env(is_shared: bool) -> Result<Self, CallError> {
+        let var = |name: &str| std::env::var(name).ok().filter(|it| !it.trim().is_empty());
+        let [user, machine] = credentials::dirs(var);
+        let dir = if is_shared { machine } else { user };
+        let dir = dir.ok_or_else(|| {
+            invalid("there is no directory for credentials; set TRINE_SERVERS_DIR")
+        })?;
+        Ok(Self { dir, is_shared, machine: var("TRINE_MACHINE"), proxy: proxy_from_env()? })
+    }
+
+    /// Gets a credential and saves it. If the server knows the one that this code gave before, this
+    /// only updates its CA, so a login script can repeat it.
+    ///
+    /// # Errors
+    /// [`Reason::JoinRefused`], the server cannot be reached, or the store cannot be written.
+    pub async fn join(&self, code: &str) -> Result<Joined, CallError> {
+        let code = Code::parse(code)?;
+        let connect = |cas| connect(code.endpoints.clone(), cas, self.proxy.clone());
+        let offered = connect(None).await?.operator().authorities("", &[]).await?;
+        let file = record::path(&self.dir, &offered.cluster);
+        let unwritable = |error| self.unwritable(&error);
+        let joined = |Record { hosts, subject, .. }, is_new| Joined {
+            hosts,
+            subject,
+            file: file.clone(),
+            is_new,
+        };
+        let digest = hex::encode(Sha256::digest(code.to_string()));
+        if let Some(mut saved) = Record::read(&file).filter(|it| it.code == digest)
+            && let Some(cas) = saved.current_cas(&connect(None).await?).await?
+        {
+            let before = saved.clone();
+            saved.set_cas(&cas);
+            if saved != before {
+                saved.save(&file, self.is_shared).map_err(unwritable)?;
+            }
+            return Ok(joined(saved, false));
+        }
+
+        let cas: Vec<_> = offered.certificates.into_iter().filter(|ca| code.pins(ca)).collect();
+        if cas.is_empty() {
+            let message = format!(
+                "{} does not have the CA that the join code was made for; ask the license administrator for a new code",
+                code.hosts()
+            );
+            return Err(refused(Reason::JoinRefused, message).because(Cause::JoinOtherCa).into());
+        }
+        record::check_writable(&self.dir, self.is_shared).map_err(unwritable)?;
+        let client = connect(Some(cas.clone())).await?;
+        let token = format!("{}{}", wire::JOINED_PREFIX, hex::encode(client.core.nonce()));
+        let who = requester::or_local(self.is_shared.then(String::new), self.machine.clone());
+        let request = v2::JoinRequest {
+            secret: code.secret.to_vec(),
+            token_digest: Sha256::digest(&token).to_vec(),
+            machine: Some(who.machine).filter(|it| !it.is_empty()).unwrap_or("unnamed".into()),
+            user: who.user,
+        };
+        let subject = trine_activation::printable(&client.operator().join(request).await?);
+        let mut record =
+            Record { hosts: code.hosts(), subject, token, code: digest, cas: Vec::new() };
+        record.set_cas(&cas);
+        record.save(&file, self.is_shared).map_err(unwritable)?;
+        Ok(joined(record, true))
+    }
+
+    fn unwritable(&self, error: &std::io::Error) -> Failure {
+        let remedy = match self.is_shared {
+            true => "join for all users with an administrator's rights",
+            false => "set TRINE_SERVERS_DIR to another directory",
+        };
+        let message = format!("cannot write to {}: {error}; {remedy}", self.dir.display());
+        Failure::new(Outcome::NotDone, Reason::LocalStore, message)
+    }
+}
+
+/// The file and the addresses of each joined server.
+#[doc(hidden)]
+pub fn servers(var: impl Fn(&str) -> Option<String>) -> Vec<(PathBuf, Vec<Endpoint>)> {
+    let files = credentials::further_files(var).into_iter().filter(|path| is_record(path));
+    let hosts = |path: &PathBuf| Endpoint::parse_list(&Record::read(path)?.hosts).ok();
+    files.filter_map(|path| hosts(&path).map(|hosts| (path, hosts))).collect()
+}
+
+/// A client without a credential. Without `cas` it accepts any server.
+async fn connect(
+    endpoints: Vec<Endpoint>,
+    cas: Option<Vec<Vec<u8>>>,
+    proxy: Option<Proxy>,
+) -> Result<Client, Failure> {
+    let connected = async {
+        let config = match cas {
+            Some(cas) => pki::client_config(&Trust::new(&to_cas(cas))?, None)?,
+            None => pki::joining::unverified_config()?,
+        };
+        let options = Options::new(endpoints, Arc::new(Tls::new(config)));
+        Client::connect(proxy.into_iter().try_fold(options, Options::through)?).await
+    };
+    connected.await.map_err(|error| invalid(error.to_string()))
+}
+
+fn to_cas(certificates: Vec<Vec<u8>>) -> Vec<Ca> {
+    certificates.into_iter().map(Ca::of_der).collect()
+}

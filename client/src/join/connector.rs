@@ -1,0 +1,120 @@
+//! Connections to a joined server, which follow a rotation of its CA.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use pki::Trust;
+
+use super::Record;
+use crate::connect::{Connecting, Connector, Progress, Proxy, Tls};
+use crate::identity::Bearer;
+use crate::{Endpoint, Options, OptionsError, lock, self_renewal};
+
+#[derive(Clone)]
+struct Following {
+    file: PathBuf,
+    /// The file as it was last read, and whether the server has confirmed its CAs since.
+    record: Arc<Mutex<(Record, bool)>>,
+    trust: Trust,
+    bearer: Arc<Bearer>,
+    tls: Arc<dyn Connector>,
+    proxy: Option<Proxy>,
+}
+
+impl Options {
+    pub(crate) fn joined(file: &Path) -> Result<Self, OptionsError> {
+        let damaged = || OptionsError::File {
+            variable: "TRINE_CREDENTIALS",
+            path: file.display().to_string(),
+            source: io::Error::other("it is damaged or unreadable; join again, or delete it"),
+        };
+        let record = Record::read(file).ok_or_else(damaged)?;
+        let endpoints = Endpoint::parse_list(&record.hosts).map_err(|_| damaged())?;
+        let (trust, bearer) =
+            (Trust::new(&record.trusted())?, Arc::new(Bearer::fixed(&record.token)?));
+        let connector = Following {
+            file: file.to_owned(),
+            record: Arc::new(Mutex::new((record, false))),
+            tls: Arc::new(Tls::new(pki::client_config(&trust, None)?)),
+            trust,
+            bearer: Arc::clone(&bearer),
+            proxy: None,
+        };
+        Ok(Self { bearer, ..Self::new(endpoints, Arc::new(connector)) })
+    }
+}
+
+impl Following {
+    /// Takes up the file if the machine has joined again. Returns whether a CA may be left over
+    /// from a rotation.
+    fn reload(&self) -> bool {
+        let mut known = lock(&self.record);
+        if let Some(record) = Record::read(&self.file).filter(|it| *it != known.0)
+            && self.trust.believe(&record.trusted()).is_ok()
+        {
+            self.bearer.replace(&record.token);
+            *known = (record, false);
+        }
+        known.0.cas.len() > 1 && !std::mem::replace(&mut known.1, true)
+    }
+
+    /// Trusts the CAs that the server proves to have, and no others.
+    async fn follow(&self, endpoint: &Endpoint) -> io::Result<()> {
+        let old = lock(&self.record).0.clone();
+        let server = super::connect(vec![endpoint.clone()], None, self.proxy.clone()).await;
+        let cas = old.current_cas(&server.map_err(|it| io::Error::other(it.message))?).await;
+        let unknown =
+            "it has another CA and does not know this machine; join again with a new code";
+        let unknown = || io::Error::other(rustls::Error::General(unknown.to_owned()));
+        let mut new = old.clone();
+        new.set_cas(&cas.map_err(io::Error::other)?.ok_or_else(unknown)?);
+        self.trust.believe(&new.trusted()).map_err(io::Error::other)?;
+        let text = serde_json::to_string_pretty(&new)?;
+        let edit = |found: &[u8]| {
+            (serde_json::from_slice(found).ok().as_ref() == Some(&old)).then_some(text)
+        };
+        if new != old
+            && let Err(error) = self_renewal::edit_file(&self.file, edit)
+        {
+            tracing::debug!(%error, "cannot save the new CA; each program asks the server for it");
+        }
+        Ok(())
+    }
+}
+
+impl Connector for Following {
+    fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
+        Box::pin(async move { self.connect_reporting(endpoint, &Progress::default()).await })
+    }
+
+    fn connect_reporting<'a>(
+        &'a self,
+        endpoint: &'a Endpoint,
+        progress: &'a Progress,
+    ) -> Connecting<'a> {
+        Box::pin(async move {
+            let may_be_stale = self.reload();
+            let connected = self.tls.connect_reporting(endpoint, progress).await;
+            let cause = connected.as_ref().err().and_then(|it| it.get_ref()?.downcast_ref());
+            if matches!(cause, Some(rustls::Error::InvalidCertificate(_))) {
+                Box::pin(self.follow(endpoint)).await?;
+                return self.tls.connect_reporting(endpoint, progress).await;
+            }
+            if may_be_stale && connected.is_ok() {
+                // A machine that was removed hears that from its first call.
+                let _ = Box::pin(self.follow(endpoint)).await;
+            }
+            connected
+        })
+    }
+
+    fn is_in_handshake(&self) -> bool {
+        self.tls.is_in_handshake()
+    }
+
+    fn through(self: Arc<Self>, proxy: Proxy) -> Option<Arc<dyn Connector>> {
+        let tls = Arc::clone(&self.tls).through(proxy.clone())?;
+        Some(Arc::new(Self { tls, proxy: Some(proxy), ..Self::clone(&self) }))
+    }
+}

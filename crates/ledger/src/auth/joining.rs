@@ -1,0 +1,259 @@
+//! Join codes, and the machines that have joined with them (level 4).
+//!
+//! A machine's credential is a bearer token that it draws itself. Each use renews it, so its file
+//! never changes and may be read-only.
+
+use std::net::IpAddr;
+
+use license::product::WallTime;
+use serde::{Deserialize, Serialize};
+
+use crate::bound::check_table;
+use crate::command::{Refusal, Revoke, RuleRefusal};
+use crate::ledger::{Entry, Ledger};
+use crate::limits::{JOIN_CODES_MAX, MACHINE_UNUSED_MILLIS, MACHINES_MAX, REVOKED_NAMES_MAX};
+use crate::name::{Name, Subject};
+use crate::policy::Subnet;
+use crate::time::wall::moved_on;
+
+/// A machine's last use is stored no more precisely than this.
+const USE_MILLIS: u64 = 3_600_000;
+
+/// A change to who may call. Repeating it changes nothing. New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum AccessChange {
+    /// Adds a join code, by the SHA-256 of its secret.
+    AddCode([u8; 32], JoinCode),
+    /// Ends all join codes of this name. Their machines stay.
+    EndCodes(Name),
+    /// Uses a code.
+    Join {
+        /// SHA-256 of the code's secret.
+        code: [u8; 32],
+        /// The new credential's subject.
+        subject: Subject,
+        /// The machine.
+        machine: Machine,
+    },
+    /// Ends the credentials of machines, their seats and their waits.
+    RemoveMachines {
+        /// Their subjects.
+        subjects: Vec<Subject>,
+        /// The operator.
+        by: Subject,
+    },
+    /// Revokes the certificates of a subject that were issued before this date.
+    RevokeName(Subject, WallTime),
+}
+
+/// What a join code allows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JoinCode {
+    /// Begins the subjects of its machines. Several codes may share it.
+    pub name: Name,
+    /// When it ends.
+    pub expires: WallTime,
+    /// How many machines may join.
+    pub uses: u32,
+    /// How many have.
+    pub used: u32,
+    /// From where; anywhere if empty.
+    pub subnets: Vec<Subnet>,
+}
+
+/// A joined machine. Its names are its own claims.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Machine {
+    /// SHA-256 of its token. Never shown: it also authenticates the server to the machine.
+    pub token: [u8; 32],
+    /// Its host name.
+    pub name: Name,
+    /// `None` if it joined for all its users.
+    pub user: Option<Name>,
+    /// Where it joined from.
+    pub address: IpAddr,
+    /// When it joined.
+    pub joined: WallTime,
+    /// When it last asked for a seat or units.
+    pub used: WallTime,
+}
+
+impl Machine {
+    /// When its credential ends, unless it is used before.
+    pub fn expires(&self) -> WallTime {
+        moved_on(self.used, MACHINE_UNUSED_MILLIS)
+    }
+}
+
+/// Why a machine cannot join. New variants go at the end.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "each message documents its variant")]
+pub enum JoinRefusal {
+    #[error(
+        "the join code was withdrawn, or this server never had it; ask the license administrator for a new one"
+    )]
+    Unknown,
+    #[error("the join code has ended; ask the license administrator for a new one")]
+    Ended,
+    #[error("the join code has no uses left; ask the license administrator for a new one")]
+    UsedUp,
+    #[error("the join code is not valid from {0}; connect to the network that it was made for")]
+    OtherSubnet(IpAddr),
+}
+
+impl From<JoinRefusal> for Refusal {
+    fn from(refusal: JoinRefusal) -> Self {
+        RuleRefusal::Join(refusal).into()
+    }
+}
+
+#[doc(hidden)]
+impl Ledger {
+    pub(crate) fn change_access(
+        &mut self,
+        change: &AccessChange,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
+        match change {
+            AccessChange::AddCode(digest, code) => self.add_code(*digest, code)?,
+            AccessChange::EndCodes(name) => self.remove_codes(|code| code.name == *name),
+            AccessChange::Join { code, subject, machine } => self.join(code, subject, machine)?,
+            AccessChange::RemoveMachines { subjects, by } => {
+                self.remove_machines(subjects, by, entry)
+            }
+            AccessChange::RevokeName(subject, before) => {
+                let names = &mut self.state.tagged.revoked_names;
+                let entries = names.len() + u64::from(names.get(subject).is_none());
+                check_table("revoked names", entries, REVOKED_NAMES_MAX)?;
+                names.insert(
+                    subject.clone(),
+                    *names.get(subject).map_or(before, |known| known.max(before)),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Ended codes are kept while there is room, so that their users are told why.
+    fn add_code(&mut self, digest: [u8; 32], code: &JoinCode) -> Result<(), Refusal> {
+        if self.state.tagged.join_codes.get(&digest).is_some() {
+            return Ok(());
+        }
+        if self.state.tagged.join_codes.len() >= JOIN_CODES_MAX {
+            let date = self.state.lasting_date();
+            self.remove_codes(|code| code.used >= code.uses || Some(code.expires) <= date);
+        }
+        check_table("join codes", self.state.tagged.join_codes.len() + 1, JOIN_CODES_MAX)?;
+        self.state.tagged.join_codes.insert(digest, code.clone());
+        Ok(())
+    }
+
+    fn remove_codes(&mut self, is_meant: impl Fn(&JoinCode) -> bool) {
+        self.state.tagged.join_codes.retain(|code| !is_meant(code));
+    }
+
+    /// The code with this digest, if a machine at `address` may use it now.
+    pub fn check_code(&self, digest: &[u8; 32], address: IpAddr) -> Result<&JoinCode, JoinRefusal> {
+        let code = self.state.tagged.join_codes.get(digest).ok_or(JoinRefusal::Unknown)?;
+        if Some(code.expires) <= self.wall() {
+            Err(JoinRefusal::Ended)
+        } else if code.used >= code.uses {
+            Err(JoinRefusal::UsedUp)
+        } else if code.subnets.is_empty() || code.subnets.iter().any(|it| it.contains(address)) {
+            Ok(code)
+        } else {
+            Err(JoinRefusal::OtherSubnet(address))
+        }
+    }
+
+    fn join(
+        &mut self,
+        code: &[u8; 32],
+        subject: &Subject,
+        machine: &Machine,
+    ) -> Result<(), Refusal> {
+        let owner = self.state.tagged.machine_tokens.get(&machine.token);
+        if owner == Some(subject) {
+            return Ok(());
+        }
+        self.check_code(code, machine.address)?;
+        if owner.is_some()
+            || self.machine(subject).is_some()
+            || self.state.bearers.get(&machine.token).is_some()
+        {
+            return Err(Refusal::TokenInUse { subject: subject.clone() });
+        }
+        let tagged = &mut self.state.tagged;
+        check_table("joined machines", tagged.machines.len() + 1, MACHINES_MAX)?;
+        tagged.join_codes.update(code, |code| code.used += 1);
+        tagged.machine_tokens.insert(machine.token, subject.clone());
+        tagged.machines.insert(subject.clone(), machine.clone());
+        Ok(())
+    }
+
+    fn remove_machines(&mut self, subjects: &[Subject], by: &Subject, entry: &mut Entry) {
+        let mut holders = std::collections::BTreeSet::new();
+        for subject in subjects {
+            if let Some(machine) = self.state.tagged.machines.remove(subject) {
+                self.state.tagged.machine_tokens.remove(&machine.token);
+                holders.extend(self.index.subjects.contains_key(subject).then_some(subject));
+            }
+        }
+        if holders.is_empty() {
+            return;
+        }
+        let is_theirs =
+            |id: &_| self.state.demand(*id).is_some_and(|it| holders.contains(it.subject));
+        let requests: Vec<_> =
+            self.index.ends.iter().map(|(_, id)| *id).filter(is_theirs).collect();
+        for id in requests {
+            if let Some((lease, _)) = self.state.lease(id) {
+                // Fails only for a lease that is no longer in use.
+                let _ = self.revoke(&Revoke { seat: lease.grant.token, by: by.clone() }, entry);
+            } else if self.waiting(id).is_some() {
+                self.end_wait(id, Refusal::Withdrawn, entry);
+            }
+        }
+    }
+
+    /// Renews the credential of a joined machine.
+    pub(crate) fn note_caller(&mut self, subject: &Subject) {
+        if let Some((machine, date)) = self.machine(subject).zip(self.wall())
+            && machine.used.0.abs_diff(date.0) >= USE_MILLIS
+        {
+            self.state.tagged.machines.update(subject, |machine| machine.used = date);
+        }
+    }
+
+    pub(crate) fn find_machine(&self, token: &[u8; 32]) -> Option<Subject> {
+        let subject = self.state.tagged.machine_tokens.get(token)?;
+        (Some(self.machine(subject)?.expires()) > self.wall()).then(|| subject.clone())
+    }
+
+    /// The joined machine with this subject.
+    pub fn machine(&self, subject: &Subject) -> Option<&Machine> {
+        self.state.tagged.machines.get(subject)
+    }
+
+    /// The joined machines whose subjects are above `after`.
+    pub fn machines(&self, after: Subject) -> impl Iterator<Item = (&Subject, &Machine)> {
+        self.state.tagged.machines.after(after)
+    }
+
+    /// The join codes, also those that have ended.
+    pub fn join_codes(&self) -> impl Iterator<Item = &JoinCode> {
+        self.state.tagged.join_codes.iter().map(|(_, code)| code)
+    }
+
+    /// Changes whenever [`revoked_names`](Self::revoked_names) does.
+    pub fn revoked_names_mark(&self) -> crate::view::RevokedMark {
+        crate::view::RevokedMark(self.state.tagged.revoked_names.sum())
+    }
+
+    /// The subjects whose certificates are revoked if they were issued before the date.
+    pub fn revoked_names(&self) -> impl Iterator<Item = (&Subject, &WallTime)> {
+        self.state.tagged.revoked_names.iter()
+    }
+}

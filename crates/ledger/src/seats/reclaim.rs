@@ -1,0 +1,299 @@
+//! Whether stopping an idle holder would serve anyone (level 4).
+//!
+//! The answer comes from a trial run of the admission rules: idle leases are taken out of the
+//! pools' counters, and waiters are put in. The counters are then restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use license::product::ProductName;
+use serde::{Deserialize, Serialize};
+
+use crate::command::LeaseId;
+use crate::ledger::Ledger;
+use crate::level::Level;
+use crate::limits::REFUSAL_WAITS_MILLIS;
+use crate::name::Subject;
+use crate::seats::accounting::Accounting;
+use crate::seats::admission::Line;
+use crate::seats::checkout::{Checkout, Demand};
+use crate::seats::pool::Turn;
+use crate::seats::requests::{BodyDigest, Lease, Wanted};
+use crate::time::ClusterTime;
+
+/// The queue positions and the idle leases that one renewal looks at, each.
+const LOOKS_MAX: usize = 256;
+/// The waiters for which one renewal looks for several holders to stop.
+const SEARCHES_MAX: usize = 4;
+/// Remembered refusals of one product, and of all.
+const REFUSALS_MAX: (usize, u64) = (64, 1_024);
+
+/// A request that was refused for lack of seats.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refused {
+    at: ClusterTime,
+    subject: Subject,
+    /// Each product with the parts that [`Wanted`] does not encode.
+    lines: Vec<(Wanted, Checkout, Option<Accounting>, u32)>,
+}
+
+/// A queued or refused request.
+struct Waiter {
+    turn: Turn,
+    subject: Subject,
+    lines: Vec<Wanted>,
+    positions: Vec<LeaseId>,
+}
+
+/// A ledger whose counters are changed until this is dropped.
+struct Trial<'a> {
+    ledger: &'a mut Ledger,
+    /// The lease in question. It is also the template for those of waiters.
+    own: Lease,
+    stopped: BTreeSet<LeaseId>,
+    seated: Vec<(Lease, Subject)>,
+    dequeued: Vec<LeaseId>,
+}
+
+fn refusal_key(demand: Demand<'_>) -> (ProductName, Option<BodyDigest>) {
+    let requester = demand.requester();
+    let who = BodyDigest::of(&(demand.subject, &requester.user, &requester.machine));
+    (demand.wanted.product.clone(), Some(who))
+}
+
+impl Ledger {
+    /// Counts a refused request as waiting, once for each user and machine.
+    pub(crate) fn remember_refusal(&mut self, subject: &Subject, lines: &[Line]) {
+        if self.level() < Level::FOUR || !self.index.policy.reclaims_for_waiters {
+            return;
+        }
+        let parts = |Line { wanted, .. }: &Line| {
+            let bare =
+                Wanted { row: None, accounting: None, features: 0, ruling: None, ..wanted.clone() };
+            (
+                bare,
+                wanted.checkout().clone(),
+                wanted.accounting.as_deref().cloned(),
+                wanted.features,
+            )
+        };
+        let refused = Refused {
+            at: self.clock(),
+            subject: subject.clone(),
+            lines: lines.iter().map(parts).collect(),
+        };
+        for Line { wanted, .. } in lines {
+            if self.refusals(&wanted.product).count() < REFUSALS_MAX.0
+                && self.state.tagged.refused.len() < REFUSALS_MAX.1
+            {
+                self.state.tagged.refused.insert(refusal_key(wanted.by(subject)), refused.clone());
+            }
+        }
+    }
+
+    /// The requester has asked again for one of these products.
+    pub(crate) fn forget_refusal(&mut self, subject: &Subject, lines: &[Line]) {
+        let refused = &mut self.state.tagged.refused;
+        if refused.len() == 0 {
+            return;
+        }
+        for key in lines.iter().map(|line| refusal_key(line.wanted.by(subject))) {
+            for (wanted, ..) in refused.remove(&key).into_iter().flat_map(|it| it.lines) {
+                refused.remove(&(wanted.product, key.1));
+            }
+        }
+    }
+
+    pub(crate) fn forget_old_refusals(&mut self) {
+        let now = self.clock();
+        self.state.tagged.refused.retain(|it| now.millis_since(it.at) < REFUSAL_WAITS_MILLIS);
+    }
+
+    fn refusals(
+        &self,
+        product: &ProductName,
+    ) -> impl Iterator<Item = (Option<BodyDigest>, &Refused)> {
+        let rows = self.state.tagged.refused.after((product.clone(), None));
+        let rows = rows.take_while(move |(key, _)| key.0 == *product).map(|(key, it)| (key.1, it));
+        rows.filter(|(_, it)| self.clock().millis_since(it.at) < REFUSAL_WAITS_MILLIS)
+    }
+
+    /// The requests for any of these products: the queued ones in turn, then the refused ones.
+    fn waiters_for(&self, products: &BTreeSet<ProductName>) -> Vec<Waiter> {
+        let pools = products.iter().filter_map(|product| self.index.pools.get(product));
+        let queued: BTreeMap<_, _> = pools
+            .flat_map(|pool| pool.queue.iter().take(LOOKS_MAX))
+            .map(|it| (it.turn, it.lease))
+            .collect();
+        let mut seen = BTreeSet::new();
+        let queued = queued.into_iter().filter_map(|(turn, id)| {
+            let positions = Some(self.group(id)).filter(|group| seen.insert(group[0]))?;
+            let lines =
+                positions.iter().filter_map(|id| Some(self.state.demand(*id)?.wanted.clone()));
+            Some(Waiter {
+                turn,
+                subject: self.state.demand(id)?.subject.clone(),
+                lines: lines.collect(),
+                positions,
+            })
+        });
+        let refused = products.iter().flat_map(|product| self.refusals(product));
+        let refused: BTreeMap<_, _> = refused
+            .map(|(who, it)| ((it.at, who, it.lines.first().map(|line| &line.0.product)), it))
+            .collect();
+        let refused = refused.into_values().map(|Refused { subject, lines, .. }| {
+            let lines = lines.iter().cloned().map(|(bare, row, accounting, features)| {
+                let wanted = Wanted {
+                    row: Some(row.into()),
+                    accounting: accounting.map(Into::into),
+                    features,
+                    ..bare
+                };
+                Wanted { ruling: self.rule(wanted.by(subject), [].iter()), ..wanted }
+            });
+            Waiter {
+                turn: Turn::LAST,
+                subject: subject.clone(),
+                lines: lines.collect(),
+                positions: Vec::new(),
+            }
+        });
+        let mut looks = 0;
+        let is_within_limit = |waiter: &Waiter| {
+            looks += waiter.lines.len();
+            looks <= LOOKS_MAX
+        };
+        queued.chain(refused).take_while(is_within_limit).collect()
+    }
+
+    /// Whether a waiter needs this idle lease to end, besides those that are being reclaimed.
+    pub(crate) fn serves_a_waiter(&mut self, id: LeaseId) -> bool {
+        let Some(own) = self.state.lease(id).map(|(lease, _)| lease.clone()) else { return false };
+        // Waiters for other products take part if they compete with those for this one.
+        let (mut products, mut waiters) =
+            (BTreeSet::from([own.wanted.product.clone()]), Vec::new());
+        for _ in 0..SEARCHES_MAX {
+            let known = products.len();
+            waiters = self.waiters_for(&products);
+            products.extend(waiters.iter().flat_map(|it| &it.lines).map(|it| it.product.clone()));
+            if products.len() == known {
+                break;
+            }
+        }
+        if waiters.is_empty() {
+            return false;
+        }
+        let pools = products.iter().filter_map(|product| self.index.pools.get(product));
+        // Lingering seats come free sooner than this one would.
+        let reclaimed = pools.flat_map(|pool| {
+            let lingering = pool.lingering.iter().map(|it| it.1).take(LOOKS_MAX);
+            pool.idle.range((true, LeaseId(0))..).map(|it| it.1).chain(lingering)
+        });
+        let reclaimed: Vec<_> = reclaimed.filter(|other| *other != id).collect();
+        let (stopped, seated, dequeued) = Default::default();
+        let mut trial = Trial { ledger: self, own, stopped, seated, dequeued };
+        reclaimed.into_iter().for_each(|other| trial.stop(other, true));
+        let mut searches = 0..SEARCHES_MAX;
+        waiters.iter().any(|waiter| {
+            if trial.seat(waiter) {
+                return false;
+            }
+            trial.stop(id, true);
+            if trial.leases_for(waiter).is_some() {
+                return true;
+            }
+            trial.stop(id, false);
+            searches.next().is_some() && trial.stop_several(waiter, id)
+        })
+    }
+}
+
+impl Trial<'_> {
+    /// Takes a lease out of its pool's counters, or puts it back.
+    fn stop(&mut self, id: LeaseId, stops: bool) {
+        let Ledger { state, index } = &mut *self.ledger;
+        let Some((lease, subject)) = state.lease(id) else { return };
+        let Some(pool) = index.pools.get_mut(&lease.wanted.product) else { return };
+        if stops && self.stopped.insert(id) {
+            pool.discharge(&index.rules, id, lease, subject);
+        } else if !stops && self.stopped.remove(&id) {
+            pool.charge(&index.rules, id, lease, subject);
+        }
+    }
+
+    /// Stops just enough idle holders to seat the waiter, if there are enough. Every holder's
+    /// renewal chooses the same ones. Returns whether `own` is among them.
+    fn stop_several(&mut self, waiter: &Waiter, own: LeaseId) -> bool {
+        let ledger = &*self.ledger;
+        let is_due = |id: &LeaseId| {
+            let Some((lease, _)) = ledger.state.lease(*id) else { return false };
+            let times = lease.idle().zip(ledger.idle_timeout_ms(lease, true));
+            times.is_some_and(|(idle, timeout)| ledger.clock().millis_since(idle.since) >= timeout)
+        };
+        let pools = waiter.lines.iter().filter_map(|it| ledger.index.pools.get(&it.product));
+        let idle = pools.flat_map(|pool| {
+            pool.idle.iter().map(|it| it.1).filter(is_due).take(LOOKS_MAX / waiter.lines.len())
+        });
+        let idle: BTreeSet<_> = idle.chain([own]).collect();
+        idle.iter().for_each(|id| self.stop(*id, true));
+        let are_enough = self.leases_for(waiter).is_some();
+        for id in idle.into_iter().rev() {
+            self.stop(id, false);
+            if are_enough && self.leases_for(waiter).is_none() {
+                self.stop(id, true);
+            }
+        }
+        self.seat(waiter) && self.stopped.contains(&own)
+    }
+
+    /// What the waiter would be granted now.
+    fn leases_for(&self, waiter: &Waiter) -> Option<Vec<Lease>> {
+        let mut leases = waiter.lines.iter().map(|wanted| {
+            let placement =
+                self.ledger.admit_line(wanted.by(&waiter.subject), waiter.turn, false).ok()?;
+            let mut lease =
+                Lease { wanted: wanted.clone(), charged: placement.license, ..self.own.clone() };
+            placement.store(&mut lease.wanted);
+            Some(lease)
+        });
+        if waiter.lines.first()?.alternatives().is_empty() {
+            leases.collect()
+        } else {
+            leases.find_map(|lease| Some(vec![lease?]))
+        }
+    }
+
+    fn seat(&mut self, waiter: &Waiter) -> bool {
+        let Some(leases) = self.leases_for(waiter) else { return false };
+        let index = &mut self.ledger.index;
+        for lease in leases {
+            let Some(pool) = index.pools.get_mut(&lease.wanted.product) else { continue };
+            pool.count(&index.rules, &lease, &waiter.subject);
+            self.seated.push((lease, waiter.subject.clone()));
+        }
+        waiter.positions.iter().for_each(|id| self.set_queued(*id, false));
+        self.dequeued.extend(&waiter.positions);
+        true
+    }
+
+    fn set_queued(&mut self, id: LeaseId, is_queued: bool) {
+        let Some((waiting, request)) = self.ledger.waiting(id) else { return };
+        let (waiting, subject) = (waiting.clone(), request.subject.clone());
+        match self.ledger.index.pools.get_mut(&waiting.wanted.product) {
+            Some(pool) if is_queued => pool.enqueue(id, &waiting, &subject),
+            Some(pool) => pool.dequeue(&waiting, &subject),
+            None => {}
+        }
+    }
+}
+
+impl Drop for Trial<'_> {
+    fn drop(&mut self) {
+        let index = &mut self.ledger.index;
+        for (lease, subject) in &self.seated {
+            let Some(pool) = index.pools.get_mut(&lease.wanted.product) else { continue };
+            pool.uncount(&index.rules, lease, subject);
+        }
+        std::mem::take(&mut self.dequeued).into_iter().for_each(|id| self.set_queued(id, true));
+        self.stopped.clone().into_iter().for_each(|id| self.stop(id, false));
+    }
+}

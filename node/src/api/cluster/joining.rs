@@ -1,0 +1,245 @@
+//! `trine.v2.Joining`: join codes and joined machines.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use ledger::Ledger;
+use ledger::command::{AccessChange, Command, JoinCode, JoinRefusal, Machine};
+use ledger::name::{Name, Subject};
+use license::product::WallTime;
+use sha2::{Digest, Sha256};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+use wire::v2::{self, joining_server};
+
+use super::Cluster;
+use crate::api::roles::SEAT_REQUEST_BYTES;
+use crate::api::{convert, error, origin};
+use crate::net::identity::{Peer, application};
+use crate::net::listener::station;
+
+const USES_MAX: u32 = 250_000;
+const SUBNETS_MAX: usize = 64;
+const REMOVALS_MAX: usize = 100;
+const PAGE: usize = 2_000;
+/// Unknown codes from one address in a period, and the addresses that are counted.
+const GUESSES_MAX: (u32, usize) = (10, 100_000);
+const GUESS_PERIOD: Duration = Duration::from_secs(60);
+
+pub(in crate::api) struct Joining {
+    cluster: Arc<Cluster>,
+    guesses: Mutex<(Instant, BTreeMap<IpAddr, u32>)>,
+}
+
+pub(in crate::api) fn service(cluster: Arc<Cluster>) -> joining_server::JoiningServer<Joining> {
+    let joining = Joining { cluster, guesses: Mutex::new((Instant::now(), BTreeMap::new())) };
+    joining_server::JoiningServer::new(joining)
+        .max_decoding_message_size(SEAT_REQUEST_BYTES as usize)
+}
+
+impl Joining {
+    /// Counts an attempt if it `is_wrong`. Refuses it, right or wrong, after too many of those.
+    fn limit_guesses(&self, address: IpAddr, is_wrong: bool) -> Result<(), Status> {
+        let (since, counts) = &mut *self.guesses.lock().unwrap_or_else(PoisonError::into_inner);
+        if since.elapsed() >= GUESS_PERIOD {
+            (*since, *counts) = (Instant::now(), BTreeMap::new());
+        }
+        if counts.get(&station(address)) >= Some(&GUESSES_MAX.0) {
+            return Err(self.cluster.answers.tell(error::too_many_guesses()));
+        }
+        if is_wrong && counts.len() < GUESSES_MAX.1 {
+            *counts.entry(station(address)).or_default() += 1;
+            tracing::debug!(from = %address, "refused an unknown join code");
+        }
+        Ok(())
+    }
+
+    async fn change(&self, change: AccessChange) -> Result<(), Status> {
+        self.cluster.command(Command::Access(change.into())).await.map(drop)
+    }
+
+    fn date(&self) -> WallTime {
+        self.cluster
+            .service
+            .peek(Ledger::wall)
+            .unwrap_or_else(|| self.cluster.formation.clock.wall())
+    }
+
+    fn digest(&self, bytes: &[u8]) -> Result<[u8; 32], Status> {
+        bytes.try_into().map_err(|_| self.cluster.invalid("a digest has 32 bytes"))
+    }
+
+    /// The name is part of subjects, where a comma or `=` would begin an attribute.
+    fn code_name(&self, text: &str) -> Result<Name, Status> {
+        let is_plain = text.len() <= 64
+            && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it));
+        let name = Name::parse(&text.to_ascii_lowercase()).ok().filter(|_| is_plain);
+        name.ok_or_else(|| {
+            self.cluster.invalid("a join code's name is 1 to 64 of a-z, 0-9 and -._")
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl joining_server::Joining for Joining {
+    async fn get_authorities(
+        &self,
+        request: Request<v2::GetAuthoritiesRequest>,
+    ) -> Result<Response<v2::Authorities>, Status> {
+        let v2::GetAuthoritiesRequest { subject, nonce } = request.into_inner();
+        let found = self.cluster.service.peek(|ledger| {
+            let machine = Subject::parse(&subject).ok().and_then(|it| ledger.machine(&it));
+            let token = machine.map(|it| it.token).filter(|it| ledger.find_token(it).is_some());
+            let charter = ledger.charter()?;
+            Some((
+                charter.cluster.to_string(),
+                charter.cas.values().cloned().collect::<Vec<_>>(),
+                token,
+            ))
+        });
+        let not_formed = || error::not_answered(&crate::base::outcome::NotAnswered::NotFormed);
+        let (cluster, certificates, token) = self.cluster.parsed(found.ok_or_else(not_formed))?;
+        let tag = token.map(|token| pki::joining::authorities_tag(&token, &nonce, &certificates));
+        Ok(Response::new(v2::Authorities { cluster, certificates, tag: tag.unwrap_or_default() }))
+    }
+
+    async fn join(
+        &self,
+        request: Request<v2::JoinRequest>,
+    ) -> Result<Response<v2::JoinReply>, Status> {
+        let cluster = &self.cluster;
+        let address = request.extensions().get::<Peer>().map(|peer| peer.address.to_canonical());
+        let address = address.ok_or_else(|| cluster.invalid("the caller has no address"))?;
+        let v2::JoinRequest { secret, token_digest, machine, user } = request.into_inner();
+        let (code, token) = (Sha256::digest(secret).into(), self.digest(&token_digest)?);
+        let name = cluster.parsed(Name::parse(&machine).map_err(convert::name))?;
+        let user = cluster.parsed(origin::name("user", &user))?;
+        self.limit_guesses(address, false)?;
+        // A refused code never reaches the log.
+        let look = |ledger: &Ledger| {
+            let known = ledger.find_token(&token).filter(|it| ledger.machine(it).is_some());
+            (known, ledger.check_code(&code, address).map(|code| code.name.clone()))
+        };
+        let (known, checked) = cluster.read(look).await?.1;
+        self.limit_guesses(address, checked == Err(JoinRefusal::Unknown))?;
+        if let Some(subject) = known {
+            return Ok(Response::new(v2::JoinReply { subject: subject.to_string() }));
+        }
+        let group = cluster.parsed(checked.map_err(|why| error::refused_here(&why.into())))?;
+        let id = hex::encode(&Sha256::digest(token)[..8]);
+        let subject =
+            cluster.parsed(application(&format!("joined/{group}/{id}")).map_err(convert::name))?;
+        let date = self.date();
+        let joined = Machine { token, name, user, address, joined: date, used: date };
+        self.change(AccessChange::Join { code, subject: subject.clone(), machine: joined }).await?;
+        tracing::info!(%subject, machine, from = %address, "a machine has joined");
+        Ok(Response::new(v2::JoinReply { subject: subject.to_string() }))
+    }
+
+    async fn add_join_code(
+        &self,
+        request: Request<v2::AddJoinCodeRequest>,
+    ) -> Result<Response<v2::JoinCode>, Status> {
+        let v2::AddJoinCodeRequest { name, digest, lifetime_ms, uses, subnets } =
+            request.into_inner();
+        let lifetime =
+            i64::try_from(lifetime_ms).ok().filter(|it| (1_000..=365 * 86_400_000).contains(it));
+        let Some(lifetime) =
+            lifetime.filter(|_| (1..=USES_MAX).contains(&uses) && subnets.len() <= SUBNETS_MAX)
+        else {
+            return Err(self.cluster.invalid(format!(
+                "a join code lasts from 1s to 365d, and has 1 to {USES_MAX} uses and at most {SUBNETS_MAX} subnets"
+            )));
+        };
+        let subnets = subnets.iter().map(|it| policy::parse_subnet(it)).collect::<Result<_, _>>();
+        let subnets = subnets.map_err(|why| self.cluster.invalid(why))?;
+        let (name, expires) = (self.code_name(&name)?, self.date().plus_millis(lifetime));
+        let code = JoinCode { name, expires, uses, used: 0, subnets };
+        self.change(AccessChange::AddCode(self.digest(&digest)?, code.clone())).await?;
+        Ok(Response::new(show_code(&code)))
+    }
+
+    async fn list_join_codes(
+        &self,
+        _: Request<v2::ListJoinCodesRequest>,
+    ) -> Result<Response<v2::ListJoinCodesReply>, Status> {
+        let list = |ledger: &Ledger| {
+            let usable = ledger
+                .join_codes()
+                .filter(|it| it.used < it.uses && Some(it.expires) > ledger.wall());
+            usable.map(show_code).collect::<Vec<_>>()
+        };
+        let mut codes = self.cluster.read(list).await?.1;
+        codes.sort_by_cached_key(|code| (code.name.clone(), code.expires_ms));
+        Ok(Response::new(v2::ListJoinCodesReply { codes }))
+    }
+
+    async fn end_join_codes(
+        &self,
+        request: Request<v2::EndJoinCodesRequest>,
+    ) -> Result<Response<v2::EndJoinCodesReply>, Status> {
+        self.change(AccessChange::EndCodes(self.code_name(&request.get_ref().name)?)).await?;
+        Ok(Response::new(v2::EndJoinCodesReply {}))
+    }
+
+    async fn list_machines(
+        &self,
+        request: Request<v2::ListMachinesRequest>,
+    ) -> Result<Response<v2::ListMachinesReply>, Status> {
+        let v2::ListMachinesRequest { search, after } = request.into_inner();
+        let after = Subject::parse(if after.is_empty() { "!" } else { &after });
+        let after = self.cluster.parsed(after.map_err(convert::name))?;
+        let list = |ledger: &Ledger| {
+            ledger.machines(after).take(PAGE).map(show_machine).collect::<Vec<_>>()
+        };
+        let (mut machines, search) = (self.cluster.read(list).await?.1, search.to_lowercase());
+        let next = machines.get(PAGE - 1).map(|last| last.subject.clone()).unwrap_or_default();
+        machines.retain(|it| {
+            [&it.subject, &it.name, &it.user]
+                .iter()
+                .any(|text| text.to_lowercase().contains(&search))
+        });
+        Ok(Response::new(v2::ListMachinesReply { machines, next }))
+    }
+
+    async fn remove_machines(
+        &self,
+        request: Request<v2::RemoveMachinesRequest>,
+    ) -> Result<Response<v2::RemoveMachinesReply>, Status> {
+        let (by, named) = (self.cluster.operator(&request)?, &request.get_ref().subjects);
+        if named.len() > REMOVALS_MAX {
+            return Err(self
+                .cluster
+                .invalid(format!("remove at most {REMOVALS_MAX} machines at once")));
+        }
+        let subjects = named.iter().map(|it| Subject::parse(it).map_err(convert::name));
+        let subjects = self.cluster.parsed(subjects.collect())?;
+        self.change(AccessChange::RemoveMachines { subjects, by }).await?;
+        Ok(Response::new(v2::RemoveMachinesReply {}))
+    }
+}
+
+fn show_code(JoinCode { name, expires, uses, used, subnets }: &JoinCode) -> v2::JoinCode {
+    let subnets = subnets.iter().map(ToString::to_string).collect();
+    v2::JoinCode {
+        name: name.to_string(),
+        expires_ms: expires.0,
+        uses: *uses,
+        used: *used,
+        subnets,
+    }
+}
+
+fn show_machine((subject, machine): (&Subject, &Machine)) -> v2::Machine {
+    v2::Machine {
+        subject: subject.to_string(),
+        name: machine.name.to_string(),
+        user: machine.user.as_ref().map(ToString::to_string).unwrap_or_default(),
+        address: machine.address.to_string(),
+        joined_ms: machine.joined.0,
+        used_ms: machine.used.0,
+        expires_ms: machine.expires().0,
+    }
+}
