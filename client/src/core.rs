@@ -294,7 +294,11 @@ impl Core {
             doubt |= failure.outcome == Outcome::Unknown;
             let next = retry::after(&failure, failures, mistrusts, self.bits());
             mistrusts = if retry::is_mistrust(failure.reason) { mistrusts + 1 } else { 0 };
-            let most = retry::most_telling(told.take(), failure.clone());
+            let most = match told.take() {
+                // A try with hardly any time left must not hide why the earlier ones failed.
+                Some(told) if within < ACCEPT_WITHIN && told.reason == failure.reason => told,
+                told => retry::most_telling(told, failure.clone()),
+            };
             let (is_busy, stays) = (load.is_worth_waiting(), load.explains_failures());
             let pause = match next {
                 Next::Stop => return Err(retry::verdict(failure, doubt)),
