@@ -126,7 +126,7 @@ def test_three_machines_replace_a_node_and_rotate_the_ca_while_a_seat_is_held(si
     assert (stale["reason"], cluster.members("node-1")) == ("STALE_BUNDLE", [1, 2, 4])
 
     (old_ca,) = cluster.cas()
-    laptop = site.bare_env | {"HOME": str(site.home / "laptop")}
+    laptop = {"HOME": str(site.home / "laptop")}
     site.run("join", site.json("machine", "invite", "lab")["code"], env=laptop)
     site.run("pki", "issue", "operator", "guest", "--days", 30, "--dir", "cluster/pki")
     eventually(lambda: cluster.alive() == [1, 2, 4])

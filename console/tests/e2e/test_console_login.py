@@ -140,11 +140,11 @@ def test_a_viewer_reads_everything_and_changes_nothing(cluster, team):
     for method, path in ROUTES:
         url = team + path.replace("LICENSE", named).replace("users/remove", "users/remove?user=ana")
         response = session.request(method, url, data=form if method == "POST" else None)
-        leads_to_change = re.search("revoke|edit|request|activate|remove|emergency", path)
+        leads_to_change = re.search("revoke|edit|request|activate|remove|withdraw|emergency", path)
         changes = method == "POST" or leads_to_change
         assert response.status_code == (403 if changes else 200), (method, path)
         assert not re.search(
-            r'/revoke|/edit|/remove|method="post" action="/(?!logout)', response.text
+            r'/revoke|/edit|/remove|/withdraw|method="post" action="/(?!logout)', response.text
         )
     assert session.post(f"{team}/logout", form).url == f"{team}/login"
 

@@ -202,8 +202,10 @@ def probes(caller, target, not_after):
     )
 
 
-# These answer from the node's readiness or from the protocol alone.
+# These need no credential, and say nothing about accounts.
 WITHOUT_DATA = {
+    "trine.v2.Joining/GetAuthorities",
+    "trine.v2.Joining/Join",
     "grpc.health.v1.Health/Check",
     "grpc.health.v1.Health/Watch",
     "grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
@@ -211,7 +213,7 @@ WITHOUT_DATA = {
 }
 FORBIDDEN = re.compile(
     r"POST /v1/reports/|trine\.v[12]\.(Accounts|Backups|Cluster|Credentials|DeviceAdmin|Devices"
-    r"|Diagnostics|Enrollment|Entitlements|Reports|SitePolicy)/"
+    r"|Diagnostics|Enrollment|Entitlements|Reports|SitePolicy|Callers|Joining)/"
 )
 
 

@@ -598,6 +598,6 @@ def test_a_pinned_program_in_a_listed_subnet_needs_only_the_host(cluster, start,
     app = start(language, cluster.bare_env | {"TRINE_HOST": cluster.hosts[0]}, discover=1)
     app("acquire", "single")
     assert sdk.held(cluster)[0]["subject"].startswith("app:anonymous/")
-    with refused("NO_IDENTITY", "FORBIDDEN"):
+    with refused("WRONG_ROLE"):
         app("holders", "single")
     app("release")
