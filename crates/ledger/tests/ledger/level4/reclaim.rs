@@ -6,6 +6,7 @@ use ledger::command::{Batch, Command, LeaseId, Unlock};
 use ledger::policy::{Effect, Members, Per, Rule};
 use ledger::time::Stamp;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 use super::selling;
 use crate::level3::cluster::{Cluster, KEY};
@@ -109,7 +110,7 @@ fn a_refusal_counts_once_until_it_is_served_or_five_minutes_old() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(12))]
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(12) })]
 
     /// Requests wait for one product, both or either, under two reservations that share a member.
     #[test]
