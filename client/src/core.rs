@@ -243,7 +243,7 @@ impl Core {
         let (mut failures, mut mistrusts) = (0, 0);
         let mut doubt = false;
         let mut avoid: Option<Endpoint> = None;
-        let mut told = None;
+        let mut told: Option<Failure> = None;
         let election_ends = self.now() + ELECTION;
         let mut leaderless: Option<Endpoint> = None;
         loop {
