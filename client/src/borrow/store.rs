@@ -221,7 +221,7 @@ impl Slot {
         offline::replace(
             &self.store.path::<T>(&self.product),
             &value.encode(),
-            trine_os::fs::create_private,
+            trine_os::fs::create_client_file,
         )
         .map_err(|error| self.store.failed(error))
     }

@@ -175,7 +175,7 @@ impl Store {
     fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), Failure> {
         let written = trine_os::fs::create_client_dir(&self.dir);
         written
-            .and_then(|()| offline::replace(path, bytes, trine_os::fs::create_private))
+            .and_then(|()| offline::replace(path, bytes, trine_os::fs::create_client_file))
             .map_err(|it| self.failed(&it))
     }
 

@@ -48,6 +48,11 @@ pub fn create_client_dir(dir: &Path) -> io::Result<()> {
     create_private_dir(dir)
 }
 
+/// Creates a new file in such a directory.
+pub fn create_client_file(path: &Path) -> io::Result<File> {
+    create_private(path)
+}
+
 /// Creates a directory of licenses for all users, and its parents.
 pub fn create_shared_dir(dir: &Path, mode: u32) -> io::Result<()> {
     fs::create_dir_all(dir)?;

@@ -55,6 +55,11 @@ pub fn create_client_dir(dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)
 }
 
+/// Inherits, like its directory.
+pub fn create_client_file(path: &Path) -> io::Result<File> {
+    File::create_new(path)
+}
+
 /// With the list of ProgramData, only the creator of a file could replace it.
 pub fn create_shared_dir(dir: &Path, _mode: u32) -> io::Result<()> {
     dir.parent().map_or(Ok(()), fs::create_dir_all)?;
