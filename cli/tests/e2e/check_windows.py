@@ -123,6 +123,7 @@ def test_a_service_survives_kills_and_moves_to_linux_and_back(cluster, hosting, 
     windows.run("license", "activate", ticket, "--portal", hosting.url)
     windows.run("serve", "credentials", "ci:ann", "-o", "ann.credentials")
     assert "ignore case" in windows.run("serve", "credentials", "Admin", code=2)
+    assert not list((HOME / "server/pki/superseded").glob("application-*"))
     secrets = [HOME, HOME / "server/pki/ca.key", HOME / "server/node-1/container"]
     assert all(
         map(is_private, [*secrets, windows.home / "ann.credentials", windows.home / "backup.key"])

@@ -133,17 +133,23 @@ pub fn issue_to(
     }
     .map_err(Failure::usage)?;
     let stem = identity.file_stem();
-    // Where file names ignore case, `Alice` would replace the certificate of `alice`.
+    check_spelling(dir, &stem)?;
+    write_pair(dir, &stem, &issued, existing)?;
+    Ok(stem)
+}
+
+/// Where file names ignore case, `Alice` would replace the certificate of `alice`.
+#[doc(hidden)]
+pub fn check_spelling(dir: &Path, stem: &str) -> Result<(), Failure> {
     let existing_file =
         crate::certificates::read(&dir.join(format!("{stem}.pem")), String::new(), false);
     let other =
         existing_file.ok().and_then(|it| it.certificate.identity.ok()).map(|it| it.file_stem());
-    if let Some(other) = other.filter(|it| *it != stem && it.eq_ignore_ascii_case(&stem)) {
+    if let Some(other) = other.filter(|it| *it != stem && it.eq_ignore_ascii_case(stem)) {
         return Err(Failure::usage(format!("{other} exists, and file names here ignore case"))
             .next("use that spelling, or another name"));
     }
-    write_pair(dir, &stem, &issued, existing)?;
-    Ok(stem)
+    Ok(())
 }
 
 /// A validity period of `days` that starts now.

@@ -180,6 +180,7 @@ fn reissue(
     world: &World,
 ) -> Result<String, Failure> {
     let stem = identity.file_stem();
+    authority::check_spelling(pki, &stem)?;
     if let Ok(old) = certificates::read(&pki.join(format!("{stem}.pem")), stem, false) {
         certificates::keep(pki, &old)?;
     }
