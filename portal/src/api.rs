@@ -6,6 +6,7 @@ mod openapi;
 mod outbound;
 mod reports;
 mod routes;
+mod sales_import;
 mod sign_in;
 
 use axum::extract::{FromRequestParts, Request, State};
@@ -55,6 +56,7 @@ pub(crate) fn router(portal: Portal) -> Router {
     let mut router = Router::new()
         .merge(reports::routes())
         .merge(hosting::routes())
+        .merge(sales_import::routes())
         .merge(sign_in::routes())
         .merge(crate::functions::routes())
         .merge(crate::issuing::site::routes())

@@ -1,6 +1,7 @@
 //! The command line.
 
 mod backup;
+mod sales;
 
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
@@ -56,7 +57,11 @@ enum Command {
     Serve(Box<Serve>),
     /// Import a vendor directory's firm key and issued licenses; safe to repeat
     Import(Import),
-    /// Create or recover an administrator, and print a link that sets the password
+    /// Import customers and their keys from another licensing system; safe to repeat
+    ImportSales(sales::Import),
+    /// Write all tickets in the format of import-sales
+    ExportSales(sales::Export),
+    /// Create or recover an administrator, without a second factor, and print a password link
     Admin {
         /// The address that the administrator signs in with
         email: String,
@@ -146,6 +151,14 @@ impl Cli {
             Command::Import(import) => {
                 let imported = import.run(&self.open().await?, &operator).await?;
                 self.print(&imported.to_string(), &json!(imported))
+            }
+            Command::ImportSales(import) => {
+                let (text, json) = import.run(&self.open_existing().await?, &operator).await?;
+                self.print(&text, &json)
+            }
+            Command::ExportSales(export) => {
+                let (text, json) = export.run(&self.open_existing().await?, &operator).await?;
+                self.print(&text, &json)
             }
             Command::Admin { email } => {
                 let mut tx = self.open_existing().await?.write(&operator).await?;

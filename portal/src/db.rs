@@ -33,6 +33,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0009_sent_epoch.sql"),
     include_str!("../migrations/0010_unrestricted_keys.sql"),
     include_str!("../migrations/0011_whole_life.sql"),
+    include_str!("../migrations/0012_switching.sql"),
 ];
 
 /// Allows for the largest report.

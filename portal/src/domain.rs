@@ -38,15 +38,22 @@ mod changes;
 mod credentials;
 mod customers;
 mod devices;
+mod erasure;
 mod groups;
 mod keys;
 mod lifecycle;
 mod mail;
 mod messages;
+mod metadata;
 mod overview;
 mod payments;
 mod query;
+mod refills;
 mod sales;
+mod sales_export;
+mod sales_file;
+mod sales_import;
+mod second_factor;
 mod sign_in;
 mod sso;
 mod subscriptions;
@@ -58,6 +65,7 @@ mod webhooks;
 pub(crate) use self::{
     activations::*, actor::*, audit::*, borrows::*, branding::*, calendar::*, catalog::*,
     changes::*, credentials::*, customers::*, devices::*, groups::*, keys::*, lifecycle::*,
-    mail::*, messages::*, overview::*, payments::*, query::*, sales::*, sign_in::*,
-    subscriptions::*, terms::*, tickets::*, users::*, webhooks::*,
+    mail::*, messages::*, metadata::*, overview::*, payments::*, query::*, sales::*, sales_file::*,
+    sales_import::*, second_factor::*, sign_in::*, subscriptions::*, terms::*, tickets::*,
+    users::*, webhooks::*,
 };

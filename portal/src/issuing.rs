@@ -12,6 +12,7 @@ mod import;
 mod keys;
 mod machines;
 mod recovery;
+mod refills;
 mod revisions;
 pub(crate) mod site;
 mod upload;

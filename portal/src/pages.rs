@@ -16,6 +16,8 @@ mod licenses;
 mod mail;
 mod reports;
 mod sales;
+mod sales_import;
+mod second_factor;
 mod terms;
 mod tickets;
 mod users;
@@ -47,6 +49,7 @@ pub(crate) fn router(portal: Portal, address: Address, oidc: Option<Oidc>) -> Ro
     let site = Arc::new(site);
     let public = Router::new()
         .route("/login", post(account::log_in))
+        .route("/login/code", post(second_factor::answer))
         .route("/invite", get(account::invitation).post(account::accept_invitation))
         .route("/reset", get(mail::reset_form).post(mail::reset))
         .route("/logo", get(branding::logo))
@@ -56,6 +59,7 @@ pub(crate) fn router(portal: Portal, address: Address, oidc: Option<Oidc>) -> Ro
         .router(private().with_state(portal.clone()), public)
         .layer(from_fn_with_state(portal, branding::refresh))
         .layer(Extension(site))
+        .layer(Extension(sales_import::Latest::default()))
 }
 
 fn private() -> Router<Portal> {
@@ -74,6 +78,7 @@ fn private() -> Router<Portal> {
         .route("/tickets/{id}/item", form(changes::item))
         .route("/tickets/{id}/customer", form(changes::customer))
         .route("/tickets/{id}/code", form(changes::code))
+        .route("/tickets/{id}/metadata", form(changes::metadata))
         .route("/tickets/{id}/renew", form(changes::renew))
         .route("/tickets/{id}/suspend", form(changes::suspend))
         .route("/tickets/{id}/reinstate", form(changes::reinstate))
@@ -106,6 +111,10 @@ fn private() -> Router<Portal> {
         .route("/customers/new", form(customers::edit))
         .route("/customers/{id}", get(customers::show))
         .route("/customers/{id}/edit", form(customers::edit))
+        .route("/customers/{id}/erase", form(customers::erase))
+        .route("/import", form(sales_import::start))
+        .route("/import/result", get(sales_import::result))
+        .route("/export", get(sales_import::export))
         .route("/resellers", get(customers::resellers))
         .route("/resellers/new", form(customers::edit_reseller))
         .route("/resellers/{id}", form(customers::edit_reseller))
@@ -114,6 +123,8 @@ fn private() -> Router<Portal> {
         .route("/users/{id}", form(users::edit))
         .route("/users/{id}/invite", form(users::invite))
         .route("/users/{id}/remove", form(devices::remove_user))
+        .route("/users/{id}/second-factor", form(second_factor::remove))
+        .route("/users/{id}/erase", form(users::erase))
         .route("/device", form(devices::approve))
         .route("/devices", get(devices::list))
         .route("/devices/{id}", get(devices::show))
@@ -142,6 +153,8 @@ fn private() -> Router<Portal> {
         .route("/branding", form(branding::edit))
         .route("/audit", get(access::audit_log))
         .route("/account", form(account::change_password))
+        .route("/account/second-factor", form(second_factor::set_up))
+        .route("/security", form(second_factor::settings))
 }
 
 /// One handler both shows a form and applies it; see [`editor::Editor::input`].

@@ -21,7 +21,8 @@ pub(super) fn describe<T: ToSchema>(schemas: &mut Schemas) -> Value {
 
 pub(crate) fn document() -> Value {
     // Routes with handlers of their own are described by utoipa.
-    let mut document = json!(reports::Document::openapi().merge_from(hosting::Document::openapi()));
+    let own = reports::Document::openapi().merge_from(hosting::Document::openapi());
+    let mut document = json!(own.merge_from(super::sales_import::Document::openapi()));
     document["info"] = json!({"title": "Trine portal", "version": env!("CARGO_PKG_VERSION")});
     document["security"] = json!([{"key": []}]);
     document["components"]["securitySchemes"]["key"] = json!({"type": "http", "scheme": "bearer"});

@@ -115,6 +115,15 @@ operations! { |call|
     invite_user: POST "/v1/users/{id}/invitation",
         CustomersWrite => CREATED Invitation, invite(call.id);
 
+    /// Remove a user's second factor
+    remove_second_factor: DELETE "/v1/users/{id}/second-factor",
+        CustomersWrite => NO_CONTENT, remove_second_factor(call.id);
+    /// Disable a user, and remove their name and addresses from all records
+    erase_user: POST "/v1/users/{id}/erase", CustomersWrite => OK User, erase_user(call.id);
+    /// Remove a customer's name from all records, and erase its users
+    erase_customer: POST "/v1/customers/{id}/erase",
+        CustomersWrite => OK Customer, erase_customer(call.id);
+
     /// List groups
     list_groups: GET "/v1/groups" [q customer_id], CustomersRead => OK Group, groups(&call.filter);
     /// Get a group
@@ -151,6 +160,9 @@ operations! { |call|
     /// Assign a ticket to a person or a group
     assign_ticket: PUT "/v1/tickets/{id}/assignment" (Assignment),
         TicketsWrite => OK Ticket, assign_ticket(call.id);
+    /// Replace a ticket's private fields
+    set_ticket_metadata: PUT "/v1/tickets/{id}/metadata" (MetadataInput),
+        TicketsWrite => OK Ticket, set_ticket_metadata(call.id);
     /// Add units, devices or emergency starts
     refill_ticket: POST "/v1/tickets/{id}/refill" (Refill),
         TicketsWrite => OK Ticket, refill_ticket(call.id);
@@ -210,6 +222,10 @@ operations! { |call|
     /// Upload receipts, usage reports or production reports
     upload_signed: POST "/v1/signed-files" (Upload), ReportsWrite => OK Uploaded, upload_signed();
 
+    /// Get the security settings
+    get_settings: GET "/v1/settings", Access => OK Settings, settings();
+    /// Replace the security settings
+    replace_settings: PUT "/v1/settings" (Settings), Access => OK Settings, save_settings();
     /// List API keys
     list_keys: GET "/v1/keys" [q], Access => OK Key, keys(&call.filter);
     /// Create an API key

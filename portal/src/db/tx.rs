@@ -25,6 +25,8 @@ pub(crate) struct Tx {
     pub now: WallTime,
     pub signer: Arc<Signer>,
     pub mailer: Option<Arc<Mailer>>,
+    /// Whether entries in the audit log also go to webhooks.
+    pub sends_events: bool,
 }
 
 impl Tx {
@@ -40,6 +42,7 @@ impl Tx {
             now,
             signer: portal.signer.clone(),
             mailer: portal.mailer.clone(),
+            sends_events: true,
         }
     }
 

@@ -31,7 +31,7 @@ pub(crate) struct Actor {
     /// For the audit log.
     pub name: String,
     pub user: User,
-    /// Changes with the password.
+    /// Changes with the password and the second factor.
     pub stamp: String,
     /// Limits an API key. A session has all scopes.
     pub(super) scopes: Vec<Scope>,
@@ -40,7 +40,7 @@ pub(crate) struct Actor {
 
 impl Actor {
     pub(super) fn new(user: User) -> Self {
-        let stamp = web::secret::hash(user.password_hash.as_deref().unwrap_or_default());
+        let stamp = web::secret::hash(&format!("{:?} {:?}", user.password_hash, user.totp_secret));
         Self { name: user.email.clone(), user, stamp, scopes: Scope::ALL.into(), is_key: false }
     }
 
@@ -60,6 +60,9 @@ impl Actor {
             may_revoke: Vec::new(),
             disabled: false,
             has_password: false,
+            has_second_factor: false,
+            recovery_codes: Vec::new(),
+            totp_secret: None,
             password_hash: None,
         })
     }

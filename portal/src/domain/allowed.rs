@@ -65,7 +65,14 @@ impl Product {
         let [terms, defaults] = [terms, &self.defaults].map(|it| json!(it));
         let (mut checks, before) = (Checks::default(), json!(before));
         let named = [&terms, &defaults].into_iter().filter_map(Value::as_object).flatten();
-        for (term, _) in named.filter(|(term, _)| !self.may_vary(term)) {
+        // The cap on automatic refills is the vendor's, also on an unrestricted product.
+        let is_fixed = |term: &str| match term {
+            "refill_max" if !seller.is_vendor() && !terms[term].is_null() => {
+                !self.allowed.contains_key(term)
+            }
+            _ => !self.may_vary(term),
+        };
+        for (term, _) in named.filter(|(term, _)| is_fixed(term)) {
             let (value, default) = (&terms[term], in_words(&defaults[term]));
             let is_kept = before.is_object() && *value == before[term];
             let is_default = value.is_null() == defaults[term].is_null()

@@ -71,6 +71,9 @@ impl Tx {
             "detail": detail,
         });
         let id = self.insert("audit_log", row).await?;
+        if !self.sends_events {
+            return Ok(());
+        }
         let action = action.to_owned();
         self.queue_event(&AuditEntry { id, created_at, actor, action, subject, detail }).await
     }

@@ -60,6 +60,12 @@ impl Schedule {
         next.plus(-1)
     }
 
+    /// The first day of a period of full length that ends on `end`.
+    pub(super) fn start(self, end: Day) -> Day {
+        let months = self.years.map_or(1, |years| years * 12);
+        Day(end.plus(1).0.saturating_sub(jiff::Span::new().months(months)))
+    }
+
     /// The day on which the period that ends on `end` renews: when the notice period begins,
     /// which leaves a site that long to fetch the update. The day `agreed`, on which it was
     /// sold or resumed, is left for canceling unless it is the last.

@@ -27,7 +27,7 @@ pub(crate) struct Invitation {
 
 impl Portal {
     /// Signs in if the password is that of one user, or of the chosen `user`. Otherwise the person must
-    /// choose among the users that are returned.
+    /// choose among the users that are returned. A user with a second factor has yet to show it.
     pub(crate) async fn log_in(
         &self,
         client: Client,
@@ -36,7 +36,9 @@ impl Portal {
     ) -> Result<Vec<Actor>> {
         let mut actors = self.check_password(client, email, password).await?;
         actors.retain(|actor| user.is_none_or(|id| id == actor.user.id));
-        if let [actor] = actors.as_slice() {
+        if let [actor] = actors.as_slice()
+            && !actor.user.has_second_factor
+        {
             let mut tx = self.write(actor).await?;
             tx.audit("user.log_in", actor.user.id, json!({"address": client.0})).await?;
             tx.commit().await?;
@@ -77,11 +79,20 @@ impl Portal {
         password: &str,
         removes_devices: bool,
     ) -> Result<Actor> {
-        let checked = self.check_password(client, &actor.user.email, current).await?;
-        let checked = checked.iter().find(|it| it.user.id == actor.user.id);
-        checked.ok_or(Error::field("current", "This is not your current password."))?;
+        self.confirm_password(actor, client, current).await?;
         let hash = self.hash_password(password).await?;
         self.write(actor).await?.commit_password(hash, removes_devices).await
+    }
+
+    pub(super) async fn confirm_password(
+        &self,
+        actor: &Actor,
+        client: Client,
+        current: &str,
+    ) -> Result<()> {
+        let checked = self.check_password(client, &actor.user.email, current).await?;
+        let checked = checked.iter().find(|it| it.user.id == actor.user.id);
+        checked.ok_or(Error::field("current", "This is not your current password.")).map(drop)
     }
 
     /// The first administrator's address and a link for them, until one can sign in.
@@ -192,7 +203,7 @@ impl Tx {
         Ok(Invitation { path: format!("/invite?token={token}"), secret: token, expires_at })
     }
 
-    /// Invites an administrator, who is created or enabled if necessary.
+    /// Invites an administrator, who is created or enabled if necessary, and loses any second factor.
     pub(crate) async fn recover_admin(&mut self, email: &str) -> Result<Invitation> {
         let user = match self.seller_with(email).await? {
             Some(user) => self.managed_user(user.id).await?,
@@ -206,6 +217,7 @@ impl Tx {
         if user.disabled {
             self.save("user", Some(user.id), json!({"disabled": false})).await?;
         }
+        self.remove_second_factor(user.id).await?;
         self.invite(user.id).await
     }
 
@@ -227,7 +239,7 @@ impl Tx {
         if removes_devices {
             self.end_devices_of(user).await?;
         }
-        self.update("users", user, json!({"password_hash": hash})).await?;
+        self.update("users", user, json!({"password_hash": hash, "challenge_hash": null})).await?;
         self.withdraw_links(user).await?;
         self.audit("user.set_password", user, json!({})).await?;
         let actor = self.enabled_actor(user).await?;

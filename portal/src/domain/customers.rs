@@ -1,5 +1,7 @@
 //! Customers and resellers.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
@@ -15,6 +17,8 @@ pub(crate) struct Customer {
     pub reference: Option<String>,
     pub reseller_id: Option<i64>,
     pub reseller: Option<String>,
+    /// Private fields. Empty for all but the vendor.
+    pub metadata: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -25,6 +29,9 @@ pub(crate) struct CustomerInput {
     pub reference: Option<String>,
     /// The reseller sees all of the customer's tickets.
     pub reseller_id: Option<i64>,
+    /// Private fields, which only the vendor sets and sees. If omitted, they stay.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<BTreeMap<String, String>>,
 }
 
 impl Tx {
@@ -52,19 +59,35 @@ impl Tx {
 
     fn select_customers(&self) -> Select {
         Select::new(
-            "SELECT t.*, r.name AS reseller FROM customers t \
+            &format!(
+                "SELECT t.*{}, r.name AS reseller FROM customers t \
              LEFT JOIN resellers r ON r.id = t.reseller_id",
+                self.actor.metadata_mask()
+            ),
             &self.actor.visible_customers("t.id"),
         )
     }
 
+    /// Searches names and numbers, or private fields if none of those matches.
     pub(crate) async fn customers(&mut self, filter: &Filter) -> Result<List<Customer>> {
+        let named = self.customers_by_name(filter).await?;
+        match filter.search_text().filter(|_| named.items.is_empty() && self.actor.is_vendor()) {
+            Some(text) => {
+                self.filter_customers(filter).search_metadata(text).page(self, filter).await
+            }
+            None => Ok(named),
+        }
+    }
+
+    pub(super) async fn customers_by_name(&mut self, filter: &Filter) -> Result<List<Customer>> {
+        let name = "t.name || ' ' || COALESCE(t.reference, '')";
+        self.filter_customers(filter).search(name, filter).page(self, filter).await
+    }
+
+    fn filter_customers(&self, filter: &Filter) -> Select {
         self.select_customers()
             .and("t.reseller_id = ?", filter.reseller_id)
             .and("t.reference = ?", &filter.reference)
-            .search("t.name || ' ' || COALESCE(t.reference, '')", filter)
-            .page(self, filter)
-            .await
     }
 
     pub(crate) async fn customer(&mut self, id: i64) -> Result<Customer> {
@@ -89,7 +112,9 @@ impl Tx {
         if let Some(reseller) = input.reseller_id {
             self.reseller(reseller).await.map_err(|it| it.at("reseller_id"))?;
         }
+        let metadata = input.metadata.take();
         let id = self.save("customer", id, json!(input)).await?;
+        self.store_metadata("customers", id, metadata).await?;
         if let Some(before) = before.filter(|before| before.reseller_id != input.reseller_id) {
             let sql = "UPDATE tickets SET reseller_id = \
                        (SELECT reseller_id FROM customers WHERE id = $1) WHERE customer_id = $1";

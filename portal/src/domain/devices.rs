@@ -68,6 +68,14 @@ impl Tx {
         self.select_devices().get(self, "device", id).await
     }
 
+    /// Whether the actor's customer has hosted seats, and the actor no device.
+    pub(crate) async fn has_yet_to_sign_in(&mut self) -> Result<bool> {
+        let Some(customer) = self.actor.user.customer_id else { return Ok(false) };
+        let sql = "SELECT id FROM accounts WHERE customer_id = $1 AND NOT EXISTS \
+                   (SELECT 1 FROM devices WHERE user_id = $2 AND removed_at IS NULL)";
+        Ok(self.number(sql, json!([customer, self.actor.user.id])).await?.is_some())
+    }
+
     /// With the removed ones, whatever the actor may see.
     pub(crate) async fn all_devices(&mut self, customer: i64) -> Result<Vec<Device>> {
         self.all(&format!("{DEVICES} WHERE t.customer_id = $1"), json!([customer])).await
@@ -242,7 +250,7 @@ impl Tx {
         Ok(true)
     }
 
-    async fn end_devices(&mut self, condition: &str, args: Value) -> Result<()> {
+    pub(super) async fn end_devices(&mut self, condition: &str, args: Value) -> Result<()> {
         let sql = format!("{DEVICES} WHERE t.removed_at IS NULL AND {condition}");
         for device in self.all::<Device>(&sql, args).await? {
             self.end_device(&device).await?;

@@ -148,7 +148,7 @@ impl Tx {
         Ok(())
     }
 
-    async fn end_last_period(&mut self, ticket: &mut Ticket, day: Day) -> Result<()> {
+    pub(super) async fn end_last_period(&mut self, ticket: &mut Ticket, day: Day) -> Result<()> {
         ticket.ends_on = Some(day);
         ticket.reschedule(self.today());
         let sql = "UPDATE periods SET ends_on = $2 \

@@ -70,8 +70,7 @@ impl Select {
 
     /// Requires `expression` to contain the search text literally, in any case.
     pub(crate) fn search(self, expression: &str, filter: &Filter) -> Self {
-        let escape = |text: &str| text.replace('!', "!!").replace('%', "!%").replace('_', "!_");
-        let pattern = filter.search_text().map(|text| format!("%{}%", escape(text)));
+        let pattern = filter.search_text().map(like_pattern);
         // PostgreSQL expects a bare LIKE to match almost nothing, and would read every row.
         self.and(&format!("COALESCE(LOWER({expression}) LIKE LOWER(?) ESCAPE '!', FALSE)"), pattern)
     }
@@ -105,6 +104,11 @@ impl Select {
         rows.truncate(limit);
         Ok(List { items: serde_json::from_value(rows.into()).map_err(Error::internal)?, next })
     }
+}
+
+/// For `LIKE ? ESCAPE '!'`: matches whatever contains `text`.
+pub(super) fn like_pattern(text: &str) -> String {
+    format!("%{}%", text.replace('!', "!!").replace('%', "!%").replace('_', "!_"))
 }
 
 /// An SQL condition: `column` is one of `ids`. No row has the id 0.

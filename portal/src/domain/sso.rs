@@ -26,7 +26,7 @@ impl Portal {
             tx.save("user", Some(id), json!({"role": role})).await?;
         }
         // A password, as from an outage of the provider, would outlast the person's removal there.
-        tx.update("users", id, json!({"password_hash": null})).await?;
+        tx.update("users", id, json!({"password_hash": null, "challenge_hash": null})).await?;
         tx.withdraw_links(id).await?;
         let actor = tx.enabled_actor(id).await?;
         let detail = json!({"issuer": person.issuer});

@@ -92,10 +92,30 @@ impl Tx {
             let start = ticket.starts_on;
             self.add_period(&mut ticket, schedule, start, None).await?;
         } else {
-            let end = ticket.terms.sold()?.0.expiration_ms;
-            ticket.due_on = end.map(|end| Day::of(WallTime(end.0 - 1)).plus(1));
+            ticket.due_on = ticket.expiry_day()?;
         }
         self.advance(ticket).await
+    }
+
+    /// Sets the dates of an imported ticket, with the period that is paid for. It books nothing.
+    pub(super) async fn continue_ticket(
+        &mut self,
+        mut ticket: Ticket,
+        period: Option<(Day, Day)>,
+    ) -> Result<()> {
+        ticket.due_on = ticket.expiry_day()?;
+        if let Some((schedule, (start, end))) = ticket.terms.schedule().zip(period) {
+            self.add_period(&mut ticket, schedule, start, None).await?;
+            self.end_last_period(&mut ticket, end).await?;
+        }
+        let renews = period.is_some() && ticket.renews_automatically();
+        if matches!(ticket.status, Status::Expired | Status::Revoked) {
+            ticket.due_on = None;
+        } else if !renews && ticket.due_on.is_some_and(|due| due <= self.today()) {
+            (ticket.status, ticket.due_on) = (Status::Expired, None);
+        }
+        self.store_ticket(&mut ticket).await?;
+        self.host_ticket(&ticket).await
     }
 
     /// Applies all that is due and stores the ticket. A late renewal gets the date on which
@@ -127,6 +147,13 @@ impl Tx {
         ticket.borrowed.retain(|it| it.until > show_date(self.now));
         let ends = ticket.borrowed.iter().filter_map(|it| parse_date(&it.until).ok());
         ticket.due_ms = ends.chain(trial_end.filter(|end| *end > self.now)).min();
+        self.store_ticket(&mut ticket).await?;
+        self.update_delivery(&mut ticket).await?;
+        Ok(ticket)
+    }
+
+    async fn store_ticket(&mut self, ticket: &mut Ticket) -> Result<()> {
+        let schedule = ticket.terms.schedule().filter(|_| ticket.renews_automatically());
         ticket.cancel_by = schedule.and(ticket.due_on).map(|due| due.plus(-1));
         let fields = json!({
             "terms": ticket.terms, "status": ticket.status, "starts_on": ticket.starts_on,
@@ -134,9 +161,7 @@ impl Tx {
             "canceled_on": ticket.canceled_on, "revoked_on": ticket.revoked_on,
             "suspended_on": ticket.suspended_on, "borrowed": ticket.borrowed, "due_ms": ticket.due_ms,
         });
-        self.update("tickets", ticket.id, fields).await?;
-        self.update_delivery(&mut ticket).await?;
-        Ok(ticket)
+        self.update("tickets", ticket.id, fields).await
     }
 
     /// When the usage period of a running hosted ticket ends, once each of its products was used.
@@ -205,6 +230,11 @@ impl Tx {
 }
 
 impl Ticket {
+    /// The first day that lies wholly after the term `expiration`.
+    fn expiry_day(&self) -> Result<Option<Day>> {
+        Ok(self.terms.sold()?.0.expiration_ms.map(|end| Day::of(WallTime(end.0 - 1)).plus(1)))
+    }
+
     /// The days for which the license outlasts an unpaid subscription.
     pub(super) fn grace_days(&self) -> i64 {
         self.terms.grace_days.filter(|_| self.canceled_on.is_none()).map_or(0, i64::from)

@@ -125,6 +125,8 @@ optional_terms! {
     feature_map: u32,
     text: String,
     borrow: String,
+    /// With `borrow`, a borrowed seat opens protected files offline.
+    borrow_content: bool,
     usage_period: String,
     linger: String,
     /// The shortest idle timeout that the customer's site may apply.
@@ -139,6 +141,12 @@ optional_terms! {
     units: u64,
     /// The production quota, with all refills.
     devices: u64,
+    /// The portal sells more units or devices when fewer than this are left.
+    refill_below: u64,
+    /// How many each automatic refill adds.
+    refill_by: u64,
+    /// The total at which automatic refills stop.
+    refill_max: u64,
     /// Marks the production quota as not invoiced.
     development: bool,
     /// Whether stations may draw devices to issue offline; by default true.
@@ -196,6 +204,7 @@ impl Terms {
         let mut checks = Checks::default();
         self.check_numbers(&mut checks);
         self.check_combinations(&mut checks);
+        self.check_refills(&mut checks);
         let mut model = Model::default();
         let mut date = |field, text: &Option<String>| checks.ok(field, parse_date(text.as_ref()?));
         let activation_ms = date("activation", &self.activation);

@@ -1,5 +1,7 @@
 //! Selling, finding and assigning tickets. A ticket has one license, or those of a suite.
 
+use std::collections::BTreeMap;
+
 use common::code::Code;
 use common::dates::show_date;
 use license::model::Model;
@@ -51,6 +53,8 @@ pub(crate) struct Ticket {
     pub group: Option<String>,
     pub admins_only: bool,
     pub reference: Option<String>,
+    /// Private fields. Empty for all but the vendor.
+    pub metadata: BTreeMap<String, String>,
     pub terms: Terms,
     pub status: Status,
     pub delivery: Delivery,
@@ -97,6 +101,9 @@ pub(crate) struct TicketInput {
     pub admins_only: bool,
     /// Your order number.
     pub reference: Option<String>,
+    /// Private fields, which only the vendor sets and sees.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<BTreeMap<String, String>>,
     /// The first day; by default today. Renewals since a past day are recorded at once.
     pub starts_on: Option<Day>,
     /// Changes to the product's defaults. Null removes a term.
@@ -169,10 +176,11 @@ impl Tx {
         // A ticket's new customer sees neither the order nor the cluster of the previous one.
         let [is_buyer, is_owner] =
             ["t.ordered_by", "owner_id"].map(|it| self.actor.visible_customers(it));
+        let mask = self.actor.metadata_mask();
         // Subqueries, unlike joins, leave the planner no way but an index of tickets.
         Select::new(
             &format!(
-                r#"SELECT t.*, t.cluster AS site, CASE WHEN {is_buyer} THEN reference END AS reference,
+                r#"SELECT t.*{mask}, t.cluster AS site, CASE WHEN {is_buyer} THEN reference END AS reference,
             (SELECT MAX(cluster) FROM activations
                 WHERE ticket_id = t.id AND cluster = t.cluster AND {is_owner}) AS cluster,
             (SELECT name FROM products WHERE id = t.product_id) AS product,
@@ -196,7 +204,8 @@ impl Tx {
         format!("t.reference = ? AND {}", self.actor.visible_customers("t.ordered_by"))
     }
 
-    /// Tickets with this code, or else this reference, or else this in their customer's name.
+    /// Tickets with this code, or else this reference, or else this in their customer's name, or
+    /// else in a private field.
     async fn search_tickets(&mut self, text: Option<&str>) -> Result<Select> {
         let select = self.select_tickets();
         let Some(text) = text else { return Ok(select) };
@@ -210,8 +219,10 @@ impl Tx {
             return Ok(select.and(&self.has_order(), text));
         }
         let few = Filter { q: Some(text.into()), limit: Some(20), ..Filter::default() };
-        let customers = self.customers(&few).await?;
-        Ok(if customers.next.is_none() {
+        let customers = self.customers_by_name(&few).await?;
+        Ok(if customers.items.is_empty() && self.actor.is_vendor() {
+            select.search_metadata(text)
+        } else if customers.next.is_none() {
             select.among("t.customer_id", customers.items.iter().map(|it| it.id))
         } else {
             // With many customers, reading the newest tickets beats sorting all of theirs.
@@ -252,6 +263,14 @@ impl Tx {
     }
 
     async fn ticket_id(&mut self, code: &str) -> Result<Option<i64>> {
+        for key in [key_symbols(code), input::to_code(code, 25)] {
+            let sql = "SELECT id, code FROM tickets WHERE imported_key = $1";
+            let row: Value = self.first(sql, json!([key])).await?.unwrap_or_default();
+            // The code may have been replaced since the import.
+            if row["code"].as_str().map(key_symbols) == Some(key) {
+                return Ok(row["id"].as_i64());
+            }
+        }
         self.number("SELECT id FROM tickets WHERE code = $1", json!([normal_code(code)])).await
     }
 
@@ -272,7 +291,8 @@ impl Tx {
         let terms = product.defaults.patched(input.terms.clone()).map_err(|it| it.at("terms"))?;
         self.check_sale(&product, &terms, None, start).map_err(|it| it.at("terms"))?;
         let includes = self.included_products(&product).await?;
-        let ticket = self.insert_ticket(input, terms, includes, LineKind::Sale).await?;
+        let ticket = self.insert_ticket(input, terms, includes).await?;
+        let ticket = self.book_and_start(ticket, LineKind::Sale).await?;
         self.announce_ticket(&ticket).await?;
         Ok(ticket)
     }
@@ -286,19 +306,20 @@ impl Tx {
     ) -> Result<Ticket> {
         self.actor.require_admin()?;
         let input = TicketInput { product_id, customer_id, ..Default::default() };
-        self.insert_ticket(input, terms, Vec::new(), LineKind::Import).await
+        let ticket = self.insert_ticket(input, terms, Vec::new()).await?;
+        self.book_and_start(ticket, LineKind::Import).await
     }
 
-    async fn insert_ticket(
+    pub(super) async fn insert_ticket(
         &mut self,
-        input: TicketInput,
+        mut input: TicketInput,
         terms: Terms,
         includes: Vec<Included>,
-        kind: LineKind,
     ) -> Result<Ticket> {
         let customer = self.customer(input.customer_id).await.map_err(|it| it.at("customer_id"))?;
         let TicketInput { user_id, group_id, admins_only, .. } = input;
         self.check_assignment(customer.id, &Assignment { user_id, group_id, admins_only }).await?;
+        let metadata = input.metadata.take();
         let mut row = json!(input);
         (row["terms"], row["includes"]) = (json!(terms), json!(includes));
         row["reseller_id"] = json!(customer.reseller_id);
@@ -307,10 +328,15 @@ impl Tx {
         (row["code"], row["ordered_by"]) = (new_code()?.into(), customer.id.into());
         row["created_at"] = show_date(self.now).into();
         let id = self.insert("tickets", row).await?;
+        self.store_metadata("tickets", id, metadata).await?;
         self.audit("ticket.create", id, detail).await?;
         let ticket = self.ticket(id).await?;
         ticket.terms.check_group(ticket.group_id, "group_id")?;
-        self.book(&ticket, Booking::of(kind, &ticket, 1).adding(Refill::of(&terms))).await?;
+        Ok(ticket)
+    }
+
+    async fn book_and_start(&mut self, ticket: Ticket, kind: LineKind) -> Result<Ticket> {
+        self.book(&ticket, Booking::of(kind, &ticket, 1).adding(Refill::of(&ticket.terms))).await?;
         self.start_ticket(ticket).await
     }
 
@@ -338,6 +364,11 @@ impl Tx {
     }
 }
 
+/// What identifies an imported key: its letters in upper case, and its digits.
+pub(super) fn key_symbols(typed: &str) -> String {
+    typed.chars().filter(char::is_ascii_alphanumeric).map(|it| it.to_ascii_uppercase()).collect()
+}
+
 /// 125 random bits in Crockford's base 32.
 pub(super) fn new_code() -> Result<String> {
     let mut random = [0; 25];
@@ -347,7 +378,7 @@ pub(super) fn new_code() -> Result<String> {
 }
 
 /// Groups of five, whatever the label, case, separators and look-alike letters of `typed`.
-fn normal_code(typed: &str) -> String {
+pub(super) fn normal_code(typed: &str) -> String {
     let typed = input::to_code(typed, 25).replace('O', "0").replace(['I', 'L'], "1");
     let symbols: Vec<_> = typed.chars().take(26).collect();
     symbols.chunks(5).map(String::from_iter).collect::<Vec<_>>().join("-")

@@ -23,6 +23,12 @@ pub(crate) struct User {
     pub may_revoke: Vec<i64>,
     pub disabled: bool,
     pub has_password: bool,
+    pub has_second_factor: bool,
+    /// The hashes of the unused ones.
+    #[serde(skip_serializing)]
+    pub recovery_codes: Vec<String>,
+    #[serde(skip_serializing)]
+    pub(super) totp_secret: Option<String>,
     #[serde(skip_serializing)]
     pub(super) password_hash: Option<String>,
 }
@@ -78,12 +84,7 @@ impl UserInput {
 
     fn check(&mut self, before: Option<&User>) -> Result<()> {
         let mut checks = Checks::default();
-        self.email = normal_email(&self.email);
-        checks.line("email", &mut self.email);
-        let parts: Vec<_> = self.email.split('@').collect();
-        let valid =
-            parts.len() == 2 && !parts.contains(&"") && !self.email.contains(char::is_whitespace);
-        checks.require("email", valid, "Enter an address such as name@example.com.");
+        check_email(&mut checks, "email", &mut self.email);
         if !self.name.is_empty() {
             checks.line("name", &mut self.name);
         }
@@ -108,6 +109,14 @@ impl UserInput {
     }
 }
 
+pub(super) fn check_email(checks: &mut Checks, field: &str, email: &mut String) {
+    *email = normal_email(email);
+    checks.line(field, email);
+    let parts: Vec<_> = email.split('@').collect();
+    let valid = parts.len() == 2 && !parts.contains(&"") && !email.contains(char::is_whitespace);
+    checks.require(field, valid, "Enter an address such as name@example.com.");
+}
+
 pub(super) fn normal_email(email: &str) -> String {
     email.trim().to_lowercase()
 }
@@ -120,6 +129,7 @@ impl Tx {
         }
         Select::new(
             "SELECT t.*, c.name AS customer, r.name AS reseller, \
+             CAST(t.totp_secret IS NOT NULL AS INTEGER) AS has_second_factor_flag, \
              CAST(t.password_hash IS NOT NULL AS INTEGER) AS has_password_flag FROM users t \
              LEFT JOIN customers c ON c.id = t.customer_id \
              LEFT JOIN resellers r ON r.id = t.reseller_id",

@@ -91,6 +91,22 @@ impl Tx {
 
     /// What the ticket's other clusters have used of its totals. Refuses if nothing is left.
     async fn spent_elsewhere(&mut self, ticket: &Ticket, site: i64) -> Result<Refill> {
+        let used = self.spent_except(ticket, site).await?;
+        for (name, total, spent) in [
+            ("units", ticket.terms.units, used.units),
+            ("devices", ticket.terms.devices, used.devices),
+        ] {
+            if total.is_some_and(|total| Some(total) <= spent) {
+                let why =
+                    format!("Earlier clusters used all {name} of this ticket. Ask for a refill.");
+                return Err(Error::Conflict(why));
+            }
+        }
+        Ok(used)
+    }
+
+    /// What the ticket's clusters have used, apart from the activation `site`.
+    pub(super) async fn spent_except(&mut self, ticket: &Ticket, site: i64) -> Result<Refill> {
         #[derive(Deserialize)]
         struct Reported {
             units: u64,
@@ -113,15 +129,6 @@ impl Tx {
             units += reported.0.max(recorded.units.unwrap_or(0));
             devices += reported.1.max(recorded.devices.unwrap_or(0));
             emergencies += recorded.emergencies.unwrap_or(0);
-        }
-        for (name, total, spent) in
-            [("units", ticket.terms.units, units), ("devices", ticket.terms.devices, devices)]
-        {
-            if total.is_some_and(|total| total <= spent) {
-                let why =
-                    format!("Earlier clusters used all {name} of this ticket. Ask for a refill.");
-                return Err(Error::Conflict(why));
-            }
         }
         Ok(Refill { units: Some(units), devices: Some(devices), emergencies: Some(emergencies) })
     }

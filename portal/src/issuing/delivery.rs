@@ -19,6 +19,7 @@ pub(super) struct Due {
     pub sold: Sold,
     pub model: Model,
     pub placement: Placement,
+    pub borrow_content: bool,
     /// Known only for a hosted license.
     pub first_use: Option<WallTime>,
 }
@@ -78,6 +79,7 @@ impl Ticket {
             sold,
             model,
             placement: self.terms.placement(),
+            borrow_content: self.terms.borrow.is_some() && self.terms.borrow_content == Some(true),
             first_use: None,
         }];
         for part in &self.includes {
@@ -109,8 +111,10 @@ impl Ticket {
 }
 
 impl Tx {
-    /// Marks an activated ticket as confirmed only while receipts cover its present terms.
+    /// Marks an activated ticket as confirmed only while receipts cover its present terms, with any
+    /// automatic refill that is due.
     pub(crate) async fn update_delivery(&mut self, ticket: &mut Ticket) -> Result<()> {
+        self.refill_if_low(ticket).await?;
         for site in self.activations_in_use(ticket.id).await? {
             self.check_receipts(ticket, site).await?;
         }

@@ -200,6 +200,7 @@ impl Tx {
                 let mut used = self.activation(license.activation_id).await?.used;
                 used.insert(license.product.clone(), license.used().merge(own.used));
                 self.update("activations", license.activation_id, json!({"used": used})).await?;
+                self.refill_after_use(license.ticket_id).await?;
             }
             if !license.is_active() {
                 let site = (license.ticket_id, license.activation_id);

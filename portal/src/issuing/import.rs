@@ -242,11 +242,12 @@ impl Imported {
 }
 
 fn terms_of(line: &LogLine) -> Option<Terms> {
-    Some(Terms::from_sold(
+    let terms = Terms::from_sold(
         line.entry.sold.as_ref()?,
         &line.model.unwrap_or_default(),
         &line.placement,
-    ))
+    );
+    Some(Terms { borrow_content: line.borrow_content.then_some(true), ..terms })
 }
 
 impl fmt::Display for Imported {

@@ -183,6 +183,7 @@ impl Tx {
     ) -> Result<Vec<u8>> {
         let (machine, mut packages, mut states) = (machine_of(request)?, Vec::new(), Vec::new());
         for site in sites {
+            self.refill_after_use(site.ticket_id).await?;
             let ticket = self.current_ticket(site.ticket_id).await?;
             let latest = self.latest_revisions(site).await?;
             for product in self.products_at(&ticket, site).await? {

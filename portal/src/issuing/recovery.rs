@@ -357,6 +357,11 @@ fn with_changes(mut terms: Terms, entries: &[AuditEntry]) -> Result<Terms> {
     for AuditEntry { action, detail, .. } in entries {
         if action == "ticket.refill" {
             crate::error::parse::<Refill>(detail.clone())?.add_to(&mut terms)?;
+        } else if action == "ticket.auto_refill" {
+            // The license may have the same refill already.
+            for total in [&mut terms.units, &mut terms.devices].into_iter().flatten() {
+                *total = detail["total"].as_u64().unwrap_or(0).max(*total);
+            }
         } else if action == "ticket.change" {
             let (before, after) = (&detail["before"], &detail["terms"]);
             let named = [before, after].into_iter().filter_map(Value::as_object).flatten();

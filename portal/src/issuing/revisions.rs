@@ -72,6 +72,7 @@ impl Revision {
         let (line, placement) = (&self.line, self.line.placement);
         line.entry.sold.as_ref() == Some(&due.sold)
             && line.model.unwrap_or_default() == due.model
+            && line.borrow_content == due.borrow_content
             && placement.hosting == due.placement.hosting
             && placement.contact_ms == due.placement.contact_ms
     }
@@ -99,6 +100,7 @@ impl Revision {
             sold: entry.sold.clone().ok_or_else(|| Error::internal("a revision has no terms"))?,
             model: model.unwrap_or_default(),
             placement: *placement,
+            borrow_content: self.line.borrow_content,
             first_use: None,
         })
     }
@@ -203,12 +205,7 @@ impl Tx {
         if let Some(Revision { line, .. }) = last {
             terms.set_device_credits(&line.device_credits);
         }
-        if model.borrow_max_ms.is_some() {
-            let sql = "SELECT * FROM revisions WHERE ticket_id = $1 AND product = $2 \
-                       ORDER BY id DESC LIMIT 1";
-            let anywhere: Option<Revision> = self.first(sql, json!([ticket.id, product])).await?;
-            terms.set_borrow_content(anywhere.is_some_and(|it| it.line.borrow_content));
-        }
+        terms.set_borrow_content(due.borrow_content);
         if suspended {
             terms.suspend();
         } else if revoked {

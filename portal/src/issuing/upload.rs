@@ -98,7 +98,7 @@ impl Tx {
 
     async fn store_signed(&mut self, Verified { file, reports }: Verified) -> Result<Uploaded> {
         let (mut uploaded, mut file_id) = (Uploaded::default(), None);
-        let mut grown = BTreeMap::new();
+        let (mut grown, mut used) = (BTreeMap::new(), BTreeSet::new());
         for report in &reports {
             let (holding, statement) = (self.signer(report).await?, &report.statement);
             if (statement.from, statement.to) == RECEIPT_PERIOD {
@@ -130,6 +130,7 @@ impl Tx {
                 self.add_sale_columns(&mut row, ticket, (&holding.product, &name), statement.to)
                     .await?;
                 self.insert("reports", row).await?;
+                used.insert(ticket);
                 if started.insert(own.clone()) {
                     grown.insert(own, (ticket, report));
                 }
@@ -138,6 +139,9 @@ impl Tx {
         }
         for (series, (ticket, report)) in grown {
             uploaded.findings.extend(self.update_findings(&series, ticket, report).await?);
+        }
+        for ticket in used {
+            self.refill_after_use(ticket).await?;
         }
         uploaded.duplicates = reports.len() as u32 - uploaded.receipts - uploaded.reports;
         Ok(uploaded)

@@ -15,6 +15,7 @@ pub(super) fn settings_tabs(visit: &Visit) -> Vec<(String, String, bool)> {
         ("Webhooks", "/webhooks"),
         ("Outbox", "/messages"),
         ("Name and logo", "/branding"),
+        ("Security", "/security"),
     ];
     tabs.map(|(label, path)| (label.into(), path.into(), path == visit.uri.path())).into()
 }

@@ -10,6 +10,7 @@ use serde::Deserialize;
 use web::{Account, Identity, Page, Site};
 
 use super::editor::{Editor, Field, Kind};
+use super::second_factor::{SETUP, after_password};
 use super::view::View;
 use super::visit::{Reply, Visit};
 use crate::domain::{Actor, Role, User};
@@ -74,7 +75,7 @@ fn account(actor: &Actor) -> Account {
     Account { id: actor.user.id, stamp: stamp(actor), sections }
 }
 
-fn start_session(site: &Site, actor: Actor, next: &str) -> Response {
+pub(super) fn start_session(site: &Site, actor: Actor, next: &str) -> Response {
     let account = account(&actor);
     site.sign_in(actor.user.email, account, next)
 }
@@ -91,7 +92,9 @@ pub(super) async fn log_in(
     Form(input): Form<Input>,
 ) -> Response {
     match portal.log_in(client, (&input.email, &input.password), input.user).await {
-        Ok(mut actors) if actors.len() == 1 => start_session(&site, actors.remove(0), &input.next),
+        Ok(mut actors) if actors.len() == 1 => {
+            after_password(&portal, &site, actors.remove(0), &input.next).await.into_response()
+        }
         Ok(actors) => {
             Page::new("Choose an organization", &Choice { input, actors }).into_response()
         }
@@ -112,7 +115,7 @@ pub(super) async fn accept_invitation(
     Form(input): Form<Input>,
 ) -> Reply {
     match portal.accept_invitation(&link.token, &input.password, input.remove_devices).await {
-        Ok(actor) => Ok(start_session(&site, actor, "/")),
+        Ok(actor) => after_password(&portal, &site, actor, "/").await,
         Err(error) => invitation_form(&portal, &link.token, Some(error)).await,
     }
 }
@@ -133,6 +136,7 @@ pub(super) async fn change_password(client: Client, visit: Visit) -> Reply {
     }
     let mut editor = Editor::new(&visit, "Change your password", "/");
     editor.explanation = "This signs you out in all other browsers.".into();
+    editor.links.push(("Second factor", SETUP.into()));
     let new = Field::new(Kind::Password, "password", "New password").hint("At least 12 characters");
     editor.add("", vec![Field::new(Kind::Password, "current", "Current password"), new]);
     if visit.actor.user.customer_id.is_some() {

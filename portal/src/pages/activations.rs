@@ -92,8 +92,9 @@ pub(super) async fn start_move(visit: Visit) -> Reply {
     if visit.actor.moves_freely(&ticket) {
         editor.add("", used(&ticket));
         let cluster = tx.activations_in_use(ticket.id).await?.pop();
-        editor.link =
-            cluster.map(|it| ("It was destroyed", format!("/activations/{}/free", it.id)));
+        editor
+            .links
+            .extend(cluster.map(|it| ("It was destroyed", format!("/activations/{}/free", it.id))));
     }
     let input = editor.input()?;
     editor.check(tx.move_ticket(ticket.id, input).await)?;

@@ -68,6 +68,15 @@ pub(super) async fn code(visit: Visit) -> Reply {
     visit.commit(tx, &path(&ticket), "The ticket has a new code.").await
 }
 
+pub(super) async fn metadata(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Private fields of").await?;
+    editor.fixed["metadata"] = json!({});
+    editor.add("", vec![Field::metadata()]);
+    let input = editor.input()?;
+    editor.check(tx.set_ticket_metadata(ticket.id, input).await)?;
+    visit.commit(tx, &path(&ticket), "Saved the private fields.").await
+}
+
 pub(super) async fn renew(visit: Visit) -> Reply {
     let (mut tx, ticket, mut editor) = open(&visit, "Renew").await?;
     editor.button = "Renew";

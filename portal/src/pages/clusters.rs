@@ -35,7 +35,8 @@ pub(super) async fn show(visit: Visit) -> Reply {
     let cluster = visit.begin().await?.cluster(visit.id()?).await?;
     let at = |action| format!("/clusters/{}/{action}", cluster.id);
     let mut view = View::new(&visit, &cluster.name);
-    view.notes.extend([&cluster.error, &cluster.warning].into_iter().flatten().cloned());
+    view.errors.extend(cluster.error.clone());
+    view.notes.extend(cluster.warning.clone());
     view.facts.push(("Cluster", facts(&cluster, FACTS[1..].iter().copied())));
     view.action(true, "Accounts", &format!("/accounts?cluster_id={}", cluster.id))
         .action(true, "Edit", &at("edit"))

@@ -16,6 +16,7 @@ pub(super) async fn list(visit: Visit) -> Reply {
     View::list(&visit, "Customers", Table::new(&visit, customers, COLUMNS, "/customers/{id}"))
         .action(visit.actor.is_seller(), "Hosted accounts", "/accounts")
         .action(visit.actor.is_admin(), "Resellers", "/resellers")
+        .action(visit.actor.is_admin(), "Import or export", "/import")
         .action(visit.actor.is_seller(), "New customer", "/customers/new")
         .reply()
 }
@@ -30,6 +31,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
     let groups = users::group_table(&visit, tx.groups(&filter).await?);
     let mut view = View::new(&visit, &customer.name);
     view.facts.push(("Customer", facts(&customer, COLUMNS.iter().copied())));
+    view.metadata = customer.metadata;
     if let Some(account) = tx.account_of(id).await? {
         view = view.action(true, "Hosted seats", &format!("/accounts/{}", account.id));
     }
@@ -37,6 +39,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
         .action(actor.is_manager(), "New user", &own("/users/new"))
         .action(actor.is_manager(), "New group", &own("/groups/new"))
         .action(tickets::may_sell(actor), "New ticket", &own("/tickets/new"))
+        .danger(actor.is_admin(), "Erase", &format!("/customers/{id}/erase"))
         .table(tickets.titled("Tickets").continued_at(own("/tickets")))
         .table(users.titled("Users").continued_at(own("/users")))
         .table(groups.titled("Groups").continued_at(own("/groups")))
@@ -53,11 +56,25 @@ pub(super) async fn edit(visit: Visit) -> Reply {
     if visit.actor.is_vendor() {
         let reseller = Field::row("reseller_id", "Reseller", &tx.resellers(&menu(None)).await?);
         fields.push(reseller.hint("Sees all of this customer's tickets"));
+        fields.push(Field::metadata());
+        editor.fixed["metadata"] = json!({});
     }
     editor.add("", fields);
     let input = editor.input()?;
     let customer = editor.check(tx.save_customer(visit.id, input).await)?;
     visit.commit(tx, &format!("/customers/{}", customer.id), "Saved the customer.").await
+}
+
+pub(super) async fn erase(visit: Visit) -> Reply {
+    visit.actor.require_admin()?;
+    let (mut tx, id) = (visit.begin().await?, visit.id()?);
+    let (title, back) =
+        (format!("Erase {}?", tx.customer(id).await?.name), format!("/customers/{id}"));
+    let effect = "This removes the customer's name and private fields, and erases all its users \
+                  and signed-in devices. Tickets and sums stay. It cannot be undone.";
+    Editor::new(&visit, &title, &back).confirm("Erase", effect)?;
+    tx.erase_customer(id).await?;
+    visit.commit(tx, &back, "Erased the customer.").await
 }
 
 pub(super) async fn resellers(visit: Visit) -> Reply {
@@ -73,7 +90,7 @@ pub(super) async fn edit_reseller(visit: Visit) -> Reply {
         (visit.begin().await?, Editor::new(&visit, "Reseller", "/resellers"));
     if let Some(id) = visit.id {
         editor.initial = json!(tx.reseller(id).await?);
-        editor.link = Some(("Its customers", format!("/customers?reseller_id={id}")));
+        editor.links.push(("Its customers", format!("/customers?reseller_id={id}")));
     }
     editor.add("", vec![Field::text("name", "Name")]);
     let input = editor.input()?;

@@ -25,6 +25,10 @@ pub(super) enum Kind {
     /// A last valid day, or a list of them. The input is the exclusive end that the API takes.
     LastDay,
     Flag,
+    /// Unlike a flag, it can also be false.
+    Boolean,
+    /// Lines of `name = value`.
+    Pairs,
     Password,
     File,
 }
@@ -71,7 +75,23 @@ fn map_dates(list: &str, convert: impl Fn(&str) -> Option<String>) -> String {
     items.collect::<Vec<_>>().join(", ")
 }
 
+/// A name that is repeated or has no `=` gets no value, for validation to refuse.
+fn parse_pairs(lines: &str) -> Value {
+    let mut pairs = json!({});
+    for line in lines.lines().filter(|line| !line.trim().is_empty()) {
+        let (name, value) = line.split_once('=').unwrap_or((line, ""));
+        let entry = &mut pairs[name.trim()];
+        *entry = if entry.is_null() { value } else { "" }.into();
+    }
+    pairs
+}
+
 impl Field {
+    pub(super) fn metadata() -> Self {
+        Self::new(Kind::Pairs, "metadata", "Private fields")
+            .hint("One on each line, such as crm_id = 4711. Only your staff see them.")
+    }
+
     pub(super) fn new(kind: Kind, name: &str, label: &str) -> Self {
         Self { name: name.into(), label: label.into(), kind, ..Self::default() }
     }
@@ -120,6 +140,8 @@ impl Field {
         let mut values = self.values.iter().map(|text| match self.kind {
             Kind::Number => text.trim().parse::<i64>().map_or(json!(text), Value::from),
             Kind::Flag => json!(true),
+            Kind::Boolean => text.parse::<bool>().map_or(json!(text), Value::from),
+            Kind::Pairs => parse_pairs(text),
             Kind::Password => json!(text),
             Kind::LastDay if initial.as_str().is_some_and(|it| last_days(it) == *text) => {
                 initial.clone()
@@ -145,8 +167,8 @@ pub(super) struct Editor<'a> {
     pub explanation: String,
     pub button: &'static str,
     pub destructive: bool,
-    /// A second button's label and address.
-    pub link: Option<(&'static str, String)>,
+    /// The label and address of each further button.
+    pub links: Vec<(&'static str, String)>,
     back: String,
     /// The values that the form starts with.
     pub initial: Value,
@@ -164,7 +186,7 @@ impl<'a> Editor<'a> {
             explanation: String::new(),
             button: "Save",
             destructive: false,
-            link: None,
+            links: Vec::new(),
             back: back.into(),
             initial: Value::Null,
             fixed: json!({}),
@@ -195,6 +217,12 @@ impl<'a> Editor<'a> {
                 (Some(form), _) => form.all(&field.name).collect(),
                 (None, Value::Array(items)) => items.iter().map(text).collect(),
                 (None, Value::String(ends)) if field.kind == Kind::LastDay => vec![last_days(ends)],
+                (None, Value::Bool(flag)) if field.kind == Kind::Boolean => vec![flag.to_string()],
+                (None, Value::Object(pairs)) if field.kind == Kind::Pairs => {
+                    vec![
+                        pairs.iter().map(|(name, it)| format!("{name} = {}\n", text(it))).collect(),
+                    ]
+                }
                 (None, value) => vec![text(value)],
             };
             field.filled(values)

@@ -61,8 +61,9 @@ async fn overview(visit: Visit, rows: usize) -> Reply {
         table(&visit, overview.unconfirmed, rows, UNCONFIRMED, "/tickets/{ticket_id}");
     let silent = table(&visit, overview.silent, rows, SILENT, "/customers/{customer_id}");
     for cluster in overview.clusters {
+        let banners = if cluster.error.is_some() { &mut view.errors } else { &mut view.notes };
         let problem = cluster.error.or(cluster.warning).unwrap_or_default();
-        view.notes.push(format!("Cluster {}: {problem}", cluster.name));
+        banners.push(format!("Cluster {}: {problem}", cluster.name));
     }
     if !overview.accounts.is_empty() {
         let failed = table(&visit, overview.accounts, rows, FAILED, "/accounts/{id}");

@@ -36,11 +36,16 @@ pub(super) async fn list(visit: Visit) -> Reply {
     View::list(&visit, "Hosted accounts", table).reply()
 }
 
+pub(super) fn add_message(view: &mut View<'_>, account: &crate::hosting::Account) {
+    let banners = if account.status == "failed" { &mut view.errors } else { &mut view.notes };
+    banners.extend(account.message.clone());
+}
+
 pub(super) async fn show(visit: Visit) -> Reply {
     let (Visit { portal, actor, .. }, id) = (&visit, visit.id()?);
     let account = visit.begin().await?.account(id).await?;
     let mut view = View::new(&visit, &format!("Hosted seats of {}", account.customer));
-    view.notes.extend(account.message.clone());
+    add_message(&mut view, &account);
     view.copies
         .push(("Users sign in with", format!("trine login --portal {}", visit.site.address())));
     view.facts.push(("Account", facts(&account, FACTS[1..].iter().copied())));
@@ -49,7 +54,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
             view =
                 view.table(Table::new(&visit, List { items, next }, HOLDERS, "").titled("Holders"));
         }
-        Err(Error::Conflict(why)) => view.notes.push(why),
+        Err(Error::Conflict(why)) => view.errors.push(why),
         Err(error) => return Err(error.into()),
     }
     let mut tx = visit.begin().await?;

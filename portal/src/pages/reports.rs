@@ -116,7 +116,7 @@ pub(super) async fn correct(visit: Visit) -> Reply {
     let line = tx.sale_line(id).await?;
     let mut editor = Editor::new(&visit, &format!("Correct line {id}"), FIRST);
     editor.button = "Book correction";
-    editor.link = Some(("Its ticket", format!("/tickets/{}", line.ticket_id)));
+    editor.links.push(("Its ticket", format!("/tickets/{}", line.ticket_id)));
     editor.explanation = format!(
         "On {}, this {} booked {} {} of {} for {}. A correction is a new line with today's date. \
          It does not change the ticket.",

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::editor::Kind::{self, Flag, LastDay, Number, Text};
+use super::editor::Kind::{self, Boolean, Flag, LastDay, Number, Text};
 use super::editor::{Editor, Field, last_days};
 use super::view::text;
 use crate::domain::{Hosted, Hosting, PeriodEnd, Product, SeatCounting};
@@ -36,13 +36,18 @@ pub(super) const TERMS: &[Term] = &[
     ("contact_every", Text, "Contact every", "For a machine or drive, such as 30d"),
     ("copies", Number, "Copies", "How many clones of a machine may run; by default any number"),
     ("development", Flag, "Development quota", "Its devices are not invoiced"),
+    ("offline_stations", Boolean, "Offline stations", "They may draw devices; by default true"),
     ("units", Number, "Units", "For pay per use"),
+    ("refill_below", Number, "Refill below", "Sells more when fewer units or devices are left"),
+    ("refill_by", Number, "Refill by", "How many each automatic refill adds"),
+    ("refill_max", Number, "Refill up to", "The total at which automatic refills stop"),
     ("activation", Text, "Valid from", "YYYY-MM-DD in UTC"),
     ("version_max", Text, "Highest version", "Such as 4.2"),
     ("maintenance_until", LastDay, "Maintenance through", "YYYY-MM-DD in UTC"),
     ("feature_map", Number, "Feature map", "32 bits, as a decimal number"),
     ("text", Text, "Feature text", ""),
     ("borrow", Text, "Longest borrow", "Such as 7d"),
+    ("borrow_content", Flag, "Borrow content", "A borrowed seat opens protected files offline"),
     ("usage_period", Text, "Usage period", "From the first use, such as 90d"),
     ("linger", Text, "Linger time", "Such as 5m"),
     ("min_idle_timeout", Text, "Minimum idle timeout", "Such as 30m"),
@@ -68,6 +73,7 @@ pub(super) fn field(prefix: &str, term: &Term, rule: Option<&String>) -> Field {
         ("hosting", None) => field.among(Hosting::ALL),
         ("hosted", None) => field.among(Hosted::ALL),
         ("subscription", None) => field.among(PeriodEnd::ALL),
+        _ if kind == Boolean => field.among([true, false]),
         _ => field,
     }
 }

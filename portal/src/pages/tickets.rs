@@ -53,8 +53,17 @@ fn with_end(ticket: &Ticket) -> Value {
 }
 
 pub(super) async fn list(visit: Visit) -> Reply {
-    let tickets = visit.begin().await?.tickets(&visit.filter).await?;
+    let mut tx = visit.begin().await?;
+    let tickets = tx.tickets(&visit.filter).await?;
     let mut view = View::list(&visit, "Tickets", table(&visit, tickets));
+    if tx.has_yet_to_sign_in().await? {
+        let steps = "To use your license, sign in from the application or run the command below. \
+                     Then choose Sign in a device here, and enter the code that it shows.";
+        view.notes.push(steps.into());
+        let command = format!("trine login --portal {}", visit.site.address());
+        view.copies.push(("On your computer", command));
+        view = view.action(true, "Sign in a device", "/device");
+    }
     view.search = "Ticket, order or customer";
     view.tabs.push(("all".into(), visit.with("status", ""), visit.filter.status.is_none()));
     for status in Status::ALL {
@@ -74,11 +83,12 @@ pub(super) async fn show(visit: Visit) -> Reply {
     let mut view = View::new(&visit, &format!("{} for {}", ticket.item, ticket.customer));
     view.copies.push(("Ticket", ticket.code.clone()));
     let is_hosted = ticket.terms.hosted.is_some();
+    let mut account_page = String::new();
     if is_hosted {
         view.copies.push(("Users sign in with", ticket.activation_command(visit.site.address())));
         if let Some(account) = tx.account_of(ticket.customer_id).await? {
-            view = view.action(true, "Hosted seats", &format!("/accounts/{}", account.id));
-            view.notes.extend(account.message);
+            account_page = format!("/accounts/{}", account.id);
+            super::hosting::add_message(&mut view, &account);
         }
     } else if ticket.is_valid() && in_use.len() < ticket.terms.machines() as usize {
         let caption =
@@ -104,6 +114,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
     view.facts.push(("Sale", facts(&sale, FACTS.iter().copied())));
     let terms = TERMS.iter().filter(|term| term.0 != "expiration").map(|term| (term.2, term.0));
     view.facts.push(("Terms", facts(&ticket.terms, terms)));
+    view.metadata.clone_from(&ticket.metadata);
     if is_local || sites.items.len() > in_use.len() {
         let title = if is_local { "Machines" } else { "Clusters" };
         view = view.table(activations::table(&visit, sites).titled(title));
@@ -131,7 +142,9 @@ pub(super) async fn show(visit: Visit) -> Reply {
             .product(ticket.product_id)
             .await
             .is_ok_and(|it| it.may_vary("emergencies") || it.defaults.emergencies.is_some());
-    with_actions(view, &visit, &ticket, may_move, allows_emergency).reply()
+    with_actions(view, &visit, &ticket, may_move, allows_emergency)
+        .action(!account_page.is_empty(), "Hosted seats", &account_page)
+        .reply()
 }
 
 fn with_actions<'a>(
@@ -158,30 +171,30 @@ fn with_actions<'a>(
         (false, true) => "Reissue",
         (false, false) => "Activate offline",
     };
+    let may_mail = visit.portal.mailer.is_some() && actor.is_manager() && valid;
+    let may_refill = may(Right::Create) && runs;
     view.action(on_site && (valid || ticket.delivery != Delivery::Open), issue, &at("activate"))
         .action(on_cluster && ticket.cluster.is_some(), "Download license", &at("license"))
         .action(on_cluster && ticket.delivery == Delivery::Issued, "Upload receipt", "/upload")
         .action(may_move, "Move", &at("move"))
-        .action(actor.is_manager(), "Assign", &at("assign"))
-        .action(
-            visit.portal.mailer.is_some() && actor.is_manager() && valid,
-            "Send by mail",
-            &at("mail"),
-        )
-        .action(may(Right::Create) && awaits_payment, "Renew", &at("renew"))
-        .action(may_change, "Change terms", &at("terms"))
+        .action(may_refill && !counts && allows_emergency, "Allow emergency", &at("refill"))
+        .grouped("Installation")
         .action(may_change, "Change item", &at("item"))
         .action(may(Right::Create) && actor.is_seller(), "Change customer", &at("customer"))
-        .action(actor.is_manager() && *status != Status::Revoked, "New code", &at("code"))
-        .action(
-            may(Right::Create) && runs && (counts || allows_emergency),
-            if counts { "Refill" } else { "Allow emergency" },
-            &at("refill"),
-        )
-        .action(may_cancel && !is_canceled, "Cancel subscription", &at("cancel"))
-        .action(may_cancel && is_canceled, "Resume subscription", &at("resume"))
-        .action(may(Right::Revoke) && runs && !is_suspended, "Suspend", &at("suspend"))
-        .action(may(Right::Revoke) && is_suspended, "Reinstate", &at("reinstate"))
+        .action(actor.is_vendor(), "Private fields", &at("metadata"))
         .action(actor.is_admin(), "History", &format!("/audit?subject=ticket/{id}"))
+        .grouped("Sale")
+        .action(may_mail, "Send by mail", &at("mail"))
+        .action(actor.is_manager() && *status != Status::Revoked, "New code", &at("code"))
+        .grouped("Code")
+        .action(may_cancel && !is_canceled, "Cancel subscription", &at("cancel"))
+        .action(may(Right::Revoke) && runs && !is_suspended, "Suspend", &at("suspend"))
         .danger(may(Right::Revoke), "Revoke", &at("revoke"))
+        .grouped("End or pause")
+        .action(may(Right::Revoke) && is_suspended, "Reinstate", &at("reinstate"))
+        .action(may_cancel && is_canceled, "Resume subscription", &at("resume"))
+        .action(may(Right::Create) && awaits_payment, "Renew", &at("renew"))
+        .action(may_refill && counts, "Refill", &at("refill"))
+        .action(may_change, "Change terms", &at("terms"))
+        .action(actor.is_manager(), "Assign", &at("assign"))
 }

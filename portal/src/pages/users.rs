@@ -18,6 +18,7 @@ pub(super) fn table(visit: &Visit, users: List<User>) -> Table {
         ("Customer", "customer"),
         ("Reseller", "reseller"),
         ("Password set", "has_password"),
+        ("Second factor", "has_second_factor"),
         ("Disabled", "disabled"),
     ];
     Table::new(visit, users, columns, "/users/{id}")
@@ -42,7 +43,13 @@ pub(super) async fn edit(visit: Visit) -> Reply {
     if let Some(id) = visit.id {
         let user = tx.user(id).await?;
         (editor.initial, customer) = (json!(user), user.customer_id);
-        editor.link = Some(("Password link", format!("/users/{id}/invite")));
+        editor.links.push(("Password link", format!("/users/{id}/invite")));
+        if user.has_second_factor {
+            editor.links.push(("Remove second factor", format!("/users/{id}/second-factor")));
+        }
+        if visit.actor.is_admin() && id != visit.actor.user.id {
+            editor.links.push(("Erase", format!("/users/{id}/erase")));
+        }
     }
     let mut fields = vec![Field::text("email", "Email"), Field::text("name", "Name")];
     let role = Field::text("role", "Role");
@@ -69,6 +76,17 @@ pub(super) async fn edit(visit: Visit) -> Reply {
         return commit_invitation(&visit, tx, &user, &mut editor, false).await;
     }
     visit.commit(tx, "/users", "Saved the user.").await
+}
+
+pub(super) async fn erase(visit: Visit) -> Reply {
+    visit.actor.require_admin()?;
+    let (mut tx, id) = (visit.begin().await?, visit.id()?);
+    let title = format!("Erase {}?", tx.user(id).await?.email);
+    let effect = "This disables the user, with their devices and API keys, and removes their name \
+                  and addresses from the portal. Tickets and sums stay. It cannot be undone.";
+    Editor::new(&visit, &title, "/users").confirm("Erase", effect)?;
+    tx.erase_user(id).await?;
+    visit.commit(tx, "/users", "Erased the user.").await
 }
 
 pub(super) async fn invite(visit: Visit) -> Reply {

@@ -1,5 +1,7 @@
 //! Pages that show data: facts, text to copy, and tables.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
 use axum::response::IntoResponse;
 use common::dates::{parse_date, show_date, show_end};
@@ -14,6 +16,9 @@ use crate::domain::List;
 /// The label and the field name of each column or fact.
 pub(super) type Labels = &'static [(&'static str, &'static str)];
 
+/// Label, address, and whether it is destructive.
+type Button = (&'static str, String, bool);
+
 #[derive(Template)]
 #[template(path = "view.html")]
 pub(super) struct View<'a> {
@@ -23,13 +28,17 @@ pub(super) struct View<'a> {
     pub search: &'static str,
     actions: Vec<(&'static str, String)>,
     dangers: Vec<(&'static str, String)>,
+    /// Less common actions under headings, below the facts.
+    groups: Vec<(&'static str, Vec<Button>)>,
     /// Label, address, and whether it is the current one.
     pub tabs: Vec<(String, String, bool)>,
     pub filters: Vec<Field>,
+    pub errors: Vec<String>,
     pub notes: Vec<String>,
     /// Caption and text.
     pub copies: Vec<(&'static str, String)>,
     pub facts: Vec<(&'static str, Vec<(&'static str, Cell)>)>,
+    pub metadata: BTreeMap<String, String>,
     tables: Vec<Table>,
 }
 
@@ -44,6 +53,9 @@ impl<'a> View<'a> {
             tabs: Vec::new(),
             filters: Vec::new(),
             notes: Vec::new(),
+            errors: Vec::new(),
+            groups: Vec::new(),
+            metadata: BTreeMap::new(),
             copies: Vec::new(),
             facts: Vec::new(),
             tables: Vec::new(),
@@ -64,6 +76,15 @@ impl<'a> View<'a> {
     /// Adds a red button after all others, if it `applies`.
     pub(super) fn danger(mut self, applies: bool, label: &'static str, path: &str) -> Self {
         self.dangers.extend(applies.then(|| (label, path.into())));
+        self
+    }
+
+    /// Moves the buttons that were added so far into a group.
+    pub(super) fn grouped(mut self, heading: &'static str) -> Self {
+        let actions = self.actions.drain(..).map(|(label, path)| (label, path, false));
+        let dangers = self.dangers.drain(..).map(|(label, path)| (label, path, true));
+        let buttons = Vec::from_iter(actions.chain(dangers));
+        self.groups.extend((!buttons.is_empty()).then_some((heading, buttons)));
         self
     }
 
@@ -182,6 +203,7 @@ fn field_text(field: &str, record: &Value) -> String {
         ("expiration" | "maintenance_until", Some(end)) => {
             parse_date(end).map_or_else(|_| end.to_owned(), show_end)
         }
+        ("offline_stations", _) if value == false => "no".into(),
         ("ends_on", Some(day)) => format!("{day} UTC"),
         ("text" | "reference", _) | (_, None) => text(value),
         (_, Some(stored)) => time(stored),

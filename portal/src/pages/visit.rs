@@ -6,10 +6,11 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Path, Query};
 use axum::http::Uri;
 use axum::http::request::Parts;
-use axum::response::{IntoResponse, Response};
+use axum::response::{IntoResponse, Redirect, Response};
 use serde::de::DeserializeOwned;
 use web::{Form, Problem, Site, Visitor};
 
+use super::second_factor::SETUP;
 use crate::db::Tx;
 use crate::domain::{Actor, Filter};
 use crate::error::{Error, Result};
@@ -68,6 +69,12 @@ impl FromRequestParts<Portal> for Visit {
             Err(error @ Error::Internal(_)) => return Err(error.into()),
             _ => return Err(EarlyReply::new(site.sign_out(&parts.headers))),
         };
+        if !actor.user.has_second_factor
+            && parts.uri.path() != SETUP
+            && portal.read(&actor).await?.needs_second_factor().await?
+        {
+            return Err(EarlyReply::new(Redirect::to(SETUP)));
+        }
         let path = Path::<BTreeMap<String, String>>::from_request_parts(parts, &()).await;
         let path = path.map_err(|_| Error::NotFound("page"))?;
         let id = path.get("id").map(|id| id.parse().map_err(|_| Error::NotFound("page")));
@@ -130,10 +137,10 @@ impl Visit {
     pub(super) fn section(&self) -> &'static str {
         match self.uri.path().split('/').nth(1).unwrap_or_default() {
             "products" | "product-groups" => "/products",
-            "customers" | "resellers" => "/customers",
+            "customers" | "resellers" | "import" => "/customers",
             "users" | "groups" => "/users",
             "reports" | "sales" => super::reports::FIRST,
-            "keys" | "clusters" | "webhooks" | "messages" | "branding" => "/keys",
+            "keys" | "clusters" | "webhooks" | "messages" | "branding" | "security" => "/keys",
             "device" | "devices" => "/devices",
             "accounts" if self.actor.is_seller() => "/customers",
             "audit" => "/audit",

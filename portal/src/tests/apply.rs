@@ -11,7 +11,11 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
-use super::model::{ACCOUNTS, CONTACT_DAYS, Device, GRACE_DAYS, SERVERS, Sale};
+use trine_activation::File;
+
+use super::model::{
+    ACCOUNTS, CONTACT_DAYS, Device, GRACE_DAYS, REFILL_BELOW, REFILL_BY, REFILL_MAX, SERVERS, Sale,
+};
 use super::steps::{Extra, Holder, Kind, Plan, Step};
 use super::time::{is_leap_free, show_day};
 use super::vendor::{STAFF, Vendor};
@@ -60,12 +64,19 @@ impl World {
                 let sale = pick(&known, it)?;
                 self.use_ticket(sale, step).await.map(|()| vec![sale])?
             }
+            ImportAgain(it) => {
+                let sale = pick(&known, it)?;
+                let file = File(self.model.sales[sale].file.clone()?.into());
+                let outcome = self.seller(sale).must("POST import", json!({"file": file})).await;
+                promise!(P2, outcome["tickets"] == 0, "a key is imported twice");
+                vec![sale]
+            }
             _ => self.other(step).await.map(|()| known)?,
         };
         self.settle(matches!(step, Days(_) | Resync(_) | ReplaceRoot)).await;
         // No site learns of these, so a restore would forget them.
         let is_private = is_dated
-            || matches!(step, Assign(..) | NewCode(_) | Invite(..) | RemoveUser(..))
+            || matches!(step, Assign(..) | NewCode(_) | Invite(..) | RemoveUser(..) | Erase(..))
             || matches!(
                 step,
                 JoinOrLeave(..) | MoveAccount(_) | ReplaceKey | ReplaceRoot | ChangeOver(_)
@@ -107,6 +118,10 @@ impl World {
             (terms["contact_every"], terms["copies"]) =
                 (json!(format!("{CONTACT_DAYS}d")), json!(1));
         }
+        if sale.refills {
+            (terms["refill_below"], terms["refill_by"]) = (json!(REFILL_BELOW), json!(REFILL_BY));
+            terms["refill_max"] = json!(REFILL_MAX);
+        }
         match sale.plan {
             Plan::Paid | Plan::Auto => terms["subscription"] = json!("anniversary"),
             _ => terms["expiration"] = json!(sale.terms.end.map(show_day)),
@@ -120,7 +135,14 @@ impl World {
             "product_id": sale.item + 1, "customer_id": customer + 1, "user_id": user, "terms": terms,
             "reference": format!("order-of-customer-{customer}"),
         });
-        let ticket = self.vendors[&sale.vendor()].must("POST tickets", body).await;
+        let vendor = &self.vendors[&sale.vendor()];
+        sale.file = extras.contains(&Extra::Imported).then(|| as_csv(index, &sale, terms));
+        let ticket = if let Some(file) = sale.file.clone() {
+            vendor.must("POST import", json!({"file": File(file.into())})).await;
+            vendor.list(STAFF, "tickets").await.remove(0)
+        } else {
+            vendor.must("POST tickets", body).await
+        };
         let mut earlier = self.tickets.iter().zip(&self.model.sales);
         let is_reused =
             earlier.any(|(old, it)| old["id"] == ticket["id"] && it.vendor() == sale.vendor());
@@ -262,6 +284,7 @@ impl World {
                     .devices
                     .retain(|it| (it.customer, it.person) != (customer, Some(person)));
             }
+            Erase(customer, person) => self.erase(customer, person).await?,
             JoinOrLeave(customer, person) => {
                 let path = format!(
                     "groups/{}/members/{}",
@@ -396,6 +419,25 @@ impl World {
         Some(())
     }
 
+    async fn erase(&mut self, customer: usize, person: usize) -> Option<()> {
+        let id = self.user_ids.remove(&(customer, person))?;
+        self.vendor().must(&format!("POST users/{id}/erase"), json!({})).await;
+        self.model.users.remove(&(customer, person));
+        self.model.members.remove(&(customer, person));
+        self.model.devices.retain(|it| (it.customer, it.person) != (customer, Some(person)));
+        for sale in &mut self.model.sales {
+            // The ticket stays with the erased user. A later invitation makes a new one.
+            if (sale.customer, sale.holder) == (customer, Holder::Person(person)) {
+                sale.holder = Holder::Person(usize::MAX);
+            }
+        }
+        let log = json!(self.vendor().list(STAFF, "audit-log?limit=1000").await).to_string();
+        let is_named = log.contains(&format!("person-{person}@"));
+        let has_other = self.user_ids.contains_key(&(1 - customer, person));
+        promise!(P6, !is_named || has_other, "an erased person is still named");
+        Some(())
+    }
+
     /// A device as its customer sees it, or null.
     pub(super) async fn listed(&self, device: &Device) -> Value {
         let devices = self.vendor().list(device.customer, "devices").await;
@@ -425,6 +467,17 @@ impl World {
         }
         found
     }
+}
+
+fn as_csv(index: usize, sale: &Sale, mut row: Value) -> String {
+    row["key"] = format!("old.key/{index}").into();
+    row["customer"] = format!("customer-{}", sale.customer).into();
+    row["item"] = format!("item-{}", sale.item).into();
+    row["user"] = json!((sale.holder != Holder::Nobody).then_some("person-0@example.com"));
+    row["paid_through"] = json!(row.get("subscription").map(|_| show_day(sale.paid)));
+    let cells = row.as_object().unwrap().iter().map(|it| (it.0.as_str(), crate::table::text(it.1)));
+    let (names, values): (Vec<_>, Vec<_>) = cells.unzip();
+    format!("{}\n{}", names.join(","), values.join(","))
 }
 
 pub(super) fn pick(among: &[usize], number: usize) -> Option<usize> {

@@ -230,10 +230,27 @@ impl World {
             let usage = vendor.list(STAFF, "reports/usage").await;
             let used: u64 = usage.iter().map(|row| row["units"].as_u64().unwrap()).sum();
             promise!(P3, used == total, "two reports differ: {used} and {total} units");
+            let lines = vendor.list(STAFF, "reports/sales").await;
             let sales = self.model.sales.iter().enumerate();
             for (index, sale) in sales.filter(|(_, it)| it.vendor() == *number && !it.is_lost) {
                 let is_late =
                     self.model.places_of(index).any(|it| self.model.offline.contains(&it.0));
+                let own = lines.iter().filter(|it| it["ticket_id"] == self.tickets[index]["id"]);
+                let is_sold = own.clone().any(|it| it["kind"] == "sale");
+                promise!(P3, is_sold == sale.file.is_none(), "an import is booked as a sale");
+                let (booked, total) =
+                    (own.filter_map(|it| it["units"].as_u64()).sum::<u64>(), sale.terms.units);
+                promise!(
+                    P3,
+                    booked == total.unwrap_or(0),
+                    "the wrong units are booked: {booked} of {total:?}"
+                );
+                let due = self.model.refill_due(index);
+                promise!(
+                    P1,
+                    is_late || total >= due,
+                    "a refill is missing: {total:?}, not {due:?}"
+                );
                 for customer in 0..2 {
                     let key = (self.tickets[index]["id"].as_i64(), format!("customer-{customer}"));
                     let billed = billed.get(&key).copied().unwrap_or_default();

@@ -14,6 +14,9 @@ pub(super) const ACCOUNTS: usize = 6;
 pub(super) const CONTACT_DAYS: i64 = 30;
 pub(super) const BORROW_DAYS: i64 = 30;
 pub(super) const GRACE_DAYS: i64 = 10;
+pub(super) const REFILL_BELOW: u64 = 600;
+pub(super) const REFILL_BY: u64 = 400;
+pub(super) const REFILL_MAX: u64 = 2_000;
 const YEAR: i64 = 365;
 const NOTICE_DAYS: i64 = 30;
 
@@ -38,6 +41,9 @@ pub(super) struct Sale {
     pub terms: Terms,
     pub machines: usize,
     pub needs_contact: bool,
+    pub refills: bool,
+    /// The file from which it was imported.
+    pub file: Option<String>,
     pub is_revoked: bool,
     pub is_canceled: bool,
     /// The last day of a subscription, and the day on which it renews itself.
@@ -137,7 +143,10 @@ impl Sale {
         let plan = if (kind, plan) == (Kind::Server, Plan::Trial) { Plan::Fixed } else { plan };
         let terms = Terms {
             seats: if matches!(kind, Kind::Server | Kind::Team) { 2 } else { 1 },
-            units: extras.contains(&Extra::Units).then_some(1_000),
+            units: extras
+                .iter()
+                .any(|it| matches!(it, Extra::Units | Extra::Refills))
+                .then_some(1_000),
             end: (plan == Plan::Fixed).then_some(today + 100),
             trial_days: (plan == Plan::Trial).then_some(30),
             is_stopped: false,
@@ -151,6 +160,8 @@ impl Sale {
             terms,
             machines: 1,
             needs_contact: false,
+            refills: extras.contains(&Extra::Refills),
+            file: None,
             is_revoked: false,
             is_canceled: false,
             paid: today + YEAR - 1,
@@ -416,6 +427,20 @@ impl Model {
     pub(super) fn units_used(&self, index: usize, site: usize) -> u64 {
         let used = self.used.range((index, 0)..(index + 1, 0));
         used.filter(|(key, _)| key.1 == site || !self.sales[index].is_local()).map(|it| it.1).sum()
+    }
+
+    /// Whether the use so far can explain automatic refills up to `total`.
+    pub(super) fn allows_refill(&self, index: usize, total: u64) -> bool {
+        let used: u64 = self.used.range((index, 0)..(index + 1, 0)).map(|it| it.1).sum();
+        total <= REFILL_MAX && total < used + REFILL_BELOW + REFILL_BY
+    }
+
+    /// The total that a ticket must have once its sites have reported.
+    pub(super) fn refill_due(&self, index: usize) -> Option<u64> {
+        let sale = &self.sales[index];
+        (sale.refills && sale.is_valid(self.today) && !sale.lacks_records).then_some(())?;
+        let sites = if sale.is_hosted() { vec![ACCOUNTS] } else { self.active_sites(index) };
+        sites.iter().map(|it| (self.units_used(index, *it) + REFILL_BELOW).min(REFILL_MAX)).max()
     }
 
     pub(super) fn consumed(&mut self, index: usize, site: usize, units: u64) {

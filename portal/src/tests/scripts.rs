@@ -103,6 +103,20 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         sell(Team), Suspend(0), Backup, Transfer(0), Reinstate(0), Restore(0, 1), Activate(0, 0),
     ]),
     ("a hosted trial expires", &[Sell(Team, Trial, 0, [Plain; 2]), Activate(0, 0), Days(40), End(0, 100)]),
+    ("refills stop at their cap, on each source", &[
+        Sell(Machine, Forever, 0, [Refills; 2]), Sell(Server, Forever, 0, [Refills; 2]), Sell(Team, Forever, 0, [Refills; 2]),
+        Activate(0, 0), Activate(1, 0), Activate(2, 1), Backup, Consume(0, 0, 900), Consume(1, 0, 900), Consume(2, 0, 900),
+        Days(1), Consume(0, 0, 900), Consume(1, 0, 900), Consume(2, 0, 900), Days(1), Restore(0, 1),
+    ]),
+    ("a restore sells no refill twice", &[
+        Sell(Server, Forever, 0, [Refills; 2]), Sell(Team, Forever, 0, [Refills; 2]), Activate(0, 0), Activate(1, 0), Backup,
+        Consume(0, 0, 500), Consume(1, 0, 500), Days(1), Restore(0, 3),
+    ]),
+    ("a repeated import brings back no key and no person", &[
+        ANA, Sell(Personal, Auto, 0, [Imported; 2]), Sell(Machine, Paid, 0, [Imported; 2]), Sell(Server, Fixed, 0, [Imported; 2]),
+        Activate(0, 0), Activate(1, 1), Activate(2, 0), Renew(1), Transfer(1), ImportAgain(1), Erase(0, 0), ImportAgain(0),
+        Days(370),
+    ]),
     ("payments and corrections", &[
         Sell(Machine, Paid, 0, [Plain; 2]), Activate(0, 0), PayThrough(0, 729), PayThrough(0, 364),
         Correct(0, 5), Cancel(0), Resume(0), Days(25), PayThrough(0, 90), Revoke(0),
@@ -115,12 +129,18 @@ const EXEMPT: &[(&str, &str)] = &[
         "They change names and settings, and not who may work or what is billed.",
         "PUT /v1/product-groups/{}, POST /v1/resellers, PUT /v1/resellers/{}, PUT /v1/customers/{}, \
          PUT /v1/groups/{}, DELETE /v1/groups/{}, PUT /v1/branding, PUT /v1/clusters/{}, \
-         DELETE /v1/clusters/{}, DELETE /v1/modules/{}, POST /v1/sales/{}/corrections",
+         DELETE /v1/clusters/{}, DELETE /v1/modules/{}, POST /v1/sales/{}/corrections, \
+         PUT /v1/tickets/{}/metadata",
     ),
     (
         "They manage access to the portal itself, which test_portal_roles.py checks.",
         "POST /v1/keys, DELETE /v1/keys/{}, POST /v1/users/{}/invitation",
     ),
+    (
+        "They manage the second factor, which test_portal_accounts.py checks.",
+        "PUT /v1/settings, DELETE /v1/users/{}/second-factor",
+    ),
+    ("It erases users and removes devices, which have steps.", "POST /v1/customers/{}/erase"),
     ("It only reads.", "POST /v1/reports/product-usage"),
     (
         "They only send messages.",

@@ -36,6 +36,10 @@ pub(super) enum Extra {
     Plain,
     /// 1,000 units.
     Units,
+    /// The same, with automatic refills.
+    Refills,
+    /// From a CSV file, with the key of another system.
+    Imported,
     /// The item without a royalty.
     Gratis,
     NoMoves,
@@ -72,6 +76,7 @@ pub(super) enum Step {
     ChangeItem(usize),
     Transfer(usize),
     NewCode(usize),
+    ImportAgain(usize),
     Assign(usize, Holder),
     Move(usize),
     // A ticket and a site. A hosted ticket is activated by signing in with its code.
@@ -87,6 +92,7 @@ pub(super) enum Step {
     // A customer, a person and perhaps a machine.
     Invite(usize, usize),
     RemoveUser(usize, usize),
+    Erase(usize, usize),
     JoinOrLeave(usize, usize),
     Approve(usize, usize, usize),
     // A machine.
@@ -156,7 +162,7 @@ fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, S
     let (customer, person) = (any(random, &[0, 0, 0, 1]), any(random, &[0, 0, 0, 1, 2]));
     let (seats, days) = (random.random_range(1..4), any(random, &[1, 1, 2, 9, 25, 40, 100, 190]));
     let plan = any(random, &[Forever, Fixed, Trial, Paid, Paid, Auto]);
-    let extras = [Plain, Units, Units, Gratis, NoMoves, TwoMachines, Contact];
+    let extras = [Plain, Units, Units, Gratis, NoMoves, TwoMachines, Contact, Refills, Imported];
     let extras = [any(random, &extras), any(random, &extras)];
     let holder = any(random, &[Holder::Nobody, Holder::Person(person), Holder::Group]);
     let shared = (hosted + server).min(1);
@@ -179,6 +185,7 @@ fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, S
         (2, ChangeItem(ticket)),
         (2, Transfer(ticket)),
         (2, NewCode(ticket)),
+        (1, ImportAgain(ticket)),
         (3 * hosted, Assign(ticket, holder)),
         (3 * server, Move(ticket)),
         (6 * (machine + server).min(1), Deactivate(ticket, site)),
@@ -189,6 +196,7 @@ fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, S
         (2, Price(customer, seats * 70)),
         (4 * hosted, Invite(any(random, &[0, 1]), person)),
         (2 * hosted, RemoveUser(customer, person)),
+        (hosted, Erase(customer, person)),
         (3 * hosted, JoinOrLeave(customer, person)),
         (10 * hosted, Approve(customer, person, site)),
         (2 * hosted, SignOut(site)),

@@ -242,11 +242,22 @@ impl World {
                 self.sync(site).await;
             }
         }
+        let mut was_refilled = false;
         for number in self.vendors.keys() {
             for ticket in self.vendors[number].list(STAFF, "tickets").await {
                 let sale = sale_of(&ticket["terms"]["feature_map"]);
+                let (known, total) = (&self.model.sales[sale], ticket["terms"]["units"].as_u64());
+                if known.refills && total > known.terms.units {
+                    let is_due = self.model.allows_refill(sale, total.unwrap());
+                    promise!(P3, is_due, "a refill is sold without need: up to {total:?}");
+                    (self.model.sales[sale].terms.units, was_refilled) = (total, true);
+                }
                 self.tickets[sale] = ticket;
             }
+        }
+        // A server reports its use at the end of a sync, and gets the refill with the next.
+        if was_refilled {
+            Box::pin(self.settle(false)).await;
         }
     }
 }

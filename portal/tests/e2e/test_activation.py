@@ -422,6 +422,25 @@ def test_imported_licenses_get_updates_within_the_rule_against_clones(own_site):
     assert "borrow_content" in site.portal.sql(signed)
 
 
+def test_devices_are_refilled_up_to_the_vendors_cap(site, cluster):
+    refills = {"refill_below": 2, "refill_by": 10, "refill_max": 9}
+    ticket = site.sell(site.api.product(defaults={"devices": 4} | refills))
+    path, product = f"tickets/{ticket['id']}", ticket["product"]
+    site.write("device", "issue", product, "--id", "a1")
+    cluster.run("device", "station", "draw", product, "--count", 2, "--station", unique("s"))
+    site.run("sync", "--send-reports", "production", "--until-now")
+    assert site.sync(ticket)["status"] == "updated"
+    rows = site.api.get("reports/sales", item=ticket["item"])["rows"]
+    assert [(it["kind"], it["devices"]) for it in rows] == [("sale", 4), ("refill", 5)]
+    rights = {"customer_id": ticket["customer_id"], "may_create": [ticket["product_group_id"]]}
+    buyer = site.api.acting_as(site.api.user("customer-admin", **rights))
+    buyer.call("PATCH", path, 422, json={"terms": {"refill_max": 99}})
+    assert buyer.call("PATCH", path, json={"terms": {"refill_below": 8}})["terms"]["devices"] == 9
+    assert (
+        site.api.call("PATCH", path, json={"terms": {"refill_max": 99}})["terms"]["devices"] == 19
+    )
+
+
 def test_credited_devices_of_an_imported_license_are_not_billed(site):
     product = unique("sensor")
     installed = site.issue_by_hand(product, "--devices", 3)

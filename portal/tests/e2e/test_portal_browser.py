@@ -317,3 +317,34 @@ def test_branding_single_sign_on_mail_and_webhooks(chromium, cluster, tmp_path):
         expect(buyer.locator(".brand img")).to_have_js_property("naturalWidth", 32)
         submit(buyer, "Send a link", {"Email": "it@example.com"})
         accept(buyer, inbox.link("it@example.com"))
+
+
+def test_an_imported_key_activates_and_its_terms_can_change(chromium, cluster, shop, tmp_path):
+    def signed():
+        log = shop.api.get("audit-log", subject=f"ticket/{tab.url.rpartition('/')[2]}")["items"]
+        issued = (it for it in log if it["action"] in ("ticket.activate", "ticket.reissue"))
+        return next(issued)["detail"]
+
+    item, file = shop.api.product()["item"], tmp_path / "sales.csv"
+    file.write_text(f"key,customer,item,borrow,borrow_content\nold-4711,Gamma,{item},7d,yes\n")
+    with new_tab(chromium, shop.url) as tab:
+        accept(tab, shop.json("admin", "importer@example.com")["path"])
+        follow(tab, "Customers", "Import or export")
+        submit(tab, "Start", {"CSV file": file})
+        expect(tab.locator("main")).to_contain_text("Nothing was changed. New tickets: 1.")
+        press(tab, "New import")
+        tab.get_by_label("Only check the file").uncheck()
+        submit(tab, "Start", {"CSV file": file})
+        expect(tab.locator("main")).to_contain_text("The import is complete")
+        cluster.run("license", "activate", "OLD 4711", "--portal", shop.url)
+
+        follow(tab, "Tickets", item, "Private fields")
+        submit(tab, "Save", {"Private fields": f"crm = {CUSTOMER}\nregion=north"})
+        expect(fact(tab, "crm")).to_have_text(CUSTOMER)
+        assert signed()["borrow_content"]
+        press(tab, "Change terms")
+        tab.get_by_label("Borrow content").uncheck()
+        submit(tab, "Save", {"Offline stations": "false"})
+        expect(fact(tab, "Offline stations")).to_have_text("no")
+        cluster.run("license", "sync", "--portal", shop.url)
+        assert not signed().get("borrow_content")

@@ -17,6 +17,7 @@ PAGES = re.findall(r'\.route\("([^"]+)", (get|form)\(', ROUTER)
 REPORTS = ("sales", "renewals", "subscriptions", "royalties", "usage")
 ADMIN_ONLY = ("/keys", "/audit", "/resellers", "/product-groups", "/products/", "/sales/")
 ADMIN_ONLY += ("/webhooks", "/messages", "/branding", "/clusters")
+ADMIN_ONLY += ("/security", "/import", "/export")
 
 
 def sign_in(portal, user):
@@ -88,6 +89,7 @@ def valid_input(route, other):
     inputs = {
         "members/": {},
         "members": {"user_id": other["users"]["id"]},
+        "metadata": {"metadata": {}},
         "refill": {"units": 1},
         "assign": {},
         "/item": {"product_id": other["products"]["id"]},
@@ -147,11 +149,15 @@ def test_the_vendor_sees_all_customers(portal, other, role):
             assert role == "admin" or {reply.status_code for reply in replies} <= {403, 404}, route
         elif role == "staff" and (
             route.startswith(ADMIN_ONLY)
-            or route.endswith(("/terms", "/item", "/customer", "accounts/{id}/move", "/root"))
+            or route.endswith(
+                ("/terms", "/item", "/customer", "accounts/{id}/move", "/root", "/erase")
+            )
         ):
             assert {reply.status_code for reply in replies} == {403}, route
         elif not re.search(
-            "product|upload|(account|device)$|keys/new|resellers/new|license|overview|mail", route
+            "product|upload|(account|device)$|keys/new|resellers/new|license|overview|mail"
+            "|^/(security|import|account/)",
+            route,
         ):
             assert any(reply.ok and shows(reply, other) for reply in replies), route
 

@@ -1,0 +1,209 @@
+//! Replaces a person's name and addresses with a pseudonym. Ids, tickets and sums stay.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::{AuditEntry, Customer, Scope, User, like_pattern};
+use crate::db::Tx;
+use crate::error::{Error, Result, parse};
+
+pub(super) const ERASED_CUSTOMER: &str = "Erased customer ";
+/// The tables and columns that have copies of records in JSON. The first two have a `subject`.
+const COPIES: [(&str, &str); 3] =
+    [("audit_log", "detail_json"), ("messages", "content"), ("idempotency_keys", "reply")];
+
+struct Erasure {
+    /// A user's present and earlier addresses, or a customer's names.
+    names: BTreeSet<String>,
+    pseudonym: String,
+}
+
+impl Tx {
+    pub(crate) async fn erase_user(&mut self, id: i64) -> Result<User> {
+        self.require_right_to_erase()?;
+        let user = self.user(id).await?;
+        if id == self.actor.user.id {
+            return Err(Error::Conflict("Another administrator must erase you.".into()));
+        }
+        let subject = format!("user/{id}");
+        let names = self.past_values(&subject, "email", user.email).await?;
+        let erasure = Erasure { names, pseudonym: format!("user-{id}@erased.invalid") };
+        let input = json!({
+            "email": erasure.pseudonym, "role": user.role, "disabled": true,
+            "customer_id": user.customer_id, "reseller_id": user.reseller_id,
+        });
+        self.save_user(Some(id), parse(input)?).await?;
+        self.remove_second_factor(id).await?;
+        let fields = json!({"password_hash": null, "sso_issuer": null, "sso_subject": null});
+        self.update("users", id, fields).await?;
+        for table in ["members", "api_keys", "messages"] {
+            self.execute(&format!("DELETE FROM {table} WHERE user_id = $1"), json!([id])).await?;
+        }
+        self.erase_records(&erasure, &subject, &format!("user_id = {id}")).await?;
+        for address in &erasure.names {
+            // The remaining records do not say which user with this address they mean.
+            if *address != erasure.pseudonym && self.users_with(address).await?.is_empty() {
+                self.erase_address(address, &erasure.pseudonym).await?;
+            }
+        }
+        self.audit("user.erase", id, json!({})).await?;
+        self.user(id).await
+    }
+
+    pub(crate) async fn erase_customer(&mut self, id: i64) -> Result<Customer> {
+        self.require_right_to_erase()?;
+        let (name, subject) = (self.customer(id).await?.name, format!("customer/{id}"));
+        let own = format!("customer_id = {id}");
+        let sql = format!("SELECT id FROM tickets WHERE {own} AND cancel_by IS NOT NULL LIMIT 1");
+        if let Some(ticket) = self.number(&sql, json!([])).await? {
+            return Err(Error::Conflict(format!("Ticket {ticket} still renews. Cancel it first.")));
+        }
+        let names = self.past_values(&subject, "name", name).await?;
+        let erasure = Erasure { names, pseudonym: format!("{ERASED_CUSTOMER}{id}") };
+        self.update("customers", id, json!({"name": erasure.pseudonym, "metadata": {}})).await?;
+        for user in self.column(&format!("SELECT id FROM users WHERE {own}"), json!([])).await? {
+            self.erase_user(user).await?;
+        }
+        self.end_devices("t.customer_id = $1", json!([id])).await?;
+        self.erase_records(&erasure, &subject, &own).await?;
+        let sql = format!("UPDATE sales SET customer = $1 WHERE {own}");
+        self.execute(&sql, json!([erasure.pseudonym])).await?;
+        let sql = format!("UPDATE tickets SET metadata_json = '{{}}' WHERE {own}");
+        self.execute(&sql, json!([])).await?;
+        // A ticket can be mailed to an address that has no user.
+        let tickets = format!("subject IN (SELECT 'ticket/' || ticket_id FROM sales WHERE {own})");
+        for (copy, action) in COPIES.into_iter().zip(["action", "title"]) {
+            let condition = format!("{tickets} AND {action} = $1");
+            self.rewrite(copy, &condition, "ticket.mail", |it| erasure.apply(it, true)).await?;
+        }
+        for name in &erasure.names {
+            let sql = format!(
+                "DELETE FROM messages WHERE webhook_id IS NULL AND {tickets} \
+                 AND content LIKE $1 ESCAPE '!'"
+            );
+            self.execute(&sql, json!([like_pattern(name)])).await?;
+            self.erase_mentions(COPIES[2], name, &erasure.pseudonym).await?;
+        }
+        self.audit("customer.erase", id, json!({})).await?;
+        self.customer(id).await
+    }
+
+    /// An erasure changes the audit log.
+    fn require_right_to_erase(&self) -> Result<()> {
+        self.actor.require_admin().and_then(|()| self.actor.require(Scope::Access))
+    }
+
+    async fn past_values(
+        &mut self,
+        subject: &str,
+        field: &str,
+        present: String,
+    ) -> Result<BTreeSet<String>> {
+        let sql = "SELECT * FROM audit_log WHERE subject = $1 AND action <> 'user.log_in'";
+        let entries: Vec<AuditEntry> = self.all(sql, json!([subject])).await?;
+        let past = entries.iter().filter_map(|it| Some(it.detail[field].as_str()?.to_owned()));
+        Ok(past.chain([present]).filter(|it| !it.is_empty()).collect())
+    }
+
+    /// Erases the history of `subject`, and the devices that meet an SQL condition.
+    async fn erase_records(
+        &mut self,
+        erasure: &Erasure,
+        subject: &str,
+        devices: &str,
+    ) -> Result<()> {
+        let sql = format!(
+            "UPDATE devices SET name = '', address = '', machine_json = NULL WHERE {devices}"
+        );
+        self.execute(&sql, json!([])).await?;
+        let own = format!(
+            "subject IN (SELECT 'device/' || id FROM devices WHERE {devices} UNION SELECT $1)"
+        );
+        let sql =
+            format!("UPDATE audit_log SET actor = 'device' WHERE {own} AND actor LIKE 'device %'");
+        self.execute(&sql, json!([subject])).await?;
+        for copy in &COPIES[..2] {
+            self.rewrite(*copy, &own, subject, |it| erasure.apply(it, true)).await?;
+        }
+        Ok(())
+    }
+
+    async fn erase_address(&mut self, address: &str, pseudonym: &str) -> Result<()> {
+        self.execute("DELETE FROM messages WHERE LOWER(recipient) = $1", json!([address])).await?;
+        for table in ["audit_log", "sales"] {
+            let sql = format!(
+                "UPDATE {table} SET actor = $2 WHERE SUBSTR(actor || ' ', 1, LENGTH($1)) = $1"
+            );
+            self.execute(&sql, json!([format!("{address} "), pseudonym])).await?;
+        }
+        for copy in COPIES {
+            self.erase_mentions(copy, address, pseudonym).await?;
+        }
+        Ok(())
+    }
+
+    async fn erase_mentions(
+        &mut self,
+        copy: (&str, &str),
+        name: &str,
+        pseudonym: &str,
+    ) -> Result<()> {
+        let erasure = Erasure { names: [name.into()].into(), pseudonym: pseudonym.into() };
+        let condition = format!("LOWER({}) LIKE LOWER($1) ESCAPE '!'", copy.1);
+        let pattern = like_pattern(json!(name).to_string().trim_matches('"'));
+        self.rewrite(copy, &condition, &pattern, |it| erasure.apply(it, false)).await
+    }
+
+    /// Changes the JSON in the rows that meet `condition`, in which `$1` is `argument`.
+    async fn rewrite(
+        &mut self,
+        (table, column): (&str, &str),
+        condition: &str,
+        argument: &str,
+        change: impl Fn(&mut Value),
+    ) -> Result<()> {
+        let sql = format!("SELECT id FROM {table} WHERE {condition}");
+        for id in self.column::<i64>(&sql, json!([argument])).await? {
+            let sql = format!("SELECT {column} FROM {table} WHERE id = $1");
+            // The content of a mail is not JSON.
+            if let Ok(mut value) = self.column::<String>(&sql, json!([id])).await?.concat().parse()
+            {
+                change(&mut value);
+                self.update(table, id, json!({column: value.to_string()})).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Erasure {
+    /// Replaces the names. A record that is the person's own, or names them, also loses its details.
+    fn apply(&self, value: &mut Value, is_own: bool) {
+        let is_named = ["email", "name", "customer"].iter().any(|it| self.matches(&value[it]));
+        for (field, value) in value.as_object_mut().into_iter().flatten() {
+            match field.as_str() {
+                "email" | "name" | "user" | "customer" | "actor" if self.matches(value) => {
+                    *value = json!(self.pseudonym);
+                }
+                "actor" if is_own && value.as_str().is_some_and(|it| it.starts_with("device ")) => {
+                    *value = json!("device");
+                }
+                "name" | "address" if is_own || is_named => *value = json!(""),
+                "metadata" if is_named => *value = json!({}),
+                "to" => {
+                    let recipients = value.as_array_mut().into_iter().flatten();
+                    recipients
+                        .filter(|it| is_own || self.matches(it))
+                        .for_each(|it| *it = json!(self.pseudonym));
+                }
+                _ => self.apply(value, is_own),
+            }
+        }
+    }
+
+    fn matches(&self, value: &Value) -> bool {
+        let text = value.as_str().and_then(|it| it.split(" (key ").next());
+        text.is_some_and(|text| self.names.iter().any(|it| it.eq_ignore_ascii_case(text)))
+    }
+}

@@ -1,0 +1,317 @@
+//! Reads a CSV file of existing sales, as spreadsheets save it. Pure.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use common::dates::parse_date;
+use serde_json::{Map, Value, json};
+
+use super::{Day, Status, Terms, check_email, check_metadata};
+use crate::error::{Checks, Error, Result, parse};
+
+/// The columns besides terms and private fields. The first three are required.
+pub(super) const SALE_COLUMNS: [&str; 10] = [
+    "key",
+    "customer",
+    "item",
+    "customer_reference",
+    "reseller",
+    "user",
+    "reference",
+    "status",
+    "starts_on",
+    "paid_through",
+];
+pub(super) const COLUMNS_MAX: usize = 500;
+/// A title can stand above the header.
+const HEADER_ROW_MAX: usize = 20;
+
+keywords!(
+    /// Whether 03/04/2027 starts with the day or the month.
+    DateOrder { DayFirst = "dmy", MonthFirst = "mdy" }
+);
+
+/// The rows of a file, each with its line.
+pub(super) struct SalesFile<'a> {
+    records: csv::StringRecordsIntoIter<&'a [u8]>,
+    /// The offset and line of the last row.
+    position: (usize, u64),
+    text: &'a [u8],
+    columns: Vec<String>,
+    order: Option<DateOrder>,
+}
+
+#[derive(Default)]
+pub(super) struct SaleRow {
+    pub key: String,
+    pub customer: String,
+    pub item: String,
+    pub customer_reference: Option<String>,
+    pub reseller: Option<String>,
+    pub user: Option<String>,
+    pub reference: Option<String>,
+    pub status: Option<Status>,
+    pub starts_on: Option<Day>,
+    pub paid_through: Option<Day>,
+    /// Changes to the item's defaults.
+    pub terms: Map<String, Value>,
+    pub customer_metadata: BTreeMap<String, String>,
+    pub metadata: BTreeMap<String, String>,
+}
+
+/// Also returns whether the encoding is a guess.
+pub(super) fn decode_text(bytes: &[u8]) -> (Cow<'_, str>, bool) {
+    match str::from_utf8(bytes) {
+        Ok(text) => (text.into(), false),
+        Err(_) => (encoding_rs::WINDOWS_1252.decode(bytes).0, true),
+    }
+}
+
+impl<'a> SalesFile<'a> {
+    pub(super) fn new(text: &'a str, order: Option<DateOrder>) -> Result<Self> {
+        let text = text.as_bytes();
+        for delimiter in *b",;\t|" {
+            let mut builder = csv::ReaderBuilder::new();
+            builder.delimiter(delimiter).has_headers(false).flexible(true);
+            let mut records = builder.from_reader(text).into_records();
+            let names = |row: csv::StringRecord| {
+                Vec::from_iter(row.iter().take(COLUMNS_MAX).map(column_name))
+            };
+            let is_header = |row: &Vec<String>| {
+                SALE_COLUMNS[..3].iter().all(|name| row.iter().any(|it| it == name))
+            };
+            if let Some(columns) =
+                records.by_ref().take(HEADER_ROW_MAX).flatten().map(names).find(is_header)
+            {
+                check_columns(&columns)?;
+                return Ok(Self { records, position: (0, 1), text, columns, order });
+            }
+        }
+        Err(Error::field(
+            "file",
+            "Save it as CSV, with a header that has the columns key, customer and item.",
+        ))
+    }
+
+    fn read(&self, record: &csv::StringRecord) -> Result<SaleRow> {
+        let (mut row, mut checks) = (SaleRow::default(), Checks::default());
+        for (index, text) in record.iter().map(plain_cell).enumerate().filter(|it| !it.1.is_empty())
+        {
+            let name = self.columns.get(index).map_or("", String::as_str);
+            match (name, name.split_once('.')) {
+                ("", _) => {
+                    let why = format!("Cell {} has no header. Check the row's quotes.", index + 1);
+                    return Err(Error::field("row", why));
+                }
+                ("key", _) => row.key = checks.ok(name, ticket_code(&text)).unwrap_or_default(),
+                ("customer", _) => row.customer = text,
+                ("item", _) => row.item = text,
+                ("customer_reference", _) => row.customer_reference = Some(text),
+                ("reseller", _) => row.reseller = Some(text),
+                ("user", _) => check_email(&mut checks, name, row.user.insert(text)),
+                ("reference", _) => row.reference = Some(text),
+                ("status", _) => {
+                    let word = text.to_lowercase().replace("cancelled", "canceled");
+                    row.status = checks.ok(name, serde_json::from_value(word.into()));
+                }
+                ("starts_on", _) => row.starts_on = checks.ok(name, day(&text, self.order)),
+                ("paid_through", _) => row.paid_through = checks.ok(name, day(&text, self.order)),
+                (_, Some(("customer", field))) => {
+                    _ = row.customer_metadata.insert(field.into(), text)
+                }
+                (_, Some((_, field))) => _ = row.metadata.insert(field.into(), text),
+                _ => row
+                    .terms
+                    .extend(checks.ok(name, self.term(name, &text)).map(|it| (name.into(), it))),
+            }
+        }
+        checks.line("key", &mut row.key);
+        checks.line("customer", &mut row.customer);
+        checks.line("item", &mut row.item);
+        checks.optional_line("customer_reference", &mut row.customer_reference);
+        checks.optional_line("reference", &mut row.reference);
+        check_metadata(&mut checks, "customer.*", &mut row.customer_metadata);
+        check_metadata(&mut checks, "ticket.*", &mut row.metadata);
+        checks.finish().map(|()| row)
+    }
+
+    /// The first reading that has the term's type. Without any, validation names the type.
+    fn term(&self, name: &str, text: &str) -> Result<Value, &'static str> {
+        let word = text.to_lowercase();
+        if text == "none" || (word == "none" && name != "text") {
+            return Ok(Value::Null);
+        }
+        if matches!(name, "activation" | "expiration" | "maintenance_until")
+            && parse_date(text).is_err()
+        {
+            return day(text, self.order).map(|it| json!(it));
+        }
+        // Three zeros could be a thousand.
+        let whole = [".0", ".00", ",0", ",00"].iter().find_map(|it| text.strip_suffix(it));
+        let number = whole.unwrap_or(text).parse::<u64>().ok();
+        let flag = match word.as_str() {
+            "true" | "yes" | "1" => Some(true),
+            "false" | "no" | "0" => Some(false),
+            _ => None,
+        };
+        let fits = |it: &Value| !it.is_null() && parse::<Terms>(json!({name: it})).is_ok();
+        let readings = [json!(number), json!(flag), json!(text), json!(word)];
+        Ok(readings.into_iter().find(fits).unwrap_or_else(|| text.into()))
+    }
+
+    /// The reader's own count is off after CRLF and after empty lines.
+    fn line_at(&mut self, offset: usize) -> u64 {
+        let breaks = self.text[offset..].iter().take_while(|it| b"\r\n".contains(it)).count();
+        let ends_line =
+            |at: &usize| matches!(self.text[*at..], [b'\n', ..] | [b'\r', ..=9 | 11.., ..]);
+        let lines = (self.position.0..offset + breaks).filter(ends_line).count();
+        self.position = (offset + breaks, self.position.1 + lines as u64);
+        self.position.1
+    }
+}
+
+impl Iterator for SalesFile<'_> {
+    type Item = (u64, Result<SaleRow>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        // A flexible reader of valid UTF-8 in memory has no errors.
+        let record = self.records.by_ref().flatten().find(|it| !it.as_slice().trim().is_empty())?;
+        Some((self.line_at(record.position()?.byte() as usize), self.read(&record)))
+    }
+}
+
+/// `Paid through` is `paid_through`. The name of a private field keeps its spelling.
+fn column_name(header: &str) -> String {
+    let header = plain_cell(header);
+    match header.split_once('.') {
+        Some((owner, field)) => format!("{}.{field}", owner.to_lowercase()),
+        None => header.to_lowercase().replace(|it: char| it.is_whitespace() || it == '-', "_"),
+    }
+}
+
+fn check_columns(columns: &[String]) -> Result<()> {
+    let mut checks = Checks::default();
+    for (index, name) in columns.iter().enumerate().filter(|it| !it.1.is_empty()) {
+        let is_known = SALE_COLUMNS.contains(&name.as_str())
+            || matches!(name.split_once('.'), Some(("customer" | "ticket", _)))
+            || parse::<Terms>(json!({name: null})).is_ok();
+        let (field, usual) = (format!("column {name:.200}"), SALE_COLUMNS.join(", "));
+        let why = format!(
+            "Name it after a term or one of: {usual}. For a private field, write customer.NAME or ticket.NAME."
+        );
+        checks.require(&field, is_known, why);
+        checks.require(&field, !columns[..index].contains(name), "The header has it twice.");
+    }
+    checks.finish()
+}
+
+/// Without the apostrophes that keep an exported cell from being run as a formula.
+fn plain_cell(cell: &str) -> String {
+    let parts = cell.trim().split_inclusive(';');
+    parts
+        .map(|part| {
+            part.strip_prefix('\'').filter(|it| common::text::csv_field(it) == part).unwrap_or(part)
+        })
+        .collect()
+}
+
+/// The key with a dash for each separator that would need quotes in a command.
+fn ticket_code(key: &str) -> Result<String, &'static str> {
+    let key = input::to_plain(key.as_bytes());
+    if key.to_uppercase().contains("E+") && key.replace(',', ".").parse::<f64>().is_ok() {
+        return Err(
+            "A spreadsheet has rounded this key. Export it again, with the column as text.",
+        );
+    }
+    if key.contains(|it: char| it.is_control() || (it.is_alphanumeric() && !it.is_ascii())) {
+        return Err("Use one line with ASCII letters, digits and separators.");
+    }
+    let parts = key.split(|it: char| !it.is_ascii_alphanumeric() && !"_.+/=".contains(it));
+    let code = Vec::from_iter(parts.filter(|it| !it.is_empty())).join("-");
+    Ok(code.trim_start_matches(|it: char| !it.is_ascii_alphanumeric()).into())
+}
+
+fn day(text: &str, order: Option<DateOrder>) -> Result<Day, &'static str> {
+    if let Ok(time) = parse_date(text) {
+        return Ok(Day::of(time));
+    }
+    let date = text.split([' ', 'T']).next().unwrap_or_default();
+    let numbers = date.split(['/', '.', '-']).map(|it| it.parse::<u16>().unwrap_or(0));
+    let [year, month, day] = match (&Vec::from_iter(numbers.take(4))[..], order) {
+        (&[year @ 1970..=9999, month, day], _)
+        | (&[day, month, year @ 1970..=9999], Some(DateOrder::DayFirst))
+        | (&[month, day, year @ 1970..=9999], Some(DateOrder::MonthFirst))
+        | (&[month, day @ 13..=31, year @ 1970..=9999], None) => [year, month, day],
+        (&[day, month, year @ 1970..=9999], None)
+            if day > 12 || day == month || date.contains('.') =>
+        {
+            [year, month, day]
+        }
+        (&[_, _, 1970..=9999], None) => {
+            return Err("Either number could be the month. Set the date order: dmy or mdy.");
+        }
+        _ => return text.parse(),
+    };
+    format!("{year}-{month:02}-{day:02}").parse()
+}
+
+/// The lines whose keys have under 64 bits, or differ from a neighbor in under 32.
+pub(super) fn guessable_lines(lines_by_key: &BTreeMap<String, u64>) -> Vec<u64> {
+    let keys = Vec::from_iter(lines_by_key.keys());
+    let bits = |symbols: &[u8]| {
+        let base = match symbols.iter().max() {
+            None | Some(..=b'9') => 10.0,
+            Some(..=b'F') => 16.0,
+            Some(_) => 36.0,
+        };
+        symbols.len() as f64 * f64::log2(base)
+    };
+    let is_weak = |index: &usize| {
+        let key = keys[*index];
+        let is_near = |other: &&String| {
+            let differing = key.bytes().zip(other.bytes()).filter(|it| it.0 != it.1).map(|it| it.0);
+            other.len() == key.len() && bits(&Vec::from_iter(differing)) < 32.0
+        };
+        let mut neighbors =
+            [index.wrapping_sub(1), index + 1].into_iter().filter_map(|it| keys.get(it));
+        bits(key.as_bytes()) < 64.0 || neighbors.any(is_near)
+    };
+    let mut lines =
+        Vec::from_iter((0..keys.len()).filter(is_weak).map(|it| lines_by_key[keys[it]]));
+    lines.sort_unstable();
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_date_is_read_only_if_it_has_one_meaning() {
+        for text in [
+            "2027-01-31 00:00:00",
+            "2027/1/31",
+            "31.01.2027",
+            "1/31/2027",
+            "31/1/2027",
+            "31 Jan 2027",
+        ] {
+            assert_eq!(day(text, None), "2027-01-31".parse(), "{text}");
+        }
+        for text in ["3/4/2027", "31/1/27", "46418", "31.02.2027"] {
+            assert!(day(text, None).is_err(), "{text}");
+        }
+        assert_eq!(day("3/4/2027", Some(DateOrder::DayFirst)), "2027-04-03".parse());
+        assert_eq!(day("3/4/2027", Some(DateOrder::MonthFirst)), "2027-03-04".parse());
+    }
+
+    #[test]
+    fn rows_have_the_line_numbers_of_an_editor() {
+        for end in ["\n", "\r\n", "\r"] {
+            let text =
+                ["sep=;", "Key;Customer;Item", "1;a;b", "", ";;", "2;a;b", "3;a;b"].join(end);
+            let lines = SalesFile::new(&text, None).unwrap().map(|it| it.0);
+            assert_eq!(Vec::from_iter(lines), [3, 6, 7], "{end:?}");
+        }
+    }
+}
