@@ -224,8 +224,10 @@ def test_every_route_needs_a_key_with_its_scope(api):
     for method, path, operation in operations(api):
         path = path.format(id=1, user_id=1, report="usage")
         Api(api.portal, "wrong").call(method, path, 401)
-        (scope,) = operation["security"][0]["key"]
-        assert scope in without[scope].call(method, path, 403, json={})["message"]
+        scopes = operation["security"][0]["key"]
+        assert scopes
+        for scope in scopes:
+            assert scope in without[scope].call(method, path, 403, json={})["message"]
 
 
 def test_a_key_is_not_stored_and_ends_with_its_user_or_deletion(api, portal):
