@@ -8,6 +8,7 @@ mod reports;
 mod routes;
 mod sales_import;
 mod sign_in;
+mod usage;
 
 use axum::extract::{FromRequestParts, Request, State};
 use axum::http::request::Parts;
@@ -57,6 +58,7 @@ pub(crate) fn router(portal: Portal) -> Router {
         .merge(reports::routes())
         .merge(hosting::routes())
         .merge(sales_import::routes())
+        .merge(usage::routes())
         .merge(sign_in::routes())
         .merge(crate::functions::routes())
         .merge(crate::issuing::site::routes())

@@ -60,6 +60,8 @@ pub(crate) struct Portal {
     pub resets: Arc<Limiter>,
     /// Bounds the memory and processors that password hashing takes.
     pub hashing: Arc<Semaphore>,
+    /// Bounds the load that reports put on hosted clusters.
+    pub history_reads: Arc<Semaphore>,
     pub functions: Arc<crate::functions::Functions>,
     pub connections: Arc<crate::hosting::Connections>,
     /// When the due work last committed.
@@ -78,6 +80,7 @@ impl Portal {
             logins: Arc::default(),
             resets: Arc::default(),
             hashing: Semaphore::new(2).into(),
+            history_reads: Semaphore::new(2).into(),
             functions: Arc::default(),
             connections: Arc::default(),
             written: watch::Sender::new(Instant::now()),

@@ -1,5 +1,7 @@
 //! The billing reports. Each covers only what its actor sees.
 
+mod accesses;
+
 use std::collections::BTreeMap;
 
 use common::dates::show_date;
@@ -15,7 +17,7 @@ use crate::portal::Portal;
 pub(crate) use crate::table::Table;
 use crate::table::text;
 
-const ROWS_MAX: usize = 100_000;
+pub(crate) const ROWS_MAX: usize = 100_000;
 /// Starts a note that continues with `EUR: 1050`.
 pub(crate) const TOTAL: &str = "Total in minor units of ";
 
@@ -94,13 +96,15 @@ pub(crate) struct Filter {
 /// A checked [`Filter`].
 pub(crate) struct Selection {
     /// The start and the exclusive end.
-    period: (WallTime, WallTime),
+    pub period: (WallTime, WallTime),
     day: Option<Day>,
     customer: String,
     item: String,
     /// An SQL pattern for the license id.
     pub license: Option<String>,
     pub customer_id: Option<i64>,
+    /// In lower case; empty for all. Only accesses have users.
+    pub user: String,
 }
 
 impl Filter {
@@ -123,6 +127,7 @@ impl Filter {
             item: given(&self.item),
             license: None,
             customer_id: None,
+            user: String::new(),
         })
     }
 }

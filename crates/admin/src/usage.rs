@@ -8,4 +8,4 @@ pub mod source;
 #[doc(hidden)]
 pub mod summary;
 
-pub use history::{Progress, report, report_file, usage_by_license, usage_by_pool};
+pub use history::{Progress, history_of, report, report_file, usage_by_license, usage_by_pool};

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use common::failure::Failure;
 use ledger::command::Token;
+use ledger::name::Subject;
 use ledger::reason::Reason;
 use ledger::time::ClusterTime;
 use ledger::usage::Fact;
@@ -27,6 +28,9 @@ pub struct Access {
     pub feature_map: Option<u32>,
     /// See [`user_name`].
     pub user: String,
+    /// The credential that asked.
+    #[doc(hidden)]
+    pub subject: Option<Subject>,
     /// What became of the request.
     pub outcome: Outcome,
     /// How many equal requests this stands for.
@@ -89,6 +93,7 @@ impl List<'_> {
             license,
             feature_map: license.and_then(|license| self.features.get(&license).copied()),
             user: String::new(),
+            subject: None,
             outcome: Outcome::Granted,
             times: 1,
             date: at.date.unwrap_or(WallTime(0)),
@@ -114,6 +119,7 @@ impl Reader for List<'_> {
         let user = detail.requester.user.as_ref();
         let mut access = self.access(at, seat.product, Some(seat.license));
         access.user = user_name(user, Some(&seat.holder), Some(&seat.subject)).to_owned();
+        access.subject = Some(seat.subject);
         access.date.0 = access.date.0.saturating_sub_unsigned(at.time.millis_since(since));
         let open = Open { access, observed_ms: self.observed_ms, granted_within: at.within };
         self.live.insert(seat.token, open);
@@ -157,7 +163,7 @@ impl Reader for List<'_> {
         let outcome =
             if is_shortage(label(reason, detail)) { Outcome::NoSeat } else { Outcome::NotAllowed };
         let access = self.access(at, product.clone(), self.licenses.get(product).copied());
-        self.emit(Access { user, outcome, times, ..access });
+        self.emit(Access { user, subject: fact.subject().cloned(), outcome, times, ..access });
     }
 
     fn is_done(&self) -> bool {

@@ -22,6 +22,7 @@ pub(super) fn describe<T: ToSchema>(schemas: &mut Schemas) -> Value {
 pub(crate) fn document() -> Value {
     // Routes with handlers of their own are described by utoipa.
     let own = reports::Document::openapi().merge_from(hosting::Document::openapi());
+    let own = own.merge_from(super::usage::Document::openapi());
     let mut document = json!(own.merge_from(super::sales_import::Document::openapi()));
     document["info"] = json!({"title": "Trine portal", "version": env!("CARGO_PKG_VERSION")});
     document["security"] = json!([{"key": []}]);

@@ -65,7 +65,7 @@ impl Portal {
     }
 
     /// Fails at once for a cluster whose last check has failed.
-    pub(super) async fn operator(&self, cluster: &Cluster) -> Result<Operator> {
+    pub(crate) async fn operator(&self, cluster: &Cluster) -> Result<Operator> {
         let why = match (&cluster.error, &cluster.refreshed_at) {
             (Some(error), _) => error,
             (None, None) => "The portal has not checked it yet.",

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use trine_client::{Client, Options};
 
 use super::model::{CONTACT_DAYS, SERVERS};
@@ -214,6 +214,40 @@ impl World {
                     "a customer sees the other's site"
                 );
             }
+        }
+    }
+
+    /// The use of hosted seats by user. This ends a run, because a day passes.
+    pub(super) async fn check_users(&self) {
+        let report = async |caller, by_user| {
+            let reply = self.vendor().call(
+                caller,
+                "POST reports/product-usage",
+                json!({"byUser": by_user}),
+            );
+            reply.await.unwrap()["productUsageList"].as_array().unwrap().clone()
+        };
+        for customer in 0..2 {
+            for row in report(customer, true).await {
+                promise!(
+                    P5,
+                    row["customer"] == format!("customer-{customer}"),
+                    "a customer sees the other's use"
+                );
+                let person = (0..3).find(|it| row["user"] == format!("person-{it}@example.com"));
+                let exists = person.is_none_or(|it| self.user_ids.contains_key(&(customer, it)));
+                promise!(P6, exists, "a report names an erased person");
+            }
+        }
+        if self.servers.is_empty() && !self.model.was_restored {
+            let leases =
+                |rows: Vec<Value>| rows.iter().filter_map(|it| it["success"].as_u64()).sum::<u64>();
+            // The stored sums end before the cluster's present date.
+            self.time.skip(1).await;
+            self.work(true).await;
+            let (stored, read) =
+                (leases(report(STAFF, false).await), leases(report(STAFF, true).await));
+            promise!(P3, stored == read, "the users' leases do not add up: {read}, not {stored}");
         }
     }
 

@@ -60,6 +60,7 @@ fn run(script: &[Step], coverage: &Mutex<Coverage>) -> Result<(), (String, usize
                 earlier.insert(step.name());
             }
         }
+        world.check_users().await;
         let customers = BTreeSet::from_iter(world.model.sales.iter().map(|it| it.customer));
         coverage.lock().unwrap().customer_days += world.model.today * customers.len() as i64;
     };

@@ -141,7 +141,7 @@ const EXEMPT: &[(&str, &str)] = &[
         "PUT /v1/settings, DELETE /v1/users/{}/second-factor",
     ),
     ("It erases users and removes devices, which have steps.", "POST /v1/customers/{}/erase"),
-    ("It only reads.", "POST /v1/reports/product-usage"),
+    ("They only read.", "POST /v1/reports/product-usage, POST /v1/reports/license-usage"),
     (
         "They only send messages.",
         "POST /v1/webhooks, PUT /v1/webhooks/{}, DELETE /v1/webhooks/{}, POST /v1/webhooks/{}/secret, \

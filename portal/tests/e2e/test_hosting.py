@@ -5,6 +5,7 @@ import json
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from datetime import datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -115,6 +116,15 @@ def test_from_sale_to_removal_in_a_browser(hosting, cluster, chromium):
         assert job.wait(120) != 0
         assert laptop.run("acquire", "cad-cloud", code=None).returncode != 0
         assert user.goto("/").status == 401
+
+        ann = {"userIdentification": "Ann@first.example"}
+        (row,) = api.post("reports/product-usage", filter=ann)["productUsageList"]
+        assert (row["customer"], row["user"]) == ("First Ltd", "ann@first.example")
+        accesses = api.post("reports/license-usage", filter=ann)["licenseUsageList"]
+        assert sum(it["success"] for it in accesses) == row["success"] > 0
+        before = datetime.fromisoformat(accesses[0]["accessTime"]) - timedelta(seconds=1)
+        earlier = api.post("reports/license-usage", filter=ann | {"to": before.isoformat()})
+        assert earlier["licenseUsageList"] == []
 
         follow(vendor, "Settings", "Clusters", "New cluster")
         file = cluster.home / "application.pem"

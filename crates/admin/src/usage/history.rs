@@ -66,8 +66,13 @@ pub async fn usage_by_license(
     from: WallTime,
     to: WallTime,
 ) -> Result<BTreeMap<ProductName, PoolUsage>, Failure> {
-    reports::usage_by_pool(&mut Cluster { operator, progress: &|_, _| {}, last: None }, from, to)
-        .await
+    reports::usage_by_pool(&mut history_of(operator), from, to).await
+}
+
+/// A cluster's history, for the functions of [`reports`].
+#[doc(hidden)]
+pub fn history_of(operator: &Operator) -> impl History {
+    Cluster { operator, progress: &|_, _| {}, last: None }
 }
 
 /// A report on a file from `trine usage export`. It has no groups, and is not verified here.
