@@ -338,6 +338,13 @@ def test_an_imported_key_activates_and_its_terms_can_change(chromium, cluster, s
         expect(tab.locator("main")).to_contain_text("The import is complete")
         cluster.run("license", "activate", "OLD 4711", "--portal", shop.url)
 
+        # Release 0.1.2 had the term only in the license. The migration copies it to the ticket.
+        term, migrations = '"borrow_content":true,', Path(__file__).parents[2] / "migrations"
+        shop.sql(f"UPDATE tickets SET terms_json = REPLACE(terms_json, '{term}', '')")
+        assert "borrow_content" not in str(shop.api.get("tickets"))
+        shop.sql((migrations / "0012_switching.sql").read_text().split(";")[-2])
+        assert str(shop.api.get("tickets")).count("'borrow_content': True") == 1
+
         follow(tab, "Tickets", item, "Private fields")
         submit(tab, "Save", {"Private fields": f"crm = {CUSTOMER}\nregion=north"})
         expect(fact(tab, "crm")).to_have_text(CUSTOMER)
