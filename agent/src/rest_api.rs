@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Extensions;
-use rest::{Backend, Consume, Lease, LeaseRef, Problem, Release, Renew, Renewal, SeatOrder};
+use rest::{
+    Backend, Consume, Labels, Lease, LeaseRef, Problem, Release, Renew, Renewal, SeatOrder,
+};
 use wire::v2;
 use wire::v2::session_reply::Answer;
 use wire::v2::session_request::Call;
@@ -24,7 +26,7 @@ impl Backend for RestApi {
         &self,
         context: &Extensions,
         order: SeatOrder,
-    ) -> Result<Vec<Lease>, Problem> {
+    ) -> Result<Vec<(Lease, Labels)>, Problem> {
         let (caller, mut request) = (Caller::of(context), order.request);
         let lifetime = match (order.pid, request.borrow_ms) {
             (None, 0) => Ok(Lifetime::IdleTimeout),
@@ -113,9 +115,9 @@ impl RestApi {
     }
 }
 
-fn lease((held, request): (Held, Request)) -> Lease {
+fn lease((held, request): (Held, Request)) -> (Lease, Labels) {
     let request = request.settled_on(&held.grant);
-    Lease {
+    let lease = Lease {
         id: LeaseRef { lease: held.id, token: held.token },
         product: request.product,
         count: request.count,
@@ -123,12 +125,14 @@ fn lease((held, request): (Held, Request)) -> Lease {
         outage_tolerance: callers_tolerance(&held),
         feature_map: held.grant.feature_map,
         feature_text: held.grant.feature_text,
+
         ends_ms: held.grant.end_ms,
         trial: held.grant.trial,
         overdraft: held.grant.overdraft,
         emergency: held.grant.emergency,
         proof: held.proof,
-    }
+    };
+    (lease, (held.grant.licensee, held.grant.fields))
 }
 
 /// Without a proof the agent applies the tolerance, and the caller must not add it again.

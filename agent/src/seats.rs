@@ -425,6 +425,8 @@ fn details(seat: &Seat) -> v2::Details {
             id: grant.license,
             feature_map: grant.feature_map,
             feature_text: grant.feature_text,
+            licensee: details.licensee,
+            fields: details.fields,
         }),
         ..v2::Details::default()
     }

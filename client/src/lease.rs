@@ -172,7 +172,7 @@ impl Grant {
         Self {
             lease: LeaseId(u128::from_be_bytes(claim.lease)),
             token: claim.token,
-            product: terms.name.to_string(),
+            product: claim.granted(terms).0.to_owned(),
             license: terms.license.to_string(),
             at: LogPlace { epoch: 0, index: 0, position: 0, stamp_ms: claim.stamp_ms },
             deadline_ms: claim.deadline_ms,

@@ -129,3 +129,9 @@ pub use wire::v2::{Product, ProductHolder as Holder};
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }
+
+/// Custom fields as lines of `name=value`, for C and for environment variables.
+#[doc(hidden)]
+pub fn field_lines(fields: &std::collections::BTreeMap<String, String>) -> String {
+    fields.iter().map(|(name, value)| format!("{name}={value}\n")).collect()
+}

@@ -181,8 +181,8 @@ impl Held {
 pub(crate) fn signed_details(terms: &Terms, claim: &Claim) -> v2::Details {
     let (checkout, model) = (&claim.checkout, terms.model());
     v2::Details {
-        count: checkout.count,
-        display_name: terms.display_name(),
+        count: claim.granted(terms).1,
+        display_name: claim.display_name(terms),
         end_ms: checkout.end.map(|end| end.0),
         trial: model.trial,
         overdraft: checkout.overdraft,
@@ -195,6 +195,8 @@ pub(crate) fn signed_details(terms: &Terms, claim: &Claim) -> v2::Details {
             id: terms.license.to_string(),
             feature_map: terms.feature.map,
             feature_text: terms.feature.text.clone(),
+            licensee: terms.licensee(),
+            fields: terms.fields(),
         }),
     }
 }

@@ -42,6 +42,12 @@ pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// The day in UTC of the last moment before `end`.
+pub(crate) fn last_day(end: std::time::SystemTime) -> String {
+    let end_ms = millis(end.duration_since(std::time::UNIX_EPOCH).unwrap_or_default());
+    format!("{:.10}", license::product::WallTime(end_ms.cast_signed() - 1).to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -118,12 +118,19 @@ impl Inventory {
         show::ends(product.ends_ms, product.usage_period_ms.filter(|_| product.ends_ms.is_none()))
     }
 
+    /// Without the products that only a token pool pays for.
+    fn pools(&self) -> impl Iterator<Item = &v2::Product> {
+        self.products
+            .iter()
+            .filter(|it| it.pools.is_empty() || !self.licenses_of(&it.name).is_empty())
+    }
+
     pub(crate) fn seats_used(&self) -> u64 {
-        self.products.iter().map(|product| product.used).sum()
+        self.pools().map(|product| product.used).sum()
     }
 
     pub(crate) fn waiting(&self) -> u64 {
-        self.products.iter().map(|product| u64::from(product.queue)).sum()
+        self.pools().map(|product| u64::from(product.queue)).sum()
     }
 
     pub(crate) fn full(&self) -> usize {

@@ -46,7 +46,10 @@ impl License {
         if !terms.station.is_empty() {
             status.counting = status.counting.replace("station", &terms.station);
         }
-        facts(status, &model)
+        let mut addendum = license::addendum::Addendum::default();
+        (addendum.licensee, addendum.fields, addendum.prices) =
+            (terms.licensee.clone(), terms.fields.clone(), terms.prices.clone());
+        [facts(status, &model), addendum.facts()].concat()
     }
 
     /// How much of it is used.
@@ -111,7 +114,7 @@ impl Preview {
             kind,
             installable,
             warnings: warnings.unwrap_or_default(),
-            rows: compare(&installed, &offered(terms)),
+            rows: compare(&installed, &[offered(terms), terms.addendum().facts()].concat()),
         }
     }
 }

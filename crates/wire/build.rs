@@ -2,6 +2,7 @@
 //! generated from.
 
 use prost::Message as _;
+use tonic_prost_build::Builder;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
@@ -29,6 +30,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, ["proto"])?;
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
-    tonic_prost_build::configure().codec_path("crate::codec::Codec").compile_fds(descriptors)?;
+    // Prost leaves these traits out of messages that hold a map. The released ones have them.
+    let hashed = ["Details", "ItemGrant", "LeaseLicense", "LicenseTerms", "RenewReply"];
+    let derive = |builder: Builder, name| {
+        builder.message_attribute(format!(".trine.v2.{name}"), "#[derive(Eq, Hash)]")
+    };
+    hashed
+        .into_iter()
+        .fold(tonic_prost_build::configure(), derive)
+        .btree_map(".trine.v2.LeaseLicense")
+        .btree_map(".trine.v2.LicenseTerms")
+        .btree_map(".trine.v2.Product")
+        .codec_path("crate::codec::Codec")
+        .compile_fds(descriptors)?;
     Ok(())
 }

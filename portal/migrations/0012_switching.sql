@@ -25,6 +25,12 @@ ALTER TABLE tickets ADD COLUMN imported_key TEXT;
 CREATE UNIQUE INDEX tickets_by_imported_key ON tickets (imported_key);
 CREATE INDEX customers_by_name ON customers (name);
 
+ALTER TABLE products ADD COLUMN public_trial_flag BIGINT NOT NULL DEFAULT 0;
+ALTER TABLE tickets ADD COLUMN public_trial_flag BIGINT NOT NULL DEFAULT 0;
+-- The bought ticket that a public trial's machine activated.
+ALTER TABLE tickets ADD COLUMN bought_id BIGINT;
+CREATE INDEX public_trials ON tickets (id) WHERE public_trial_flag = 1;
+
 -- Tickets from a vendor directory had this term only in their licenses.
 UPDATE tickets SET terms_json = REPLACE(terms_json, '"borrow":', '"borrow_content":true,"borrow":')
 WHERE (SELECT line_json FROM revisions WHERE ticket_id = tickets.id ORDER BY id DESC LIMIT 1)

@@ -47,6 +47,7 @@ mod messages;
 mod metadata;
 mod overview;
 mod payments;
+mod places;
 mod query;
 mod refills;
 mod sales;
@@ -59,13 +60,14 @@ mod sso;
 mod subscriptions;
 mod terms;
 mod tickets;
+mod trials;
 mod users;
 mod webhooks;
 
 pub(crate) use self::{
     activations::*, actor::*, audit::*, borrows::*, branding::*, calendar::*, catalog::*,
-    changes::*, credentials::*, customers::*, devices::*, groups::*, keys::*, lifecycle::*,
-    mail::*, messages::*, metadata::*, overview::*, payments::*, query::*, sales::*, sales_file::*,
-    sales_import::*, second_factor::*, sign_in::*, subscriptions::*, terms::*, tickets::*,
-    users::*, webhooks::*,
+    changes::*, credentials::*, customers::*, devices::*, erasure::*, groups::*, keys::*,
+    lifecycle::*, mail::*, messages::*, metadata::*, overview::*, payments::*, places::*, query::*,
+    sales::*, sales_file::*, sales_import::*, second_factor::*, sign_in::*, subscriptions::*,
+    terms::*, tickets::*, trials::*, users::*, webhooks::*,
 };

@@ -155,7 +155,9 @@ impl Tx {
                 .zip(model.usage_period_ms)
                 .map(|(start, ms)| start.plus_millis(ms as i64));
             end = [end, sold.expiration_ms, trial].into_iter().flatten().min();
+            let (used, _) = proof.claim().granted(terms);
             let has_it = site.state == ActivationState::Active
+                && (used == product || ticket.terms.addendum().prices.contains_key(used))
                 && ticket.products().any(|name| cluster_spelling(name) == product);
             refusal = match ticket.status {
                 Status::Revoked => Some((Code::LicenseRevoked, "is revoked")),

@@ -11,10 +11,12 @@ mod hosted;
 mod import;
 mod keys;
 mod machines;
+mod places;
 mod recovery;
 mod refills;
 mod revisions;
 pub(crate) mod site;
+mod trials;
 mod upload;
 
 use common::code::Code;
@@ -62,7 +64,7 @@ impl Portal {
     async fn redeem(
         &self,
         client: Client,
-        code: &str,
+        (code, lost): (&str, Option<&str>),
         body: &CheckIn,
         (takes_bundle, root): (bool, Option<&str>),
     ) -> Result<Activated> {
@@ -70,9 +72,15 @@ impl Portal {
         let request = read_request(&body.request, self.now())?;
         self.recover_from_machine(&request, body).await?;
         let mut tx = self.write(&site::actor(client)).await?;
-        let ticket = tx.current_ticket(id).await?;
+        let mut ticket = tx.current_ticket(id).await?;
         if ticket.is_stopped() {
             return Err(ticket.ended());
+        }
+        if let Some(name) = lost
+            && tx.lacks_place(&ticket, &request, &body.other_ids).await?
+        {
+            tx.free_lost_machine(&ticket, name).await?;
+            ticket = tx.ticket(id).await?;
         }
         let mut site = tx.bind(&ticket, &request, &body.other_ids, true).await?;
         site.root_key = tx.key_under(root).await?;
@@ -167,12 +175,20 @@ impl Tx {
         ticket.require_not_hosted()?;
         vendor::hosting::check(ticket.terms.placement().hosting, request)
             .map_err(|why| refused(why).because(Code::HostingMismatch))?;
+        if ticket.site.is_some()
+            && self.activations_in_use(ticket.id).await?.iter().any(|it| it.account.is_some())
+        {
+            return Err(Error::conflict(
+                Code::TicketInUse,
+                "The ticket's hosted seats have not ended yet. Try again in a minute.",
+            ));
+        }
         let site = match request.machine() {
             Some(_) => self.bind_machine(ticket, request, other_ids, reactivate).await?,
             None => self.bind_cluster(ticket, request, reactivate).await?,
         };
         self.update("activations", site.id, json!({"owner_id": ticket.customer_id})).await?;
-        Ok(site)
+        Ok(Activation { owner_id: ticket.customer_id, ..site })
     }
 
     async fn add_activation(
@@ -204,6 +220,9 @@ impl Tx {
         containers_gone: bool,
     ) -> Result<Activated> {
         self.ticket(site.ticket_id).await?.require_not_hosted()?;
+        if site.account.is_some() {
+            return Err(Error::Conflict("Only the portal installs a hosted license.".into()));
+        }
         let file = if site.kind.is_local() {
             let why = "The portal needs a request from this machine. Run `trine local request`.";
             let stored = site.request.as_ref().ok_or(Error::Conflict(why.into()))?;

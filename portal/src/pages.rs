@@ -20,6 +20,7 @@ mod sales_import;
 mod second_factor;
 mod terms;
 mod tickets;
+mod trials;
 mod users;
 mod view;
 mod visit;
@@ -75,6 +76,9 @@ fn private() -> Router<Portal> {
         .route("/tickets/{id}/cancel", form(sales::cancel))
         .route("/tickets/{id}/resume", form(sales::resume))
         .route("/tickets/{id}/revoke", form(sales::revoke))
+        .route("/trials", get(trials::list))
+        .route("/tickets/{id}/extend", form(trials::extend))
+        .route("/tickets/{id}/place", form(changes::place))
         .route("/tickets/{id}/item", form(changes::item))
         .route("/tickets/{id}/customer", form(changes::customer))
         .route("/tickets/{id}/code", form(changes::code))

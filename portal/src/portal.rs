@@ -58,6 +58,8 @@ pub(crate) struct Portal {
     pub logins: Arc<Limiter>,
     /// Requests for a password link.
     pub resets: Arc<Limiter>,
+    /// Requests for a public trial.
+    pub trials: Arc<Limiter>,
     /// Bounds the memory and processors that password hashing takes.
     pub hashing: Arc<Semaphore>,
     /// Bounds the load that reports put on hosted clusters.
@@ -79,6 +81,7 @@ impl Portal {
             guesses: Arc::default(),
             logins: Arc::default(),
             resets: Arc::default(),
+            trials: Arc::default(),
             hashing: Semaphore::new(2).into(),
             history_reads: Semaphore::new(2).into(),
             functions: Arc::default(),

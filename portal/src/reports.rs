@@ -103,6 +103,8 @@ pub(crate) struct Selection {
     /// An SQL pattern for the license id.
     pub license: Option<String>,
     pub customer_id: Option<i64>,
+    /// Only for the report of usage.
+    pub ticket_id: Option<i64>,
     /// In lower case; empty for all. Only accesses have users.
     pub user: String,
 }
@@ -127,6 +129,7 @@ impl Filter {
             item: given(&self.item),
             license: None,
             customer_id: None,
+            ticket_id: None,
             user: String::new(),
         })
     }
@@ -267,6 +270,8 @@ impl Tx {
         let rest = "r.number IS NULL AND r.to_ms > $1 AND r.to_ms <= $2 \
                     GROUP BY c.id, p.id, r.product \
                     ORDER BY c.name, c.id, p.item, COALESCE(r.product, '')";
+        let rest =
+            &(selection.ticket_id.map(|id| format!("t.id = {id} AND ")).unwrap_or_default() + rest);
         let rows = self.report_rows(selection, &select, rest, json!(selection.period)).await?;
         let columns = "customer customer_reference item product leases peak_seats seat_seconds \
                        overdraft_seconds emergency_seconds units";

@@ -53,6 +53,7 @@ type LocalLicense struct {
 // A LocalStatus is a [LocalLicense] with further fields. Later versions add more.
 type LocalStatus struct {
 	LocalLicense
+	Labels
 	// Code is the specific cause of the problem, or else its reason.
 	Code string
 
@@ -123,6 +124,30 @@ func (l Local) Activate(ctx context.Context, ticket string) error {
 func (p Pinned) Activate(ctx context.Context, ticket string) error {
 	return p.blocking(ctx, func(local *C.trine_local) C.trine_status {
 		return C.trine_local_activate(local, text(ticket))
+	})
+}
+
+// ReplaceMachine activates, and uses a move to free the lost machine of this name, or the only one.
+func (l Local) ReplaceMachine(ctx context.Context, ticket, lost string) error {
+	return l.WithVendorRoots().ReplaceMachine(ctx, ticket, lost)
+}
+
+// ReplaceMachine is like [Local.ReplaceMachine].
+func (p Pinned) ReplaceMachine(ctx context.Context, ticket, lost string) error {
+	return p.blocking(ctx, func(local *C.trine_local) C.trine_status {
+		return C.trine_local_replace_machine(local, text(ticket), optional(lost))
+	})
+}
+
+// StartTrial installs or continues a product's public trial. The email address is optional.
+func (l Local) StartTrial(ctx context.Context, product, email string) error {
+	return l.WithVendorRoots().StartTrial(ctx, product, email)
+}
+
+// StartTrial is like [Local.StartTrial].
+func (p Pinned) StartTrial(ctx context.Context, product, email string) error {
+	return p.blocking(ctx, func(local *C.trine_local) C.trine_status {
+		return C.trine_local_start_trial(local, text(product), optional(email))
 	})
 }
 
@@ -209,7 +234,7 @@ func (p Pinned) Status() ([]LocalStatus, error) {
 	defer C.trine_local_licenses_free(list)
 	get := func(index C.size_t) *C.trine_local_license { return C.trine_local_licenses_get(list, index) }
 	return collect(get, func(it *C.trine_local_license) LocalStatus {
-		return LocalStatus{Code: C.GoString(it.code), LocalLicense: LocalLicense{
+		return LocalStatus{Labels: labels(it.licensee, it.fields, it.valid_through), Code: C.GoString(it.code), LocalLicense: LocalLicense{
 			Product:    C.GoString(it.product),
 			License:    C.GoString(it.license),
 			Vendor:     C.GoString(it.vendor),

@@ -135,6 +135,10 @@ pub(crate) struct Grant {
     pub(crate) feature_map: u32,
     pub(crate) feature_text: String,
     pub(crate) display_name: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) licensee: String,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) fields: BTreeMap<String, String>,
     /// The license's end, since 1970.
     pub(crate) end_ms: Option<i64>,
     pub(crate) trial: bool,
@@ -308,6 +312,7 @@ impl Grant {
         if let Some(details) = details {
             if let Some(license) = details.license {
                 (self.feature_map, self.feature_text) = (license.feature_map, license.feature_text);
+                (self.licensee, self.fields) = (license.licensee, license.fields);
             }
             self.display_name = details.display_name;
             self.end_ms = details.end_ms;

@@ -35,7 +35,7 @@ use super::{Ending, World};
 use crate::laws::{Observed, Recovery};
 
 /// What a large set of seeds must come to.
-pub const OUTCOMES: [&str; 35] = [
+pub const OUTCOMES: [&str; 37] = [
     "BORROW_REFUSED",
     "DEVICES_EXHAUSTED",
     "DEVICE_DENIED",
@@ -66,11 +66,13 @@ pub const OUTCOMES: [&str; 35] = [
     "maintenance",
     "many-licenses",
     "overdraft",
+    "price-changed",
     "proof",
     "queued-borrow",
     "several-products",
     "single-server",
     "station-closed",
+    "tokens",
 ];
 
 /// What a seed makes of a site.
@@ -112,6 +114,9 @@ pub enum Feature {
     Factory,
     /// Idempotency keys, at the nodes and at an agent.
     Rest,
+    /// A token pool of two licenses, whose prices change.
+    #[value(skip)]
+    Tokens,
 }
 
 impl Plan {
@@ -120,12 +125,15 @@ impl Plan {
         let is_single_server = rng.random_bool(0.25);
         let levels: &[&[u16]] = &[&[4], &[2, 3, 4], &[1, 4], &[1, 2, 3, 4]];
         let levels = levels[..if is_single_server { 1 } else { 4 }].choose(rng).expect("some");
-        Self {
+        let mut plan = Self {
             is_single_server,
             levels: levels.to_vec(),
             features: some(Feature::value_variants(), 5, rng),
             modules: if rng.random_bool(0.2) { 70 } else { 4 },
-        }
+        };
+        // Drawn last, so that a seed keeps its other features.
+        plan.features.extend(rng.random_bool(0.6).then_some(Feature::Tokens));
+        plan
     }
 
     /// Whether this fault applies. The others belong to the seat workload's license or clients.

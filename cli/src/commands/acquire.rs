@@ -148,6 +148,10 @@ struct Acquired {
     display_name: String,
     /// When the license or its usage period ends (RFC 3339), or null.
     license_end: Option<String>,
+    /// Its last valid day in UTC, or null.
+    valid_through: Option<String>,
+    licensee: String,
+    fields: std::collections::BTreeMap<String, String>,
     trial: bool,
     overdraft: bool,
     emergency: bool,
@@ -221,6 +225,9 @@ impl Acquired {
             feature_text: grant.feature_text.clone(),
             count: details.count,
             license_end: license_end(&details),
+            valid_through: details.valid_through(),
+            licensee: details.licensee,
+            fields: details.fields,
             display_name: details.display_name,
             trial: details.trial,
             overdraft: details.overdraft,

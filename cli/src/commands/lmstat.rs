@@ -125,6 +125,14 @@ impl Lmstat {
                 false => BTreeMap::new(),
             };
             for product in selected {
+                // The listing of all products has these leases under their token pool.
+                if feature.is_empty()
+                    && !users.is_empty()
+                    && !product.pools.is_empty()
+                    && (product.used > 0 || product.queue > 0)
+                {
+                    users.extend(self::users(&operator, &product.name).await.map_err(unread)?);
+                }
                 if product.used + product.reserved > 0 || product.queue > 0 {
                     layout.usage(product, &users.remove(&product.name).unwrap_or_default());
                 } else if !self.active {

@@ -11,6 +11,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use common::text::visible;
+use license::addendum::show_pairs;
 use license::local::ANSWER_BYTES_MAX;
 use license::product::WallTime;
 use serde_json::{Value, json};
@@ -55,12 +56,26 @@ Examples:
         /// The ticket's code
         #[arg(env = "TRINE_TICKET", hide_env_values = true)]
         ticket: String,
-        /// The vendor's portal; HTTPS, except on loopback
-        #[arg(long, value_name = "URL", env = "TRINE_PORTAL")]
-        portal: String,
-        /// PEM file with the portal's CA [default: the system's CAs]
-        #[arg(long, value_name = "FILE", env = "TRINE_PORTAL_CA")]
-        portal_ca: Option<PathBuf>,
+        /// If the ticket has no place left, free this lost machine; that uses one of its moves
+        #[arg(long, value_name = "MACHINE", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+        replace: Option<String>,
+        #[command(flatten)]
+        portal: FirstPortal,
+    },
+    /// Start a product's public trial, which needs no ticket
+    ///
+    /// A machine gets one trial. Repeating the command continues it.
+    #[command(
+        after_help = "Examples:\n  trine local trial cad-pro --portal https://portal.example.com"
+    )]
+    Trial {
+        /// The product
+        product: String,
+        /// Your email address, for the vendor
+        #[arg(long, value_name = "ADDRESS")]
+        email: Option<String>,
+        #[command(flatten)]
+        portal: FirstPortal,
     },
     /// List the licenses, and why any does not serve
     #[command(after_help = "Examples:\n  trine local status")]
@@ -128,6 +143,16 @@ Examples:
 }
 
 #[derive(Debug, Args)]
+struct FirstPortal {
+    /// The vendor's portal; HTTPS, except on loopback
+    #[arg(long, value_name = "URL", env = "TRINE_PORTAL")]
+    portal: String,
+    /// PEM file with the portal's CA [default: the system's CAs]
+    #[arg(long, value_name = "FILE", env = "TRINE_PORTAL_CA")]
+    portal_ca: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
 struct OtherPortal {
     /// The vendor's portal [default: the one that was last used]
     #[arg(long, value_name = "URL")]
@@ -155,9 +180,22 @@ impl Local {
             None => Store::from_env().map_err(failed)?,
         };
         let licenses = match self.action {
-            Action::Activate { ticket, portal, portal_ca } => {
+            Action::Trial { product, email, portal: FirstPortal { portal, portal_ca } } => {
                 let portal = open_portal(&portal, portal_ca.as_deref())?;
-                connection::runtime()?.block_on(store.activate(&ticket, &portal))
+                connection::runtime()?.block_on(store.start_trial(
+                    &product,
+                    email.as_deref(),
+                    &portal,
+                ))
+            }
+            Action::Activate { ticket, replace, portal: FirstPortal { portal, portal_ca } } => {
+                let portal = open_portal(&portal, portal_ca.as_deref())?;
+                connection::runtime()?.block_on(async {
+                    match replace.as_deref() {
+                        None => store.activate(&ticket, &portal).await,
+                        lost => store.replace_machine(&ticket, lost, &portal).await,
+                    }
+                })
             }
             Action::Emergency { product, yes } => {
                 if !yes {
@@ -264,6 +302,9 @@ fn row(license: &License) -> Vec<String> {
     let date = |time: Option<SystemTime>| time.map(wall).map_or("never".to_owned(), show_end);
     let notes = [
         license.problem.as_ref().map(|problem| problem.code().to_owned()),
+        (!license.licensee.is_empty())
+            .then(|| format!("licensed to {}", visible(&license.licensee))),
+        (!license.fields.is_empty()).then(|| visible(&show_pairs(&license.fields))),
         license.trial.then(|| "trial".to_owned()),
         license.emergency_end.map(|end| format!("emergency mode until {}", show_end(wall(end)))),
         license.units_left.map(|left| format!("{left} units left")),
@@ -287,6 +328,9 @@ fn to_json(license: &License) -> Value {
         "product": license.product,
         "license": license.license,
         "vendor": license.vendor,
+        "licensee": license.licensee,
+        "fields": license.fields,
+        "valid_through": license.valid_through(),
         "seats": license.seats,
         "seats_used": license.seats_used,
         "units_left": license.units_left,

@@ -148,7 +148,9 @@ fn notes(product: &Product) -> String {
         product.version.as_ref().map(|version| format!("up to version {version}")),
         units.map(|(left, total)| format!("{left} of {total} units left")),
         (product.reserved > 0).then(|| format!("{} free but reserved", product.reserved)),
-        (held_back > 0).then(|| format!("{held_back} held back {why}")),
+        (!product.pools.is_empty())
+            .then(|| format!("price {}", license::addendum::show_pairs(&product.pools))),
+        (held_back > 0 && product.pools.is_empty()).then(|| format!("{held_back} held back {why}")),
         (product.overdraft > 0).then(|| format!("overdraft {}", product.overdraft)),
         borrow.map(|max| format!("borrow up to {max}")),
     ];

@@ -94,7 +94,7 @@ impl Proved {
         let (terms, claim) = (proof.terms(), proof.claim());
         Self {
             vendor: proof.vendor().to_owned(),
-            product: terms.name.to_string(),
+            product: claim.granted(terms).0.to_owned(),
             license: terms.license.to_string(),
             serial: terms.serial.0,
             cluster: terms.cluster.to_string(),
@@ -105,7 +105,7 @@ impl Proved {
             version_max: terms.version_max.map(|version| version.to_string()),
             feature_map: terms.feature.map,
             feature_text: terms.feature.text.clone(),
-            subject: claim.subject.clone(),
+            subject: claim.identity().to_owned(),
             lease: hex::encode(claim.lease),
             token: claim.token,
             stamp_ms: claim.stamp_ms,
@@ -156,8 +156,10 @@ impl Proof {
 impl Verify {
     fn check(&self, roots: Vec<VendorRoot>, bytes: &[u8]) -> Result<Verified, ProofError> {
         let proof = Verifier::new(roots).verify(bytes)?;
-        proof
-            .covers(self.product.as_deref().unwrap_or(proof.terms().name.as_str()), self.version)?;
+        proof.covers(
+            self.product.as_deref().unwrap_or(proof.claim().granted(proof.terms()).0),
+            self.version,
+        )?;
         if self.lease.is_some_and(|lease| lease.0.to_be_bytes() != proof.claim().lease) {
             return Err(ProofError::OtherRequest("lease"));
         }

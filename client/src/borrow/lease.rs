@@ -51,11 +51,11 @@ impl Borrows {
         let Checked { terms, claim, .. } = &checked;
         // A station is charged only for its largest lease, so its leases do not add up.
         if matches!(terms.counting, Counting::PerInstance | Counting::Unlimited) {
-            request.items[0].count = request.items[0].count.min(claim.checkout.count);
+            request.items[0].count = request.items[0].count.min(claim.granted(terms).1);
         }
         if covers::item(&request, 0, terms, claim).is_err() {
             let why = "it does not cover this count, version, release date or feature".to_owned();
-            return Err(BorrowError::Invalid { product: terms.name.to_string(), why });
+            return Err(BorrowError::Invalid { product: claim.granted(terms).0.to_owned(), why });
         }
         Ok((checked, request.items[0].count))
     }

@@ -151,8 +151,8 @@ impl Record {
         }
         let until = UNIX_EPOCH.checked_add(Duration::from_millis(end_ms));
         let borrowed = Borrowed {
-            product: terms.display_name(),
-            count: claim.checkout.count,
+            product: claim.display_name(&terms),
+            count: claim.granted(&terms).1,
             until: until.ok_or_else(|| invalid("its end is out of range".to_owned()))?,
             remaining: Duration::from_millis(end_ms - self.seen_ms),
             feature_map: terms.feature.map,
@@ -175,6 +175,19 @@ impl Record {
         Ok(period)
     }
 
+    /// In a token pool, an extension keeps the price of the borrow's first proof.
+    fn pays_price(&self, claim: &Claim, verifier: Option<&mut Verifier>) -> bool {
+        claim.identity() == claim.subject
+            || verifier.is_none_or(|verifier| {
+                verifier.verify(&self.proof).is_ok_and(|proof| {
+                    let first = proof.claim();
+                    first.pays_price(proof.terms())
+                        && (first.release_lock, &first.subject, first.checkout.count)
+                            == (claim.release_lock, &claim.subject, claim.checkout.count)
+                })
+            })
+    }
+
     /// Checks that a proof is for this product, machine and start.
     fn period(
         &self,
@@ -183,13 +196,15 @@ impl Record {
         start_ms: u64,
         verifier: Option<&Mutex<Verifier>>,
     ) -> Result<Period, String> {
-        let verifier = verifier.map(|it| it.lock().unwrap_or_else(PoisonError::into_inner));
-        let proof = verifier.map(|mut verifier| verifier.verify(bytes)).transpose();
+        let mut verifier = verifier.map(|it| it.lock().unwrap_or_else(PoisonError::into_inner));
+        let proof = verifier.as_mut().map(|verifier| verifier.verify(bytes)).transpose();
         let proof = proof.map_err(|why| why.to_string())?;
         let (terms, claim) = read_unverified(bytes).map_err(|why| why.to_string())?;
         let period = claim.deadline_ms.saturating_sub(claim.stamp_ms);
-        let why = if !terms.name.as_str().eq_ignore_ascii_case(product) {
+        let why = if !claim.granted(&terms).0.eq_ignore_ascii_case(product) {
             "its proof is for another product"
+        } else if !self.pays_price(&claim, verifier.as_deref_mut()) {
+            "its proof is for another price"
         } else if claim.release_lock != self.lock() {
             "it was borrowed on another machine"
         } else if !claim.checkout.borrowed || Some(period) > terms.model().borrow_max_ms {

@@ -6,11 +6,11 @@
 use std::path::Path;
 
 use license::local::Keys;
-use license::traits::Trait;
+use license::traits::{Tolerance, Trait};
 use serde::{Deserialize, Serialize};
 use trine_host::{Fingerprint, HostError};
 
-use super::entry::Entry;
+use super::entry::{Entry, Phase};
 use super::portal::Portal;
 use super::refused;
 use super::units::Charge;
@@ -66,6 +66,16 @@ impl State {
             named.filter_map(|(index, entry)| Some((index, entry.terms().ok()?))).collect();
         found.sort_by_key(|(_, terms)| terms.model().trial);
         found
+    }
+
+    /// The licenses share one seal, so the strictest counts. A trial has no say beside a bought one.
+    pub(super) fn binding(&self) -> Tolerance {
+        let active =
+            self.entries.iter().filter(|it| it.phase == Phase::Active).flat_map(Entry::terms);
+        let bindings = active
+            .filter(|it| !it.is_revocation())
+            .map(|it| (it.model().trial, it.addendum().binding));
+        bindings.max_by_key(|(is_trial, it)| (!is_trial, *it as u8)).unwrap_or_default().1
     }
 
     /// Adds what a user saved who could not write the file.

@@ -64,6 +64,28 @@ impl LocalLease {
         request: Arc<SeatRequest>,
         shares: Vec<(PathBuf, LicenseId, u32)>,
     ) -> Result<Held, Failure> {
+        let names = (licenses.core.mint(), licenses.store.clock.date_ms());
+        Self::take_as(names, licenses, request, shares)
+    }
+
+    /// Moves from a trial to a license that was bought meanwhile.
+    fn upgrade(&self) -> Option<Held> {
+        let share = self.licenses.bought(&self.request, self.parts[0].license.firm)?;
+        let held = Self::take_as(
+            (self.id, self.token),
+            &self.licenses,
+            Arc::clone(&self.request),
+            vec![share],
+        );
+        held.ok().inspect(|_| self.end(true))
+    }
+
+    fn take_as(
+        (id, token): (LeaseId, u64),
+        licenses: &Licenses,
+        request: Arc<SeatRequest>,
+        shares: Vec<(PathBuf, LicenseId, u32)>,
+    ) -> Result<Held, Failure> {
         let part = |(path, license, count)| Part {
             path,
             license,
@@ -71,7 +93,7 @@ impl LocalLease {
             instance: Mutex::default(),
             checked: Mutex::default(),
         };
-        let (id, token) = (licenses.core.mint(), licenses.store.clock.date_ms());
+
         let parts = shares.into_iter().map(part).collect();
         let lease = Arc::new(Self { licenses: licenses.clone(), request, id, token, parts });
         lease.held(|part| lease.grant(part))
@@ -208,6 +230,11 @@ impl Lease for LocalLease {
         _: Duration,
     ) -> Boxed<'static, Result<Option<Held>, Failure>> {
         Box::pin(blocking(move || match self.held(|part| self.renew_part(part)) {
+            _ if held.is_trial()
+                && let Some(bought) = self.upgrade() =>
+            {
+                Ok(Some(bought))
+            }
             // The hold ends by the boot clock, so a corrected wall clock need not stop the program.
             Err(why)
                 if why.reason == Reason::ClockSetBack

@@ -64,7 +64,51 @@ impl Store {
     /// # Errors
     /// The portal refuses or cannot be reached, or the store cannot be written.
     pub async fn activate(&self, ticket: &str, portal: &Portal) -> Result<Vec<License>, CallError> {
-        let ticket = ticket_code(ticket)?;
+        self.obtain(portal, "activate", &[("ticket", &ticket_code(ticket)?)]).await
+    }
+
+    /// Like [`activate`](Self::activate), and frees a lost machine if the ticket has no place left.
+    /// That uses one of its moves. `lost` is that machine's name; without it, there must be only one.
+    ///
+    /// # Errors
+    /// As for `activate`. If the name is missing or unknown, the message lists the machines.
+    pub async fn replace_machine(
+        &self,
+        ticket: &str,
+        lost: Option<&str>,
+        portal: &Portal,
+    ) -> Result<Vec<License>, CallError> {
+        self.obtain(
+            portal,
+            "activate",
+            &[("ticket", &ticket_code(ticket)?), ("replace", lost.unwrap_or(""))],
+        )
+        .await
+    }
+
+    /// Installs a product's public trial, and returns that vendor's licenses. A machine gets one
+    /// trial, and repeating the call continues it. The vendor sees `email`.
+    ///
+    /// # Errors
+    /// The product has no public trial, this machine's has ended, or as for [`activate`](Self::activate).
+    pub async fn start_trial(
+        &self,
+        product: &str,
+        email: Option<&str>,
+        portal: &Portal,
+    ) -> Result<Vec<License>, CallError> {
+        self.obtain(portal, "trial", &[("product", product), ("email", email.unwrap_or(""))]).await
+    }
+
+    async fn obtain(
+        &self,
+        portal: &Portal,
+        route: &str,
+        fields: &[(&str, &str)],
+    ) -> Result<Vec<License>, CallError> {
+        if let Some((name, _)) = fields.iter().find(|it| it.1.len() > TICKET_BYTES_MAX) {
+            return Err(invalid(format!("{name} has at most {TICKET_BYTES_MAX} bytes")).into());
+        }
         let client = portal.client()?;
         let roots = roots_of(&client).await?;
         let redeem = async |is_kept: bool| {
@@ -74,7 +118,7 @@ impl Store {
                 Ok::<_, Failure>((store.request_of(&path, &roots)?, path))
             });
             let (request, path) = request.await?;
-            let answer = client.activate_machine(&ticket, &request).await.map_err(failed)?;
+            let answer = client.activate_machine(route, fields, &request).await.map_err(failed)?;
             Ok::<_, Failure>((path, answer.license))
         };
         let (path, answer) = match redeem(true).await {

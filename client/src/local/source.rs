@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use license::local::Keys;
+use license::product::{FirmCode, LicenseId};
 use tokio_util::task::AbortOnDropHandle;
 use wire::seats::SeatRequest;
 use wire::v2::Product;
@@ -122,6 +123,19 @@ impl Licenses {
         stock.iter().map(offer).chain(causes.into_iter().map(Err)).collect()
     }
 
+    /// A bought license of this firm that has room for the request.
+    pub(super) fn bought(
+        &self,
+        request: &SeatRequest,
+        firm: FirmCode,
+    ) -> Option<(PathBuf, LicenseId, u32)> {
+        let (stock, count) = (self.stock(request).0, request.items[0].count);
+        let fits = |it: &Stock| {
+            it.terms.license.firm == firm && !it.terms.model().trial && it.free() >= count
+        };
+        stock.into_iter().find(fits).map(|it| (it.path, it.terms.license, count))
+    }
+
     /// Starts a sync in the background if a license in this file needs one.
     pub(super) fn sync_if_due(&self, path: &Path, state: &State) {
         let now_ms = self.store.clock.date_ms();
@@ -160,7 +174,7 @@ fn shares(
     stock: &[Stock],
     offer: &Offer,
     request: &SeatRequest,
-) -> Result<Vec<(PathBuf, license::product::LicenseId, u32)>, Failure> {
+) -> Result<Vec<(PathBuf, LicenseId, u32)>, Failure> {
     let parts = || stock.iter().filter(|license| license.is_part_of(offer));
     let (mut missing, mut shares) = (offer.count, Vec::new());
     for license in parts().find(|license| license.free() >= offer.count).into_iter().chain(parts())

@@ -27,6 +27,10 @@ pub struct License {
     pub license: String,
     /// The name in the vendor's root.
     pub vendor: String,
+    /// The customer's name; may be empty.
+    pub licensee: String,
+    /// The vendor's custom fields.
+    pub fields: BTreeMap<String, String>,
     /// How many instances may run at once; `None` is unlimited.
     pub seats: Option<u32>,
     /// How many run now.
@@ -54,6 +58,13 @@ pub struct License {
     terms: Option<Terms>,
     /// The digest of its vendor's root key.
     root: Vec<u8>,
+}
+
+impl License {
+    /// The last valid day in UTC, such as `2027-12-31`.
+    pub fn valid_through(&self) -> Option<String> {
+        self.end.map(crate::time::last_day)
+    }
 }
 
 impl Store {
@@ -126,6 +137,8 @@ fn describe(path: &Path, state: &State, now_ms: u64, used: impl Fn(&Entry) -> u3
             product: entry.product.clone(),
             license: entry.license.to_string(),
             vendor: state.root.name.clone(),
+            licensee: terms.licensee(),
+            fields: terms.fields(),
             seats: entry.seats(&terms, now_ms),
             emergency_end: time(entry.emergency.end_ms)
                 .filter(|_| entry.is_in_emergency(&terms, now_ms)),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use license::local::Keys;
+use license::traits::Tolerance;
 use trine_os::fs::{create_readable, open_untrusted};
 
 use super::installation::{self, Host, Installation, State, damaged, not_opened};
@@ -257,6 +258,9 @@ impl Store {
         let (mut file, own) = (read(path)?, self.own_copy(path));
         let (keys, resealed) = self.open(path, &file)?;
         let copy = read(&own).ok().filter(|copy| copy.is_authentic(&keys));
+        // A user who cannot write the shared file has the tight seal only in the copy.
+        let is_tight = |state: &State| state.binding() == Tolerance::Tight;
+        let copy = copy.filter(|copy| !is_tight(&copy.state) || self.open(path, copy).is_ok());
         copy.into_iter().for_each(|copy| file.state.merge(copy.state));
         file.state.load_emergencies();
         let mut state = file.state.clone();
@@ -265,7 +269,16 @@ impl Store {
         if !has_changed && resealed.is_none() {
             return Ok(value);
         }
-        let file = Installation::new(resealed.unwrap_or(file.sealed), state, &keys);
+        let mut sealed = resealed.unwrap_or(file.sealed);
+        // The vendor's answers, which can change the binding, are saved anywhere.
+        if (matches!(save, Save::Anywhere) || is_tight(&state)) && !state.on_drive {
+            let rebound = self
+                .host
+                .fingerprint(false, path)
+                .and_then(|host| host.rebind(&sealed, state.binding()));
+            sealed = rebound.map_err(|why| not_opened(path, &why))?.unwrap_or(sealed);
+        }
+        let file = Installation::new(sealed, state, &keys);
         let save_own =
             || trine_os::fs::create_client_dir(&self.own_dir).is_ok() && write(&own, &file).is_ok();
         match (write(path, &file), save) {

@@ -17,9 +17,9 @@ pub(crate) fn item(
     claim: &Claim,
 ) -> Result<(), ProofError> {
     let item = line(request, position);
-    terms.covers(&item.product, Version::parse(&item.version).ok())?;
+    claim.covers(terms, &item.product, Version::parse(&item.version).ok())?;
     features(item.features & !terms.feature.map)?;
-    require(claim.checkout.count >= item.count, "count")?;
+    require(claim.granted(terms).1 >= item.count, "count")?;
     let maintenance = request.release_date_ms.zip(terms.model().maintenance_until);
     require(maintenance.is_none_or(|(released, until)| released < until.0), "release date")
 }
@@ -30,7 +30,8 @@ pub(crate) fn grant(
     position: usize,
     proof: &Verified,
 ) -> Result<(), ProofError> {
-    lease(request, position, proof, request.ttl_ms)
+    lease(request, position, proof, request.ttl_ms)?;
+    require(proof.claim().pays_price(proof.terms()), "price")
 }
 
 fn lease(
@@ -41,7 +42,7 @@ fn lease(
 ) -> Result<(), ProofError> {
     let claim = proof.claim();
     item(request, position, proof.terms(), claim)?;
-    require(claim.checkout.count == line(request, position).count, "count")?;
+    require(claim.granted(proof.terms()).1 == line(request, position).count, "count")?;
     // Neither a proxy nor the site may let the application run on one proof without limit.
     require(claim.deadline_ms.saturating_sub(claim.stamp_ms) <= longest_ms, "TTL")
 }
@@ -55,6 +56,7 @@ pub(crate) fn renewal(
 ) -> Result<Arc<Verified>, ProofError> {
     let proof = proof.ok_or(ProofError::Malformed)?;
     require(proof.terms().cluster == latest.terms().cluster, "cluster")?;
+    require(proof.claim().checkout.count == latest.claim().checkout.count, "count")?;
     lease(request, 0, &proof, request.ttl_ms.saturating_add(EXTENSION_MS_MAX))?;
     Ok(proof)
 }

@@ -115,12 +115,13 @@ impl Exchange<'_> {
         for (position, SeatGrant { granted, proof, .. }) in reply.grants.iter_mut().enumerate() {
             let proof = self.verify(proof, &request.items[position].lease, granted.token)?;
             let (terms, claim) = (proof.terms(), proof.claim());
-            covers::grant(request, line_of(request, position, terms.name.as_str()), &proof)?;
+            let (product, _) = claim.granted(terms);
+            covers::grant(request, line_of(request, position, product), &proof)?;
             // One stamp starts the holds of all of them.
             require(proofs.iter().all(|other| other.claim().stamp_ms == claim.stamp_ms), "time")?;
             reply.envelope.stamp_ms = claim.stamp_ms;
             granted.standing.get_or_insert_default().deadline_ms = claim.deadline_ms;
-            granted.product = terms.name.to_string();
+            granted.product = product.to_owned();
             granted.license = terms.license.to_string();
             granted.feature_map = terms.feature.map;
             granted.feature_text.clone_from(&terms.feature.text);

@@ -43,7 +43,8 @@ impl Seat {
         })?;
         let portal = self.portal(portal)?;
 
-        let (product, function) = (proof.terms().name.to_string(), function.to_owned());
+        let (product, function) =
+            (proof.claim().granted(proof.terms()).0.to_owned(), function.to_owned());
         let name = FunctionName { product, function };
         let challenge = portal.challenge(&name).await.map_err(failed)?.challenge;
         let FunctionName { product, function } = name;

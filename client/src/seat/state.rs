@@ -1,5 +1,6 @@
 //! What a seat knows of its lease, and how long that lets the application run.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -39,6 +40,17 @@ pub struct Details {
     /// How long after the last [activity](super::Seat::report_activity) the site may reclaim
     /// the seat. It may be unknown until the first renewal.
     pub idle_timeout: Option<Duration>,
+    /// The customer's name; may be empty.
+    pub licensee: String,
+    /// The vendor's custom fields.
+    pub fields: BTreeMap<String, String>,
+}
+
+impl Details {
+    /// The license's last valid day in UTC, such as `2027-12-31`.
+    pub fn valid_through(&self) -> Option<String> {
+        self.end.map(crate::time::last_day)
+    }
 }
 
 #[derive(Clone)]
@@ -101,13 +113,17 @@ impl State {
         let signed =
             self.held.proof.as_ref().map(|proof| signed_details(proof.terms(), proof.claim()));
         let Some(told) = signed.or(told) else { return };
+        let (mut licensee, mut fields) = Default::default();
         if let Some(license) = told.license {
+            (licensee, fields) = (license.licensee, license.fields);
             let grant = Arc::make_mut(&mut self.held.grant);
             (grant.license, grant.feature_map) = (license.id, license.feature_map);
             grant.feature_text = license.feature_text;
         }
         let date = |ms: i64| UNIX_EPOCH.checked_add(Duration::from_millis(ms.try_into().ok()?));
         self.details = Details {
+            licensee,
+            fields,
             count: told.count,
             display_name: told.display_name,
             end: told.end_ms.and_then(date),

@@ -196,7 +196,11 @@ impl Question {
         let vendor = license.and_then(|it| LicenseId::parse(&it.status.id).ok()).map(|id| id.firm);
         let version = Some(self.version.trim()).filter(|text| !text.is_empty());
         let version = version.map(Version::of_program).transpose().map_err(|it| it.to_string())?;
-        let context = Context { vendor, version, ..Context::default() };
-        Ok(policy::explain_in(&current.compile(), &who, &product.bare(), context))
+        let licenses = inventory.into_iter().flat_map(|it| &it.licenses).map(|it| &it.terms);
+        let ((pools, firm), policy) =
+            (admin::policy::token_pools(licenses, &product), current.compile());
+        let context = Context { vendor: vendor.or(firm), version, ..Context::default() };
+        Ok(policy::explain_in(&policy, &who, &product.bare(), context)
+            .in_pools(&policy, &who, &pools, context))
     }
 }

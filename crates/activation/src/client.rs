@@ -122,12 +122,17 @@ impl Portal {
         self.call(self.post(&format!("activate?bundle=true&root={root}")).json(body)).await
     }
 
-    /// Redeems a ticket on a machine.
+    /// Posts a machine's request to `activate` or `trial`, with these further fields.
     #[doc(hidden)]
-    pub async fn activate_machine(&self, ticket: &str, it: &CheckIn) -> Result<Activated, Failure> {
+    pub async fn activate_machine(
+        &self,
+        route: &str,
+        fields: &[(&str, &str)],
+        it: &CheckIn,
+    ) -> Result<Activated, Failure> {
         let mut body = serde_json::json!(it);
-        body["ticket"] = ticket.into();
-        self.call(self.post("activate").json(&body)).await
+        fields.iter().for_each(|(name, value)| body[name] = (*value).into());
+        self.call(self.post(route).json(&body)).await
     }
 
     /// Gives up a cluster's ticket. The offers are revocations under this root.

@@ -37,7 +37,9 @@ pub fn command(code: &str, message: &str) -> Option<String> {
             "`trine local activate` redeems a ticket"
         }
         "DEACTIVATED" => "`trine local deactivate` sends the receipt",
-        "ACTIVATIONS_EXHAUSTED" => "run `trine local deactivate` on the other machine",
+        "ACTIVATIONS_EXHAUSTED" => {
+            "run `trine local deactivate` on the other machine, or add --replace if it is lost"
+        }
         "LICENSE_FILE_OUTDATED" => "`trine local request` writes a request",
         "NO_PORTAL" => {
             "add --portal, or use `trine local request` and `trine local deactivate --receipt`"

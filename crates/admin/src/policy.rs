@@ -76,6 +76,29 @@ pub async fn vendor(
     Ok(licenses.iter().find(|it| it.product == product.as_str()).and_then(|it| firm(&it.id)))
 }
 
+/// The token pools that pay for a product without a license of its own, and their vendor.
+#[doc(hidden)]
+pub fn token_pools<'a>(
+    licenses: impl Iterator<Item = &'a wire::v2::LicenseTerms>,
+    product: &ProductName,
+) -> (Vec<ProductName>, Option<FirmCode>) {
+    let (mut pools, mut vendor, name) = (Vec::new(), None, product.bare());
+    for license in licenses {
+        if license.product == product.as_str() {
+            return Default::default();
+        }
+        if license.prices.contains_key(name.as_str())
+            && let Ok(pool) = crate::accounts::parse_pool(&license.product)
+            && pool.account() == product.account()
+            && !pools.contains(&pool.bare())
+        {
+            pools.push(pool.bare());
+            vendor = firm(&license.license);
+        }
+    }
+    (pools, vendor)
+}
+
 /// The line and firm of each rule for one vendor.
 #[doc(hidden)]
 pub fn vendors(policy: &Policy) -> impl Iterator<Item = (u32, FirmCode)> {
@@ -95,6 +118,13 @@ pub async fn warnings(operator: &Operator, policy: &Policy) -> Result<Vec<Proble
         if license.serving {
             *total = total.filter(|_| license.seats > 0).map(|total| total + license.seats);
         }
+    }
+    // Seats are reserved in the token pool, not in the products that it lists.
+    for terms in crate::terms::fetch(operator).await.map_err(unread)? {
+        terms
+            .prices
+            .into_keys()
+            .for_each(|product| _ = capacities.entry(product).or_insert(Some(0)));
     }
     let uses_ldap = policy.groups.iter().any(|group| group.ldap.is_some());
     let in_force = if uses_ldap { current(operator).await? } else { Current::default() };

@@ -3,6 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use common::dates::{show_date, show_end, show_millis};
+use license::addendum::show_pairs;
 use license::product::WallTime;
 use serde_json::{Value, json};
 use trine_client::{CallError, Details, Operator, Reason};
@@ -23,6 +24,9 @@ pub fn describe(terms: &LicenseTerms) -> Vec<String> {
     let last = |end| show_end(WallTime(end));
     let phrases = [
         terms.emergency_end_ms.map(|end| format!("emergency mode until {}", last(end))),
+        (!terms.licensee.is_empty()).then(|| format!("licensed to {}", terms.licensee)),
+        (!terms.fields.is_empty()).then(|| format!("fields {}", show_pairs(&terms.fields))),
+        (!terms.prices.is_empty()).then(|| format!("prices {}", show_pairs(&terms.prices))),
         terms.trial.then(|| "trial".to_owned()),
         terms.usage_period_ms.map(|period| match terms.usage_period_end_ms {
             Some(end) => format!("usage period until {}", last(end)),
@@ -51,6 +55,9 @@ pub fn describe(terms: &LicenseTerms) -> Vec<String> {
 pub fn to_json(terms: &LicenseTerms) -> Value {
     json!({
         "display_name": terms.display_name,
+        "licensee": Some(&terms.licensee).filter(|name| !name.is_empty()),
+        "fields": terms.fields,
+        "prices": terms.prices,
         "station": Some(&terms.station).filter(|station| !station.is_empty()),
         "borrow_max_ms": terms.borrow_max_ms,
         "units": terms.units,

@@ -128,13 +128,13 @@ impl Fingerprint {
             Some(Err(_)) | None => None,
         };
         let container = Container::create(ActId(0), &mut UnwrapErr(SysRng));
-        let file = seal(&container, &self.traits.counted(&[]), self.threshold(), tpm).ok_or_else(
-            || {
-                HostError::Damaged(
-                    "cannot seal the keys: the system's randomness is broken".to_owned(),
-                )
-            },
-        )?;
+        let file =
+            seal(&container, &self.traits.counted(&[]), (Tolerance::Medium, self.threshold()), tpm)
+                .ok_or_else(|| {
+                    HostError::Damaged(
+                        "cannot seal the keys: the system's randomness is broken".to_owned(),
+                    )
+                })?;
         Ok((container, file))
     }
 
@@ -146,13 +146,35 @@ impl Fingerprint {
         let sealed =
             SealedContainer::decode(file).map_err(|error| HostError::Damaged(error.to_string()))?;
         let (opened, tpm) = tpm::open(&sealed, &self.shown).map_err(|error| self.explain(error))?;
-        // The threshold and the TPM binding never change. Hardware that is only missing may return.
-        let (_, threshold) = sealed.threshold();
+        // The threshold and the TPM binding stay. Hardware that is only missing may return.
+        let needs @ (binding, threshold) = sealed.threshold();
         let traits = self.traits.counted(&opened.new);
         let has_new = traits.iter().any(|it| opened.new.iter().any(|new| new == it.label()));
-        let reseals = has_new && !self.is_drive && self.threshold() >= threshold;
-        let resealed = reseals.then(|| seal(&opened.container, &traits, threshold, tpm)).flatten();
+        let reseals = has_new
+            && !self.is_drive
+            && binding != Tolerance::Tight
+            && self.threshold() >= threshold;
+        let resealed = reseals.then(|| seal(&opened.container, &traits, needs, tpm)).flatten();
         Ok(Opened { container: opened.container, resealed, tpm: tpm.is_some() })
+    }
+
+    /// A machine's sealed file with another binding strength. `None` if it has that already.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    #[doc(hidden)]
+    pub fn rebind(&self, file: &[u8], binding: Tolerance) -> Result<Option<Vec<u8>>, HostError> {
+        let sealed =
+            SealedContainer::decode(file).map_err(|error| HostError::Damaged(error.to_string()))?;
+        if self.is_drive || sealed.threshold().0 == binding {
+            return Ok(None);
+        }
+        let (opened, tpm) = tpm::open(&sealed, &self.shown).map_err(|error| self.explain(error))?;
+        let counts = |it: &&Trait| binding != Tolerance::Tight || it.kind() != TraitKind::Network;
+        let traits =
+            Traits::all(self.traits.iter().filter(counts).cloned().collect()).counted(&opened.new);
+        let threshold = binding.local_threshold(traits.iter().map(Trait::kind));
+        Ok(seal(&opened.container, &traits, (binding, threshold), tpm))
     }
 
     /// The id by which the vendor with this root recognizes the machine or drive.
@@ -202,11 +224,13 @@ fn is_shared(shown: &Trait) -> bool {
 fn seal(
     container: &Container,
     traits: &Traits,
-    threshold: u16,
+    needs: (Tolerance, u16),
     tpm: Option<TpmKey>,
 ) -> Option<Vec<u8>> {
-    let (needs, rng) = ((Tolerance::default(), threshold), &mut UnwrapErr(SysRng));
-    Some(SealedContainer::seal_bound(container, traits, needs, tpm, rng)?.encode())
+    Some(
+        SealedContainer::seal_bound(container, traits, needs, tpm, &mut UnwrapErr(SysRng))?
+            .encode(),
+    )
 }
 
 #[cfg(test)]
@@ -224,7 +248,7 @@ mod tests {
 
     fn sealed_to(machine: &Fingerprint) -> Vec<u8> {
         let container = Container::create(ActId(0), &mut UnwrapErr(SysRng));
-        seal(&container, &machine.traits, machine.threshold(), None).unwrap()
+        seal(&container, &machine.traits, (Tolerance::Medium, machine.threshold()), None).unwrap()
     }
 
     #[test]

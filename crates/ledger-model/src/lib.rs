@@ -13,6 +13,7 @@ mod devices;
 mod licenses;
 mod policy;
 mod pools;
+mod prices;
 mod requests;
 mod review;
 mod terms;
@@ -382,6 +383,7 @@ impl Model {
 
     /// Until nobody who waits can be served: products in order, each from its head.
     pub fn hand_on(&mut self) {
+        self.reprice();
         let reviewed = std::mem::take(&mut self.reviewed);
         if self.withheld {
             return;

@@ -106,7 +106,10 @@ impl Model {
             Effect::MaximumBorrow(longest) => borrow > Some(longest),
             _ => false,
         };
-        self.rules.iter().any(|rule| rule.matches(ask, options) && refuses(rule))
+        let own = &Ask { product: options.priced.map_or(ask.product, |it| it.0), ..ask.clone() };
+        self.rules
+            .iter()
+            .any(|rule| (rule.matches(ask, options) || rule.matches(own, options)) && refuses(rule))
             || is_closed(Effect::Allow)
             || borrow.is_some() && is_closed(Effect::AllowBorrow)
     }

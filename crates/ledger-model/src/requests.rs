@@ -26,6 +26,8 @@ pub struct Options {
     pub more: Vec<Item>,
     /// Products to take instead. A request that has any does not wait.
     pub alternatives: Vec<Item>,
+    /// Set by the model: the product and count asked for, if tokens pay for them.
+    pub priced: Option<(&'static str, u64)>,
 }
 
 /// A further product, or an alternative.
@@ -116,6 +118,7 @@ impl Model {
 
     /// Remembers a request for one product, and looks for its seats.
     fn try_line(&mut self, line: Known) -> Result<Parts, Refused> {
+        let line = self.in_tokens(line);
         let ask = line.ask.clone().unwrap();
         self.known.insert(line.id, line);
         self.decide(&ask)
@@ -125,7 +128,15 @@ impl Model {
     fn grant_all(&mut self, first: &Known) -> Result<Said, Refused> {
         let more = first.options.more.iter().map(|item| first.for_item(item));
         let lines = [first.clone()].into_iter().chain(more);
-        let found: Vec<_> = lines.map(|line| (line.id, self.try_line(line))).collect();
+        let mut found: Vec<_> = lines.map(|line| (line.id, self.try_line(line))).collect();
+        if found.len() > 1 && self.options(first.id).priced.is_some() {
+            // Each product gets the tokens that the earlier ones leave.
+            let mut rest = self.clone();
+            for (id, parts) in &mut found {
+                *parts = rest.decide(self.asked(*id).unwrap());
+                parts.iter().for_each(|parts| _ = rest.grant(*id, parts.clone()));
+            }
+        }
         let refusals = found.iter().filter_map(|(_, parts)| parts.clone().err());
         if let Some(refusal) = refusals.min_by_key(|(_, may_wait)| *may_wait) {
             self.known.retain(|id, _| first.options.more.iter().all(|item| item.id != *id));
@@ -144,13 +155,21 @@ impl Model {
         for choice in [first.clone()].into_iter().chain(others) {
             match self.try_line(choice) {
                 Ok(parts) => return Ok(self.grant(id, parts)),
-                Err(refusal) => refusals.push(refusal),
+                // In a token pool, the caller hears why the cheapest choice is not free.
+                Err(refusal) => {
+                    let tokens = self
+                        .options(id)
+                        .priced
+                        .filter(|_| refusal.1)
+                        .map(|_| self.extras(id).count);
+                    refusals.push((refusal, tokens));
+                }
             }
         }
-        let rank = |(why, may_wait): &Refused| {
-            (!may_wait, *why != "term_unsigned", *why == "unknown_product")
+        let rank = |((why, may_wait), tokens): &(Refused, Option<u64>)| {
+            (!may_wait, *tokens, *why != "term_unsigned", *why == "unknown_product")
         };
-        Err(refusals.into_iter().min_by_key(rank).unwrap())
+        Err(refusals.into_iter().min_by_key(rank).unwrap().0)
     }
 
     pub(super) fn grant(&mut self, id: Id, parts: Parts) -> Said {
@@ -184,7 +203,7 @@ impl Model {
     fn wait(&mut self, ask: &Ask) -> Said {
         let ask_before = self.clock + SESSION;
         self.get_mut(ask.id).unwrap().fate = Fate::Waiting { ask_before };
-        let line = self.line(ask.product);
+        let line = self.line(self.asked(ask.id).unwrap().product);
         let position = line.iter().position(|other| *other == ask.id).unwrap() as u32 + 1;
         Said::Queued { position, length: line.len() as u32, ask_before }
     }

@@ -39,6 +39,8 @@ pub struct Terms {
     pub is_last: bool,
     /// The devices sold.
     pub devices: Option<u64>,
+    /// The seats that one seat of each listed product takes.
+    pub prices: &'static [(&'static str, u64)],
 }
 
 /// What station counting counts.
@@ -181,7 +183,11 @@ impl Model {
 
     pub(super) fn covers(&self, edition: &Edition, ask: &Ask) -> Result<(), &'static str> {
         let dates = self.options(ask.id).released.zip(self.terms(edition).maintenance_until);
+        let priced = self.options(ask.id).priced;
         match dates {
+            _ if priced.is_some_and(|it| self.price_in(edition, it.0).is_none()) => {
+                Err("unknown_product")
+            }
             _ if self.lacks_features(edition, ask) => Err("feature_missing"),
             _ if above(ask.version, edition.version) => Err("version_too_high"),
             Some((released, until)) if released >= until => Err("maintenance_expired"),

@@ -313,7 +313,8 @@ impl Ledger {
             return Err("S22: the state holds data above its feature level");
         }
         let tagged = &self.state.tagged;
-        let with_options = tagged.checkouts.iter().map(|(id, _)| id);
+        let with_options =
+            tagged.checkouts.iter().map(|(id, _)| id).chain(tagged.priced.iter().map(|(id, _)| id));
         let mut with_rows = with_options.chain(tagged.accounting.iter().map(|(id, _)| id));
         let mut with_features = tagged.needed_features.iter();
         if with_rows.any(|id| self.state.demand(*id).is_none())

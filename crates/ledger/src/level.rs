@@ -37,7 +37,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::FOUR,
-        "licenses chosen by the features that a request needs, bought licenses before trials, free seats for the leases of an ended license, automatic syncing with a portal, usage reports by license, maintenance windows, a minimum TTL, join codes, callers without a credential, required projects, revoking certificates by name, a corrected idle rule, and undoing a short jump of the date",
+        "licenses chosen by the features that a request needs, bought licenses before trials, free seats for the leases of an ended license, automatic syncing with a portal, usage reports by license, maintenance windows, a minimum TTL, join codes, callers without a credential, required projects, revoking certificates by name, a corrected idle rule, token pools, and undoing a short jump of the date",
     ),
 ];
 

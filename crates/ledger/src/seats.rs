@@ -20,6 +20,7 @@ mod options;
 mod overlap;
 pub(crate) mod placement;
 pub(crate) mod pool;
+pub(crate) mod prices;
 pub(crate) mod queue;
 pub(crate) mod quota;
 pub(crate) mod recent_rows;

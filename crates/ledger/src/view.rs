@@ -19,6 +19,8 @@ pub use crate::query::leases::{
     Filter, Flags, HolderView, LeaseDetails, NameFilter, Paged, QueuedView,
 };
 pub use crate::query::products::{Entitlement, ProductView};
+#[doc(hidden)]
+pub use crate::seats::prices::Priced;
 use crate::state::table::Sum;
 use crate::time::{ClusterTime, Ttl};
 

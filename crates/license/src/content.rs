@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
+use crate::addendum::LISTED_KEYS_TAG;
 use crate::codec;
 use crate::frost::{self, SHARES, Secret, THRESHOLD};
 use crate::key::{Bytes, PublicKey};
@@ -21,7 +22,7 @@ use crate::package::License;
 use crate::product::ProductName;
 use crate::rand_core::CryptoRng;
 use crate::share::Share;
-use crate::terms::{Extension, Terms};
+use crate::terms::Terms;
 
 /// Tag of the license term with the split key. It is even, so older builds ignore it.
 pub const EXTENSION_TAG: u16 = 2;
@@ -82,21 +83,22 @@ impl ContentKey {
         derive(self.secret.as_slice(), &[b"trine content file v1\0", header])
     }
 
-    /// The license term for a license with these shares, signed by `firm`.
+    /// The key for a license with these shares, signed by `firm`. `listed` is its product in a
+    /// price list, or empty.
     pub(crate) fn split<R: CryptoRng>(
         &self,
-        firm: &PublicKey,
+        (firm, listed): (&PublicKey, &str),
         shares: &[Secret; SHARES],
         rng: &mut R,
-    ) -> Option<Extension> {
+    ) -> Option<Vec<u8>> {
         let encrypt = |(part, share): (&Secret, &Secret)| {
-            let sealed = part_cipher(share, firm).encrypt(&Nonce::default(), part.as_slice());
+            let sealed =
+                part_cipher(share, firm, listed).encrypt(&Nonce::default(), part.as_slice());
             sealed.ok()?.try_into().ok().map(Bytes)
         };
         let parts = frost::split_secret(&self.secret, SHARES as u16, THRESHOLD as u16, rng)?;
         let parts = parts.iter().zip(shares).map(encrypt).collect::<Option<_>>()?;
-        let value = codec::body(&SplitKey { public: self.public, parts });
-        Some(Extension { tag: EXTENSION_TAG, value })
+        Some(codec::body(&SplitKey { public: self.public, parts }))
     }
 }
 
@@ -129,7 +131,21 @@ pub fn deliver<R: CryptoRng>(
     recipient: &[u8; 32],
     rng: &mut R,
 ) -> Option<Vec<u8>> {
-    let (public, (position, part)) = open_part(firm_key, license, share)?;
+    deliver_for(license.terms().name.as_str(), firm_key, license, share, recipient, rng)
+}
+
+/// Like [`deliver`], for the license's own product or one of its price list.
+#[doc(hidden)]
+pub fn deliver_for<R: CryptoRng>(
+    product: &str,
+    firm_key: &PublicKey,
+    license: &License,
+    share: &Share,
+    recipient: &[u8; 32],
+    rng: &mut R,
+) -> Option<Vec<u8>> {
+    let listed = if product == license.terms().name.as_str() { "" } else { product };
+    let (public, (position, part)) = open_part(firm_key, listed, license, share)?;
     let (encapsulated, ciphertext) = hpke::single_shot_seal_with_rng::<Cipher, Kdf, Kem>(
         &OpModeS::Base,
         &Deserializable::from_bytes(recipient).ok()?,
@@ -145,18 +161,23 @@ pub fn deliver<R: CryptoRng>(
 
 /// The content key, for a machine that holds two shares itself.
 pub(crate) fn open(firm: &PublicKey, license: &License, shares: [&Share; 2]) -> Option<ContentKey> {
-    let [first, second] = shares.map(|share| open_part(firm, license, share));
+    let [first, second] = shares.map(|share| open_part(firm, "", license, share));
     join(first?, second?)
 }
 
 /// The content key's public half, and one part of the key with its position.
 type Part = (PublicKey, (u16, Secret));
 
-fn open_part(firm: &PublicKey, license: &License, share: &Share) -> Option<Part> {
-    let term = license.terms().extension(EXTENSION_TAG)?;
+fn open_part(firm: &PublicKey, listed: &str, license: &License, share: &Share) -> Option<Part> {
+    let mut term = license.terms().extension(EXTENSION_TAG)?;
+    if !listed.is_empty() {
+        let index = license.terms().prices().iter().position(|it| it.0 == listed)?;
+        // All split keys have the same length.
+        term = license.terms().extension(LISTED_KEYS_TAG)?.get(index * term.len()..)?;
+    }
     let SplitKey { public, parts } = postcard::from_bytes(term).ok()?;
     let position = license.signer(share.container())?;
-    let cipher = part_cipher(&frost::secret_of(share.key().signing_share())?, firm);
+    let cipher = part_cipher(&frost::secret_of(share.key().signing_share())?, firm, listed);
     let part = cipher.decrypt(&Nonce::default(), &parts.get(position)?.0[..]).ok()?;
     Some((public, (position as u16, frost::secret_bytes(part)?)))
 }
@@ -200,10 +221,13 @@ impl Recipient {
     }
 }
 
-/// The cipher of one part. A share is drawn for one license, so the nonce may be fixed.
+/// The cipher of one part. Its key is for one license and product, so the nonce may be fixed.
 /// The firm key is included so that a copy of the term in a self-signed package is useless.
-fn part_cipher(share: &Secret, firm: &PublicKey) -> ChaCha20Poly1305 {
-    let key = derive(share.as_slice(), &[b"trine content part v1\0", &firm.to_bytes()]);
+fn part_cipher(share: &Secret, firm: &PublicKey, listed: &str) -> ChaCha20Poly1305 {
+    let key = derive(
+        share.as_slice(),
+        &[b"trine content part v1\0", &firm.to_bytes(), listed.as_bytes()],
+    );
     ChaCha20Poly1305::new((&*key).into())
 }
 

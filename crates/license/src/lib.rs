@@ -8,6 +8,8 @@
 
 #[doc(hidden)]
 pub mod account;
+#[doc(hidden)]
+pub mod addendum;
 pub mod build;
 pub mod bundle;
 pub mod codec;

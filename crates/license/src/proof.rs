@@ -50,7 +50,8 @@ pub struct Claim {
     pub lease: [u8; 16],
     /// The fencing token.
     pub token: u64,
-    /// The authenticated identity that holds the lease.
+    /// The authenticated identity that holds the lease. If a token pool pays for another product,
+    /// that product and its seats follow, each after a space.
     pub subject: String,
     /// Cluster time of the grant or renewal, in milliseconds.
     pub stamp_ms: u64,
@@ -64,6 +65,51 @@ pub struct Claim {
     pub date: WallTime,
     /// What was granted, and to whom.
     pub checkout: Checkout,
+}
+
+#[doc(hidden)]
+impl Claim {
+    /// The subject alone.
+    pub fn identity(&self) -> &str {
+        self.subject.split(' ').next().unwrap_or_default()
+    }
+
+    /// The product that the holder may run under these terms, and its seats.
+    pub fn granted<'a>(&'a self, terms: &'a Terms) -> (&'a str, u32) {
+        let priced = || {
+            let (product, count) = self.subject.split_once(' ')?.1.split_once(' ')?;
+            terms.price(product).and(Some((product, count.parse().ok()?)))
+        };
+        priced().unwrap_or((terms.name.as_str(), self.checkout.count))
+    }
+
+    /// That product as the vendor spells it.
+    pub fn display_name(&self, terms: &Terms) -> String {
+        let (product, _) = self.granted(terms);
+        if product == terms.name.as_str() { terms.display_name() } else { product.to_owned() }
+    }
+
+    /// Whether it holds the seats that these terms charge. A lease keeps the price of its grant.
+    pub fn pays_price(&self, terms: &Terms) -> bool {
+        let (product, count) = self.granted(terms);
+        self.checkout.count >= count.saturating_mul(terms.price(product).unwrap_or(1))
+    }
+
+    /// See [`Verified::covers`].
+    pub fn covers(
+        &self,
+        terms: &Terms,
+        product: &str,
+        version: Option<Version>,
+    ) -> Result<(), ProofError> {
+        let (own, _) = self.granted(terms);
+        if !own.eq_ignore_ascii_case(product) {
+            return Err(
+                ProductName::parse(own).map_or(ProofError::Malformed, ProofError::OtherProduct)
+            );
+        }
+        terms.covers(terms.name.as_str(), version)
+    }
 }
 
 /// The part of a [`Claim`] that describes the seats.
@@ -275,7 +321,7 @@ impl Verified {
     /// # Errors
     /// It is for another product, or for lower versions only.
     pub fn covers(&self, product: &str, version: Option<Version>) -> Result<(), ProofError> {
-        self.terms.covers(product, version)
+        self.claim.covers(&self.terms, product, version)
     }
 }
 

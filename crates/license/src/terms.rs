@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::account;
+use crate::addendum::{LISTED_KEYS_TAG, PRICES_TAG};
 use crate::build::Level;
 use crate::hosting::{LOCAL_TAG, Placement};
 use crate::model::{self, Model};
@@ -14,6 +15,8 @@ const CRITICAL: &[(u16, Level)] = &[
     (crate::revocation::EXTENSION_TAG, Level::TWO),
     (LOCAL_TAG, Level::ANY),
     (account::EXTENSION_TAG, Level::THREE),
+    (PRICES_TAG, Level::FOUR),
+    (LISTED_KEYS_TAG, Level::FOUR),
 ];
 
 /// The terms of one license, in one update of it.
@@ -89,7 +92,7 @@ impl Feature {
 pub struct Extension {
     /// Which term.
     pub tag: u16,
-    /// Its value, at most [`Extension::VALUE_MAX`] bytes.
+    /// Its value, at most [`Extension::VALUE_MAX`] bytes. A token pool's lists may be longer.
     pub value: Vec<u8>,
 }
 
@@ -224,7 +227,8 @@ impl Terms {
         }
         for extension in &self.extensions {
             let (tag, length) = (extension.tag, extension.value.len());
-            if length > Extension::VALUE_MAX {
+            let is_list = level >= Level::FOUR && [PRICES_TAG, LISTED_KEYS_TAG].contains(&tag);
+            if length > Extension::VALUE_MAX && !is_list {
                 return Err(TermsRefusal::ExtensionTooLong { tag, length: length as u64 });
             }
             if extension.is_critical() && !is_enforced(CRITICAL, tag, level) {
@@ -235,6 +239,9 @@ impl Terms {
             }
             if tag == account::EXTENSION_TAG && (self.account().is_none() || !self.allows_account())
             {
+                return Err(TermsRefusal::UnknownExtension { tag });
+            }
+            if tag == PRICES_TAG && !self.has_valid_prices(&extension.value) {
                 return Err(TermsRefusal::UnknownExtension { tag });
             }
             if tag == LOCAL_TAG && !Placement::is_valid(&extension.value, self) {

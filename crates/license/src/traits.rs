@@ -165,6 +165,18 @@ pub fn local_threshold(kinds: impl Iterator<Item = TraitKind>) -> u16 {
     counted_weight(required).min(enough.into())
 }
 
+impl Tolerance {
+    /// The weight that opens a node-locked container of this binding strength.
+    #[doc(hidden)]
+    pub fn local_threshold(self, kinds: impl Iterator<Item = TraitKind>) -> u16 {
+        match self {
+            Self::Loose => local_threshold(kinds).min(TraitKind::MachineId.weight().into()),
+            Self::Medium => local_threshold(kinds),
+            Self::Tight => counted_weight(kinds.filter(|kind| *kind != TraitKind::Network)),
+        }
+    }
+}
+
 /// The weight of as many traits of each kind as count.
 pub(crate) fn counted_weight(kinds: impl Iterator<Item = TraitKind>) -> u16 {
     let kinds: Vec<TraitKind> = kinds.collect();

@@ -220,10 +220,21 @@ impl Vendor {
         rng: &mut R,
     ) -> Result<Package, IssueRefusal> {
         let split = frost::split(rng).ok_or(IssueRefusal::BadRandomness)?;
-        let key = self.content_key(&terms.name).split(self.certificate.key(), &split.shares, rng);
-        let key = key.ok_or(IssueRefusal::BadRandomness)?;
+        let mut key_of = |name: &ProductName, listed: &str| {
+            let key =
+                self.content_key(name).split((self.certificate.key(), listed), &split.shares, rng);
+            key.ok_or(IssueRefusal::BadRandomness)
+        };
+        let (own, mut listed) = (key_of(&terms.name, "")?, Vec::new());
+        for name in terms.prices().iter().flat_map(|it| ProductName::parse(it.0)) {
+            listed.extend(key_of(&name, name.as_str())?);
+        }
         // Terms copied from an earlier revision carry parts for its shares.
-        terms.set_extension(key.tag, Some(key.value));
+        terms.set_extension(crate::content::EXTENSION_TAG, Some(own));
+        terms.set_extension(
+            crate::addendum::LISTED_KEYS_TAG,
+            (!listed.is_empty()).then_some(listed),
+        );
         self.check(request, &terms)?;
         let statement = seal(request, terms, split, rng).ok_or(IssueRefusal::BadRandomness)?;
         Ok(self.sign(statement))

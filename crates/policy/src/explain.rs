@@ -39,6 +39,31 @@ pub struct Explanation {
 }
 
 impl Explanation {
+    /// Adds the rules that name the token pools which pay for the product. One must allow it.
+    #[doc(hidden)]
+    pub fn in_pools(
+        mut self,
+        policy: &Compiled,
+        who: &Who<'_>,
+        pools: &[ProductName],
+        context: Context,
+    ) -> Self {
+        let (mut refusals, mut lends) = (Vec::new(), pools.is_empty());
+        for pool in pools {
+            let [decision, borrow] = [false, true].map(|borrowed| {
+                policy.decide_among(who, pool, Context { borrowed, ..context }, true)
+            });
+            self.rules
+                .extend(borrow.rules.iter().map(|id| describe(policy.policy(), policy.rule(*id))));
+            refusals.extend(policy.check(&decision, pool, None).err());
+            lends |= policy.check(&borrow, pool, Some(1)).is_ok();
+        }
+        if self.allowed && refusals.len() == pools.len().max(1) {
+            (self.allowed, self.reason) = (false, refusals[0].to_string());
+        }
+        Self { may_borrow: self.may_borrow && lends, ..self }
+    }
+
     /// The idle timeout, TTL and view of holders, each as a label and a text.
     pub fn facts(&self) -> Vec<(&'static str, String)> {
         let time = |millis: Option<u64>| millis.map_or("none".to_owned(), show_millis);

@@ -9,7 +9,7 @@ use ledger::time::ClusterTime;
 use ledger::usage::Held;
 use ledger::usage::detail::{Detail, DetailedPage, SeatDetail};
 use ledger::view::{Filter, SeatView};
-use license::product::WallTime;
+use license::product::{ProductName, WallTime};
 
 /// A source of history pages.
 pub trait History: Send {
@@ -71,6 +71,7 @@ impl Extent {
                 let seat = Held { token, product, license, subject, holder };
                 let mut lease = Lease::new(seat, granted, None);
                 (lease.detail.count, lease.detail.requester) = (view.count, view.requester);
+                lease.paid_for = view.priced.map(|it| it.product);
                 lease
             }));
         }
@@ -86,6 +87,8 @@ pub struct Lease {
     pub(crate) since: ClusterTime,
     pub(crate) detail: SeatDetail,
     pub(crate) project: Option<Name>,
+    /// What it pays for, in a token pool.
+    pub(crate) paid_for: Option<ProductName>,
 }
 
 impl Lease {
@@ -97,7 +100,7 @@ impl Lease {
             _ => SeatDetail::default(),
         };
         detail.count = detail.count.max(1);
-        Self { seat, since, detail, project: None }
+        Self { seat, since, detail, project: None, paid_for: None }
     }
 }
 

@@ -12,7 +12,7 @@ use ledger::command::Token;
 use ledger::name::Name;
 use ledger::usage::Fact;
 use ledger::usage::detail::Detail;
-use license::product::LicenseId;
+use license::product::{LicenseId, ProductName};
 
 use crate::history::{self, History, Lease, Period};
 
@@ -32,6 +32,8 @@ pub(crate) struct Opening {
     left: Option<u64>,
     /// The project of the lease in the next record.
     project: Option<(Token, Name)>,
+    /// What it pays for.
+    paid_for: Option<(Token, ProductName)>,
 }
 
 impl Opening {
@@ -94,6 +96,9 @@ impl Opening {
             (_, Some(Detail::Project { seat, project })) => {
                 self.project = Some((seat.token, project.clone()));
             }
+            (_, Some(Detail::Priced { seat, priced })) => {
+                self.paid_for = Some((*seat, priced.product.clone()));
+            }
             (_, Some(Detail::Opening { leases, restated })) => {
                 self.left = restated.then_some(*leases);
                 if self.segments == 1 {
@@ -118,6 +123,8 @@ impl Opening {
             lease.detail.spill.clear();
         }
         lease.project = self.project.take_if(|(of, _)| *of == token).map(|(_, name)| name);
+        lease.paid_for =
+            self.paid_for.take_if(|it| it.0 == token).map(|it| it.1).or(lease.paid_for);
         self.leases.entry(token).or_insert(lease);
     }
 }

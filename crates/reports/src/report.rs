@@ -33,6 +33,9 @@ pub struct Report {
     pub machines: Vec<Consumer>,
     /// The same for months, named as `2026-11` and in order.
     pub months: Vec<Consumer>,
+    /// One row for each token pool and product that it paid for, counted in tokens.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tokens: Vec<Consumer>,
     /// Sentences on what the figures leave out.
     pub notes: Vec<String>,
     #[serde(skip)]

@@ -33,6 +33,8 @@ pub enum View {
     Machine,
     /// Each product and month.
     Month,
+    /// Each token pool and product that it paid for.
+    Token,
 }
 
 impl FromStr for View {
@@ -49,9 +51,10 @@ impl FromStr for View {
             "project" => Self::Project,
             "machine" | "host" => Self::Machine,
             "month" => Self::Month,
+            "token" => Self::Token,
             _ => {
                 return Err(
-                    "choose product, user, group, project, machine, month, denial, hour or time"
+                    "choose product, user, group, project, machine, month, token, denial, hour or time"
                         .to_owned(),
                 );
             }
@@ -93,6 +96,7 @@ impl Report {
             View::Group => consumers("group", &self.groups),
             View::Project => consumers("project", &self.projects),
             View::Machine => consumers("machine", &self.machines),
+            View::Token => consumers("paid_for", &self.tokens),
             View::Month => consumers("month", &self.months),
             View::Denial => self.by_product(["reason", "true_denials"], |product| {
                 let reasons = product.denial_reasons.iter();

@@ -70,6 +70,10 @@ pub(crate) struct Tally<'a> {
     live: BTreeMap<Token, Live>,
     /// The projects of all live leases.
     projects: BTreeMap<Token, Name>,
+    /// What the live leases of token pools pay for.
+    paid_for: BTreeMap<Token, ProductName>,
+    /// Whether tokens have paid for the selected product.
+    is_priced: bool,
     /// The project of the units that are recorded next.
     units_project: Option<Name>,
     /// That of the latest slot.
@@ -96,6 +100,7 @@ struct Caller<'a> {
 impl Reader for Tally<'_> {
     fn carried(&mut self, at: Moment, lease: Lease) {
         self.projects.extend(lease.project.clone().map(|project| (lease.seat.token, project)));
+        self.paid_for.extend(lease.paid_for.clone().map(|it| (lease.seat.token, it)));
         self.hold(at, &lease);
     }
 
@@ -131,6 +136,10 @@ impl Reader for Tally<'_> {
             }
             (_, Some(Detail::Project { seat, project })) => {
                 self.projects.insert(seat.token, project.clone());
+            }
+            (_, Some(Detail::Priced { seat, priced })) => {
+                self.paid_for.insert(*seat, priced.product.clone());
+                self.is_priced |= self.query.product.as_ref() == Some(&priced.product);
             }
             (_, Some(Detail::Idle { seat, since })) => self.begin_idle(seat.token, *since),
             (_, Some(Detail::Active { seat, at })) => self.end_idle(seat.token, *at),
@@ -187,6 +196,8 @@ impl<'a> Tally<'a> {
             denials: Denials::default(),
             live: BTreeMap::new(),
             projects: BTreeMap::new(),
+            paid_for: BTreeMap::new(),
+            is_priced: false,
             units_project: None,
             month: String::new(),
             spans: Vec::new(),
@@ -219,6 +230,7 @@ impl<'a> Tally<'a> {
             }
             Fact::Ended { seat, ending, .. } => {
                 self.projects.remove(&seat.token);
+                self.paid_for.remove(&seat.token);
                 self.end_idle(seat.token, at.time);
                 if self.release(at, seat.token).is_some() && at.within {
                     let counts = self.counts(&seat.product);
@@ -271,7 +283,11 @@ impl<'a> Tally<'a> {
         let project = project.as_ref();
         let caller =
             Caller { subject, holder: Some(holder), requester: &lease.detail.requester, project };
-        let Some(accounts) = self.accounts_of(product, &caller) else { return };
+
+        let Some(mut accounts) = self.accounts_of(product, &caller) else { return };
+        if let Some(name) = self.paid_for.get(token).filter(|_| self.groups.is_some()) {
+            accounts.insert(0, self.accounts.row(Kind::Token, product, name.bare().as_str()));
+        }
         let charges = self.pools.entry(product.clone()).or_default().charges(lease);
         let live =
             Live { product: product.clone(), charges, accounts, idleness: Idleness::default() };
@@ -412,6 +428,7 @@ impl<'a> Tally<'a> {
             groups: self.accounts.finish(Kind::Group, now),
             projects: self.accounts.finish(Kind::Project, now),
             machines: self.accounts.finish(Kind::Machine, now),
+            tokens: self.accounts.finish(Kind::Token, now),
             months: self.accounts.finish(Kind::Month, now),
             notes,
             zone: Some(zone),
@@ -423,6 +440,9 @@ impl<'a> Tally<'a> {
         if let Some(date) = coverage.incomplete_before.map(show_date) {
             let restore = if coverage.epoch > 0 { "lost in a restore or " } else { "" };
             notes.push(format!("Records before {date} were {restore}dropped by retention."));
+        }
+        if self.is_priced {
+            notes.push("Use that tokens paid for is under the name of their pool.".to_owned());
         }
         if coverage.date_set_back {
             notes.push("The cluster date was reset. Earlier records keep their dates.".to_owned());

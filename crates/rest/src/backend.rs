@@ -1,5 +1,6 @@
 //! What a server provides to the routes, in terms of validated requests.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::http::Extensions;
@@ -9,6 +10,10 @@ use crate::{Acquire, IdempotencyKey, LeaseRef, Problem};
 
 /// The release key of a caller that needs a lock and brings none. It is not a secret.
 pub const DEFAULT_RELEASE_KEY: [u8; 32] = [0; 32];
+
+/// The licensee and the custom fields of a lease's license.
+#[doc(hidden)]
+pub type Labels = (String, BTreeMap<String, String>);
 
 /// The operations behind the routes. `context` is the request's extensions.
 ///
@@ -23,8 +28,9 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         context: &Extensions,
         order: SeatOrder,
-    ) -> impl Future<Output = Result<Vec<Lease>, Problem>> + Send {
-        self.acquire(context, order.into())
+    ) -> impl Future<Output = Result<Vec<(Lease, Labels)>, Problem>> + Send {
+        let leases = self.acquire(context, order.into());
+        async { Ok(leases.await?.into_iter().map(|it| (it, Labels::default())).collect()) }
     }
 
     /// The same with only the fields of release 0.1.1. Implement one of the two.

@@ -17,8 +17,8 @@ mod request;
 mod routes;
 
 pub use backend::{
-    Backend, Consume, DEFAULT_RELEASE_KEY, Idle, Lease, MayExtend, Project, ProofFormat, Release,
-    Renew, Renewal, SeatOrder,
+    Backend, Consume, DEFAULT_RELEASE_KEY, Idle, Labels, Lease, MayExtend, Project, ProofFormat,
+    Release, Renew, Renewal, SeatOrder,
 };
 #[doc(hidden)]
 pub use body::SharedBody;

@@ -1,5 +1,6 @@
 //! Response bodies. Doc comments become the OpenAPI descriptions.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -62,6 +63,12 @@ pub(crate) struct Lease {
     /// When the lease ends unless it is renewed.
     expires_in: Seconds,
     features: Features,
+    /// The customer's name, if the license has one.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    licensee: String,
+    /// The vendor's custom fields, if any.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    fields: BTreeMap<String, String>,
     /// When the license or its usage period ends; null for never.
     #[schema(format = DateTime)]
     end_date: Option<String>,
@@ -78,8 +85,8 @@ pub(crate) struct Lease {
     proof: Option<String>,
 }
 
-impl From<backend::Lease> for Lease {
-    fn from(lease: backend::Lease) -> Self {
+impl From<(backend::Lease, backend::Labels)> for Lease {
+    fn from((lease, (licensee, fields)): (backend::Lease, backend::Labels)) -> Self {
         Self {
             id: lease.id.to_string(),
             product: lease.product,
@@ -88,6 +95,8 @@ impl From<backend::Lease> for Lease {
             renew_in: renew_in(lease.expires_in),
             expires_in: Seconds(lease.expires_in),
             features: Features { map: lease.feature_map, text: lease.feature_text },
+            licensee,
+            fields,
             end_date: lease.ends_ms.map(date),
             trial: lease.trial,
             overdraft: lease.overdraft,
@@ -175,6 +184,9 @@ pub struct Product {
     pub used: u64,
     /// Seats that a request can get now, including reserved ones; null if unlimited.
     pub free: Option<u64>,
+    /// The token pools that pay for it, if any, each with the price of a seat.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub pools: BTreeMap<String, u32>,
     /// Free seats that the site policy reserves.
     pub reserved: u64,
     /// Waiting requests.
@@ -217,6 +229,7 @@ impl From<Vec<v2::Product>> for Products {
             used: product.used,
             free: product.free,
             reserved: product.reserved,
+            pools: product.pools,
             queue: product.queue,
             start_date: product.starts_ms.map(date),
             end_date: product.ends_ms.map(date),

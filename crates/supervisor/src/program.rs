@@ -62,6 +62,8 @@ fn variables(number: u32, seat: &Seat) -> impl Iterator<Item = (String, String)>
         ("TRINE_FEATURE_TEXT", grant.feature_text.clone()),
         ("TRINE_COUNT", details.count.to_string()),
         ("TRINE_LICENSE_END", license_end(&details).unwrap_or_default()),
+        ("TRINE_LICENSEE", details.licensee.clone()),
+        ("TRINE_FIELDS", trine_client::field_lines(&details.fields)),
         ("TRINE_TRIAL", flag(details.trial)),
         ("TRINE_OVERDRAFT", flag(details.overdraft)),
         ("TRINE_EMERGENCY", flag(details.emergency)),

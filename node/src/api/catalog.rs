@@ -45,7 +45,12 @@ impl Catalog {
                 let roots: BTreeSet<_> =
                     licenses.filter_map(|id| ledger.license_root(id)).collect();
                 let vendor_roots = roots.into_iter().map(Vec::from).collect();
-                v2::Product { vendor_roots, ..message(&name, product) }
+                let pools = ledger
+                    .prices_of(pool)
+                    .into_iter()
+                    .map(|(it, price)| (it.bare().to_string(), price))
+                    .collect();
+                v2::Product { vendor_roots, pools, ..message(&name, product) }
             })
         };
         let (products, next) = listing.finish(&self.service, show).await;
@@ -129,6 +134,7 @@ fn message(name: &ProductName, product: ProductView) -> v2::Product {
     v2::Product {
         licenses: listed.collect(),
         vendor_roots: Vec::new(),
+        pools: Default::default(),
         name: name.to_string(),
         display_name: product.display_name,
         state: state.to_owned(),

@@ -1,6 +1,7 @@
 //! Lists licenses or products one page at a time. Log entries wait while the ledger is read,
 //! so no listing holds it for longer than a page.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use ledger::Ledger;
@@ -82,11 +83,18 @@ impl Key for ProductName {
         if !name.is_empty() {
             return scope.pool(name).into_iter().filter(|it| Some(it) > after.as_ref()).collect();
         }
-        if let Scope::All = scope {
-            return ledger.product_names(after).take(PAGE_MAX).cloned().collect();
-        }
-        let after = after.map(|name| name.bare());
-        ledger.pools_of(scope.account(), after.as_ref()).take(PAGE_MAX).cloned().collect()
+        let names: BTreeSet<_> = if let Scope::All = scope {
+            ledger
+                .product_names(after.clone())
+                .take(PAGE_MAX)
+                .chain(ledger.priced_names(after).take(PAGE_MAX))
+                .collect()
+        } else {
+            let (account, after) = (scope.account(), after.map(|name| name.bare()));
+            let priced = ledger.priced_in(account, after.as_ref()).take(PAGE_MAX);
+            ledger.pools_of(account, after.as_ref()).take(PAGE_MAX).chain(priced).collect()
+        };
+        names.into_iter().take(PAGE_MAX).cloned().collect()
     }
 }
 

@@ -9,7 +9,9 @@ use std::time::Duration;
 use http::Extensions;
 use ledger::Ledger;
 use ledger::level::Level;
-use rest::{Backend, Consume, IdempotencyKey, Lease, Problem, Release, Renew, Renewal, SeatOrder};
+use rest::{
+    Backend, Consume, IdempotencyKey, Labels, Lease, Problem, Release, Renew, Renewal, SeatOrder,
+};
 use tonic::Status;
 use tonic_types::StatusExt as _;
 use wire::seats::NOT_AFTER_AHEAD_MS;
@@ -37,7 +39,7 @@ impl Backend for Rest {
         &self,
         context: &Extensions,
         order: SeatOrder,
-    ) -> Result<Vec<Lease>, Problem> {
+    ) -> Result<Vec<(Lease, Labels)>, Problem> {
         acquire::acquire(self, context, &order).await
     }
 

@@ -229,6 +229,8 @@ fn details(ledger: &Ledger, lease: LeaseId) -> Option<v2::Details> {
             id: details.license.to_string(),
             feature_map: details.feature.map,
             feature_text: details.feature.text,
+            licensee: details.licensee,
+            fields: details.fields,
         }),
     })
 }

@@ -158,7 +158,7 @@ impl Prover {
             Ok::<_, NotProved>(Claim {
                 lease: named.0.to_be_bytes(),
                 token: evidence.token.0,
-                subject: evidence.subject.to_string(),
+                subject: super::witness::subject(&evidence),
                 stamp_ms,
                 deadline_ms,
                 release_lock: ledger.release_lock(lease).ok_or(NotProved::NotLocked)?,

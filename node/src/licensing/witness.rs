@@ -23,8 +23,8 @@ use wire::peer_v2::{
 };
 
 pub(crate) use self::confirm::STAMP_AGE_MILLIS_MAX;
-pub(super) use self::confirm::checkout;
 use self::confirm::{Facts, lease_of};
+pub(super) use self::confirm::{checkout, subject};
 use self::devices::DeviceRound;
 use self::vouched::Vouched;
 use super::shares::{self, Edition, Opened, Shares, decode, encode};
@@ -222,15 +222,22 @@ impl witness_server::Witness for Witness {
         let opened = self.open(scope).await?;
         let lease = LeaseId(u128::from_be_bytes(lease));
         let (signing, wall) = (&*opened, self.clock.wall());
-        if self
-            .view
-            .look(|ledger| Facts { ledger, signing, others: &[], wall }.evidence(lease).is_none())
-        {
-            return Err(refuse("the lease is not in this node's ledger"));
-        }
+        let product = self.view.look(|ledger| {
+            let facts = Facts { ledger, signing, others: &[], wall };
+            let evidence = facts.evidence(lease)?;
+            Some(evidence.priced.map_or(&evidence.terms.name, |it| &it.product).bare())
+        });
+        let product = product.ok_or_else(|| refuse("the lease is not in this node's ledger"))?;
         let (share, rng) = (opened.share().map_err(refuse)?, &mut self.shares.rng());
-        let part = content::deliver(&opened.firm_key, &opened.license, share, &recipient, rng)
-            .ok_or_else(|| refuse("the license's content key or the recipient key is invalid"))?;
+        let part = content::deliver_for(
+            product.as_str(),
+            &opened.firm_key,
+            &opened.license,
+            share,
+            &recipient,
+            rng,
+        )
+        .ok_or_else(|| refuse("the license's content key or the recipient key is invalid"))?;
         Ok(Response::new(PartReply { part }))
     }
 }

@@ -166,6 +166,15 @@ operations! { |call|
     /// Add units, devices or emergency starts
     refill_ticket: POST "/v1/tickets/{id}/refill" (Refill),
         TicketsWrite => OK Ticket, refill_ticket(call.id);
+    /// List public trials and whether they led to a purchase
+    list_trials: GET "/v1/trials" [q],
+        TicketsRead => OK Trial, trials(&call.filter);
+    /// Extend a trial
+    extend_trial: POST "/v1/tickets/{id}/extend" (Extension),
+        TicketsWrite => OK Ticket, extend_trial(call.id);
+    /// Take a ticket to hosted seats, a server or a machine
+    change_place: POST "/v1/tickets/{id}/place" (PlaceInput),
+        TicketsWrite => OK Ticket, change_place(call.id);
     /// Give a ticket another item, with that item's terms
     change_item: POST "/v1/tickets/{id}/item" (ItemInput),
         TicketsWrite => OK Ticket, change_item(call.id);

@@ -115,7 +115,7 @@ impl Ticket {
     }
 
     /// Refuses a move that the customer may not make alone.
-    fn check_own_move(&self) -> Result<()> {
+    pub(crate) fn check_own_move(&self) -> Result<()> {
         let Terms { units, devices, emergencies, trial_days, usage_period, .. } = &self.terms;
         let counts = units.or(*devices).is_some()
             || emergencies.unwrap_or(0) > 0
@@ -230,7 +230,9 @@ impl Tx {
     ) -> Result<Activation> {
         let mut activation = self.activation(id).await?;
         let ticket = self.current_ticket(activation.ticket_id).await?;
-        ticket.require_not_hosted()?;
+        if activation.account.is_some() {
+            ticket.require_not_hosted()?;
+        }
         let by_vendor = self.actor.moves_freely(&ticket);
         if !activation.kind.is_local() {
             // On their own word, customers could collect a license for each cluster.
@@ -294,16 +296,22 @@ impl Tx {
     /// Refuses terms that the ticket's present clusters or machines do not fit.
     pub(super) async fn check_activations(&mut self, ticket: &Ticket) -> Result<()> {
         let (in_use, mut checks) = (self.activations_in_use(ticket.id).await?, Checks::default());
-        let fits = in_use.iter().all(|it| ticket.terms.hosting().allows(it.kind));
+        let is_hosted = ticket.terms.hosted.is_some();
+        let fits =
+            in_use.iter().all(|it| ticket.terms.fits(it) || (it.account.is_some() && !is_hosted));
         checks.require(
             "terms.hosting",
             fits,
             "The ticket is active elsewhere. Deactivate it first.",
         );
-        // The two kinds record their use differently.
+        // A period from the first use would start again.
         let sql = "SELECT * FROM activations WHERE ticket_id = $1 LIMIT 1";
         let any: Option<Activation> = self.first(sql, json!([ticket.id])).await?;
-        let fits = any.is_none_or(|it| it.account.is_some() == ticket.terms.hosted.is_some());
+        let fits = any.is_none_or(|it| it.account.is_some() == is_hosted)
+            || ticket.terms.sold()?.1.usage_period_ms.is_none();
+        let has_seats =
+            in_use.iter().any(|it| it.account.is_some() && it.state == ActivationState::Active);
+        let fits = fits && (is_hosted || !has_seats || ticket.terms.places.is_some());
         checks.require("terms.hosted", fits, "This ticket has been in use. Create a new one.");
         let fits = in_use.len() <= ticket.terms.machines() as usize;
         let message =

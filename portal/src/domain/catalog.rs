@@ -44,6 +44,17 @@ pub(crate) struct Product {
     pub royalty: Option<u32>,
     pub currency: Option<String>,
     pub archived: bool,
+    pub public_trial: bool,
+}
+
+impl Product {
+    pub(super) fn check_prices(&self, terms: &Terms) -> Result<()> {
+        let checked = license::addendum::check_prices(
+            &terms.addendum().prices,
+            &cluster_spelling(&self.name),
+        );
+        checked.map_err(|why| Error::field("prices", why))
+    }
 }
 
 /// A further product of a suite, with the terms that it keeps from its own item.
@@ -85,6 +96,8 @@ pub(crate) struct ProductInput {
     pub royalty: Option<u32>,
     /// Such as `EUR`.
     pub currency: Option<String>,
+    /// Gives its defaults to any machine once, without a ticket. If omitted, it stays.
+    pub public_trial: Option<bool>,
     /// Stops new sales. Existing subscriptions still renew.
     #[serde(default)]
     pub archived: bool,
@@ -133,7 +146,7 @@ impl Tx {
             &format!(
                 "SELECT t.id, product_group_id, item, t.name, code, defaults_json, allowed_json, \
                  {prices} archived_flag, unrestricted_flag, unrestricted_keys_flag, includes_json, \
-                 g.name AS product_group FROM products t \
+                 public_trial_flag, g.name AS product_group FROM products t \
                  JOIN product_groups g ON g.id = t.product_group_id"
             ),
             &self.actor.vendor_or("g.id", &self.actor.user.product_groups()),
@@ -217,6 +230,7 @@ impl Tx {
             input.unrestricted_keys.get_or_insert(before.unrestricted_keys);
             input.unrestricted.get_or_insert(before.unrestricted);
             input.includes.get_or_insert(before.includes);
+            input.public_trial.get_or_insert(before.public_trial);
             input.code = input.code.or((input.name == before.name).then_some(before.code));
             let sold = "SELECT MIN(id) FROM tickets WHERE product_id = $1";
             if self.number(sold, json!([id])).await?.is_some() {
@@ -239,9 +253,12 @@ impl Tx {
         // A script for release 0.1.1 sends neither field, and sells any terms.
         input.unrestricted_keys.get_or_insert(true);
         input.includes.get_or_insert_default();
+        input.public_trial.get_or_insert(false);
         let id = self.save("product", id, json!(input)).await?;
         let product = self.product(id).await?;
         self.check_suite(&product).await?;
+        product.check_prices(&product.defaults).map_err(|it| it.at("defaults"))?;
+        self.check_public_trial(&product).await?;
         Ok(product)
     }
 

@@ -44,6 +44,10 @@ impl Tx {
         checks.finish()?;
         self.check_sale(&product, &terms, None, before.starts_on).map_err(|it| it.at("terms"))?;
 
+        let place = before.terms.place();
+        if place != terms.place() && terms.places.as_ref().is_some_and(|it| it.contains(&place)) {
+            terms = terms.at(place);
+        }
         let added = Refill::of(&terms);
         // The ledger has the totals of every earlier license of this product on this ticket.
         let sql = "SELECT DISTINCT terms_json FROM sales WHERE ticket_id = $1 \
@@ -83,6 +87,12 @@ impl Tx {
         let sql = "UPDATE periods SET reseller_id = (SELECT reseller_id FROM tickets WHERE id = $1) \
                    WHERE ticket_id = $1 AND ends_on >= $2";
         self.execute(sql, json!([id, self.today()])).await?;
+        if before.public_trial {
+            // The trial's own customer only stood in for the buyer.
+            let sql = "UPDATE activations SET owner_id = $2 WHERE ticket_id = $1 AND owner_id = \
+                       (SELECT customer_id FROM sales WHERE ticket_id = $1 ORDER BY id LIMIT 1)";
+            self.execute(sql, json!([id, customer.id])).await?;
+        }
         let detail = json!({"before": before.customer_id, "customer_id": customer.id});
         self.audit("ticket.transfer", id, detail).await?;
         let after = self.ticket(id).await?;

@@ -115,6 +115,9 @@ impl Tx {
         let metadata = input.metadata.take();
         let id = self.save("customer", id, json!(input)).await?;
         self.store_metadata("customers", id, metadata).await?;
+        if before.as_ref().is_some_and(|before| before.name != input.name) {
+            self.request_sync(id).await?;
+        }
         if let Some(before) = before.filter(|before| before.reseller_id != input.reseller_id) {
             let sql = "UPDATE tickets SET reseller_id = \
                        (SELECT reseller_id FROM customers WHERE id = $1) WHERE customer_id = $1";

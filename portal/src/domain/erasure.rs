@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{AuditEntry, Customer, Scope, User, like_pattern};
+use super::{AuditEntry, Customer, Scope, User, json_pattern, like_pattern};
 use crate::db::Tx;
 use crate::error::{Error, Result, parse};
 
-pub(super) const ERASED_CUSTOMER: &str = "Erased customer ";
+pub(crate) const ERASED_CUSTOMER: &str = "Erased customer ";
 /// The tables and columns that have copies of records in JSON. The first two have a `subject`.
 const COPIES: [(&str, &str); 3] =
     [("audit_log", "detail_json"), ("messages", "content"), ("idempotency_keys", "reply")];
@@ -84,9 +84,29 @@ impl Tx {
             );
             self.execute(&sql, json!([like_pattern(name)])).await?;
             self.erase_mentions(COPIES[2], name, &erasure.pseudonym).await?;
+            self.erase_licensee(id, name).await?;
         }
         self.audit("customer.erase", id, json!({})).await?;
         self.customer(id).await
+    }
+
+    /// Drops the signed files that have this name. Sites get a license without it.
+    async fn erase_licensee(&mut self, customer: i64, name: &str) -> Result<()> {
+        let field = format!(r#","licensee":{}"#, json!(name));
+        let named = "ticket_id IN (SELECT ticket_id FROM sales WHERE customer_id = $1) \
+                     AND REPLACE(line_json, $2, '') <> line_json";
+        let sql = format!(
+            "UPDATE report_files SET content = '' WHERE id IN (SELECT file_id FROM reports p \
+             JOIN (SELECT ticket_id, cluster FROM revisions WHERE {named}) r USING (ticket_id) \
+             WHERE p.customer_id = $1 OR p.series LIKE '%' || r.cluster || '%')"
+        );
+        self.execute(&sql, json!([customer, field])).await?;
+        let sql = format!(
+            "UPDATE revisions SET package = NULL, receipt = NULL, \
+             line_json = REPLACE(line_json, $2, '') WHERE {named}"
+        );
+        self.execute(&sql, json!([customer, field])).await?;
+        self.request_sync(customer).await
     }
 
     /// An erasure changes the audit log.
@@ -151,7 +171,7 @@ impl Tx {
     ) -> Result<()> {
         let erasure = Erasure { names: [name.into()].into(), pseudonym: pseudonym.into() };
         let condition = format!("LOWER({}) LIKE LOWER($1) ESCAPE '!'", copy.1);
-        let pattern = like_pattern(json!(name).to_string().trim_matches('"'));
+        let pattern = json_pattern(name);
         self.rewrite(copy, &condition, &pattern, |it| erasure.apply(it, false)).await
     }
 

@@ -46,6 +46,7 @@ impl Tx {
     ) -> Result<Ticket> {
         ticket.terms.check_group(ticket.group_id, "terms.hosted")?;
         self.check_activations(&ticket).await?;
+        self.leave_other_places(&ticket).await?;
         let today = self.today();
         if ticket.first_period().is_some() {
             ticket.starts_on = ticket.starts_on.max(today);
@@ -149,6 +150,7 @@ impl Tx {
         start: Day,
     ) -> Result<()> {
         product.check_terms(&self.actor, terms, before)?;
+        product.check_prices(terms)?;
         if terms.devices.is_some() && !product.includes.is_empty() && before.is_none() {
             return Err(Error::field("devices", "Sell a quota of devices as an item of its own."));
         }

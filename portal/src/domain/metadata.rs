@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::{Actor, Select, Ticket, like_pattern, permit};
+use super::{Actor, Select, Ticket, json_pattern, permit};
 use crate::db::Tx;
 use crate::error::{Checks, Result};
 
@@ -46,7 +46,7 @@ impl Select {
     pub(super) fn search_metadata(self, text: &str) -> Self {
         let condition =
             "t.metadata_json <> '{}' AND LOWER(t.metadata_json) LIKE LOWER(?) ESCAPE '!'";
-        self.and(condition, like_pattern(json!(text).to_string().trim_matches('"')))
+        self.and(condition, json_pattern(text))
     }
 }
 

@@ -111,6 +111,11 @@ pub(super) fn like_pattern(text: &str) -> String {
     format!("%{}%", text.replace('!', "!!").replace('%', "!%").replace('_', "!_"))
 }
 
+/// The same for text within a string of stored JSON.
+pub(super) fn json_pattern(text: &str) -> String {
+    like_pattern(json!(text).to_string().trim_matches('"'))
+}
+
 /// An SQL condition: `column` is one of `ids`. No row has the id 0.
 pub(crate) fn among(column: &str, ids: impl Iterator<Item = i64>) -> String {
     let list = ids.map(|id| id.to_string()).collect::<Vec<_>>().join(", ");

@@ -107,7 +107,9 @@ impl Terms {
     /// How much these terms sell, and of what.
     fn quantity(&self) -> (i64, &'static str) {
         match self.seats {
-            _ if self.is_node_locked() => (self.machines().into(), "machines"),
+            _ if self.is_node_locked() && self.places.is_none() => {
+                (self.machines().into(), "machines")
+            }
             Some(seats) => (seats.into(), "seats"),
             None => (1, "licenses"),
         }

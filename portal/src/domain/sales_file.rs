@@ -155,7 +155,13 @@ impl<'a> SalesFile<'a> {
             _ => None,
         };
         let fits = |it: &Value| !it.is_null() && parse::<Terms>(json!({name: it})).is_ok();
-        let readings = [json!(number), json!(flag), json!(text), json!(word)];
+        let readings = [
+            json!(number),
+            json!(flag),
+            json!(text),
+            json!(word),
+            text.parse().unwrap_or_default(),
+        ];
         Ok(readings.into_iter().find(fits).unwrap_or_else(|| text.into()))
     }
 

@@ -191,6 +191,15 @@ impl Tx {
             let why = "Several customers in the portal match. Give each a number of its own.";
             return Err(Error::field("customer_reference", why));
         }
+        let sql = "SELECT name FROM customers WHERE id = $1";
+        if let [id] = ids[..]
+            && let [name] = &self.column::<String>(sql, json!([id])).await?[..]
+            && name.to_lowercase() != row.customer.to_lowercase()
+        {
+            let why =
+                format!("In the portal, {name} has this number. Use that name or another number.");
+            return Err(Error::field("customer_reference", why));
+        }
         Ok(Some(NewSale { row, terms, reseller_id, customer_id: ids.first().copied() }))
     }
 
@@ -313,6 +322,7 @@ impl SaleRow {
         let is_own_item = terms.devices.is_none() || product.includes.is_empty();
         checks.require("devices", is_own_item, "A quota of devices needs an item of its own.");
         checks.finish()?;
+        product.check_prices(&terms)?;
         terms.sold().map(|_| terms)
     }
 }

@@ -312,7 +312,8 @@ impl Tx {
     async fn device_products(&mut self, device: &Device) -> Result<Vec<String>> {
         let [usable, _] = self.device_tickets(device).await?;
         let names = usable.iter().flat_map(Ticket::products).map(|name| name.to_ascii_lowercase());
-        Ok(BTreeSet::from_iter(names).into_iter().collect())
+        let priced = usable.iter().flat_map(|it| it.terms.addendum().prices.into_keys());
+        Ok(BTreeSet::from_iter(names.chain(priced)).into_iter().collect())
     }
 }
 

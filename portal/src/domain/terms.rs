@@ -1,16 +1,20 @@
 //! What a ticket sells, and its translation to license terms. Pure.
 
+use std::collections::BTreeMap;
+
 use common::dates::{parse_date, parse_duration, show_date, show_millis};
+use license::addendum::{Addendum, check_fields, check_prices};
 use license::hosting::{self, Placement};
 use license::model::{DeviceQuota, Model, NamedUsers, Station};
 use license::product::{Version, WallTime};
 use license::terms::{Counting, Feature};
+use license::traits::Tolerance;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 use vendor::directory::Sold;
 
-use super::{DAY_MS, PeriodEnd, Schedule};
+use super::{DAY_MS, PeriodEnd, Place, Schedule};
 use crate::error::{Checks, Error, Result, parse};
 
 keywords!(
@@ -76,8 +80,13 @@ keywords!(
     Hosted { Personal = "personal", Enterprise = "enterprise" }
 );
 
+keywords!(
+    /// How much of a machine's hardware may change.
+    Binding { Loose = "loose", Medium = "medium", Tight = "tight" }
+);
+
 macro_rules! optional_terms {
-    ($($(#[doc = $doc:tt])* $name:ident: $kind:ident,)+) => {
+    ($($(#[doc = $doc:tt])* $name:ident: $kind:ident $(<$($of:ident),+>)?,)+) => {
         /// The flags of `trine vendor issue`, and a subscription. Dates are `2027-01-31` or
         /// RFC 3339; periods are `15m` or `7d`.
         #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -85,7 +94,7 @@ macro_rules! optional_terms {
         pub(crate) struct Terms {
             $($(#[doc = $doc])*
             #[serde(skip_serializing_if = "Option::is_none")]
-            pub $name: Option<$kind>,)+
+            pub $name: Option<$kind $(<$($of),+>)?>,)+
         }
     };
 }
@@ -106,6 +115,10 @@ optional_terms! {
     grace_days: u32,
     hosting: Hosting,
     hosted: Hosted,
+    /// Where the customer may take the ticket. It is in one of these places at a time.
+    places: Vec<Place>,
+    /// Of a license on a machine; by default medium.
+    binding: Binding,
     /// How many machines or drives may activate the ticket: 1 to 1,000, by default 1.
     machines: u32,
     /// How often the customer may leave a cluster or free a lost machine; by default once.
@@ -124,6 +137,10 @@ optional_terms! {
     maintenance_until: String,
     feature_map: u32,
     text: String,
+    /// Signed values for the application, of 1,024 bytes together.
+    fields: BTreeMap<String, String>,
+    /// Makes a token pool: the seats of this license that one seat of each product takes.
+    prices: BTreeMap<String, u32>,
     borrow: String,
     /// With `borrow`, a borrowed seat opens protected files offline.
     borrow_content: bool,
@@ -195,8 +212,31 @@ impl Terms {
         let contact = self.contact_every.as_ref().and_then(|text| parse_duration(text).ok());
         let mut placement = Placement::default();
         placement.hosting = self.hosting().in_license();
-        placement.contact_ms = contact.map(|period| period.as_millis() as u64);
+        placement.contact_ms =
+            contact.filter(|_| self.is_node_locked()).map(|period| period.as_millis() as u64);
         placement
+    }
+
+    /// Without the licensee, which is the ticket's customer.
+    pub(crate) fn addendum(&self) -> Addendum {
+        let mut addendum = Addendum::default();
+        addendum.fields = self.fields.clone().unwrap_or_default();
+        addendum.prices = self.prices.clone().unwrap_or_default();
+        addendum.binding = match self.binding.filter(|_| self.is_node_locked()) {
+            Some(Binding::Loose) => Tolerance::Loose,
+            Some(Binding::Tight) => Tolerance::Tight,
+            _ => Tolerance::Medium,
+        };
+        addendum
+    }
+
+    /// These terms with the fields and prices of a license.
+    pub(crate) fn with_lists(self, Addendum { fields, prices, .. }: Addendum) -> Self {
+        Self {
+            fields: (!fields.is_empty()).then_some(fields),
+            prices: (!prices.is_empty()).then_some(prices),
+            ..self
+        }
     }
 
     /// Validates the terms, so that a ticket that was sold can also be issued.
@@ -205,6 +245,10 @@ impl Terms {
         self.check_numbers(&mut checks);
         self.check_combinations(&mut checks);
         self.check_refills(&mut checks);
+        self.check_places(&mut checks);
+        let Addendum { fields, prices, .. } = self.addendum();
+        checks.ok("fields", check_fields(&fields));
+        checks.ok("prices", check_prices(&prices, ""));
         let mut model = Model::default();
         let mut date = |field, text: &Option<String>| checks.ok(field, parse_date(text.as_ref()?));
         let activation_ms = date("activation", &self.activation);
@@ -240,6 +284,15 @@ impl Terms {
             development: self.development.unwrap_or(false),
             stations: self.offline_stations.unwrap_or(true),
         });
+        if self.is_node_locked() {
+            // A ticket with several places keeps these terms for the others.
+            (
+                model.borrow_max_ms,
+                model.idle_timeout_min_ms,
+                model.overdraft,
+                model.outage_tolerance_ms,
+            ) = Default::default();
+        }
         let (counting, station) = self.seat_counting().parts();
         model.station = station;
 
@@ -315,7 +368,7 @@ impl Terms {
         }
     }
 
-    fn check_combinations(&self, checks: &mut Checks) {
+    pub(super) fn check_combinations(&self, checks: &mut Checks) {
         let mut refuse = |field, broken: bool, message| checks.require(field, !broken, message);
         if self.seat_counting() == SeatCounting::Unlimited {
             let message = "Leave this out when counting is unlimited.";
@@ -340,27 +393,35 @@ impl Terms {
         refuse("renew_on_payment", stray, "This applies only to a subscription.");
         let stray = self.grace_days.is_some() && !on_payment;
         refuse("grace_days", stray, "This applies only to renewal on payment.");
+        refuse(
+            "linger",
+            self.linger.is_some() && self.prices.is_some(),
+            "Leave this out for a token pool.",
+        );
+        let stays = self.places.is_none();
         if self.is_node_locked() {
             let message = "Leave this out for a license on a machine or drive.";
             refuse("counting", self.seat_counting().parts().0 == Counting::PerStation, message);
             let exclusive = self.seat_counting().parts().0 == Counting::ExclusivePerStation;
             refuse("counting", exclusive, message);
-            refuse("borrow", self.borrow.is_some(), message);
+            refuse("prices", self.prices.is_some(), message);
+            refuse("borrow", stays && self.borrow.is_some(), message);
             refuse("named_users", self.named_users.is_some(), message);
             refuse("linger", self.linger.is_some(), message);
-            refuse("min_idle_timeout", self.min_idle_timeout.is_some(), message);
-            refuse("overdraft", self.overdraft > Some(0), message);
-            refuse("outage_tolerance", self.outage_tolerance.is_some(), message);
+            refuse("min_idle_timeout", stays && self.min_idle_timeout.is_some(), message);
+            refuse("overdraft", stays && self.overdraft > Some(0), message);
+            refuse("outage_tolerance", stays && self.outage_tolerance.is_some(), message);
             refuse("devices", self.devices.is_some(), message);
         } else {
             let message = "This applies only to a license on a machine or drive.";
             refuse("machines", self.machines.is_some(), message);
-            refuse("contact_every", self.contact_every.is_some(), message);
+            refuse("binding", stays && self.binding.is_some(), message);
+            refuse("contact_every", stays && self.contact_every.is_some(), message);
         }
         if self.hosted.is_some() {
             let message = "Leave this out for a hosted license.";
             refuse("hosting", self.is_node_locked(), message);
-            refuse("moves", self.moves.is_some(), message);
+            refuse("moves", stays && self.moves.is_some(), message);
             refuse("named_users", self.named_users.is_some(), message);
             refuse("emergencies", self.emergencies > Some(0), message);
             refuse("devices", self.devices.is_some(), message);

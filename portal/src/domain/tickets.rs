@@ -55,6 +55,8 @@ pub(crate) struct Ticket {
     pub reference: Option<String>,
     /// Private fields. Empty for all but the vendor.
     pub metadata: BTreeMap<String, String>,
+    /// A machine asked for it as a trial.
+    pub public_trial: bool,
     pub terms: Terms,
     pub status: Status,
     pub delivery: Delivery,

@@ -38,19 +38,13 @@ impl Tx {
         if ticket.site.is_none() {
             self.update("activations", site.id, active).await?;
             self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
+            let ticket = &mut ticket.clone();
+            self.refill_if_low(ticket).await?;
             let spent = self.spent_elsewhere(ticket, site.id).await?;
             self.update("activations", site.id, json!({"spent_before": spent})).await?;
             self.continue_trial(ticket, site.id).await?;
             self.forget_borrows(ticket.id, site.id).await?;
-            if let Some(borrowed) = ticket.borrowed_elsewhere(site.id).max_by_key(|it| &it.until)
-                && ticket.due_at(&self.activation(site.id).await?)?.is_empty()
-            {
-                let why = format!(
-                    "{borrowed} None is left. Return them there and run `trine license sync`, or \
-                     activate the ticket after that time."
-                );
-                return Err(Error::conflict(Code::TicketInUse, why));
-            }
+            ticket.check_not_all_borrowed(&self.activation(site.id).await?)?;
         } else if site.state == ActivationState::Leaving && reactivate {
             self.update("activations", site.id, active).await?;
             self.audit("ticket.withdraw_move", ticket.id, json!({"cluster": cluster})).await?;
@@ -91,7 +85,8 @@ impl Tx {
 
     /// What the ticket's other clusters have used of its totals. Refuses if nothing is left.
     async fn spent_elsewhere(&mut self, ticket: &Ticket, site: i64) -> Result<Refill> {
-        let used = self.spent_except(ticket, site).await?;
+        let mut used = self.spent_except(ticket, site).await?;
+        *used.units.get_or_insert(0) += self.units_in_other_places(ticket).await?;
         for (name, total, spent) in [
             ("units", ticket.terms.units, used.units),
             ("devices", ticket.terms.devices, used.devices),
@@ -113,7 +108,8 @@ impl Tx {
             devices: i64,
         }
         let sql = format!(
-            "{HOLDINGS} WHERE r.ticket_id = $1 AND r.activation_id <> $2 AND r.product = $3"
+            "{HOLDINGS} WHERE r.ticket_id = $1 AND r.activation_id <> $2 AND r.product = $3 \
+             AND a.machine_json IS NULL AND a.account IS NULL"
         );
         let args = json!([ticket.id, site, cluster_spelling(&ticket.product)]);
         let (mut units, mut devices, mut emergencies) = (0, 0, 0);

@@ -1,5 +1,6 @@
 //! The licenses that a site is due, and whether its receipts show that it has them.
 
+use license::addendum::Addendum;
 use license::hosting::Placement;
 use license::model::Model;
 use license::product::{Version, WallTime};
@@ -7,7 +8,9 @@ use serde_json::json;
 use vendor::directory::Sold;
 
 use crate::db::Tx;
-use crate::domain::{Activation, ActivationState, Delivery, IN_USE, Ticket, cluster_spelling};
+use crate::domain::{
+    Activation, ActivationState, Delivery, ERASED_CUSTOMER, IN_USE, Ticket, cluster_spelling,
+};
 use crate::error::{Error, Result};
 
 /// The terms that one license should have.
@@ -20,6 +23,7 @@ pub(super) struct Due {
     pub model: Model,
     pub placement: Placement,
     pub borrow_content: bool,
+    pub addendum: Addendum,
     /// Known only for a hosted license.
     pub first_use: Option<WallTime>,
 }
@@ -57,7 +61,10 @@ impl Ticket {
         }
         let ((mut sold, mut model), spent) = (self.sold()?, site.spent_before);
         let rest = |total: u64, spent: Option<u64>| total.saturating_sub(spent.unwrap_or(0)).max(1);
-        model.units = model.units.map(|total| rest(total, spent.units));
+        model.units = model
+            .units
+            .filter(|total| Some(*total) > spent.units)
+            .map(|total| rest(total, spent.units));
         if let Some(quota) = &mut model.devices {
             quota.total = rest(quota.total.into(), spent.devices) as u32;
         }
@@ -73,13 +80,23 @@ impl Ticket {
             sold.expiration_ms = Some(end.min(sold.expiration_ms.unwrap_or(end)));
         }
         let (name, code) = (self.product.clone(), self.product_code);
+        let mut addendum = self.terms.addendum();
+        // The previous customer's site must not learn the name, and nobody has verified a trial user's.
+        if site.owner_id == self.customer_id
+            && !(self.public_trial && model.trial)
+            && !self.customer.starts_with(ERASED_CUSTOMER)
+        {
+            addendum.licensee.clone_from(&self.customer);
+        }
         let mut all = vec![Due {
+            addendum,
             name,
             code,
             sold,
             model,
             placement: self.terms.placement(),
-            borrow_content: self.terms.borrow.is_some() && self.terms.borrow_content == Some(true),
+            borrow_content: model.borrow_max_ms.is_some()
+                && self.terms.borrow_content == Some(true),
             first_use: None,
         }];
         for part in &self.includes {
@@ -89,6 +106,7 @@ impl Ticket {
             due.sold.feature_map = part.feature_map.unwrap_or(0);
             due.sold.text = part.text.clone().unwrap_or_default();
             due.model.units = None;
+            due.addendum.prices.clear();
             all.push(due);
         }
         all.retain_mut(|due| {

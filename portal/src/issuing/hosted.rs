@@ -92,11 +92,13 @@ impl Tx {
             if !ticket.is_valid() || ticket.terms.hosted.is_none() {
                 continue;
             }
-            let sql = "SELECT * FROM activations WHERE ticket_id = $1 ORDER BY id DESC LIMIT 1";
+            let sql = "SELECT * FROM activations WHERE ticket_id = $1 AND account IS NOT NULL \
+                       ORDER BY id DESC LIMIT 1";
             let previous: Option<Activation> = self.first(sql, json!([ticket.id])).await?;
             let used = previous.map(|it| it.used).unwrap_or_default();
-            let site =
+            let mut site =
                 self.add_activation(&ticket, &cluster, Hosting::of(request.hosting())).await?;
+            self.deduct_other_places(&ticket, &mut site).await?;
             self.update("activations", site.id, json!({"account": account, "used": used})).await?;
             self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
         }

@@ -161,7 +161,7 @@ impl Imported {
             }
             None => {
                 let (cluster, product) = (&last.entry.cluster, self.product(tx, last).await?);
-                let customer = self.customer(tx, cluster).await?;
+                let customer = self.customer(tx, cluster, &last.addendum.licensee).await?;
                 self.tickets += 1;
                 let ticket = tx.import_ticket(product, customer, terms.clone()).await?;
                 let kind = last.machine.as_ref().map_or(last.placement.hosting, |it| it.hosting());
@@ -186,7 +186,7 @@ impl Imported {
             return Ok(None);
         }
         let before =
-            history.iter().rfind(|it| it.package.is_none()).and_then(|it| terms_of(&it.line));
+            history.iter().rfind(|it| it.firm_key_id.is_none()).and_then(|it| terms_of(&it.line));
         if before.as_ref() != Some(&ticket.terms) || ticket.status == Status::Revoked {
             return Ok(Some(
                 "also changed in the portal, whose terms apply from the next sync; check its ticket",
@@ -225,18 +225,20 @@ impl Imported {
         Ok(tx.save_product(None, input).await?.id)
     }
 
-    /// The log names no customers, so each cluster becomes one. Only earlier imports are
+    /// Each cluster becomes a customer, named as its licensee. Only earlier imports are
     /// consulted, because a ticket's holder can claim any cluster id.
-    async fn customer(&mut self, tx: &mut Tx, cluster: &str) -> Result<i64> {
+    async fn customer(&mut self, tx: &mut Tx, cluster: &str, licensee: &str) -> Result<i64> {
         let sql = "SELECT customer_id FROM tickets t JOIN revisions r ON r.ticket_id = t.id \
-                   WHERE r.cluster = $1 AND package IS NULL \
+                   WHERE r.cluster = $1 AND firm_key_id IS NULL \
                    UNION ALL SELECT id FROM customers WHERE reference = $1 AND reseller_id IS NULL \
                    LIMIT 1";
         if let Some(id) = tx.number(sql, json!([cluster])).await? {
             return Ok(id);
         }
         self.customers += 1;
-        let input = CustomerInput { name: format!("Cluster {cluster}"), ..Default::default() };
+        let name =
+            if licensee.trim().is_empty() { format!("Cluster {cluster}") } else { licensee.into() };
+        let input = CustomerInput { name, ..Default::default() };
         Ok(tx.save_customer(None, input).await?.id)
     }
 }
@@ -247,7 +249,12 @@ fn terms_of(line: &LogLine) -> Option<Terms> {
         &line.model.unwrap_or_default(),
         &line.placement,
     );
-    Some(Terms { borrow_content: line.borrow_content.then_some(true), ..terms })
+    let binding = crate::error::parse(json!(line.addendum)["binding"].take()).ok();
+    Some(Terms {
+        borrow_content: line.borrow_content.then_some(true),
+        binding,
+        ..terms.with_lists(line.addendum.clone())
+    })
 }
 
 impl fmt::Display for Imported {

@@ -9,8 +9,9 @@ use common::code::Code;
 use common::dates::{parse_date, show_date};
 use license::hosting::Used;
 use license::local::{LicenseState, Machine, MachineId};
-use license::product::LicenseSerial;
+use license::product::{LicenseSerial, WallTime};
 use license::request::ClusterRequest;
+use license::traits::Tolerance;
 use serde_json::json;
 use trine_activation::{CheckIn, File};
 
@@ -54,7 +55,7 @@ impl Tx {
         let is_new_installation = known.is_none();
         let same = match known {
             Some(site) => Some(site),
-            None => self.same_machines(ids, "a.ticket_id = $1", ticket.id).await?.pop(),
+            None => self.own_machine(ticket, ids).await?,
         };
         if !same.as_ref().is_some_and(Activation::is_in_use) {
             self.make_place(ticket, ids).await?;
@@ -65,6 +66,9 @@ impl Tx {
         };
         let is_reopened = !site.is_in_use();
         (site.state, site.cluster) = (ActivationState::Active, cluster);
+        if is_new_installation || is_reopened {
+            ticket.check_not_all_borrowed(&site)?;
+        }
 
         // A machine takes only a serial above one that it has, or has deactivated.
         let codes: Vec<_> = ticket.due_at(&site)?.iter().map(|due| due.code).collect();
@@ -83,7 +87,12 @@ impl Tx {
             site.first_serial = own.iter().map(|it| it.serial.0).fold(signed, u64::max) + 1;
         }
         if is_new_installation || is_reopened {
-            self.inherit_use(ticket, &mut site, ids, is_reopened).await?;
+            // A restored portal may have lost the ticket of a public trial that this machine still has.
+            let stated =
+                own.iter().filter_map(|it| it.used.first_use).min().filter(|_| ticket.public_trial);
+            self.inherit_use(ticket, &mut site, ids, (is_reopened, stated)).await?;
+            self.deduct_other_places(ticket, &mut site).await?;
+            self.note_conversion(ticket, ids).await?;
         }
         if is_new_installation && ticket.terms.units.is_some() {
             self.write_off_unreported_units(ticket, &site).await?;
@@ -116,7 +125,7 @@ impl Tx {
     ) -> Result<Activation> {
         let (machine, cluster) = (machine_of(request)?, request.cluster().to_string());
         let ids = ids_of(machine, &body.other_ids);
-        let mut site = match self.same_machines(&ids, "a.ticket_id = $1", ticket.id).await?.pop() {
+        let mut site = match self.own_machine(ticket, &ids).await? {
             Some(site) => site,
             None => self.add_activation(ticket, &cluster, Hosting::of(request.hosting())).await?,
         };
@@ -227,8 +236,9 @@ impl Tx {
             // A first use in the future would prolong the trial of each later installation.
             let first_use = state.used.first_use.map(|date| date.min(self.now));
             let sold = last.line.model.and_then(|it| it.units).max(ticket.terms.units);
-            let units = state.used.units.min(sold.unwrap_or(0)).saturating_sub(used.units);
-            *used = used.merge(Used::new(state.used.units, first_use));
+            let stated = state.used.units.min(sold.unwrap_or(0));
+            let units = stated.saturating_sub(used.units);
+            *used = used.merge(Used::new(stated, first_use));
             self.add_machine_units(&site, &last.product, units).await?;
             // An older deactivation was followed by another activation.
             given_up |= state.deactivated && state.serial.0 >= site.first_serial;
@@ -345,10 +355,41 @@ impl Tx {
         self.all(sql, json!([cluster])).await
     }
 
-    /// The activations `a` of this machine that meet `condition`, those in use last.
-    async fn same_machines(
+    async fn own_machine(
         &mut self,
+        ticket: &Ticket,
         ids: &[&MachineId],
+    ) -> Result<Option<Activation>> {
+        Ok(self
+            .same_machines((ids, ticket.terms.addendum().binding), "a.ticket_id = $1", ticket.id)
+            .await?
+            .pop())
+    }
+
+    /// Whether other machines have all places of the ticket.
+    pub(super) async fn lacks_place(
+        &mut self,
+        ticket: &Ticket,
+        request: &ClusterRequest,
+        other_ids: &[MachineId],
+    ) -> Result<bool> {
+        let mut own = self.installations(&request.cluster().to_string()).await?;
+        own.retain(|it| it.ticket_id == ticket.id);
+        own.extend(self.own_machine(ticket, &ids_of(machine_of(request)?, other_ids)).await?);
+        let taken = self
+            .activations_in_use(ticket.id)
+            .await?
+            .iter()
+            .filter(|it| it.kind.is_local())
+            .count();
+        Ok(taken >= ticket.terms.machines() as usize
+            && !own.first().is_some_and(Activation::is_in_use))
+    }
+
+    /// The activations `a` of this machine that meet `condition`, those in use last.
+    pub(super) async fn same_machines(
+        &mut self,
+        (ids, binding): (&[&MachineId], Tolerance),
         condition: &str,
         value: impl serde::Serialize,
     ) -> Result<Vec<Activation>> {
@@ -363,7 +404,9 @@ impl Tx {
         );
         let mut found: Vec<Activation> = self.all(&sql, args.into()).await?;
         found.retain(|site| {
-            site.machine.as_ref().is_some_and(|known| ids.iter().any(|id| known.is_same(id)))
+            site.machine
+                .as_ref()
+                .is_some_and(|known| ids.iter().any(|id| known.is_same_at(binding, id)))
         });
         found.reverse();
         found.sort_by_key(Activation::is_in_use);
@@ -387,7 +430,7 @@ impl Tx {
                 Code::ActivationsExhausted,
                 format!(
                     "This ticket is active on as many machines as it allows ({places}). Deactivate \
-                 it on one, or free a lost or changed one on the ticket's page in the portal."
+                 it on one, or replace a lost or changed one here or on the ticket's page in the portal."
                 ),
             ));
         };
@@ -406,19 +449,19 @@ impl Tx {
         ticket: &Ticket,
         site: &mut Activation,
         ids: &[&MachineId],
-        is_reopened: bool,
+        (is_reopened, stated): (bool, Option<WallTime>),
     ) -> Result<()> {
         let mut earlier = vec![site.clone()];
         // Each of the ticket's machines has its own trial and units. Once all are given out, a
         // machine that left passes its use on to the next.
         let sql = "SELECT COUNT(*) FROM activations WHERE ticket_id = $1 AND id <> $2 \
-                   AND has_successor_flag = 0";
+                   AND has_successor_flag = 0 AND machine_json IS NOT NULL";
         let given = self.number(sql, json!([ticket.id, site.id])).await?;
         let takes_over = site.machine.is_none() || (is_reopened && site.has_successor);
         if takes_over && given >= Some(ticket.terms.machines().into()) {
             let sql = format!(
                 "SELECT * FROM activations WHERE ticket_id = $1 AND id <> $2 AND NOT {IN_USE} \
-                 AND has_successor_flag = 0 ORDER BY ended_at, id LIMIT 1"
+                 AND has_successor_flag = 0 AND machine_json IS NOT NULL ORDER BY ended_at, id LIMIT 1"
             );
             if let Some(left) = self.first::<Activation>(&sql, json!([ticket.id, site.id])).await? {
                 self.update("activations", left.id, json!({"has_successor": true})).await?;
@@ -431,12 +474,14 @@ impl Tx {
             let had_trial = "EXISTS (SELECT 1 FROM revisions WHERE activation_id = a.id \
                              AND product = $1 AND line_json LIKE '%\"trial\":true%')";
             let trials = match due.model.trial {
-                true => self.same_machines(ids, had_trial, &product).await?,
+                true => self.same_machines((ids, Tolerance::Medium), had_trial, &product).await?,
                 false => Vec::new(),
             };
             // A new activation has no fingerprint yet, and nothing to pass on.
             let sources = earlier.iter().chain(&trials).filter(|it| it.machine.is_some());
-            let merged = sources.map(|it| it.use_of(&product)).fold(Used::default(), Used::merge);
+            let merged = sources
+                .map(|it| it.use_of(&product))
+                .fold(Used::new(0, stated.map(|it| it.min(self.now))), Used::merge);
             let period = due.model.usage_period_ms.filter(|_| due.model.trial);
             ends.push(merged.first_use.zip(period).map(|(start, ms)| start.plus_millis(ms as i64)));
             used.insert(product, merged);
@@ -466,7 +511,7 @@ impl Activation {
     }
 }
 
-fn machine_of(request: &ClusterRequest) -> Result<&Machine> {
+pub(super) fn machine_of(request: &ClusterRequest) -> Result<&Machine> {
     let why = "This is a cluster's request. Send the file from `trine local request`.";
     let machine = request.machine().ok_or_else(|| Error::field("request", why))?;
     if machine.licenses.iter().any(|it| it.serial.0 > SERIAL_MAX) {
@@ -476,7 +521,7 @@ fn machine_of(request: &ClusterRequest) -> Result<&Machine> {
 }
 
 /// A machine has another id under each of the vendor's roots.
-fn ids_of<'a>(machine: &'a Machine, others: &'a [MachineId]) -> Vec<&'a MachineId> {
+pub(super) fn ids_of<'a>(machine: &'a Machine, others: &'a [MachineId]) -> Vec<&'a MachineId> {
     let others = others.iter().filter(|id| id.hashes().len() <= OTHER_IDS_MAX.1);
     [&machine.id].into_iter().chain(others.take(OTHER_IDS_MAX.0)).collect()
 }

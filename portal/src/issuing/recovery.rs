@@ -36,7 +36,7 @@ struct Note {
     audit: i64,
     /// The id and code.
     product: (i64, u32),
-    /// Without `text`, which the license has.
+    /// Without `text`, `fields` and `prices`, which the license has.
     terms: Terms,
     starts_on: Day,
     ends_on: Option<Day>,
@@ -86,7 +86,7 @@ impl Tx {
             created_at: ticket.created_at.clone(),
             audit: self.number(sql, json!([format!("ticket/{}", ticket.id)])).await?.unwrap_or(0),
             product: (ticket.product_id, ticket.product_code),
-            terms: Terms { text: None, ..ticket.terms.clone() },
+            terms: Terms { text: None, fields: None, prices: None, ..ticket.terms.clone() },
             starts_on: ticket.starts_on,
             ends_on: ticket.ends_on,
             canceled_on: ticket.canceled_on,
@@ -181,6 +181,7 @@ impl Tx {
         self.adopt_state(&note, &line).await?;
 
         let ticket = self.current_ticket(note.ticket).await?;
+        self.leave_other_places(&ticket).await?;
         let mut site = match (holding, machine) {
             (Some(holding), _) => self.activation(holding.activation_id).await?,
             (None, Some((request, body))) => self.lost_machine(&ticket, request, body).await?,
@@ -204,8 +205,10 @@ impl Tx {
         self.update("revisions", id, signed).await?;
         if site.account.is_none() {
             self.adopt_activation(&ticket, site, &note, &line).await?;
+        } else {
+            self.update("activations", site.id, json!({"spent_before": note.spent_before})).await?;
         }
-        Ok(())
+        self.leave_other_places(&ticket).await
     }
 
     /// Gives the ticket the note's state, with the changes that were made since.
@@ -231,16 +234,18 @@ impl Tx {
             && !has(&["change_item"]);
         let Some(product) = product.filter(|_| is_open) else { return Ok(()) };
 
-        let text = match line
+        let (text, lists) = match line
             .entry
             .sold
             .as_ref()
             .filter(|_| line.entry.product == cluster_spelling(&product.name))
         {
-            Some(sold) => Some(sold.text.clone()).filter(|it| !it.is_empty()),
-            None => before.terms.text.clone(),
+            Some(sold) => {
+                (Some(sold.text.clone()).filter(|it| !it.is_empty()), line.addendum.clone())
+            }
+            None => (before.terms.text.clone(), before.terms.addendum()),
         };
-        let terms = with_changes(Terms { text, ..note.terms.clone() }, &since);
+        let terms = with_changes(Terms { text, ..note.terms.clone().with_lists(lists) }, &since);
         let Ok(terms) = terms.and_then(|it| it.sold().map(|_| it)) else { return Ok(()) };
         let mut fields =
             json!({"adopted_ms": issued, "moves_used": before.moves_used.max(note.moves_used)});

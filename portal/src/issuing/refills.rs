@@ -33,7 +33,7 @@ impl Tx {
         } else if ticket.terms.is_node_locked() || ticket.terms.hosted.is_some() {
             // Each machine has all the units.
             let product = cluster_spelling(&ticket.product);
-            sites.iter().filter_map(|it| Some(it.used.get(&product)?.units)).max()
+            sites.iter().map(|it| it.used.get(&product).map_or(0, |it| it.units)).max()
         } else if ticket.terms.units.is_some() {
             self.spent_except(ticket, 0).await?.units
         } else {
@@ -43,6 +43,7 @@ impl Tx {
             self.spent_except(ticket, 0).await?.devices.map(|it| it.saturating_add_signed(held))
         };
         let Some(used) = used else { return Ok(false) };
-        self.sell_refill(ticket, used).await
+        let elsewhere = self.units_in_other_places(ticket).await?;
+        self.sell_refill(ticket, used.saturating_add(elsewhere)).await
     }
 }

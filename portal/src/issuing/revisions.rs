@@ -70,8 +70,15 @@ pub(super) struct Issued {
 impl Revision {
     pub(super) fn sells(&self, due: &Due) -> bool {
         let (line, placement) = (&self.line, self.line.placement);
+        let mut addendum = line.addendum.clone();
+        // Gaining or losing the customer's name is not worth an update.
+        if addendum.licensee.is_empty() || due.addendum.licensee.is_empty() {
+            addendum.licensee.clone_from(&due.addendum.licensee);
+        }
+
         line.entry.sold.as_ref() == Some(&due.sold)
             && line.model.unwrap_or_default() == due.model
+            && addendum == due.addendum
             && line.borrow_content == due.borrow_content
             && placement.hosting == due.placement.hosting
             && placement.contact_ms == due.placement.contact_ms
@@ -101,6 +108,7 @@ impl Revision {
             model: model.unwrap_or_default(),
             placement: *placement,
             borrow_content: self.line.borrow_content,
+            addendum: self.line.addendum.clone(),
             first_use: None,
         })
     }
@@ -206,6 +214,7 @@ impl Tx {
             terms.set_device_credits(&line.device_credits);
         }
         terms.set_borrow_content(due.borrow_content);
+        terms.set_addendum(&due.addendum);
         if suspended {
             terms.suspend();
         } else if revoked {
@@ -225,6 +234,7 @@ impl Tx {
         self.update("activations", site.id, json!({"kind": Hosting::of(request.hosting())}))
             .await?;
         let mut detail = json!(line);
+        detail.as_object_mut().map(|it| it.remove("licensee"));
         if site.kind.is_local() {
             detail["machine"] = json!(site.name);
         }

@@ -1,5 +1,5 @@
 //! The routes that `trine license` and `trine local` call. They need no login: a ticket's
-//! code, a cluster's identifiers or a signature authorizes each.
+//! code, a cluster's identifiers or a signature authorizes each, except a public trial.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,6 +43,16 @@ struct Wishes {
 #[derive(Deserialize)]
 struct Activate {
     ticket: String,
+    /// The lost machine to free if no place is left; empty for the only one.
+    replace: Option<String>,
+}
+
+/// Beside the fields of a [`CheckIn`].
+#[derive(Deserialize)]
+struct Trial {
+    product: String,
+    #[serde(default)]
+    email: String,
 }
 
 /// What a cluster says of itself.
@@ -57,6 +67,7 @@ pub(crate) fn routes() -> Router<Portal> {
         .route("/site/v1/vendor.root", get(vendor_root))
         .route("/site/v1/roots", get(roots))
         .route("/site/v1/activate", post(activate))
+        .route("/site/v1/trial", post(trial))
         .route("/site/v1/check-in", post(check_in))
         .route("/site/v1/deactivate", post(deactivate))
         .route("/site/v1/sync", post(sync))
@@ -82,8 +93,26 @@ async fn activate(
     body: Body,
 ) -> Result<Json<Activated>> {
     let body: Value = read_json(body, REQUEST_BYTES_MAX).await?;
-    let (Activate { ticket }, rest) = (parse(body.clone())?, parse(body)?);
-    portal.redeem(client, &ticket, &rest, (wishes.bundle, wishes.root.as_deref())).await.map(Json)
+    let (Activate { ticket, replace }, rest) = (parse(body.clone())?, parse(body)?);
+    portal
+        .redeem(
+            client,
+            (&ticket, replace.as_deref()),
+            &rest,
+            (wishes.bundle, wishes.root.as_deref()),
+        )
+        .await
+        .map(Json)
+}
+
+async fn trial(
+    State(portal): State<Portal>,
+    client: Client,
+    body: Body,
+) -> Result<Json<Activated>> {
+    let body: Value = read_json(body, REQUEST_BYTES_MAX).await?;
+    let (Trial { product, email }, rest) = (parse(body.clone())?, parse(body)?);
+    portal.start_trial(client, product, &email, &rest).await.map(Json)
 }
 
 async fn check_in(
@@ -249,7 +278,7 @@ impl Tx {
         // A further receipt shows whether borrowed seats were returned.
         let confirmed =
             confirmed.filter(|_| ticket.borrowed.iter().all(|it| it.activation_id != site.id));
-        let first = history.iter().find(|it| it.package.is_some());
+        let first = history.iter().find(|it| it.firm_key_id.is_some());
         let activated = Day::of(first.map_or(self.now, |it| WallTime(it.line.entry.issued_ms)));
         let (production_reports, production_until_ms) = self.production_reported(holding).await?;
         Ok(Some(Offer {

@@ -239,7 +239,7 @@ impl Tx {
         let license = report.terms.license.to_string();
         let holding = self.holding(&report.terms.cluster.to_string(), &license).await?;
         let holding = holding.ok_or_else(|| not_imported(report))?;
-        if self.ticket(holding.ticket_id).await?.terms.hosted.is_some() {
+        if self.activation(holding.activation_id).await?.account.is_some() {
             return Err(refuse("This license is hosted. The portal reads its usage by itself."));
         }
         if report.terms.hosting().is_local() {
@@ -270,7 +270,7 @@ impl Tx {
             history.iter().position(|it| (it.line.entry.serial, it.line.entry.issued_ms) == signed);
         let Some(position) = position else {
             // Unless the license was imported, the portal signed this revision and lost it.
-            let last = history.last().filter(|_| history[0].package.is_some());
+            let last = history.last().filter(|_| history[0].firm_key_id.is_some());
             let last = last.ok_or_else(|| not_imported(receipt))?;
             let is_new = serial >= last.line.entry.serial && last.lost < Some(signed);
             if is_new {

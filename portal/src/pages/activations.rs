@@ -33,6 +33,9 @@ pub(super) fn table(visit: &Visit, sites: List<Activation>) -> Table {
 fn row(site: &Activation) -> Value {
     let mut row = json!(site);
     row["name"] = name(site).into();
+    if site.account.is_some() {
+        row["kind"] = "hosted".into();
+    }
     row["copies"] = json!(Some(site.copies.len()).filter(|count| *count > 1));
     if !site.is_in_use() {
         row["delivery"] = Value::Null;
@@ -53,7 +56,10 @@ pub(super) async fn show(visit: Visit) -> Reply {
         View::new(&visit, &format!("{} for {} on {}", ticket.item, ticket.customer, name(&site)));
     view.facts.push(("Activation", facts(&row(&site), FACTS.iter().copied())));
     let is_local = site.kind.is_local();
-    let (on_site, is_seen) = (ticket.terms.hosted.is_none(), tx.sees_site(&site).await?);
+    let (on_site, is_seen) = (
+        site.account.is_none() && (ticket.terms.hosted.is_none() || !site.is_in_use()),
+        tx.sees_site(&site).await?,
+    );
     let has_borrows = ticket.borrowed.iter().any(|it| it.activation_id == site.id);
     let may_free = on_site
         && (site.is_in_use() || has_borrows)

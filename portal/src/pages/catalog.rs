@@ -42,7 +42,7 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
             editor.initial["royalty"] = amount.replace(',', "").split(' ').next().into();
         }
     }
-    editor.fixed = json!({"unrestricted": false});
+    editor.fixed = json!({"unrestricted": false, "public_trial": false});
     editor.explanation = "The terms here are the defaults of a new ticket. A seller may change \
         only those that have allowed values, such as `5, 30, 60..90, none` or `any`."
         .into();
@@ -53,6 +53,8 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
         Field::new(Kind::Number, "code", "Product code").hint("Assigned if left empty"),
         Field::text("royalty", "Royalty").hint("Per device or unit, such as 1.50"),
         Field::text("currency", "Currency").hint("Such as EUR"),
+        Field::new(Kind::Flag, "public_trial", "Public trial")
+            .hint("Any machine gets this item once, without a ticket"),
         Field::new(Kind::Flag, "archived", "Archived").hint("Stops sales, but not renewals"),
     ];
     editor.add("", fields);

@@ -57,6 +57,19 @@ pub(super) async fn customer(visit: Visit) -> Reply {
     visit.commit(tx, &path(&ticket), "Transferred the ticket. It has a new code.").await
 }
 
+pub(super) async fn place(visit: Visit) -> Reply {
+    let (mut tx, ticket, mut editor) = open(&visit, "Change the place of").await?;
+    (editor.button, editor.initial) = ("Change place", json!({"place": ticket.terms.place()}));
+    editor.explanation =
+        "The ticket is in one place at a time. Hosted seats end at once. On a server \
+                          or a machine, deactivate it first."
+            .into();
+    editor.add("", vec![Field::text("place", "Place").among(ticket.terms.places.iter().flatten())]);
+    let input = editor.input()?;
+    editor.check(tx.change_place(ticket.id, input).await)?;
+    visit.commit(tx, &path(&ticket), "Saved the place. The command below starts using it.").await
+}
+
 pub(super) async fn code(visit: Visit) -> Reply {
     let (mut tx, ticket, editor) = open(&visit, "New code for").await?;
     let effect = match ticket.terms.hosted {

@@ -29,6 +29,8 @@ pub(super) enum Kind {
     Boolean,
     /// Lines of `name = value`.
     Pairs,
+    /// The same with numbers.
+    Prices,
     Password,
     File,
 }
@@ -76,12 +78,12 @@ fn map_dates(list: &str, convert: impl Fn(&str) -> Option<String>) -> String {
 }
 
 /// A name that is repeated or has no `=` gets no value, for validation to refuse.
-fn parse_pairs(lines: &str) -> Value {
+fn parse_pairs(lines: &str, read: fn(&str) -> Value) -> Value {
     let mut pairs = json!({});
     for line in lines.lines().filter(|line| !line.trim().is_empty()) {
         let (name, value) = line.split_once('=').unwrap_or((line, ""));
         let entry = &mut pairs[name.trim()];
-        *entry = if entry.is_null() { value } else { "" }.into();
+        *entry = read(if entry.is_null() { value.trim() } else { "" });
     }
     pairs
 }
@@ -141,7 +143,10 @@ impl Field {
             Kind::Number => text.trim().parse::<i64>().map_or(json!(text), Value::from),
             Kind::Flag => json!(true),
             Kind::Boolean => text.parse::<bool>().map_or(json!(text), Value::from),
-            Kind::Pairs => parse_pairs(text),
+            Kind::Pairs => parse_pairs(text, |it| json!(it)),
+            Kind::Prices => {
+                parse_pairs(&text.to_lowercase(), |it| json!(it.parse::<u32>().unwrap_or(0)))
+            }
             Kind::Password => json!(text),
             Kind::LastDay if initial.as_str().is_some_and(|it| last_days(it) == *text) => {
                 initial.clone()
@@ -149,7 +154,13 @@ impl Field {
             Kind::LastDay => json!(exclusive_ends(text)),
             _ => json!(text.trim()),
         });
-        if self.multiple { values.collect() } else { values.next().unwrap_or_default() }
+        // A term without any value is absent.
+        let is_absent = self.values.is_empty() && self.name.contains('.');
+        if self.multiple && !is_absent {
+            values.collect()
+        } else {
+            values.next().unwrap_or_default()
+        }
     }
 }
 
@@ -218,7 +229,9 @@ impl<'a> Editor<'a> {
                 (None, Value::Array(items)) => items.iter().map(text).collect(),
                 (None, Value::String(ends)) if field.kind == Kind::LastDay => vec![last_days(ends)],
                 (None, Value::Bool(flag)) if field.kind == Kind::Boolean => vec![flag.to_string()],
-                (None, Value::Object(pairs)) if field.kind == Kind::Pairs => {
+                (None, Value::Object(pairs))
+                    if matches!(field.kind, Kind::Pairs | Kind::Prices) =>
+                {
                     vec![
                         pairs.iter().map(|(name, it)| format!("{name} = {}\n", text(it))).collect(),
                     ]

@@ -5,8 +5,9 @@ use serde_json::json;
 use super::editor::{Editor, Field, Kind, menu};
 use super::view::{Labels, Table, View, facts};
 use super::visit::{Reply, Visit};
+use crate::db::Tx;
 use crate::domain::List;
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::hosting::Holders;
 use crate::reports::Filter;
 
@@ -57,20 +58,9 @@ pub(super) async fn show(visit: Visit) -> Reply {
         Err(Error::Conflict(why)) => view.errors.push(why),
         Err(error) => return Err(error.into()),
     }
-    let mut tx = visit.begin().await?;
-    let from = Some(tx.today().plus(-USAGE_DAYS).to_string());
-    let mut selection = Filter { from, ..Filter::default() }.check()?;
-    selection.customer_id = Some(account.customer_id);
-    let usage = List { items: tx.usage(&selection).await?.objects().collect(), next: None };
-    let columns = &[
-        ("Product", "product"),
-        ("Leases", "leases"),
-        ("Most seats at once", "peak_seats"),
-        ("Seat seconds", "seat_seconds"),
-        ("Units", "units"),
-    ];
+    let usage = recent_usage(&visit, &mut visit.begin().await?, account.customer_id, None).await?;
     let own = |path| format!("{path}?customer_id={}", account.customer_id);
-    view.table(Table::new(&visit, usage, columns, "").titled("Usage in the last 30 days"))
+    view.table(usage.titled("Usage in the last 30 days"))
         .action(true, "Devices", &own("/devices"))
         .action(actor.is_vendor(), "Sync", &format!("/accounts/{id}/sync"))
         .action(actor.is_admin(), "Move", &format!("/accounts/{id}/move"))
@@ -80,6 +70,26 @@ pub(super) async fn show(visit: Visit) -> Reply {
             &format!("/accounts/{id}/root"),
         )
         .reply()
+}
+
+pub(super) async fn recent_usage(
+    visit: &Visit,
+    tx: &mut Tx,
+    customer: i64,
+    ticket: Option<i64>,
+) -> Result<Table> {
+    let from = Some(tx.today().plus(-USAGE_DAYS).to_string());
+    let mut selection = Filter { from, ..Filter::default() }.check()?;
+    (selection.customer_id, selection.ticket_id) = (Some(customer), ticket);
+    let usage = List { items: tx.usage(&selection).await?.objects().collect(), next: None };
+    let columns = &[
+        ("Product", "product"),
+        ("Leases", "leases"),
+        ("Most seats at once", "peak_seats"),
+        ("Seat seconds", "seat_seconds"),
+        ("Units", "units"),
+    ];
+    Ok(Table::new(visit, usage, columns, ""))
 }
 
 pub(super) async fn change_root(visit: Visit) -> Reply {

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 
-use super::editor::Kind::{self, Boolean, Flag, LastDay, Number, Text};
+use super::editor::Kind::{self, Boolean, Flag, LastDay, Number, Pairs, Prices, Text};
 use super::editor::{Editor, Field, last_days};
 use super::view::text;
-use crate::domain::{Hosted, Hosting, PeriodEnd, Product, SeatCounting};
+use crate::domain::{Binding, Hosted, Hosting, PeriodEnd, Place, Product, SeatCounting};
 
 /// Name, kind, label and hint.
 type Term = (&'static str, Kind, &'static str, &'static str);
@@ -33,6 +33,7 @@ pub(super) const TERMS: &[Term] = &[
     ("devices", Number, "Devices", "A production quota"),
     ("years", Number, "Years in a period", "By default 1"),
     ("moves", Number, "Moves", "How often the customer may move it alone; by default 1"),
+    ("binding", Text, "Binding", "To a machine's hardware; by default medium"),
     ("contact_every", Text, "Contact every", "For a machine or drive, such as 30d"),
     ("copies", Number, "Copies", "How many clones of a machine may run; by default any number"),
     ("development", Flag, "Development quota", "Its devices are not invoiced"),
@@ -56,6 +57,9 @@ pub(super) const TERMS: &[Term] = &[
     ("devices_per_user", Number, "Machines per user", ""),
     ("overdraft", Number, "Overdraft", "Seats beyond the limit"),
     ("emergencies", Number, "Emergency starts", ""),
+    ("places", Text, "Places", "Where the customer may take the ticket"),
+    ("fields", Pairs, "Custom fields", "Signed; one on each line, such as max_channels = 16"),
+    ("prices", Prices, "Token prices", "The seats that a product takes, such as cad = 10"),
 ];
 
 /// `rule` is what the product allows. A plain list of values becomes a menu.
@@ -65,12 +69,15 @@ pub(super) fn field(prefix: &str, term: &Term, rule: Option<&String>) -> Field {
     let rule = rule.filter(|rule| rule.split(',').all(|it| it.trim() != "any"));
     let rule = rule.map(|rule| if kind == LastDay { last_days(rule) } else { rule.clone() });
     match (name, rule) {
+        ("places", _) => field.among(Place::ALL).multiple(),
+        ("fields" | "prices", _) => field,
         (_, Some(rule)) if kind == Flag || rule.contains("..") => {
             field.hint(&format!("Allowed: {rule}"))
         }
         (_, Some(rule)) => field.among(rule.split(',').map(str::trim).filter(|it| *it != "none")),
         ("counting", None) => field.among(SeatCounting::ALL),
         ("hosting", None) => field.among(Hosting::ALL),
+        ("binding", None) => field.among(Binding::ALL),
         ("hosted", None) => field.among(Hosted::ALL),
         ("subscription", None) => field.among(PeriodEnd::ALL),
         _ if kind == Boolean => field.among([true, false]),

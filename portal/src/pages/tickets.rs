@@ -70,7 +70,8 @@ pub(super) async fn list(visit: Visit) -> Reply {
         let path = visit.with("status", &status.to_string());
         view.tabs.push((status.to_string(), path, visit.filter.status == Some(*status)));
     }
-    view.action(true, "Upload receipt or report", "/upload")
+    view.action(visit.actor.is_vendor(), "Public trials", "/trials")
+        .action(true, "Upload receipt or report", "/upload")
         .action(may_sell(&visit.actor), "New ticket", "/tickets/new")
         .reply()
 }
@@ -96,7 +97,9 @@ pub(super) async fn show(visit: Visit) -> Reply {
         view.copies.push((caption, ticket.activation_command(visit.site.address())));
     }
     let is_leaving = in_use.iter().any(|it| it.state == ActivationState::Leaving);
-    if is_leaving && !is_hosted {
+    if !is_hosted && in_use.iter().any(|it| it.account.is_some()) {
+        view.notes.push("The hosted seats are ending. Reload this page in a moment.".into());
+    } else if is_leaving && !is_hosted {
         let steps = "This ticket is moving. Run `trine license sync` on its cluster, or download and \
                      install the license there and upload the receipt. Then activate it elsewhere.";
         view.notes.push(steps.into());
@@ -116,7 +119,13 @@ pub(super) async fn show(visit: Visit) -> Reply {
     view.facts.push(("Terms", facts(&ticket.terms, terms)));
     view.metadata.clone_from(&ticket.metadata);
     if is_local || sites.items.len() > in_use.len() {
-        let title = if is_local { "Machines" } else { "Clusters" };
+        let title = if ticket.terms.places.is_some() {
+            "Activations"
+        } else if is_local {
+            "Machines"
+        } else {
+            "Clusters"
+        };
         view = view.table(activations::table(&visit, sites).titled(title));
     }
     if !periods.items.is_empty() {
@@ -132,6 +141,11 @@ pub(super) async fn show(visit: Visit) -> Reply {
     if let Some(cluster) = cluster.filter(|_| ticket.cluster.is_some()) {
         view =
             view.table(Table::of_report(&tx.revisions(cluster).await?).titled("Issued licenses"));
+    }
+    if cluster.is_some() && !is_hosted {
+        let usage =
+            super::hosting::recent_usage(&visit, &mut tx, ticket.customer_id, Some(id)).await?;
+        view = view.table(usage.titled("Usage that the server reported in the last 30 days"));
     }
     let may_move = cluster.is_some()
         && !is_hosted
@@ -177,6 +191,7 @@ fn with_actions<'a>(
         .action(on_cluster && ticket.cluster.is_some(), "Download license", &at("license"))
         .action(on_cluster && ticket.delivery == Delivery::Issued, "Upload receipt", "/upload")
         .action(may_move, "Move", &at("move"))
+        .action(valid && terms.places.is_some() && actor.is_manager(), "Change place", &at("place"))
         .action(may_refill && !counts && allows_emergency, "Allow emergency", &at("refill"))
         .grouped("Installation")
         .action(may_change, "Change item", &at("item"))
@@ -195,6 +210,11 @@ fn with_actions<'a>(
         .action(may_cancel && is_canceled, "Resume subscription", &at("resume"))
         .action(may(Right::Create) && awaits_payment, "Renew", &at("renew"))
         .action(may_refill && counts, "Refill", &at("refill"))
+        .action(
+            may_change && actor.is_vendor() && terms.trial_days.is_some(),
+            "Extend trial",
+            &at("extend"),
+        )
         .action(may_change, "Change terms", &at("terms"))
         .action(actor.is_manager(), "Assign", &at("assign"))
 }

@@ -167,7 +167,10 @@ impl Cell {
     fn new(field: &str, record: &Value) -> Self {
         let text = field_text(field, record);
         let class = match (field, text.as_str()) {
-            ("status" | "delivery" | "state", "active" | "confirmed" | "delivered") => "badge good",
+            (
+                "status" | "delivery" | "state",
+                "active" | "confirmed" | "delivered" | "converted",
+            ) => "badge good",
             (
                 "status" | "delivery" | "state",
                 "canceled" | "issued" | "leaving" | "moving" | "pending",
@@ -202,6 +205,10 @@ fn field_text(field: &str, record: &Value) -> String {
     match (field, value.as_str()) {
         ("expiration" | "maintenance_until", Some(end)) => {
             parse_date(end).map_or_else(|_| end.to_owned(), show_end)
+        }
+        ("fields" | "prices", _) => {
+            let pairs = value.as_object().into_iter().flatten();
+            Vec::from_iter(pairs.map(|(name, it)| format!("{name} = {}", text(it)))).join(", ")
         }
         ("offline_stations", _) if value == false => "no".into(),
         ("ends_on", Some(day)) => format!("{day} UTC"),

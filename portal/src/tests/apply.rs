@@ -21,7 +21,7 @@ use super::time::{is_leap_free, show_day};
 use super::vendor::{STAFF, Vendor};
 use super::world::{CLONES, FIRM, World, promise};
 
-const SALES_MAX: usize = 5;
+pub(super) const SALES_MAX: usize = 5;
 
 impl World {
     /// Returns the sales that it touched, or `None` if it did not apply or was refused.
@@ -50,12 +50,14 @@ impl World {
             | Revoke(it)
             | ChangeItem(it)
             | Transfer(it)
+            | Extend(it, _)
             | NewCode(it)
             | Assign(it, _) => {
                 let sale = pick(&known, it)?;
                 self.change(sale, step).await.map(|()| vec![sale])?
             }
             Activate(it, _)
+            | Replace(it, _)
             | Deactivate(it, _)
             | Free(it, _)
             | Move(it)
@@ -64,6 +66,8 @@ impl World {
                 let sale = pick(&known, it)?;
                 self.use_ticket(sale, step).await.map(|()| vec![sale])?
             }
+            PublicTrial(site) => vec![self.public_trial(site).await?],
+            Relocate(it, kind) => vec![self.relocate(pick(&known, it)?, kind).await?],
             ImportAgain(it) => {
                 let sale = pick(&known, it)?;
                 let file = File(self.model.sales[sale].file.clone()?.into());
@@ -98,7 +102,7 @@ impl World {
             (self.tickets.len(), Sale::new(kind, plan, customer, &extras, self.model.today));
         (index < SALES_MAX).then_some(())?;
         self.start_vendor(sale.vendor()).await;
-        if sale.is_hosted() && self.hosting.is_empty() {
+        if (sale.is_hosted() || sale.has_places) && self.hosting.is_empty() {
             self.add_hosting_cluster().await;
             if self.backup.is_some() {
                 self.back_up().await;
@@ -114,6 +118,14 @@ impl World {
         (terms["seats"], terms["units"]) = (json!(sale.terms.seats), json!(sale.terms.units));
         (terms["feature_map"], terms["trial_days"]) =
             (json!(1 << index), json!(sale.terms.trial_days));
+        terms["fields"] = json!({"sale": index.to_string()});
+        terms["prices"] = json!(sale.has_prices.then(|| json!({"solver": 2})));
+        terms["binding"] = json!(sale.is_tight.then_some("tight"));
+        if sale.has_places {
+            terms["places"] = json!(["hosted", "server", "machine"]);
+            (terms["borrow"], terms["moves"], terms["machines"]) =
+                (json!("60d"), json!(moves), Value::Null);
+        }
         if sale.needs_contact {
             (terms["contact_every"], terms["copies"]) =
                 (json!(format!("{CONTACT_DAYS}d")), json!(1));
@@ -175,6 +187,10 @@ impl World {
                 sale.terms.end = Some(today + days);
                 ("PATCH ", json!({"terms": {"expiration": show_day(today + days)}}))
             }
+            Extend(_, days) => {
+                sale.terms.trial_days = Some(sale.terms.trial_days? + days);
+                ("POST /extend", json!({"days": days}))
+            }
             Refill(_) => {
                 sale.terms.units = Some(sale.terms.units? + 400);
                 ("POST /refill", json!({"units": 400}))
@@ -216,7 +232,7 @@ impl World {
                 ("POST /item", json!({"product_id": sale.item + 1, "terms": terms}))
             }
             Transfer(_) => {
-                (sale.customer, sale.holder) = (1 - sale.customer, Holder::Nobody);
+                (sale.customer, sale.holder) = ((sale.customer == 0).into(), Holder::Nobody);
                 ("POST /customer", json!({"customer_id": sale.customer + 1}))
             }
             NewCode(_) => ("POST /code", none),
@@ -239,7 +255,18 @@ impl World {
         let is_payment = matches!(step, Renew(_) | PayThrough(..)) && sale.plan == Plan::Paid;
         let must = was_valid && (is_payment || matches!(step, Refill(_)));
         promise!(P1, outcome.is_ok() || !must, "a payment is refused: {outcome:?}");
-        outcome.ok()?;
+        let days = outcome.ok()?["terms"]["trial_days"].as_i64();
+        if let Extend(_, added) = step {
+            // An ended trial also gets the days that have passed.
+            let least = sale.terms.trial_days.max(sale.first_use.map(|it| today - it + added));
+            promise!(P1, days >= least, "an extension is too short: {days:?}");
+            promise!(
+                P2,
+                days <= least.max(Some(today + 1 + added)),
+                "an extension is too long: {days:?}"
+            );
+            sale.terms.trial_days = days;
+        }
         self.was_transferred |= matches!(step, Transfer(_));
         if matches!(step, Transfer(_) | NewCode(_) | Assign(..)) {
             self.model.end_code(index);
@@ -332,9 +359,7 @@ impl World {
                 (!self.clones.contains_key(&machine)).then_some(())?;
                 for copy in (1..=CLONES).map(|copy| self.home(machine, copy).join("local")) {
                     std::fs::create_dir_all(&copy).unwrap();
-                    for file in self.home(machine, 0).join("local").read_dir().unwrap().flatten() {
-                        let _ = std::fs::copy(file.path(), copy.join(file.file_name()));
-                    }
+                    self.copy_store(machine, &copy);
                 }
                 self.clones.insert(machine, Vec::new());
             }
@@ -449,7 +474,7 @@ impl World {
         let (path, mut found) =
             (format!("tickets/{}/activations", self.tickets[sale]["id"]), BTreeMap::new());
         for activation in self.seller(sale).list(STAFF, &path).await {
-            if activation["ended_at"].is_null() {
+            if activation["ended_at"].is_null() && activation["account"].is_null() {
                 let mut site =
                     activation["name"].as_str().and_then(|it| it["machine-".len()..].parse().ok());
                 for (number, server) in
@@ -475,7 +500,8 @@ fn as_csv(index: usize, sale: &Sale, mut row: Value) -> String {
     row["item"] = format!("item-{}", sale.item).into();
     row["user"] = json!((sale.holder != Holder::Nobody).then_some("person-0@example.com"));
     row["paid_through"] = json!(row.get("subscription").map(|_| show_day(sale.paid)));
-    let cells = row.as_object().unwrap().iter().map(|it| (it.0.as_str(), crate::table::text(it.1)));
+    let quoted = |it| format!("\"{}\"", crate::table::text(it).replace('"', "\"\""));
+    let cells = row.as_object().unwrap().iter().map(|it| (it.0.as_str(), quoted(it.1)));
     let (names, values): (Vec<_>, Vec<_>) = cells.unzip();
     format!("{}\n{}", names.join(","), values.join(","))
 }

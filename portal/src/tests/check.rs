@@ -11,16 +11,17 @@ use trine_client::{Client, Options};
 
 use super::model::{CONTACT_DAYS, SERVERS};
 use super::steps::Kind;
+use super::switching::check_tokens;
 use super::vendor::STAFF;
 use super::world::{CLONES, World, promise};
 
 impl World {
     pub(super) async fn check(&mut self) {
         for sale in 0..self.tickets.len() {
-            match self.model.sales[sale].is_hosted() {
-                true => self.check_devices(sale).await,
-                false => self.check_sites(sale).await,
+            if self.model.sales[sale].is_hosted() || self.model.sales[sale].has_places {
+                self.check_devices(sale).await;
             }
+            self.check_sites(sale).await;
             if !self.model.sales[sale].is_lost {
                 self.check_ticket(sale).await;
             }
@@ -33,7 +34,7 @@ impl World {
 
     /// Takes up to `most` seats of a sale's license, and gives them back. With `must_call`, it
     /// also checks that a remote function runs, or that it does not.
-    async fn count(
+    pub(super) async fn count(
         &mut self,
         client: &Client,
         sale: usize,
@@ -47,6 +48,13 @@ impl World {
                 self.attempt(async || client.acquire("cad").features(1 << sale).send().await).await;
             let Ok(seat) = seat.map_err(|error| self.refusal = error) else { break };
             self.licenses.insert(seat.grant().license.clone(), sale);
+            let details = seat.details();
+            promise!(
+                P6,
+                details.fields.get("sale") == Some(&sale.to_string()),
+                "a license lacks its fields"
+            );
+            self.licensee = details.licensee;
             seats.push(seat);
         }
         if let Some((seat, must_call)) = seats.first().zip(must_call) {
@@ -64,6 +72,9 @@ impl World {
         for seat in seats {
             seat.release().await.unwrap();
         }
+        if self.model.sales[sale].has_prices && count < most {
+            check_tokens(client, sale, count).await;
+        }
         count
     }
 
@@ -77,7 +88,7 @@ impl World {
             let is_trial = sale.terms.trial_days.is_some();
             let calls = self.model.offline.contains(&site) && !sale.is_lost && !is_trial;
             let must_call = calls.then_some(sale.is_valid(today) && place.is_active);
-            let client = self.client(index, site).await;
+            let client = self.client_at(index, site, false).await;
             let seats = self.count(&client, index, allowed.end() + 1, must_call).await;
             let what =
                 format!("site {site} grants {seats} seats of ticket {index}, not {allowed:?}");
@@ -93,6 +104,10 @@ impl World {
                 seats <= *allowed.end() || may_be_older,
                 "a site has too many seats: {what}"
             );
+            if seats > 0 {
+                self.check_licensee(index, place.customer);
+                self.check_binding(index, site).await;
+            }
             if place.is_active && place.held.is_some() && !sale.is_lost && site < SERVERS {
                 self.check_clones(index, site).await;
             }
@@ -131,7 +146,7 @@ impl World {
                 self.model.device_on(machine).is_some_and(|it| self.model.is_entitled(it, index));
             // All of a person's programs share one seat.
             let most = if is_personal || working > 0 { 1 } else { allowed.end() + 1 };
-            let client = self.client(index, machine).await;
+            let client = self.client_at(index, machine, true).await;
             let seats = self.count(&client, index, most, None).await;
             let what =
                 format!("machine {machine} gets {seats} seats of ticket {index}, not {allowed:?}");
@@ -146,6 +161,7 @@ impl World {
             );
             if seats > 0 {
                 working += 1;
+                self.check_licensee(index, self.model.sales[index].customer);
                 self.model.sales[index].first_use.get_or_insert(self.model.today);
                 let listed = self.listed(self.model.device_on(machine).unwrap()).await;
                 promise!(P6, !listed.is_null(), "a device that takes seats is not listed");
@@ -195,7 +211,7 @@ impl World {
         }
         for (&(sale, site), place) in &self.model.places {
             let owner = self.model.sales[sale].customer;
-            if place.customer != owner
+            if ![owner, STAFF].contains(&place.customer)
                 && !self.model.sales[sale].is_lost
                 && !self.model.was_restored
             {

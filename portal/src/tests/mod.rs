@@ -8,6 +8,7 @@ mod restore;
 mod scripts;
 mod sites;
 mod steps;
+mod switching;
 mod time;
 mod vendor;
 mod world;

@@ -42,6 +42,10 @@ pub(super) struct Sale {
     pub machines: usize,
     pub needs_contact: bool,
     pub refills: bool,
+    pub has_prices: bool,
+    pub has_places: bool,
+    pub is_tight: bool,
+    pub is_public_trial: bool,
     /// The file from which it was imported.
     pub file: Option<String>,
     pub is_revoked: bool,
@@ -151,6 +155,9 @@ impl Sale {
             trial_days: (plan == Plan::Trial).then_some(30),
             is_stopped: false,
         };
+        let has_places = extras.contains(&Extra::Places)
+            && plan != Plan::Trial
+            && matches!(kind, Kind::Machine | Kind::Server | Kind::Team);
         let mut sale = Self {
             kind,
             plan,
@@ -161,6 +168,11 @@ impl Sale {
             machines: 1,
             needs_contact: false,
             refills: extras.contains(&Extra::Refills),
+            has_prices: extras.contains(&Extra::Tokens)
+                && matches!(kind, Kind::Server | Kind::Team),
+            has_places,
+            is_tight: false,
+            is_public_trial: false,
             file: None,
             is_revoked: false,
             is_canceled: false,
@@ -170,7 +182,8 @@ impl Sale {
             is_lost: false,
             lacks_records: false,
         };
-        if sale.is_local() {
+        if sale.is_local() && !has_places {
+            sale.is_tight = extras.contains(&Extra::Tight);
             sale.machines += usize::from(extras.contains(&Extra::TwoMachines));
             sale.needs_contact = extras.contains(&Extra::Contact);
         }
@@ -262,7 +275,7 @@ impl Model {
                 !sale.terms.trial_is_over(self.earliest_trial(index, site), self.today)
                     && !self.is_successor(index, site)
             }
-            true => true,
+            true => (borrowed.count() as u64) < sale.terms.seats,
             false => {
                 (borrowed.count() as u64) < sale.terms.seats
                     && sale.terms.units.is_none_or(|units| self.units_used(index, site) < units)
@@ -284,7 +297,8 @@ impl Model {
 
     /// Each of a ticket's machines has its own trial and units. Further ones take over another's.
     fn is_successor(&self, index: usize, site: usize) -> bool {
-        let (sale, others) = (&self.sales[index], self.places_of(index).filter(|it| it.0 != site));
+        let (sale, others) =
+            (&self.sales[index], self.places_of(index).filter(|it| it.0 != site && it.0 < SERVERS));
         let was = self.places.get(&(index, site)).is_some_and(|it| it.is_successor);
         sale.is_local() && (was || others.count() >= sale.machines)
     }
@@ -426,7 +440,9 @@ impl Model {
     /// Each machine has all the units. Servers and accounts share them.
     pub(super) fn units_used(&self, index: usize, site: usize) -> u64 {
         let used = self.used.range((index, 0)..(index + 1, 0));
-        used.filter(|(key, _)| key.1 == site || !self.sales[index].is_local()).map(|it| it.1).sum()
+        used.filter(|(key, _)| key.1 == site || key.1 >= SERVERS || !self.sales[index].is_local())
+            .map(|it| it.1)
+            .sum()
     }
 
     /// Whether the use so far can explain automatic refills up to `total`.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::model::{ACCOUNTS, Sale, Terms};
-use super::steps::{Plan, Step};
+use super::steps::{Kind, Plan, Step};
 use super::time::parse_day;
 use super::vendor::STAFF;
 use super::world::{World, promise};
@@ -68,6 +68,7 @@ impl World {
         let may_be_later = before.plan == Plan::Auto && before.is_canceled;
         if is_witnessed && before.is_valid(today) {
             let end = if may_be_later { after.terms.end } else { before.terms.end };
+            promise!(P1, after.kind == before.kind, "a restore changes the place of a ticket");
             let kept = Terms { end, ..before.terms };
             promise!(P1, after.terms == kept, "a restore changes {kept:?} to {:?}", after.terms);
         } else if is_witnessed
@@ -76,8 +77,8 @@ impl World {
         {
             promise!(P4, !after.is_valid(today), "a restore lifts a suspension or revocation");
         }
-        after.lacks_records |= before.is_local();
-        if !before.is_hosted() {
+        after.lacks_records |= before.is_local() || before.has_places;
+        if !before.is_hosted() || before.has_places {
             let listed = self.activations(index).await;
             for (&(_, site), place) in self.model.places.range_mut((index, 0)..(index + 1, 0)) {
                 let (was, is) = (place.is_active, listed.contains_key(&site));
@@ -110,9 +111,19 @@ impl World {
             if listed["approved"] == false {
                 let sales =
                     (0..self.tickets.len()).filter(|it| self.model.is_entitled(device, *it));
-                let codes = BTreeSet::from_iter(sales);
+                let elsewhere = device
+                    .codes
+                    .iter()
+                    .filter(|it| !self.model.sales[**it].is_hosted() && !device.is_adopted);
+                let codes = BTreeSet::from_iter(sales.chain(elsewhere.copied()));
                 (self.model.devices[index].codes, self.model.devices[index].is_approved) =
                     (codes, false);
+            } else if listed.is_null()
+                && self.model.sales.iter().any(|it| it.has_places && !it.is_hosted())
+            {
+                // Its ticket is in another place, so the cluster has no token for it.
+                let is_idle = (0..self.tickets.len()).all(|it| !self.model.is_entitled(device, it));
+                self.model.devices[index].is_wiped |= is_idle;
             }
         }
     }
@@ -142,7 +153,14 @@ impl World {
 /// A sale as the portal has it.
 fn read(before: &Sale, ticket: &Value, today: i64) -> Sale {
     let (terms, is_revoked) = (&ticket["terms"], ticket["status"] == "revoked");
+    let kind = match terms["hosting"].as_str() {
+        _ if !before.has_places => before.kind,
+        _ if terms["hosted"].is_string() => Kind::Team,
+        Some("server") => Kind::Server,
+        _ => Kind::Machine,
+    };
     let mut sale = Sale {
+        kind,
         terms: Terms {
             seats: terms["seats"].as_u64().unwrap(),
             units: terms["units"].as_u64(),

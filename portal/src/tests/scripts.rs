@@ -117,6 +117,27 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         Activate(0, 0), Activate(1, 1), Activate(2, 0), Renew(1), Transfer(1), ImportAgain(1), Erase(0, 0), ImportAgain(0),
         Days(370),
     ]),
+    ("a public trial outlasts a reinstall, is extended and is bought", &[
+        PublicTrial(0), Days(25), Reinstall(0), PublicTrial(0), Days(9), PublicTrial(0), Extend(0, 9), PublicTrial(1),
+        sell(Machine), Activate(2, 0), Days(40),
+    ]),
+    ("lost machines are replaced within the moves", &[
+        Sell(Machine, Forever, 0, [Tight; 2]), Activate(0, 0), Offline(0), LoseReply(0), Replace(0, 1), Replace(0, 2),
+        Replace(0, 3), sell(Machine), Activate(1, 3),
+    ]),
+    ("units and borrows are counted once in all places", &[
+        Sell(Team, Forever, 0, [Units, Places]), Activate(0, 0), Consume(0, 0, 300), Borrow(0, 0), Relocate(0, Machine),
+        Activate(0, 1), Consume(0, 0, 300), Relocate(0, Server), Activate(0, 0), Consume(0, 0, 300), Move(0),
+        Relocate(0, Team), Consume(0, 0, 300), Consume(0, 0, 100), Days(40),
+    ]),
+    ("a restore keeps a ticket's place", &[
+        Sell(Team, Forever, 0, [Places; 2]), Activate(0, 0), Backup, Relocate(0, Machine), Activate(0, 1), Restore(0, 2),
+        Backup, Relocate(0, Team), Restore(0, 2),
+    ]),
+    ("tokens are sold, borrowed and restored", &[
+        Sell(Server, Paid, 0, [Imported, Tokens]), Sell(Team, Paid, 0, [Tokens; 2]), Activate(0, 0), Activate(1, 0),
+        Backup, Borrow(0, 0), Seats(0, 3), Renew(1), Restore(1, 3), Days(400),
+    ]),
     ("payments and corrections", &[
         Sell(Machine, Paid, 0, [Plain; 2]), Activate(0, 0), PayThrough(0, 729), PayThrough(0, 364),
         Correct(0, 5), Cancel(0), Resume(0), Days(25), PayThrough(0, 90), Revoke(0),

@@ -25,6 +25,7 @@ impl World {
         use Step::*;
         let (sale, ticket) = (self.model.sales[index].clone(), self.tickets[index].clone());
         let (Activate(_, number)
+        | Replace(_, number)
         | Deactivate(_, number)
         | Free(_, number)
         | Borrow(_, number)
@@ -36,6 +37,7 @@ impl World {
         let site = match step {
             Activate(..) if sale.kind == Kind::Server => SERVERS + number % 2,
             Activate(..) => number,
+            Replace(..) => sale.is_local().then_some(number)?,
             _ if sale.is_hosted() => {
                 let devices = self.model.devices.iter().filter(|it| !it.is_wiped);
                 let entitled = devices.filter(|it| self.model.is_entitled(it, index));
@@ -45,10 +47,7 @@ impl World {
         };
         // A lost machine is freed while it is offline.
         if !(sale.is_hosted() || sale.is_local() && matches!(step, Free(..))) {
-            self.clones.remove(&site).inspect(|_| self.remove_clones(site));
-            if self.model.offline.remove(&site) {
-                self.sync(site).await;
-            }
+            self.bring_online(site).await;
         }
         let place = self.model.places.get(&(index, site)).cloned().unwrap_or_default();
         let has_move = ticket["moves_used"].as_u64() < ticket["terms"]["moves"].as_u64();
@@ -63,6 +62,7 @@ impl World {
                 return self.sign_in(site, (sale.customer, person), Some(index)).await;
             }
             Activate(..) => return self.activate(index, site, has_move).await,
+            Replace(..) => return self.replace(index, site, has_move).await,
             _ if sale.is_hosted() || place.may_be_missing => return None,
             Deactivate(..) if sale.is_local() => {
                 let (store, installed) = (self.store(site, 0), place.held.and(Some(())));
@@ -105,6 +105,13 @@ impl World {
         }
         self.model.places.get_mut(&(index, site))?.is_active = false;
         Some(())
+    }
+
+    pub(super) async fn bring_online(&mut self, site: usize) {
+        self.clones.remove(&site).inspect(|_| self.remove_clones(site));
+        if self.model.offline.remove(&site) {
+            self.sync(site).await;
+        }
     }
 
     pub(super) async fn activate(

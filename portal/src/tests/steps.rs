@@ -46,6 +46,11 @@ pub(super) enum Extra {
     TwoMachines,
     /// A contact every 30 days, and one copy of each machine.
     Contact,
+    /// A token pool, in which `solver` takes two seats.
+    Tokens,
+    /// It may be hosted, on a server or on a machine.
+    Places,
+    Tight,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,8 +84,14 @@ pub(super) enum Step {
     ImportAgain(usize),
     Assign(usize, Holder),
     Move(usize),
+    /// Adds days to a trial.
+    Extend(usize, i64),
+    /// Deactivates it, and changes its place.
+    Relocate(usize, Kind),
     // A ticket and a site. A hosted ticket is activated by signing in with its code.
     Activate(usize, usize),
+    /// The same in place of a lost machine.
+    Replace(usize, usize),
     Deactivate(usize, usize),
     Free(usize, usize),
     Consume(usize, usize, u64),
@@ -96,6 +107,7 @@ pub(super) enum Step {
     JoinOrLeave(usize, usize),
     Approve(usize, usize, usize),
     // A machine.
+    PublicTrial(usize),
     SignOut(usize),
     RemoveDevice(usize),
     Reinstall(usize),
@@ -163,7 +175,8 @@ fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, S
     let (seats, days) = (random.random_range(1..4), any(random, &[1, 1, 2, 9, 25, 40, 100, 190]));
     let plan = any(random, &[Forever, Fixed, Trial, Paid, Paid, Auto]);
     let extras = [Plain, Units, Units, Gratis, NoMoves, TwoMachines, Contact, Refills, Imported];
-    let extras = [any(random, &extras), any(random, &extras)];
+    let more = [&extras[..], &[Tokens, Tokens, Places, Places, Places, Tight]].concat();
+    let extras = [any(random, &extras), any(random, &more)];
     let holder = any(random, &[Holder::Nobody, Holder::Person(person), Holder::Group]);
     let shared = (hosted + server).min(1);
     vec![
@@ -188,6 +201,10 @@ fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, S
         (1, ImportAgain(ticket)),
         (3 * hosted, Assign(ticket, holder)),
         (3 * server, Move(ticket)),
+        (2, Extend(ticket, days)),
+        (5, Relocate(ticket, any(random, &[Kind::Machine, Kind::Server, Kind::Team]))),
+        (3 * machine, Replace(ticket, site)),
+        (3 * machine, PublicTrial(site)),
         (6 * (machine + server).min(1), Deactivate(ticket, site)),
         (2 * (machine + server).min(1), Free(ticket, site)),
         (8, Consume(ticket, site, any(random, &[1, 300, 500, 900]))),

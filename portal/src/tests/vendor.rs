@@ -65,7 +65,7 @@ pub(super) struct Vendor {
 pub(super) const STAFF: usize = 2;
 
 impl Vendor {
-    /// With the items 1 and 2, and the customers 1 and 2, each with a group of that id.
+    /// With the items 1 to 3, and the customers 1 and 2, each with a group of that id.
     pub(super) async fn start(dir: PathBuf, firm: u32, time: &Arc<Time>) -> Self {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
@@ -86,7 +86,7 @@ impl Vendor {
         it.new_root(firm).await;
         it.add_key(STAFF, json!({"email": "staff@example.com", "role": "admin"})).await;
         it.must("POST product-groups", json!({"name": "CAD"})).await;
-        for (item, royalty) in [(0, 100), (1, 0)] {
+        for (item, royalty) in [(0, 100), (1, 0), (2, 0)] {
             it.must("POST products", Self::item(item, royalty)).await;
         }
         for (customer, id) in [(0, 1), (1, 2)] {

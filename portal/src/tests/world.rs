@@ -1,7 +1,7 @@
 //! The real vendors, clusters and computers, beside the model. Each starts when it is first needed.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -62,6 +62,8 @@ pub(super) struct World {
     pub licenses: BTreeMap<String, usize>,
     /// Why the last count of seats ended.
     pub refusal: String,
+    /// The name in the license of its seats.
+    pub licensee: String,
     pub was_transferred: bool,
     pub user_ids: BTreeMap<(usize, usize), i64>,
     /// The stores of the model's borrows that are not returned, and the clients that made them.
@@ -96,6 +98,7 @@ impl World {
             tickets: Vec::new(),
             licenses: BTreeMap::new(),
             refusal: String::new(),
+            licensee: String::new(),
             was_transferred: false,
             user_ids: BTreeMap::new(),
             borrowed: Vec::new(),
@@ -141,7 +144,7 @@ impl World {
     }
 
     /// The operating system's id changes with each installation, so no test relies on it.
-    fn traits(machine: usize) -> Vec<Trait> {
+    pub(super) fn traits(machine: usize) -> Vec<Trait> {
         let kinds = [TraitKind::Board, TraitKind::Disk, TraitKind::Network];
         kinds.map(|kind| Trait::new(kind, "serial", format!("{kind:?} of {machine}"))).into()
     }
@@ -150,6 +153,12 @@ impl World {
         let store =
             local::Store::at(self.home(machine, copy).join("local")).clock(self.time.clone());
         store.host(&format!("machine-{machine}"), Self::traits(machine))
+    }
+
+    pub(super) fn copy_store(&self, machine: usize, copy: &Path) {
+        for file in self.home(machine, 0).join("local").read_dir().unwrap().flatten() {
+            let _ = std::fs::copy(file.path(), copy.join(file.file_name()));
+        }
     }
 
     pub(super) fn sign_ins(&self, machine: usize) -> sign_in::Store {
@@ -168,12 +177,16 @@ impl World {
 
     /// The application for a ticket at a machine or server; for a hosted one, on a signed-in machine.
     pub(super) async fn client(&self, sale: usize, site: usize) -> Client {
+        self.client_at(sale, site, self.model.sales[sale].is_hosted()).await
+    }
+
+    pub(super) async fn client_at(&self, sale: usize, site: usize, is_hosted: bool) -> Client {
         let sale = &self.model.sales[sale];
-        let options = if sale.is_hosted() {
+        let options = if is_hosted {
             let dir = self.home(site, 0).join("sign-ins").display().to_string();
             let variable = |name: &str| (name == "TRINE_SIGN_IN_DIR").then(|| dir.clone());
             Options::from_vars_with(variable, None).unwrap().local_licenses(None)
-        } else if sale.is_local() {
+        } else if site < SERVERS {
             Options::without_server().local_licenses(Some(self.store(site, 0)))
         } else {
             self.servers[&site].application()

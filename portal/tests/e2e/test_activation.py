@@ -19,6 +19,7 @@ from threading import Thread
 
 import pytest
 import requests
+from console_browser import http
 from portal_fixtures import Portal, psql, unique
 
 from conftest import TRINE, Cluster, eventually, free_port
@@ -324,6 +325,12 @@ def test_reports_are_sent_on_request_and_billed_once(site, cluster):
 
     (usage,) = api.get("reports/usage", item=metered["item"])["rows"]
     assert (usage["leases"], usage["peak_seats"], usage["units"]) == (1, 3, 7)
+    owner, session = api.user("customer-admin", customer_id=customer["id"]), http()
+    link = api.post(f"users/{owner['id']}/invitation")["path"]
+    session.post(api.portal.url + link, {"password": "a long enough password"})
+    page = session.get(f"{api.portal.url}/tickets/{metered['id']}").text
+    shown = re.sub("<[^>]*>", " ", page.split("Seat seconds")[1].split("</table>")[0]).split()
+    assert shown == ["Units", metered["product"], "1", "3", str(usage["seat_seconds"]), "7"]
     wanted = {"from": day(-1) + "T00:00:00", "productCode": metered["product_code"]}
     row = {"customer": customer["name"], "item": metered["item"], "name": metered["product"]}
     row |= {"user": "", "seconds": usage["seat_seconds"], "success": 1}

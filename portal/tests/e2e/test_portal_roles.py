@@ -92,6 +92,8 @@ def valid_input(route, other):
         "metadata": {"metadata": {}},
         "refill": {"units": 1},
         "assign": {},
+        "extend": {"days": 1},
+        "place": {"place": "server"},
         "/item": {"product_id": other["products"]["id"]},
         "}/customer": customer,
         "renew": {},
@@ -156,7 +158,7 @@ def test_the_vendor_sees_all_customers(portal, other, role):
             assert {reply.status_code for reply in replies} == {403}, route
         elif not re.search(
             "product|upload|(account|device)$|keys/new|resellers/new|license|overview|mail"
-            "|^/(security|import|account/)",
+            "|^/(security|trials|import|account/)",
             route,
         ):
             assert any(reply.ok and shows(reply, other) for reply in replies), route

@@ -206,6 +206,12 @@ typedef struct {
   bool on_drive;
   // The specific cause of the problem, or else its reason; empty if it serves.
   const char *code;
+  // The customer's name; may be empty.
+  const char *licensee;
+  // The vendor's custom fields. Each is a line "name=value" that ends with a newline.
+  const char *fields;
+  // The last valid day in UTC, such as "2027-12-31"; empty for never.
+  const char *valid_through;
 } trine_local_license;
 
 // A log record. Its text may change in any version.
@@ -307,6 +313,12 @@ typedef struct {
   const char *risk;
   // The specific cause of the risk, or else the same as `risk`.
   const char *risk_code;
+  // The customer's name; may be empty.
+  const char *licensee;
+  // The vendor's custom fields. Each is a line "name=value" that ends with a newline.
+  const char *fields;
+  // The last valid day in UTC, such as "2027-12-31"; empty for never.
+  const char *valid_through;
 } trine_seat_info;
 
 // Learns that a seat is overdue or lost. The strings are valid during the call. The loss is also
@@ -483,6 +495,17 @@ void trine_local_free(trine_local *local);
 
 // Redeems a ticket at the "portal", installs its licenses, and saves the portal's address.
 trine_status trine_local_activate(const trine_local *local, const char *ticket);
+
+// Like trine_local_activate(), and frees the machine named `lost` if the ticket has no place left.
+// That uses one of its moves. `lost` may be NULL if the ticket has only one machine.
+trine_status trine_local_replace_machine(const trine_local *local,
+                                         const char *ticket,
+                                         const char *lost);
+
+// Installs a product's public trial from the "portal", or continues it. `email` may be NULL.
+trine_status trine_local_start_trial(const trine_local *local,
+                                     const char *product,
+                                     const char *email);
 
 // Fetches renewals and revocations from the vendor of `product`, or from all if it is NULL.
 trine_status trine_local_sync(const trine_local *local, const char *product);

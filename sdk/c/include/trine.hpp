@@ -307,6 +307,12 @@ class Local {
   void activate(const std::string &ticket) const {
     check(trine_local_activate(get(), detail::text(ticket)));
   }
+  void replace_machine(const std::string &ticket, const std::string &lost = "") const {
+    check(trine_local_replace_machine(get(), detail::text(ticket), detail::text(lost)));
+  }
+  void start_trial(const std::string &product, const std::string &email = "") const {
+    check(trine_local_start_trial(get(), detail::text(product), detail::text(email)));
+  }
   // Contacts the vendor of this product, or all vendors.
   void sync(const std::string &product = "") const {
     check(trine_local_sync(get(), detail::text(product)));

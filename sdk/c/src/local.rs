@@ -49,6 +49,12 @@ pub struct trine_local_license {
     pub on_drive: bool,
     /// The specific cause of the problem, or else its reason; empty if it serves.
     pub code: *const c_char,
+    /// The customer's name; may be empty.
+    pub licensee: *const c_char,
+    /// The vendor's custom fields. Each is a line "name=value" that ends with a newline.
+    pub fields: *const c_char,
+    /// The last valid day in UTC, such as "2027-12-31"; empty for never.
+    pub valid_through: *const c_char,
 }
 
 /// The contents of a file for the vendor, or the result of a remote function.
@@ -103,6 +109,34 @@ pub unsafe extern "C" fn trine_local_activate(
     ticket: *const c_char,
 ) -> trine_status {
     status(|| block(|| get(local)?.activate(unsafe { text("ticket", ticket) }?)).map(drop))
+}
+
+/// Like trine_local_activate(), and frees the machine named `lost` if the ticket has no place left.
+/// That uses one of its moves. `lost` may be NULL if the ticket has only one machine.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn trine_local_replace_machine(
+    local: Option<&trine_local>,
+    ticket: *const c_char,
+    lost: *const c_char,
+) -> trine_status {
+    status(|| {
+        let (ticket, lost) = unsafe { (text("ticket", ticket)?, text_or_empty("lost", lost)?) };
+        block(|| get(local)?.replace_machine(ticket, lost)).map(drop)
+    })
+}
+
+/// Installs a product's public trial from the "portal", or continues it. `email` may be NULL.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn trine_local_start_trial(
+    local: Option<&trine_local>,
+    product: *const c_char,
+    email: *const c_char,
+) -> trine_status {
+    status(|| {
+        let (product, email) =
+            unsafe { (text("product", product)?, text_or_empty("email", email)?) };
+        block(|| get(local)?.start_trial(product, email)).map(drop)
+    })
 }
 
 /// Fetches renewals and revocations from the vendor of `product`, or from all if it is NULL.
@@ -194,6 +228,9 @@ pub extern "C" fn trine_local_status(
             trial: license.trial,
             on_drive: license.on_drive,
             code: buffers.text(license.problem.as_ref().map_or("", |it| it.code())),
+            licensee: buffers.text(&license.licensee),
+            fields: buffers.text(&trine_sdk::field_lines(&license.fields)),
+            valid_through: buffers.text(&license.valid_through().unwrap_or_default()),
         });
         Ok(Some(Box::new(trine_local_licenses { licenses: licenses.collect(), _buffers: buffers })))
     })

@@ -48,7 +48,7 @@ pub unsafe extern "C" fn trine_proof_verify(
         Ok(allocate(|buffers| trine_proof {
             vendor: buffers.text(verified.vendor()),
             license: buffers.text(&terms.license.to_string()),
-            subject: buffers.text(&claim.subject),
+            subject: buffers.text(claim.identity()),
             feature_text: buffers.text(&terms.feature.text),
             feature_map: terms.feature.map,
             license_seats: terms.seats,

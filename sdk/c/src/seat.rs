@@ -72,6 +72,12 @@ pub struct trine_seat_info {
     pub risk: *const c_char,
     /// The specific cause of the risk, or else the same as `risk`.
     pub risk_code: *const c_char,
+    /// The customer's name; may be empty.
+    pub licensee: *const c_char,
+    /// The vendor's custom fields. Each is a line "name=value" that ends with a newline.
+    pub fields: *const c_char,
+    /// The last valid day in UTC, such as "2027-12-31"; empty for never.
+    pub valid_through: *const c_char,
 }
 
 /// Learns that a seat is overdue or lost. The strings are valid during the call. The loss is also
@@ -155,6 +161,9 @@ pub extern "C" fn trine_seat_get_info(
             in_outage,
             risk: buffers.text(status.risk.as_ref().map_or("", |it| it.reason)),
             risk_code: buffers.text(status.risk.map_or("", |it| it.code)),
+            licensee: buffers.text(&details.licensee),
+            fields: buffers.text(&trine_sdk::field_lines(&details.fields)),
+            valid_through: buffers.text(&details.valid_through().unwrap_or_default()),
         }))
     })
 }

@@ -28,4 +28,4 @@ pub use tokio_util::sync::CancellationToken;
 pub use trine_client::borrow::Borrowed;
 pub use trine_client::content::ContentKey;
 pub use trine_client::proof::Verified;
-pub use trine_client::{Holder, Product};
+pub use trine_client::{Holder, Product, field_lines};

@@ -57,6 +57,19 @@ impl Local {
         self.call(|store| async move { store.activate(&ticket, &portal).await })
     }
 
+    /// The same, and frees a lost machine if no place is left. `lost` may be empty.
+    pub fn replace_machine(&self, ticket: &str, lost: &str) -> Result<Task<Vec<License>>> {
+        let (ticket, lost, portal) = (ticket.to_owned(), lost.to_owned(), self.required_portal()?);
+        self.call(|store| async move { store.replace_machine(&ticket, Some(&lost), &portal).await })
+    }
+
+    /// Installs a product's public trial. `email` may be empty.
+    pub fn start_trial(&self, product: &str, email: &str) -> Result<Task<Vec<License>>> {
+        let (product, email, portal) =
+            (product.to_owned(), email.to_owned(), self.required_portal()?);
+        self.call(|store| async move { store.start_trial(&product, Some(&email), &portal).await })
+    }
+
     /// Lists the licenses.
     pub fn status(&self) -> Result<Task<Vec<License>>> {
         self.call(|store| async move { Ok(store.status()) })

@@ -83,4 +83,9 @@ internal sealed unsafe class Fields(nint start)
         _offset = (_offset + sizeof(T) - 1) / sizeof(T) * sizeof(T) + sizeof(T);
         return *(T*)(start + _offset - sizeof(T));
     }
+
+    /// <summary>Reads lines of name=value.</summary>
+    public static Dictionary<string, string> Pairs(string lines) =>
+        lines.Split('\n').Select(line => line.Split(['='], 2)).Where(pair => pair.Length == 2)
+            .GroupBy(pair => pair[0]).ToDictionary(same => same.Key, same => same.First()[1]);
 }

@@ -237,6 +237,14 @@ internal static class Lib
     public static extern int trine_local_activate(nint local, [MarshalAs(Utf8)] string ticket);
 
     [DllImport(Name)]
+    public static extern int trine_local_replace_machine(
+        nint local, [MarshalAs(Utf8)] string ticket, [MarshalAs(Utf8)] string? lost);
+
+    [DllImport(Name)]
+    public static extern int trine_local_start_trial(
+        nint local, [MarshalAs(Utf8)] string product, [MarshalAs(Utf8)] string? email);
+
+    [DllImport(Name)]
     public static extern int trine_local_sync(nint local, [MarshalAs(Utf8)] string? product);
 
     [DllImport(Name)]

@@ -64,6 +64,14 @@ public sealed partial record Local(string? Portal = null)
     public Task ActivateAsync(string ticket, CancellationToken cancellationToken = default) =>
         RunAsync(local => Lib.trine_local_activate(local, Text(ticket)), cancellationToken);
 
+    /// <summary>Activates, and uses a move to free the lost machine of this name, or the only one.</summary>
+    public Task ReplaceMachineAsync(string ticket, string? lost = null, CancellationToken cancellationToken = default) =>
+        RunAsync(local => Lib.trine_local_replace_machine(local, Text(ticket), TextOrNull(lost)), cancellationToken);
+
+    /// <summary>Installs or continues a product's public trial. The email address is optional.</summary>
+    public Task StartTrialAsync(string product, string? email = null, CancellationToken cancellationToken = default) =>
+        RunAsync(local => Lib.trine_local_start_trial(local, Text(product), TextOrNull(email)), cancellationToken);
+
     /// <summary>Lists the installed licenses by product, valid or not.</summary>
     public Task<IReadOnlyList<LocalLicense>> GetLicensesAsync(CancellationToken cancellationToken = default) =>
         GetAsync((local, _) =>

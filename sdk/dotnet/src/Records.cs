@@ -92,8 +92,24 @@ public sealed record LocalLicense(
     /// <summary>The specific cause of the problem, or else its reason.</summary>
     public string? Code { get; init; } = Reason;
 
+    /// <summary>The customer's name; may be empty.</summary>
+    public string Licensee { get; init; } = "";
+
+    /// <summary>The vendor's custom fields.</summary>
+    public IReadOnlyDictionary<string, string> CustomFields
+    {
+        get => Fields.Pairs(FieldLines);
+        init => FieldLines = string.Concat(value.Select(it => $"{it.Key}={it.Value}\n"));
+    }
+
+    /// <summary>The last valid day in UTC; null for never.</summary>
+    public DateTime? ValidThrough => Ends?.UtcDateTime.AddSeconds(-1).Date;
+
+    // Text, so that records with equal fields are equal.
+    private string FieldLines { get; init; } = "";
+
     internal static LocalLicense Read(Fields f) => new(
         f.Text(), f.Text(), f.Text(), f.OptionalText(), f.OptionalText(), f.Int64(), f.Time(), f.Time(),
         Fields.Limit(f.UInt32(), uint.MaxValue), f.Int32(), f.Bool(), f.Bool())
-    { Code = f.OptionalText() };
+    { Code = f.OptionalText(), Licensee = f.Text(), FieldLines = f.Text() };
 }

@@ -51,6 +51,22 @@ public sealed partial record SeatInfo()
     /// <summary>The specific cause of the risk, or else the same as <see cref="Risk"/>.</summary>
     public string? RiskCode { get; init; }
 
+    /// <summary>The customer's name; may be empty.</summary>
+    public string Licensee { get; init; } = "";
+
+    /// <summary>The vendor's custom fields.</summary>
+    public IReadOnlyDictionary<string, string> CustomFields
+    {
+        get => Fields.Pairs(FieldLines);
+        init => FieldLines = string.Concat(value.Select(it => $"{it.Key}={it.Value}\n"));
+    }
+
+    /// <summary>The last valid day in UTC; null for never.</summary>
+    public DateTime? ValidThrough => Ends?.UtcDateTime.AddSeconds(-1).Date;
+
+    // Text, so that records with equal fields are equal.
+    private string FieldLines { get; init; } = "";
+
     private ArraySegment<byte> ProofBytes { get; init; }
 
     /// <summary>The latest verified proof; empty unless a vendor root is pinned.</summary>
@@ -76,5 +92,7 @@ public sealed partial record SeatInfo()
         InOutage = f.Bool(),
         Risk = f.OptionalText(),
         RiskCode = f.OptionalText(),
+        Licensee = f.Text(),
+        FieldLines = f.Text(),
     };
 }

@@ -144,6 +144,8 @@ static trine_status read_chunk(call *c, trine_reader *reader) {
   X(setLocal, "Lss", none, trine_local_set(P(0), P(1), P(2)))                                   \
   X(pinLocal, "Lb", none, trine_local_add_vendor_root(P(0), B(1)))                              \
   X(activate, "Ls", none, trine_local_activate(P(0), P(1)))                                     \
+  X(replaceMachine, "Lss", none, trine_local_replace_machine(P(0), P(1), P(2)))                 \
+  X(startTrial, "Lss", none, trine_local_start_trial(P(0), P(1), P(2)))                         \
   X(sync, "Ls", none, trine_local_sync(P(0), P(1)))                                             \
   X(deactivate, "Ls", none, trine_local_deactivate(P(0), P(1)))                                 \
   X(request, "Lb", file, trine_local_request(P(0), B(1), OUT))                                  \

@@ -1,6 +1,7 @@
 // Converts the library's results to the JavaScript values that src/types.ts describes.
 
 #include <math.h>
+#include <string.h>
 
 #include "addon.h"
 
@@ -51,7 +52,29 @@ static napi_value from_limit(napi_env env, uint64_t limit, uint64_t unlimited) {
 static napi_value from_fields(napi_env env, const field *fields) {
   napi_value object;
   if (napi_create_object(env, &object) != napi_ok) return NULL;
-  for (; fields->key; fields++) napi_set_named_property(env, object, fields->key, fields->value);
+  for (; fields->key; fields++) {
+    if (fields->value) napi_set_named_property(env, object, fields->key, fields->value);
+  }
+  return object;
+}
+
+// NULL, which leaves the property out, for an empty text.
+static napi_value from_label(napi_env env, const char *text) {
+  return *text ? from_text(env, text) : NULL;
+}
+
+static napi_value from_range(napi_env env, const char *start, const char *end) {
+  CREATE(napi_create_string_utf8, start, (size_t)(end - start));
+}
+
+// The same for lines of name=value, which become an object.
+static napi_value from_lines(napi_env env, const char *line) {
+  napi_value object;
+  if (!*line || napi_create_object(env, &object) != napi_ok) return NULL;
+  const char *sign, *end;
+  for (; (sign = strchr(line, '=')) && (end = strchr(sign, '\n')); line = end + 1) {
+    napi_set_property(env, object, from_range(env, line, sign), from_range(env, sign + 1, end));
+  }
   return object;
 }
 
@@ -73,6 +96,9 @@ napi_value from_seat_info(napi_env env, const trine_seat_info *info) {
                 {"featureText", from_text(env, info->feature_text)},
                 {"remaining", from_number(env, info->remaining_ms)},
                 {"ends", from_date(env, info->ends)},
+                {"licensee", from_label(env, info->licensee)},
+                {"fields", from_lines(env, info->fields)},
+                {"validThrough", from_label(env, info->valid_through)},
                 {"trial", from_bool(env, info->trial)},
                 {"overdraft", from_bool(env, info->overdraft)},
                 {"emergency", from_bool(env, info->emergency)},
@@ -136,6 +162,9 @@ napi_value from_license(napi_env env, const trine_local_license *license) {
                 {"seatsUsed", from_number(env, license->seats_used)},
                 {"unitsLeft", from_number(env, license->units_left)},
                 {"ends", from_date(env, license->ends)},
+                {"licensee", from_label(env, license->licensee)},
+                {"fields", from_lines(env, license->fields)},
+                {"validThrough", from_label(env, license->valid_through)},
                 {"contactDue", from_date(env, license->contact_due)},
                 {"trial", from_bool(env, license->trial)},
                 {"onDrive", from_bool(env, license->on_drive)},

@@ -54,6 +54,24 @@ export class Local {
     await this.#start('activate', text('ticket', ticket), abortable(options));
   }
 
+  /** Activates, and uses a move to free the lost machine of this name, or the only one. */
+  async replaceMachine(
+    ticket: string,
+    options: Abortable & { lost?: string | undefined } = {},
+  ): Promise<void> {
+    const { lost, ...control } = check.options(options, { lost: text, signal });
+    await this.#start('replaceMachine', text('ticket', ticket), control, lost);
+  }
+
+  /** Installs or continues a product's public trial. The email address is optional. */
+  async startTrial(
+    product: string,
+    options: Abortable & { email?: string | undefined } = {},
+  ): Promise<void> {
+    const { email, ...control } = check.options(options, { email: text, signal });
+    await this.#start('startTrial', text('product', product), control, email);
+  }
+
   /** Lists the installed licenses, valid or not. */
   async status(options: Abortable = {}): Promise<LocalLicense[]> {
     return this.#start('status', undefined, abortable(options));
@@ -85,7 +103,12 @@ export class Local {
     return this.#start('deactivateOffline', text('product', product));
   }
 
-  async #start<T>(operation: string, argument: Argument, control?: Control): Promise<T> {
+  async #start<T>(
+    operation: string,
+    argument: Argument,
+    control?: Control,
+    second?: Argument,
+  ): Promise<T> {
     forwardLog();
     const local = run<Handle>('newLocal');
     for (const root of this.#roots) run('pinLocal', local, root);
@@ -93,7 +116,7 @@ export class Local {
     for (const [key, value] of Object.entries(this.#settings)) {
       await start('setLocal', [local, check.settingName(key), value]);
     }
-    return start(operation, [local, argument], control);
+    return start(operation, [local, argument, second], control);
   }
 }
 

@@ -101,7 +101,7 @@ export interface Features {
 }
 
 /** A snapshot of a seat. */
-export interface SeatInfo extends Features {
+export interface SeatInfo extends Features, Labels {
   /** The product, in lower case. */
   product: string;
   /** The product in the vendor's spelling. */
@@ -127,6 +127,16 @@ export interface SeatInfo extends Features {
   riskCode: string | null;
   /** The latest proof, if the client has a `vendorRoot`. */
   proof: Buffer | null;
+}
+
+/** What a license tells its user. Each is absent if the license lacks it. */
+export interface Labels {
+  /** The customer's name. */
+  licensee?: string;
+  /** The vendor's custom fields. */
+  fields?: Record<string, string>;
+  /** The last valid day in UTC, such as `2027-12-31`. */
+  validThrough?: string;
 }
 
 /** What a verified proof states. */
@@ -187,7 +197,7 @@ export interface Holder {
 }
 
 /** A node-locked license, for display. */
-export interface LocalLicense {
+export interface LocalLicense extends Labels {
   /** Empty for a file that is damaged. */
   product: string;
   license: string;

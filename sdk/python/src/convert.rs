@@ -68,6 +68,8 @@ pub(crate) fn info(py: Python<'_>, info: Info) -> Object {
     dataclass! { py, SeatInfo {
         product: grant.product,
         display_name: details.display_name,
+        licensee: details.licensee,
+        fields: details.fields,
         license: grant.license,
         count: details.count,
         token: grant.token,
@@ -90,7 +92,7 @@ pub(crate) fn proof(py: Python<'_>, proof: &Verified) -> Object {
         license_seats: Some(proof.terms().seats).filter(|seats| *seats > 0),
         feature_map: proof.terms().feature.map,
         feature_text: &proof.terms().feature.text,
-        subject: &proof.claim().subject,
+        subject: proof.claim().identity(),
         token: proof.claim().token,
         data: proof.as_bytes(),
     }}
@@ -133,6 +135,8 @@ pub(crate) fn local_license(py: Python<'_>, license: License) -> Object {
         product: license.product,
         license: license.license,
         vendor: license.vendor,
+        licensee: license.licensee,
+        fields: license.fields,
         seats: license.seats,
         seats_used: license.seats_used,
         units_left: license.units_left,

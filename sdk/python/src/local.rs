@@ -28,6 +28,14 @@ impl Local {
         Task::new(self.0.activate(ticket), licenses)
     }
 
+    fn replace_machine(&self, ticket: &str, lost: Option<&str>) -> PyResult<Task> {
+        Task::new(self.0.replace_machine(ticket, lost.unwrap_or("")), licenses)
+    }
+
+    fn start_trial(&self, product: &str, email: Option<&str>) -> PyResult<Task> {
+        Task::new(self.0.start_trial(product, email.unwrap_or("")), licenses)
+    }
+
     fn status(&self) -> PyResult<Task> {
         Task::new(self.0.status(), licenses)
     }

@@ -64,6 +64,10 @@ public final class Main {
     try {
       return switch (words[0]) {
         case "acquire" -> acquire(words);
+        case "labels" -> {
+          var info = seat().info();
+          yield List.of(info.licensee(), info.fields().get(words[1]), info.validThrough().get());
+        }
         case "info" -> {
           var info = seat().info();
           yield List.of(
@@ -134,6 +138,8 @@ public final class Main {
       case "extend" -> client.extendBorrowed(words[1], millis(words[2]));
       case "return" -> client.returnBorrowed(words[1]);
       case "activate" -> local.withPortal(words[1]).activate(words[2]);
+      case "trial" -> local.withPortal(words[1]).startTrial(words[2], words[3]);
+      case "replace" -> local.withPortal(words[1]).replaceMachine(words[2], null);
       case "sync" -> local.sync();
       case "deactivate" -> local.deactivate(words[1]);
       case "request" -> Files.write(Path.of(words[2]), local.request(read(words[1])));

@@ -81,6 +81,8 @@ internal sealed class Commands : IProgress<QueuePosition>
             case ["info"]:
                 var info = Seat.Info;
                 return [info.Product, info.Count, info.Token, info.FeatureMap, info.FeatureText, info.Borrowed ? 1 : 0];
+            case ["labels", var name]:
+                return [Seat.Info.Licensee, Seat.Info.CustomFields[name], $"{Seat.Info.ValidThrough:yyyy-MM-dd}"];
             case ["risk"]:
                 return [Seat.Info.Risk ?? "", Seat.Info.RiskCode ?? ""];
             case ["pin", var root]:
@@ -155,6 +157,8 @@ internal sealed class Commands : IProgress<QueuePosition>
         ["extend", var product, var period] => Client.ExtendBorrowedAsync(product, Millis(period), token),
         ["return", var product] => Client.ReturnBorrowedAsync(product, token),
         ["activate", var portal, var ticket] => (Local with { Portal = portal }).ActivateAsync(ticket, token),
+        ["trial", var portal, var product, var email] => new Local(portal).StartTrialAsync(product, email, token),
+        ["replace", var portal, var ticket] => new Local(portal).ReplaceMachineAsync(ticket, null, token),
         ["sync"] => Local.SyncAsync(null, token),
         ["deactivate", var product] => Local.DeactivateAsync(product, token),
         ["install", var file] => Local.InstallAsync(File.ReadAllBytes(file), token),

@@ -138,6 +138,11 @@ static Words run(const Words &w) {
     auto info = seat().info();
     return {info->product, to_string(info->count), to_string(info->token),
             to_string(info->feature_map), info->feature_text, to_string(int{info->borrowed})};
+  } else if (command == "labels") {
+    auto info = seat().info();
+    string rest = info->fields;
+    rest.erase(0, rest.find(w[1] + "=") + w[1].size() + 1);
+    return {info->licensee, rest.substr(0, rest.find('\n')), info->valid_through};
   } else if (command == "risk") {
     auto info = seat().info();
     return {info->risk, info->risk_code};
@@ -174,6 +179,8 @@ static Words run(const Words &w) {
     auto borrowed = make<trine_borrowed>(trine_borrowed_check, w[2].c_str(), root.data(), root.size());
     return {to_string(borrowed->count)};
   } else if (command == "activate") local.set("portal", w[1]).activate(w[2]);
+  else if (command == "trial") local.set("portal", w[1]).start_trial(w[2], w[3]);
+  else if (command == "replace") local.set("portal", w[1]).replace_machine(w[2]);
   else if (command == "sync") local.sync();
   else if (command == "deactivate") local.deactivate(w[1]);
   else if (command == "request") {

@@ -55,6 +55,9 @@ func execute(ctx context.Context, command string, words []string) ([]any, error)
 		it := seats[0].Info()
 		borrowed := map[bool]int{true: 1}[it.Borrowed]
 		return []any{it.Product, it.Count, it.Token, it.FeatureMap, it.FeatureText, borrowed}, nil
+	case "labels":
+		it := seats[0].Labels()
+		return []any{it.Licensee, it.Fields[words[0]], it.ValidThrough}, nil
 	case "risk":
 		return []any{seats[0].Info().Risk, seats[0].RiskCode()}, nil
 	case "check":
@@ -110,6 +113,12 @@ func execute(ctx context.Context, command string, words []string) ([]any, error)
 	case "activate":
 		local.Portal = words[0]
 		return nil, local.WithVendorRoots(roots...).Activate(ctx, words[1])
+	case "trial":
+		local.Portal = words[0]
+		return nil, local.StartTrial(ctx, words[1], words[2])
+	case "replace":
+		local.Portal = words[0]
+		return nil, local.ReplaceMachine(ctx, words[1], "")
 	case "sync":
 		return nil, local.WithVendorRoots(roots...).Sync(ctx, "")
 	case "deactivate":

@@ -90,6 +90,9 @@ async def run(words):
         case ["info"]:
             it = seats[0].info
             return it.product, it.count, it.token, it.feature_map, it.feature_text, int(it.borrowed)
+        case ["labels", name]:
+            it = seats[0].info
+            return it.licensee, it.fields[name], it.valid_through
         case ["risk"]:
             return seats[0].risk or "", seats[0].risk_code or ""
         case ["check"]:
@@ -128,6 +131,10 @@ async def run(words):
             return [trine.check_borrowed(product, vendor_root=read(root)).count]
         case ["activate", portal, ticket]:
             await done(local(portal).activate(ticket))
+        case ["trial", portal, product, email]:
+            await done(local(portal).start_trial(product, email=email))
+        case ["replace", portal, ticket]:
+            await done(local(portal).replace_machine(ticket))
         case ["sync"]:
             await done(local().sync())
         case ["deactivate", product]:

@@ -59,6 +59,11 @@ impl App {
         match *words {
             ["client", ..] => self.client = Some(connect(&options).await?),
             ["acquire", products, ..] => return self.acquire(products, &options).await,
+            ["labels", name] => {
+                let it = self.seats[0].details();
+                let day = it.valid_through().unwrap_or_default();
+                return Ok(vec![it.licensee, it.fields[name].clone(), day]);
+            }
             ["info"] => {
                 let (grant, details) = (self.seats[0].current_grant(), self.seats[0].details());
                 return Ok(vec![
@@ -132,6 +137,12 @@ impl App {
                 return Ok(vec![borrowed.check(product, &root(file)?)?.count.to_string()]);
             }
             ["activate", url, ticket] => drop(local.activate(ticket, &Portal::new(url)).await?),
+            ["trial", url, product, email] => {
+                drop(local.start_trial(product, Some(email), &Portal::new(url)).await?)
+            }
+            ["replace", url, ticket] => {
+                drop(local.replace_machine(ticket, None, &Portal::new(url)).await?)
+            }
             ["sync"] => drop(local.sync(None, None).await?),
             ["deactivate", product] => local.deactivate(product, None).await?,
             ["request", file, out] => fs::write(out, local.request(&root(file)?)?)?,

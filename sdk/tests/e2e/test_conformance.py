@@ -352,6 +352,20 @@ def test_a_ticket_is_activated_at_the_portal(cluster, hosting, start, language):
     assert app("licenses") == []
 
 
+def test_a_trial_is_bought(cluster, hosting, start, language):
+    api, terms = hosting.api, {"hosting": "machine", "trial_days": 10}
+    product = api.product(defaults=terms, public_trial=True)
+    app, name = start(language, cluster.bare_env), product["name"]
+    app("trial", hosting.url, name, "ann@example.com")
+    assert api.get("trials")["items"][0]["customer"] == "ann@example.com"
+    terms = {"trial_days": None, "expiration": "2040-01-01", "fields": {"a": "1", "mode": "ä=b"}}
+    customer = api.customer(name=f"Müller {language}")
+    app("replace", hosting.url, api.ticket(product, customer, terms=terms)["code"])
+    app("client", root=cluster.vendor_root)
+    app("acquire", name)
+    assert app("labels", "mode") == [customer["name"], "ä=b", "2039-12-31"]
+
+
 @pytest.fixture
 def activated(cluster, hosting, start):
     """A product, each program with a license of it, and a function that acts on the tickets."""

@@ -66,7 +66,7 @@ pub(super) fn edition(
         withdrawn: [].into(),
         signed: None,
     };
-    let model = terms.model();
+    let (model, prices) = (terms.model(), terms.addendum().prices.into_iter());
     let more = paper::Terms {
         from: terms.activation.map(|from| from.0),
         overdraft: model.overdraft.into(),
@@ -85,6 +85,7 @@ pub(super) fn edition(
         // No simulated pool has a trial beside another license, so the level does not matter.
         is_last: model.trial,
         devices: model.devices.map(|quota| quota.total.into()),
+        prices: Vec::from_iter(prices.map(|(name, price)| (&*name.leak(), price.into()))).leak(),
     };
     (edition, Sold { borrow_max: model.borrow_max_ms, units: model.units }, more)
 }

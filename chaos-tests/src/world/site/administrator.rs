@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use license::product::{LicenseId, ProductCode};
+use license::terms::Terms;
 use node::identity::token_digest;
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
@@ -10,7 +11,7 @@ use tokio::time::sleep;
 use trine_client::Operator;
 use wire::v2::AccountToken;
 
-use super::catalog::{self, NAMED, NORTH, OLD_CAD, TRIAL};
+use super::catalog::{self, NAMED, NORTH, OLD_CAD, TOKENS, TRIAL};
 use super::factory::{self, LINE};
 use super::{Feature, Site};
 
@@ -84,6 +85,17 @@ impl Site {
                 }
                 _ => {}
             }
+            if round > 6
+                && let Some((_, mut terms)) =
+                    self.licenses().into_iter().find(|it| it.1.license.product.0 == TOKENS)
+            {
+                // Every second list lacks a product.
+                let prices = [("sketch", 1 + round % 3), ("solve", 4 + round % 2), ("plot", 1)];
+                catalog::set_prices(&mut terms, &prices[..2 + round as usize % 2]);
+                terms.serial.0 = round.into();
+                self.install(operator, &terms).await;
+                self.count("price-changed");
+            }
             if round % 3 == 0 && level >= 4 {
                 let length_ms = rng.random_range(0..4_000);
                 self.insist("open a window", async || operator.set_maintenance(length_ms).await)
@@ -105,13 +117,7 @@ impl Site {
         let is_new = |needed: u16| before < needed && needed <= level;
         let licenses = self.licenses();
         for (_, terms) in licenses.iter().filter(|(needed, _)| is_new(*needed)) {
-            let issued = self.world.issue(|vendor, rng| {
-                vendor.issue(&self.request, terms.clone(), rng).expect("valid terms")
-            });
-            self.insist("install a license", async || {
-                operator.install_license(issued.encode()).await
-            })
-            .await;
+            self.install(operator, terms).await;
         }
         if is_new(2) && self.has(Feature::Factory) {
             self.insist("allow a line", async || operator.allow_line("chip", LINE, true).await)
@@ -129,6 +135,14 @@ impl Site {
         if is_new(3) && licenses.len() > 64 {
             self.count("many-licenses");
         }
+    }
+
+    async fn install(&self, operator: &Operator, terms: &Terms) {
+        let issued = self.world.issue(|vendor, rng| {
+            vendor.issue(&self.request, terms.clone(), rng).expect("valid terms")
+        });
+        self.insist("install a license", async || operator.install_license(issued.encode()).await)
+            .await;
     }
 
     /// `assigned` has each device's licenses. A device without any is removed.

@@ -61,7 +61,7 @@ impl Site {
             let request = |product| app.client.acquire(product).user(&name).machine(&machine);
             let queue = |product| request(product).wait(PERIOD * u32::from(may_wait));
             let request = match feature {
-                Feature::Counts | Feature::Limits if rng.random_bool(0.25) => {
+                Feature::Counts | Feature::Limits | Feature::Tokens if rng.random_bool(0.25) => {
                     let requester = v2::Requester { user: name, machine, user_verified: false };
                     if let Err(error) = self.borrow(&app.client, feature, requester, rng).await {
                         self.count(error.reason());
@@ -95,6 +95,23 @@ impl Site {
                     }
                     others.into_iter().fold(request, Acquire::or)
                 }
+                Feature::Tokens => match rng.random_range(0..6) {
+                    0 => {
+                        match request("solve")
+                            .ttl(PERIOD)
+                            .and_all([Item::new("sketch")])
+                            .send()
+                            .await
+                        {
+                            Ok(seats) => self.hold_all(&app, seats, rng).await,
+                            Err(error) => self.count(error.reason()),
+                        }
+                        continue;
+                    }
+                    1 => request("solve").or(Item::new("sketch")),
+                    _ => queue(["sketch", "solve", "plot", "tokens"].choose(rng).expect("some"))
+                        .count(rng.random_range(1..=2)),
+                },
                 Feature::Accounts if user == 0 => queue("draw"),
                 Feature::Rest if user == 0 => {
                     self.consume(&app, "meter", app.client.mint(), rng).await;
@@ -141,7 +158,6 @@ impl Site {
     /// Uses a seat for a while, and then releases or abandons it.
     async fn hold(&self, app: &Application, seat: Seat, rng: &mut Random) {
         let (from, details, product) = (self.world.now(), seat.details(), &seat.grant().product);
-        let pool = format!("{}{product}", app.account);
         let longest = if product == "render" { 6_000 } else { 2_500 };
         let lasts = Duration::from_millis(rng.random_range(0..longest));
         let is_betrayed = seat.proof().is_some() && rng.random_bool(0.3);
@@ -149,6 +165,7 @@ impl Site {
             ("overdraft", details.overdraft),
             ("emergency", details.emergency),
             ("proof", seat.proof().is_some()),
+            ("tokens", product == "solve"),
             ("alternative", product == "module-3"),
         ];
         outcomes.iter().filter(|(_, applies)| *applies).for_each(|(it, _)| self.count(it));
@@ -173,8 +190,9 @@ impl Site {
         // An abandoned seat's proof stays in force until its hold ends.
         let is_abandoned = !has_stopped && rng.random_bool(0.2);
         let until = if is_abandoned { seat.hold().until().0 } else { self.world.now() };
-        if seat.proof().is_some() {
-            let proof = Proof { pool, seats: details.count.into(), from, until };
+        if let Some(proof) = seat.proof() {
+            let pool = format!("{}{}", app.account, proof.terms().name);
+            let proof = Proof { pool, seats: proof.claim().checkout.count.into(), from, until };
             self.observed.borrow_mut().proofs.push(proof);
         }
         if is_abandoned {
@@ -215,20 +233,24 @@ impl Site {
     ) -> Result<(), CallError> {
         let (lease, until) =
             (rng.random::<[u8; 16]>().to_vec(), client.cluster_time_ms().await? + PERIOD_MS);
-        let is_cad = feature == Feature::Counts;
+        let (product, counts) = match feature {
+            Feature::Counts => ("cad", true),
+            Feature::Tokens => ("sketch", true),
+            _ => ("cam", false),
+        };
         let request = v1::AcquireRequest {
             lease: lease.clone(),
-            product: if is_cad { "cad" } else { "cam" }.to_owned(),
+            product: product.to_owned(),
             ttl_ms: PERIOD_MS,
             not_after_ms: until,
-            wait_until_ms: if is_cad && rng.random_bool(0.5) { until } else { 0 },
+            wait_until_ms: if counts && rng.random_bool(0.5) { until } else { 0 },
             hold_open_ms: 1_000,
             ..Default::default()
         };
         let period = |rng: &mut Random| rng.random_range(1_000..PERIOD_MS + 300);
         let call = Call::Acquire(v2::AcquireRequest {
             request: Some(request),
-            count: if is_cad { rng.random_range(1..=3) } else { 1 },
+            count: if counts { rng.random_range(1..=3) } else { 1 },
             release_lock: ledger::usage::hash(&RELEASE_KEY).to_vec(),
             borrow_ms: period(rng),
             requester: Some(requester),

@@ -15,6 +15,13 @@ pub(super) const OLD_CAD: u32 = 2;
 pub(super) const NAMED: u32 = 5;
 pub(super) const TRIAL: u32 = 6;
 pub(super) const NORTH: [u32; 2] = [11, 12];
+pub(super) const TOKENS: u32 = 17;
+
+pub(super) fn set_prices(terms: &mut Terms, prices: &[(&str, u32)]) {
+    let mut addendum = terms.addendum();
+    addendum.prices = prices.iter().map(|(name, price)| (name.to_string(), *price)).collect();
+    terms.set_addendum(&addendum);
+}
 
 impl Site {
     /// Every license of the site, with the feature level from which it is installed.
@@ -72,6 +79,13 @@ impl Site {
         });
         sell((Rest, 1), 15, "web", 2, &|_, _| ());
         sell((Rest, 2), 16, "meter", 1, &|_, model| model.units = Some(100));
+        let prices = [("sketch", 2), ("solve", 4), ("plot", 1)];
+        for (code, seats) in [(TOKENS, 6), (18, 4)] {
+            sell((Tokens, 4), code, "tokens", seats, &|terms, model| {
+                model.borrow_max_ms = Some(PERIOD_MS);
+                set_prices(terms, &prices);
+            });
+        }
         // Levels 1 and 2 hold 64 licenses.
         for module in 0..self.plan.modules {
             let level = if module < 4 { 1 } else { 3 };
@@ -88,8 +102,9 @@ pub(super) fn policy(revision: u64, level: u16) -> String {
     let per = [", per = 'user'", "", ", per = 'machine'"][revision as usize % 3];
     let of_level_2 = format!(
         "groups.staff.users = ['user-{first}', 'user-{second}']
-reserve = [{{ products = 'cad', credentials = 'app-{first}', seats = {reserved} }}]
-priority = [{{ products = 'cad', credentials = 'app-{second}', level = 5 }}]
+reserve = [{{ products = 'cad', credentials = 'app-{first}', seats = {reserved} }},
+            {{ products = 'tokens', credentials = 'app-{first}', seats = {maximum} }}]
+priority = [{{ products = ['cad', 'tokens'], credentials = 'app-{second}', level = 5 }}]
 max = [{{ products = 'cam', seats = {maximum}{per} }}]
 deny_borrow = [{{ products = 'cad', credentials = 'app-{third}' }}]
 allow_borrow = [{{ products = 'cam', groups = 'staff' }}]
@@ -99,7 +114,8 @@ allow = [{{ products = 'module-3', groups = 'staff' }}]
 "
     );
     let of_level_3 = format!(
-        "deny = [{{ products = 'cad', versions = ['5..'], groups = 'staff', except = {{ hosts = 'pc-0' }} }}]
+        "deny = [{{ products = 'cad', versions = ['5..'], groups = 'staff', except = {{ hosts = 'pc-0' }} }},
+            {{ products = 'solve', users = 'user-{third}' }}]
 unborrowable = [{{ products = 'cam', seats = 1 }}]
 max_ttl = [{{ users = 'user-{third}', ttl = '2s' }}]
 idle = [{{ products = 'render', timeout = '3s' }}, {{ products = 'render', timeout = '1s', only_if_waiting = true }}]

@@ -76,7 +76,20 @@ impl Explain {
             user_authenticated: self.authenticated.contains(&Attribute::User),
             machine_authenticated: self.authenticated.contains(&Attribute::Machine),
         };
-        let mut vendor = self.vendor.map(FirmCode);
+        let licenses = match self.file {
+            Some(_) => Vec::new(),
+            None => {
+                let connection = connect(call).await?;
+                connection
+                    .operator()
+                    .list_terms()
+                    .await
+                    .map_err(|it| connection.unread(&it))?
+                    .licenses
+            }
+        };
+        let (pools, vendor) = admin::policy::token_pools(licenses.iter(), &self.product);
+        let mut vendor = self.vendor.map(FirmCode).or(vendor);
         if vendor.is_none() && admin::policy::vendors(&policy).next().is_some() {
             let found = async {
                 admin::policy::vendor(&connect(call).await?.operator(), &policy, &self.product)
@@ -85,8 +98,9 @@ impl Explain {
             vendor = found.await.map_err(|why| why.next("without a cluster, add --vendor CODE"))?;
         }
         let context = Context { vendor, version: self.version, ..Context::default() };
-        let found =
-            policy::explain_in(&Compiled::new(Arc::new(policy)), &who, &self.product, context);
+        let policy = Compiled::new(Arc::new(policy));
+        let found = policy::explain_in(&policy, &who, &self.product, context)
+            .in_pools(&policy, &who, &pools, context);
         call.console.result(&found, |page| {
             let verdict = if found.allowed { "Allowed" } else { "Denied" };
             page.line(format_args!("{verdict}: {}", found.reason));

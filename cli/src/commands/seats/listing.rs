@@ -79,6 +79,9 @@ struct Checkout {
     address: Option<String>,
     borrowed: bool,
     project: Option<String>,
+    /// In a token pool, the product that the seats pay for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    paid_for: Option<String>,
 }
 
 impl Listed {
@@ -187,7 +190,13 @@ impl Checkout {
 
     fn cells(&self) -> [String; 4] {
         let name = |name: &Option<String>| name.as_deref().unwrap_or("-").to_owned();
-        [self.count.to_string(), name(&self.user), name(&self.machine), name(&self.project)]
+        let paid_for = self.paid_for.as_ref().map(|it| format!(" for {it}")).unwrap_or_default();
+        [
+            format!("{}{paid_for}", self.count),
+            name(&self.user),
+            name(&self.machine),
+            name(&self.project),
+        ]
     }
 }
 
@@ -246,6 +255,7 @@ impl From<v2::Checkout> for Checkout {
             address: non_empty(checkout.address),
             borrowed: checkout.borrowed,
             project: non_empty(checkout.project),
+            paid_for: non_empty(checkout.paid_for),
         }
     }
 }

@@ -165,8 +165,8 @@ const COLUMNS: [&str; 20] = [
     "later_ms",
 ];
 
-const DETAIL_COLUMNS: [&str; 8] =
-    ["user", "machine", "count", "flags", "units", "rule", "project", "idle_ms"];
+const DETAIL_COLUMNS: [&str; 9] =
+    ["user", "machine", "count", "flags", "units", "rule", "project", "idle_ms", "paid_for"];
 
 /// Keeps the fields that users chose from being evaluated as formulas.
 fn escape_formulas(Entry { row, details, .. }: &mut Entry) {
@@ -232,6 +232,7 @@ fn details(Entry { row, details, .. }: &Entry) -> String {
     words.extend(details.rule.clone());
     words.extend(details.count.filter(|count| *count > 1).map(|count| format!("{count} seats")));
     words.extend(details.units.map(|units| format!("{units} units")));
+    words.extend(details.paid_for.as_ref().map(|product| format!("for {product}")));
     words.extend(details.flags.clone());
     words.extend(details.user.as_ref().map(|user| format!("user {user}")));
     words.extend(details.machine.as_ref().map(|machine| format!("on {machine}")));

@@ -28,7 +28,7 @@ pub struct Entry {
     pub details: Details,
 }
 
-/// What feature levels 2 and 3 add to a record.
+/// What feature levels 2 to 4 add to a record.
 #[derive(Debug, Clone, Default, Serialize)]
 #[non_exhaustive]
 pub struct Details {
@@ -48,6 +48,8 @@ pub struct Details {
     pub project: Option<String>,
     /// For how many milliseconds the holder had been idle.
     pub idle_ms: Option<u64>,
+    /// The product that a lease of a token pool pays for.
+    pub paid_for: Option<String>,
 }
 
 /// Turns pages into entries, in order. Like [`Rows`], it holds them back for the window.
@@ -171,6 +173,10 @@ impl Listing {
             (_, Some(Reclaimed { seat, .. } | Lingering { seat, .. } | Reduced { seat, .. })) => {
                 seat
             }
+            (_, Some(Detail::Priced { seat, priced })) => {
+                self.live.entry(seat.0).or_default().paid_for = text(&priced.product);
+                return Details::default();
+            }
             (_, Some(Detail::UnitsProject { project, .. })) => {
                 self.units_project = text(project);
                 return Details::default();
@@ -198,8 +204,9 @@ impl Listing {
         let mut names = [&details.user, &row.holder, &row.subject].into_iter().flatten();
         let user = names.find(|name| !name.is_empty());
         let account = row.product.as_deref().and_then(crate::accounts::of);
-        product.as_ref().is_none_or(|it| row.product.as_deref() == Some(it.as_str()))
-            && self.account.as_ref().is_none_or(|it| account == Some(it.as_str()))
+        product.as_ref().is_none_or(|it| {
+            [&row.product, &details.paid_for].into_iter().flatten().any(|name| name == it.as_str())
+        }) && self.account.as_ref().is_none_or(|it| account == Some(it.as_str()))
             && holder.as_ref().is_none_or(|it| row.holder.as_deref() == Some(it.as_str()))
             && subject.as_ref().is_none_or(|it| row.subject.as_deref() == Some(it.as_str()))
             && (self.project.is_none()

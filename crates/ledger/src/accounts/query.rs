@@ -1,5 +1,6 @@
 //! Reading one account without visiting the others.
 
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use license::account::AccountName;
@@ -113,17 +114,34 @@ impl Ledger {
         self.pools_in(account, after).map(|(name, _)| name)
     }
 
+    /// The same for the products of price lists.
+    pub fn priced_in<'a>(
+        &'a self,
+        account: Option<&str>,
+        after: Option<&ProductName>,
+    ) -> impl Iterator<Item = &'a ProductName> + use<'a> {
+        in_account(&self.index.prices.by_product, account, after).map(|(name, _)| name)
+    }
+
     pub(crate) fn pools_in<'a>(
         &'a self,
         account: Option<&str>,
         after: Option<&ProductName>,
     ) -> impl Iterator<Item = (&'a ProductName, &'a Pool)> + use<'a> {
-        let lowest = ProductName::parse("0").expect("a valid name").in_account(account);
-        let start = after.map_or(Included(lowest.clone()), |it| Excluded(it.in_account(account)));
-        let is_outside = account.is_none();
-        // An account's pools are adjacent. Those outside accounts lie between them.
-        (self.index.pools.range((start, Unbounded)))
-            .take_while(move |(name, _)| is_outside || name.account() == lowest.account())
-            .filter(move |(name, _)| name.account().is_none() == is_outside)
+        in_account(&self.index.pools, account, after)
     }
+}
+
+fn in_account<'a, T>(
+    all: &'a BTreeMap<ProductName, T>,
+    account: Option<&str>,
+    after: Option<&ProductName>,
+) -> impl Iterator<Item = (&'a ProductName, &'a T)> + use<'a, T> {
+    let lowest = ProductName::parse("0").expect("a valid name").in_account(account);
+    let start = after.map_or(Included(lowest.clone()), |it| Excluded(it.in_account(account)));
+    let is_outside = account.is_none();
+    // An account's pools are adjacent. Those outside accounts lie between them.
+    all.range((start, Unbounded))
+        .take_while(move |(name, _)| is_outside || name.account() == lowest.account())
+        .filter(move |(name, _)| name.account().is_none() == is_outside)
 }

@@ -13,6 +13,7 @@ use crate::bound::check_table;
 use crate::command::{Bound, DeviceRefusal, Install, Refusal, RemoveLicense, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{ACCOUNT_LICENSES_MAX, LICENSES, REMOVED_LICENSES};
+use crate::seats::prices;
 use crate::state::{Edition, Installed};
 use crate::usage::Fact;
 use crate::view::Service;
@@ -40,6 +41,7 @@ impl Ledger {
             None => {}
         }
         if self.state.licenses.get(&id).is_some() {
+            self.check_price_list(edition.license.terms())?;
             self.state.licenses.update(&id, |installed| installed.next = Some(edition.clone()));
         } else {
             self.add_license(Installed { current: edition.clone(), next: None }, entry)?;
@@ -110,6 +112,7 @@ impl Ledger {
         let terms = license.current.license.terms();
         let id = terms.license;
         self.check_name_is_the_firms(id, &terms.pool())?;
+        self.check_price_list(terms)?;
         if terms.account().is_some_and(|it| self.installed_in(it).count() >= ACCOUNT_LICENSES_MAX) {
             return Err(RuleRefusal::AccountFull { what: Bound::Licenses }.into());
         }
@@ -132,13 +135,19 @@ impl Ledger {
         self.bind(terms.license.firm, edition.root());
     }
 
+    /// A price list cannot name another firm's product.
+    fn check_price_list(&self, terms: &Terms) -> Result<(), Refusal> {
+        prices::listed(terms)
+            .try_for_each(|(name, _)| self.check_name_is_the_firms(terms.license, &name))
+    }
+
     /// A pool is one product's: a license of another firm would add its seats to it.
     fn check_name_is_the_firms(
         &self,
         offered: LicenseId,
         product: &ProductName,
     ) -> Result<(), Refusal> {
-        let licenses = self.index.pools.get(product).into_iter().flat_map(|pool| &pool.licenses);
+        let licenses = self.licenses_of(product).iter().chain(self.index.prices.licenses(product));
         match licenses.filter(|id| id.firm != offered.firm).min() {
             None => Ok(()),
             Some(installed) => Err(Refusal::Package(PackageRefusal::NameOfAnotherFirm {

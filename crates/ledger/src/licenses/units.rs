@@ -133,7 +133,12 @@ impl Ledger {
         let Some(pool) = self.index.pools.get(&body.subject.pool(&product)) else {
             return Err(Refusal::UnknownProduct { product });
         };
-        let ruling = self.ruling_for(&body.subject, &body.requester, &product, (None, None));
+        let ruling = self.ruling_for(
+            &body.subject,
+            &body.requester,
+            (&product, &product, false),
+            (None, None),
+        );
         if let Some(denial) = self.with_project(ruling, &product, project).denial {
             return Err(*denial);
         }

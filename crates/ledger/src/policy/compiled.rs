@@ -70,6 +70,8 @@ pub struct Decision {
     #[doc(hidden)]
     pub project: Option<RuleId>,
     context: Context,
+    /// Only the rules that name the product count.
+    is_named_only: bool,
     user_authenticated: bool,
     machine_authenticated: bool,
 }
@@ -161,8 +163,20 @@ impl Compiled {
 
     /// Collects the rules that apply to a requester of a product.
     pub fn decide_in(&self, who: &Who<'_>, product: &ProductName, context: Context) -> Decision {
-        let mut decision = Decision { context, ..Decision::default() };
-        let scopes = self.scopes(product, context);
+        self.decide_among(who, product, context, false)
+    }
+
+    /// With `is_named_only`, the rules for a vendor or for all products are left out.
+    #[doc(hidden)]
+    pub fn decide_among(
+        &self,
+        who: &Who<'_>,
+        product: &ProductName,
+        context: Context,
+        is_named_only: bool,
+    ) -> Decision {
+        let mut decision = Decision { context, is_named_only, ..Decision::default() };
+        let scopes = self.scopes(product, context, is_named_only);
         if scopes.clone().all(|scope| scope.by_list.is_empty()) {
             return decision;
         }
@@ -264,7 +278,8 @@ impl Compiled {
             return Err(refusal(self.cite(id), product.clone()).into());
         }
         let first = |rules: fn(&Scope) -> &Vec<RuleId>| {
-            let mut rules = self.scopes(product, decision.context).flat_map(rules);
+            let mut rules =
+                self.scopes(product, decision.context, decision.is_named_only).flat_map(rules);
             rules.find(|id| self.covers(**id, product, decision.context)).copied()
         };
         if !allowed && let Some(id) = first(|scope| &scope.allows) {
@@ -350,10 +365,12 @@ impl Compiled {
         &self,
         product: &ProductName,
         context: Context,
+        is_named_only: bool,
     ) -> impl Iterator<Item = &Scope> + Clone {
         let vendor = context.vendor.and_then(|vendor| self.by_vendor.get(&vendor));
         [self.by_product.get(&product.bare()), vendor, Some(&self.every_product)]
             .into_iter()
+            .take(if is_named_only { 1 } else { 3 })
             .flatten()
     }
 

@@ -1,5 +1,7 @@
 //! Leases and waiters with their users and counts, one at a time or by the page.
 
+use std::collections::BTreeMap;
+
 use license::account::AccountName;
 use license::product::{ProductName, WallTime};
 use serde::{Deserialize, Serialize};
@@ -11,9 +13,9 @@ use crate::policy::fold;
 use crate::seats::checkout::Demand;
 use crate::seats::lease::told;
 use crate::seats::pool::Pool;
-use crate::seats::requests::Lease;
+use crate::seats::requests::{Lease, Wanted};
 use crate::time::ClusterTime;
-use crate::view::{SeatView, WaiterView};
+use crate::view::{Priced, SeatView, WaiterView};
 
 /// How a lease is held. Part of the history's format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +56,12 @@ pub struct LeaseDetails {
     /// Whether the site would extend it beyond its TTL.
     #[doc(hidden)]
     pub is_extendable: bool,
+    /// The customer's name in that license.
+    #[doc(hidden)]
+    pub licensee: String,
+    /// Its custom fields.
+    #[doc(hidden)]
+    pub fields: BTreeMap<String, String>,
 }
 
 /// Selects a page of holders or waiters.
@@ -116,6 +124,9 @@ pub struct HolderView {
     /// The user, machine or credential whose leases share their seats.
     #[doc(hidden)]
     pub station: Option<Name>,
+    /// What its seats pay for, if it is listed under a token pool.
+    #[doc(hidden)]
+    pub priced: Option<Priced>,
 }
 
 /// A queued request. One for several products appears in each of their queues.
@@ -130,6 +141,9 @@ pub struct QueuedView {
     pub count: u32,
     /// Whether it wants to borrow them.
     pub borrowed: bool,
+    /// What they would pay for, if it is listed under a token pool.
+    #[doc(hidden)]
+    pub priced: Option<Priced>,
     /// What they will be charged to.
     pub project: Option<Name>,
 }
@@ -161,7 +175,20 @@ impl NameFilter {
     }
 }
 
+impl Wanted {
+    fn is_listed_under(&self, product: &ProductName) -> bool {
+        self.product == *product || self.asked().0 == product
+    }
+}
+
 impl Filter {
+    /// In the listing of a priced product, a request has that product's name and seats.
+    fn rename(&self, priced: &mut Option<Priced>, product: &mut ProductName, count: &mut u32) {
+        if let Some(own) = priced.take_if(|it| self.product.as_ref() == Some(&it.product)) {
+            (*product, *count) = (own.product, own.count);
+        }
+    }
+
     fn matcher<'a>(&'a self, by_name: &'a NameFilter) -> impl Fn(Demand<'_>) -> bool + 'a {
         let search = self.search.to_lowercase();
         move |demand| {
@@ -169,6 +196,7 @@ impl Filter {
             let names = user.iter().chain(machine).map(Name::as_str);
             let mut texts = names.chain([demand.wanted.holder.as_str(), demand.subject.as_str()]);
             (!self.borrowed_only || demand.checkout().borrow_ms.is_some())
+                && self.product.as_ref().is_none_or(|it| demand.wanted.is_listed_under(it))
                 && by_name.matches(demand.requester())
                 && by_name
                     .account
@@ -209,9 +237,15 @@ impl Ledger {
             license: lease.charged,
             feature: terms.feature.clone(),
             is_extendable: self.longer_ms(lease).is_some(),
-            count: lease.wanted.checkout().count,
+            count: lease.wanted.asked().1,
             flags: self.flags(lease),
-            display_name: terms.display_name(),
+            display_name: lease
+                .wanted
+                .priced
+                .as_ref()
+                .map_or_else(|| terms.display_name(), |it| it.product.bare().to_string()),
+            licensee: terms.licensee(),
+            fields: terms.fields(),
             end: self.lease_end(lease),
             outage_tolerance_ms: rules.map(|rules| rules.model.outage_tolerance_ms).min()?,
             idle_timeout_ms: self.idle_timeout_ms(lease, true),
@@ -251,10 +285,13 @@ impl Ledger {
                 .state
                 .lease(*id)
                 .filter(|(lease, subject)| matches(lease.wanted.by(subject)))?;
-            Some((lease.grant.token.0, self.holder_view(*id)?))
+            let mut view = self.holder_view(*id)?;
+            filter.rename(&mut view.priced, &mut view.seat.product, &mut view.count);
+            Some((lease.grant.token.0, view))
         };
+        let one_pool = filter.product.as_ref().filter(|it| self.index.prices.pools(it).is_empty());
         if let Some((name, is_prefix)) = names.lookup() {
-            let leases = match &filter.product {
+            let leases = match one_pool {
                 Some(product) => self.index.pools.get(product).map(|pool| &pool.leases),
                 None => Some(&self.index.seats),
             };
@@ -267,11 +304,11 @@ impl Ledger {
             let mut tokens: Vec<_> = tokens.filter(|(token, _)| *token >= start).collect();
             tokens.sort_unstable();
             filter.page(tokens.into_iter().filter_map(|(_, id)| view(id)))
-        } else if filter.product.is_some() {
+        } else if one_pool.is_some() {
             filter.page(
                 pools.flat_map(|pool| pool.leases.range(start..)).filter_map(|(_, id)| view(id)),
             )
-        } else if names.account.is_some() {
+        } else if filter.product.is_some() || names.account.is_some() {
             let mut tokens: Vec<_> = pools.flat_map(|pool| pool.leases.range(start..)).collect();
             tokens.sort_unstable();
             filter.page(tokens.into_iter().filter_map(|(_, id)| view(id)))
@@ -288,6 +325,7 @@ impl Ledger {
         Some(HolderView {
             station: self.sharing(lease.charged, lease.wanted.by(subject)).station().cloned(),
             seat: self.seat(id)?,
+            priced: lease.wanted.priced.as_deref().cloned(),
             requester: checkout.requester.clone(),
             count: checkout.count,
             flags: self.flags(lease),
@@ -304,7 +342,7 @@ impl Ledger {
         names: &NameFilter,
     ) -> Box<dyn Iterator<Item = &'a Pool> + 'a> {
         match (&filter.product, &names.account) {
-            (Some(product), _) => Box::new(self.index.pools.get(product).into_iter()),
+            (Some(product), _) => Box::new(self.pools_for(product)),
             (None, Some(account)) => {
                 Box::new(self.pools_in(Some(account.as_str()), None).map(|(_, pool)| pool))
             }
@@ -312,10 +350,24 @@ impl Ledger {
         }
     }
 
+    /// A product's own pool, and the token pools that list it.
+    pub(crate) fn pools_for(&self, product: &ProductName) -> impl Iterator<Item = &Pool> + use<'_> {
+        let others =
+            self.index.prices.pools(product).into_iter().filter_map(|it| self.index.pools.get(it));
+        self.index.pools.get(product).into_iter().chain(others)
+    }
+
     /// The number of a product's live leases; `None` if it is unknown.
     #[doc(hidden)]
     pub fn lease_count(&self, product: &ProductName) -> Option<u64> {
-        Some(self.index.pools.get(product)?.leases.len() as u64)
+        if self.index.prices.pools(product).is_empty() {
+            return Some(self.index.pools.get(product)?.leases.len() as u64);
+        }
+        let leases = self
+            .pools_for(product)
+            .flat_map(|pool| pool.leases.values())
+            .filter_map(|id| self.state.demand(*id));
+        Some(leases.filter(|it| it.wanted.is_listed_under(product)).count() as u64)
     }
 
     /// Queued requests by product and position.
@@ -334,13 +386,15 @@ impl Ledger {
         filter.page(rest.filter_map(|((queued, position), cursor)| {
             let demand = self.state.demand(queued.lease).filter(|demand| matches(*demand))?;
             let checkout = demand.checkout();
-            let view = QueuedView {
+            let mut view = QueuedView {
+                priced: demand.wanted.priced.as_deref().cloned(),
                 waiter: self.waiter(queued.lease, position)?,
                 requester: checkout.requester.clone(),
                 count: checkout.count,
                 borrowed: checkout.borrow_ms.is_some(),
                 project: demand.wanted.project().cloned(),
             };
+            filter.rename(&mut view.priced, &mut view.waiter.product, &mut view.count);
             Some((cursor, view))
         }))
     }

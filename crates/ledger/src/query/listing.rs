@@ -25,6 +25,12 @@ impl Ledger {
         self.index.pools.range((start, Bound::Unbounded)).map(|(name, _)| name)
     }
 
+    /// The names above `after` that a price list has, in order.
+    pub fn priced_names(&self, after: Option<ProductName>) -> impl Iterator<Item = &ProductName> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.index.prices.by_product.range((start, Bound::Unbounded)).map(|(name, _)| name)
+    }
+
     /// The installed licenses of a product.
     pub fn licenses_of(&self, product: &ProductName) -> &[LicenseId] {
         self.index.pools.get(product).map_or(&[], |pool| &pool.licenses)

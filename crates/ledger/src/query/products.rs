@@ -77,6 +77,29 @@ pub struct ProductView {
     pub licenses: Vec<Entitlement>,
 }
 
+impl ProductView {
+    /// The sum of two pools that serve a product.
+    fn join(self, other: Self) -> Self {
+        let (mut sum, other) =
+            if other.service < self.service { (other, self) } else { (self, other) };
+        let add = |one: Option<u64>, other: Option<u64>| Some(one? + other?);
+        (sum.total, sum.free) = (add(sum.total, other.total), add(sum.free, other.free));
+        sum.used += other.used;
+        sum.overdraft += other.overdraft;
+        sum.reserved += other.reserved;
+        // A request waits in both queues.
+        sum.waiting = sum.waiting.max(other.waiting);
+        if sum.service == other.service {
+            sum.end = highest([sum.end, other.end].into_iter());
+            sum.version_max = highest([sum.version_max, other.version_max].into_iter());
+            sum.borrow_max_ms = sum.borrow_max_ms.max(other.borrow_max_ms);
+            sum.trial &= other.trial;
+        }
+        sum.licenses.extend(other.licenses);
+        sum
+    }
+}
+
 impl Ledger {
     /// Every installed license.
     pub fn entitlements(&self) -> Vec<Entitlement> {
@@ -101,17 +124,51 @@ impl Ledger {
 
     /// Every product that has an installed license, by name.
     pub fn products(&self) -> Vec<ProductView> {
-        self.index.pools.values().filter_map(|pool| self.product(pool)).collect()
+        self.index.pools.values().filter_map(|pool| self.product(pool, &pool.licenses)).collect()
     }
 
-    /// One product, if it has an installed license.
+    /// One product, if an installed license is for it or lists it. A token pool adds the seats
+    /// that it could pay for.
     pub fn product_named(&self, name: &ProductName) -> Option<ProductView> {
-        self.product(self.index.pools.get(name)?)
+        let own = self.index.pools.get(name).and_then(|pool| self.product(pool, &pool.licenses));
+        let priced = self.prices_of(name).into_iter().filter_map(|(pool, price)| {
+            self.priced_product(name, self.index.pools.get(pool)?, price)
+        });
+        own.into_iter().chain(priced).reduce(ProductView::join)
     }
 
-    fn product(&self, pool: &Pool) -> Option<ProductView> {
-        let licenses: Vec<_> =
-            pool.licenses.iter().filter_map(|id| self.entitlement(*id)).collect();
+    fn priced_product(&self, name: &ProductName, pool: &Pool, price: u32) -> Option<ProductView> {
+        let lists = |id| self.index.prices.lists(id, name);
+        let mut view = self.product(
+            pool,
+            &Vec::from_iter(pool.licenses.iter().copied().filter(|id| lists(*id))),
+        )?;
+        let serving =
+            self.seats_where(pool, |id| lists(id) && self.service(id) == Service::Serving);
+        let room = serving
+            .without_overdraft()
+            .less(pool.charges.iter().filter(|it| lists(*it.0)).map(|it| it.1.seats).sum());
+        let waiters = pool.queue.iter().filter_map(|it| self.state.tagged.priced.get(&it.lease));
+        view.licenses.iter_mut().for_each(|it| it.terms.seats /= price);
+        let (price, free) = (u64::from(price), view.free.unwrap_or(u64::MAX).min(room.free()));
+        Some(ProductView {
+            product: name.clone(),
+            display_name: name.bare().to_string(),
+            total: room.capacity.map(|it| it / price),
+            used: pool.priced.get(name).seats,
+            free: room.capacity.and(Some(free / price)),
+            overdraft: serving.overdraft / price,
+            reserved: free / price - free.saturating_sub(view.reserved) / price,
+            borrowed: 0,
+            waiting: waiters.filter(|it| it.product == *name).count() as u32,
+            units_total: None,
+            units_left: None,
+            ..view
+        })
+    }
+
+    fn product(&self, pool: &Pool, ids: &[LicenseId]) -> Option<ProductView> {
+        let licenses: Vec<_> = ids.iter().filter_map(|id| self.entitlement(*id)).collect();
         let best = licenses.iter().min_by_key(|license| license.service)?;
         let is_current = |license: &Entitlement| self.is_current(license.terms.license);
         let shown = || licenses.iter().filter(|license| is_current(license) == is_current(best));

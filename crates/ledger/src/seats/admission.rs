@@ -2,6 +2,8 @@
 
 use std::iter;
 
+use license::product::LicenseId;
+
 use crate::command::{LeaseId, LogId, Outcome, Refusal, RuleRefusal, Standing, Token};
 use crate::ledger::{Entry, Ledger};
 use crate::name::Subject;
@@ -52,10 +54,38 @@ impl Ledger {
         lines: &[Line],
         turn: Turn,
     ) -> Result<Vec<Admitted>, Blocked> {
+        let mut counted = Vec::new();
+        let admitted = self.admit_each(subject, lines, turn, &mut counted);
+        for (license, wanted) in counted {
+            if let Some(pool) = self.index.pools.get_mut(&wanted.product) {
+                pool.uncount(&self.index.rules, license, wanted.by(subject));
+            }
+        }
+        admitted
+    }
+
+    /// A line that shares its token pool with a later one is added to the pool and to `counted`.
+    fn admit_each(
+        &mut self,
+        subject: &Subject,
+        lines: &[Line],
+        turn: Turn,
+        counted: &mut Vec<(LicenseId, Wanted)>,
+    ) -> Result<Vec<Admitted>, Blocked> {
         let (mut admitted, mut shortage) = (Vec::with_capacity(lines.len()), None);
+        let has_prices = lines.iter().any(|it| it.wanted.priced.is_some());
         for (line, Line { wanted, .. }) in lines.iter().enumerate() {
             let demand = wanted.by(subject);
-            let reuse = self.lingering_for(demand);
+            let shares_pool = |with: &[Line]| {
+                has_prices && with.iter().any(|it| it.wanted.product == wanted.product)
+            };
+            let reuse = if shares_pool(&lines[..line]) {
+                self.check_possible_together(demand, lines)
+                    .map_err(|refusal| Blocked { line, ..Blocked::for_good(refusal) })?;
+                Reuse::default()
+            } else {
+                self.lingering_for(demand)
+            };
             let known =
                 |&(id, kept): &(LeaseId, u32)| Some((id, self.state.requests.get(&id)?, kept));
             let replaced = || reuse.leases.iter().filter_map(known);
@@ -70,6 +100,15 @@ impl Ledger {
             let placement = self.admit_line(demand, turn, reuse.covers);
             rest.iter().for_each(|(id, rest)| self.index.unlink(*id, rest));
             replaced().for_each(|(id, request, _)| self.index.link(id, request));
+            if let Ok(placement) = &placement
+                && shares_pool(&lines[line + 1..])
+                && let Some(pool) = self.index.pools.get_mut(&wanted.product)
+            {
+                let mut wanted = wanted.clone();
+                placement.clone().store(&mut wanted);
+                pool.count(&self.index.rules, placement.license, wanted.by(subject));
+                counted.push((placement.license, wanted));
+            }
             match placement.map_err(|blocked| Blocked { line, ..blocked }) {
                 Ok(placement) => admitted.push(Admitted { placement, reuse }),
                 Err(blocked) if blocked.may_wait => shortage = shortage.or(Some(blocked)),
@@ -147,6 +186,37 @@ impl Ledger {
         self.check_quotas(&pool.quotas.idle(), demand, &Sharing::Alone, (demand.count(), seats))
     }
 
+    /// The same for the sum of the lines in one pool, unless they share their station's seats.
+    fn check_possible_together(&self, demand: Demand<'_>, lines: &[Line]) -> Result<(), Refusal> {
+        let Some(pool) = self.index.pools.get(&demand.wanted.product) else { return Ok(()) };
+        let mut current = pool.licenses.iter().filter(|id| self.is_current(**id)).peekable();
+        if current.peek().is_none()
+            || current.any(|id| matches!(self.sharing(*id, demand), Sharing::Shared(_)))
+        {
+            return Ok(());
+        }
+        let together =
+            lines.iter().map(|it| &it.wanted).filter(|it| it.product == demand.wanted.product);
+        let count = together.map(|it| it.checkout().count).fold(0, u32::saturating_add);
+        let most = self.seats_where(pool, |id| self.is_current(id)).limit();
+        if u64::from(count) > most {
+            return Err(RuleRefusal::CountTooHigh {
+                product: demand.wanted.product.bare(),
+                count,
+                most,
+            }
+            .into());
+        }
+        let mut sum = demand.wanted.clone();
+        sum.checkout_mut().count = count;
+        self.check_quotas(
+            &pool.quotas.idle(),
+            sum.by(demand.subject),
+            &Sharing::Alone,
+            (count, most),
+        )
+    }
+
     /// Grants every line, and returns the answer for the first. Each lease takes its subject,
     /// digest and not-after from `request`.
     pub(crate) fn grant_all(
@@ -172,7 +242,7 @@ impl Ledger {
             self.mark_seated(&lease, subject, entry);
             let fact =
                 Fact::Granted { seat: lease.held(subject), ttl: lease.wanted.ttl(), waited_ms };
-            entry.note_project(&lease, subject);
+            entry.note_purpose(&lease, subject);
             entry.note_with(fact, self.seat_note(&lease, subject, cost));
             let standing = Standing::Live { deadline: lease.deadline };
             first.get_or_insert_with(|| Outcome::Granted(lease.grant.told(id), standing));
@@ -204,7 +274,7 @@ impl Ledger {
         let deadline = scalars.clock.plus_millis(lasts_ms);
         let grant = GrantRecord {
             token: Token(scalars.last_token),
-            product: wanted.product.clone(),
+            product: wanted.asked().0.clone(),
             license,
             log_id,
             granted: scalars.clock,

@@ -37,6 +37,14 @@ impl Ledger {
         }
         if refused.iter().any(|(_, blocked)| blocked.may_wait) {
             refused.retain(|(_, blocked)| blocked.may_wait);
+            // In one token pool, the cheapest alternative is always free first.
+            let cost =
+                |(line, _): &(Line, _)| (line.wanted.product.clone(), line.wanted.checkout().count);
+            let mut cheapest = Vec::from_iter(refused.iter().map(cost).zip(0..));
+            cheapest.sort();
+            cheapest.dedup_by_key(|((pool, _), _)| pool.clone());
+            let mut is_kept = (0..).map(|at| cheapest.iter().any(|it| it.1 == at));
+            refused.retain(|_| is_kept.next() == Some(true));
         }
         let (rest, reasons): (Vec<_>, Vec<_>) = refused.into_iter().unzip();
         *lines = link(id, rest);

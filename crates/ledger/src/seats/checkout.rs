@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Ending, LeaseId, Requester};
 use crate::name::Subject;
+use crate::seats::prices::Priced;
 use crate::seats::requests::{Lease, Request, RequestState, Wanted};
 use crate::state::State;
 
@@ -50,6 +51,13 @@ pub(crate) static PLAIN: Checkout = Checkout {
 };
 
 impl Checkout {
+    /// The seats on each license, `charged` first.
+    pub(crate) fn parts(&self, charged: LicenseId) -> impl Iterator<Item = (LicenseId, u32)> + '_ {
+        let own =
+            self.spill.iter().fold(self.count, |left, (_, seats)| left.saturating_sub(*seats));
+        iter::once((charged, own)).chain(self.spill.iter().copied())
+    }
+
     /// Whether it needs more than one seat at a time, so that smaller requests could starve it.
     pub(crate) fn is_large(&self) -> bool {
         self.count > 1 || !self.group.is_empty()
@@ -91,9 +99,7 @@ impl Wanted {
 impl Lease {
     /// The seats on each license, the lease's own license first.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (LicenseId, u32)> + '_ {
-        let Checkout { count, spill, .. } = self.wanted.checkout();
-        let own = spill.iter().fold(*count, |left, (_, seats)| left.saturating_sub(*seats));
-        iter::once((self.charged, own)).chain(spill.iter().copied())
+        self.wanted.checkout().parts(self.charged)
     }
 
     pub(crate) fn is_borrowed(&self) -> bool {
@@ -127,6 +133,10 @@ impl Request {
         self.demand()?.wanted.row.as_ref()
     }
 
+    pub(crate) fn priced(&self) -> Option<&Arc<Priced>> {
+        self.demand()?.wanted.priced.as_ref()
+    }
+
     pub(crate) fn features(&self) -> Option<u32> {
         Some(self.demand()?.wanted.features).filter(|features| *features != 0)
     }
@@ -143,6 +153,11 @@ impl State {
         for (id, row) in self.tagged.accounting.iter() {
             if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
                 wanted.accounting = Some(Arc::clone(row));
+            }
+        }
+        for (id, row) in self.tagged.priced.iter() {
+            if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
+                wanted.priced = Some(Arc::clone(row));
             }
         }
         for (id, features) in self.tagged.needed_features.iter() {

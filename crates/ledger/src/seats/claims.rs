@@ -101,10 +101,22 @@ impl Ledger {
         }
         let seats = u64::from(self.cost_on(pool, first, demand));
         let reserved = pool.quotas.reserved_against(ruling, &sharing, demand.count(), seats);
+        // Products that share a token pool need their tokens at the same time.
+        let adds_up = demand.wanted.priced.is_some() && !matches!(sharing, Sharing::Shared(_));
+        let group = demand
+            .checkout()
+            .group
+            .iter()
+            .take_while(|_| adds_up)
+            .filter_map(|id| self.state.demand(*id));
+        let together = group
+            .filter(|it| it.wanted.product == demand.wanted.product)
+            .map(|it| u64::from(it.count()))
+            .sum();
         let spare = self
             .seats_where(pool, |id| self.is_current(id))
             .limit()
-            .checked_sub(seats + reserved)?;
+            .checked_sub(seats.max(together) + reserved)?;
         let mut pinned = pool.pinned.range((wait_until, LeaseId(0))..);
         pinned.try_fold(spare, |spare, (_, seats)| spare.checked_sub((*seats).into()))?;
         Some(Need { sharing, licenses, seats, reserved })

@@ -6,6 +6,7 @@ use license::terms::Terms;
 use crate::command::{LeaseId, Requester, Token};
 use crate::ledger::Ledger;
 use crate::name::Subject;
+use crate::seats::prices::Priced;
 use crate::time::ClusterTime;
 
 /// A live lease that is not revoked, on a license that serves.
@@ -25,6 +26,9 @@ pub struct Evidence<'a> {
     pub requester: Option<&'a Requester>,
     /// Its seats.
     pub count: u32,
+    /// What they pay for, in a token pool.
+    #[doc(hidden)]
+    pub priced: Option<&'a Priced>,
     /// Its seats on each license, beginning with that of `terms`.
     pub split: Vec<(&'a Terms, u32)>,
     /// Whether it is borrowed until its deadline.
@@ -57,6 +61,7 @@ impl Ledger {
             terms: self.terms(lease.charged)?,
             requester: lease.wanted.row.as_ref().map(|row| &row.requester),
             count: lease.wanted.checkout().count,
+            priced: lease.wanted.priced.as_deref(),
             split: lease.parts().map(serving).collect::<Option<_>>()?,
             borrowed: lease.is_borrowed(),
             overdraft: lease.wanted.checkout().overdraft,

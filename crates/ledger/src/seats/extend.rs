@@ -22,7 +22,7 @@ impl Ledger {
         self.check_not_quiet()?;
         let (product, demand) = (lease.wanted.product.clone(), lease.wanted.by(subject));
         let asked = (lease.wanted.version, Some(period_ms));
-        let ruling = self.ruling_for(subject, &demand.checkout().requester, &product, asked);
+        let ruling = self.ruling_of(demand, asked);
         if let Some(denial) = ruling.denial {
             return Err(*denial);
         }

@@ -49,7 +49,7 @@ impl Ledger {
             state: RequestState::Open,
         };
         let admitted = self.check_subject_room(&body.subject, &lines).and_then(|()| {
-            if options.iter().any(|option| matches!(option, AcquireOption::Alternatives(_))) {
+            if lines.len() > 1 && lines[0].wanted.checkout().group.is_empty() {
                 self.admit_first(&body.subject, &mut lines)
             } else {
                 self.admit_newcomer(&body.subject, &lines)
@@ -349,7 +349,7 @@ impl Ledger {
         }
         let freed = self.mark_unseated(&lease, &subject, entry);
         let fact = Fact::Ended { seat: lease.held(&subject), ending, since: lease.grant.granted };
-        entry.note_project(&lease, &subject);
+        entry.note_purpose(&lease, &subject);
         entry.note_with(fact, self.seat_note(&lease, &subject, freed));
     }
 
@@ -377,7 +377,11 @@ impl Ledger {
             index.unlink(id, request);
             let before =
                 (request.row().cloned(), request.accounting().cloned(), request.features());
+            let was_priced = request.priced().is_some();
             let result = change(request);
+            if was_priced && request.priced().is_none() {
+                tagged.priced.remove(&id);
+            }
             match request.row() {
                 after if after == before.0.as_ref() => {}
                 Some(row) => tagged.checkouts.insert(id, row.clone()),
@@ -409,6 +413,9 @@ impl Ledger {
         if let Some(row) = request.accounting() {
             self.state.tagged.accounting.insert(id, row.clone());
         }
+        if let Some(row) = request.priced() {
+            self.state.tagged.priced.insert(id, row.clone());
+        }
         if let Some(features) = request.features() {
             self.state.tagged.needed_features.insert(id, features);
         }
@@ -424,6 +431,9 @@ impl Ledger {
         }
         if request.accounting().is_some() {
             self.state.tagged.accounting.remove(&id);
+        }
+        if request.priced().is_some() {
+            self.state.tagged.priced.remove(&id);
         }
         if request.features().is_some() {
             self.state.tagged.needed_features.remove(&id);

@@ -42,7 +42,7 @@ impl Ledger {
         self.acquire(&body.acquire, &body.options, log_id, entry)
     }
 
-    /// One line for each product of a request, in request order.
+    /// One line for each product of a request, or for each pool that may serve it, in order.
     pub(crate) fn lines(&self, body: &Acquire, options: &[AcquireOption]) -> Vec<Line> {
         let (mut first, mut more) = (PLAIN.clone(), &[][..]);
         let (mut project, mut features) = (None, &[][..]);
@@ -73,6 +73,7 @@ impl Ledger {
                 row: (checkout != PLAIN).then(|| Arc::new(checkout)),
                 accounting: None,
                 features: 0,
+                priced: None,
                 ruling: None,
             };
             if let Cow::Owned(requester) = self.normalized(&wanted.checkout().requester) {
@@ -81,9 +82,7 @@ impl Ledger {
             if let Some(project) = project {
                 wanted.accounting_mut().project = Some(project.clone());
             }
-            let products = more.iter().map(|item| &item.product).chain([&body.product]);
-            let products = products.filter(|_| is_group);
-            wanted.ruling = self.rule(wanted.by(&body.subject), products);
+
             Line { id, wanted }
         };
         let mut lines = Vec::with_capacity(1 + more.len());
@@ -99,6 +98,11 @@ impl Ledger {
         }));
         lines.insert(0, line(body.lease, &body.product, body.version, first));
         lines.iter_mut().zip(features).for_each(|(line, mask)| line.wanted.features = *mask);
+        let mut lines = self.resolve(&body.subject, lines);
+        for at in 0..lines.len() {
+            let group = lines.iter().filter(|_| is_group).map(|line| &line.wanted);
+            lines[at].wanted.ruling = self.rule(lines[at].wanted.by(&body.subject), group);
+        }
         lines
     }
 

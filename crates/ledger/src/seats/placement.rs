@@ -12,6 +12,7 @@ use crate::seats::pool::{Pool, Room};
 use crate::seats::requests::Wanted;
 
 /// Where the seats of one lease go.
+#[derive(Clone)]
 pub(crate) struct Placement {
     pub(crate) license: LicenseId,
     /// Seats on further licenses.
@@ -215,9 +216,14 @@ impl Ledger {
         Err(Refusal::StationHolds { product: terms.name.clone(), subject })
     }
 
-    /// Whether a license covers the features, version and release date that a request states.
+    /// Whether a license covers the product, features, version and release date of a request.
     pub(crate) fn check_covers(&self, terms: &Terms, wanted: &Wanted) -> Result<(), Refusal> {
         let (license, product) = (terms.license, || terms.name.clone());
+        if let Some(priced) = &wanted.priced
+            && !self.index.prices.lists(license, &priced.product)
+        {
+            return Err(Refusal::UnknownProduct { product: priced.product.bare() });
+        }
         let missing = wanted.features & !terms.feature.map;
         if missing != 0 {
             return Err(RuleRefusal::FeatureMissing { product: product(), license, missing }.into());
@@ -271,6 +277,7 @@ pub(crate) fn keep_most_useful(kept: &mut Option<Refusal>, other: Refusal) {
         },
         Refusal::VersionTooHigh { .. } => 2,
         Refusal::NotYetActive { .. } => 1,
+        Refusal::UnknownProduct { .. } => -3,
         _ => 0,
     };
     if kept.as_ref().is_none_or(|kept| rank(kept) < rank(&other)) {

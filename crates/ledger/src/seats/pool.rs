@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use license::product::{LicenseId, Version};
+use license::product::{LicenseId, ProductName, Version};
 use license::terms::{Counting, Terms};
 
 use crate::command::{LeaseId, Refusal, ShareState, Token};
@@ -27,6 +27,8 @@ pub(crate) struct Pool {
     pub(crate) charges: Charges<LicenseId>,
     pub(crate) leases: BTreeMap<Token, LeaseId>,
     pub(crate) quotas: Quotas,
+    /// The seats of other products that it pays for.
+    pub(crate) priced: Charges<ProductName>,
     /// Seats of borrowed leases.
     pub(crate) borrowed: u64,
     /// Seats of idle leases whose holders were told to give them up.
@@ -112,7 +114,14 @@ impl Pool {
         let demand = lease.wanted.by(subject);
         self.reclaiming += lease.reclaiming_seats();
         self.idle.extend(lease.idle().map(|idle| (idle.reclaiming, id)));
-        self.count(rules, lease, subject);
+        self.count(rules, lease.charged, demand);
+        if let Some(priced) = &lease.wanted.priced {
+            self.priced.add(
+                priced.product.clone(),
+                &rules.sharing(lease.charged, demand),
+                priced.count,
+            );
+        }
         if lease.is_borrowed() {
             self.borrowed += u64::from(demand.count());
         } else if lease.lingering().is_some() {
@@ -135,7 +144,14 @@ impl Pool {
         if let Some(idle) = lease.idle() {
             self.idle.remove(&(idle.reclaiming, id));
         }
-        self.uncount(rules, lease, subject);
+        self.uncount(rules, lease.charged, demand);
+        if let Some(priced) = &lease.wanted.priced {
+            self.priced.remove(
+                &priced.product,
+                &rules.sharing(lease.charged, demand),
+                priced.count,
+            );
+        }
         if lease.is_borrowed() {
             self.borrowed -= u64::from(demand.count());
         } else if lease.lingering().is_some() {
@@ -145,23 +161,21 @@ impl Pool {
     }
 
     /// Adds a lease's seats to the licenses' and the policy's counters.
-    pub(crate) fn count(&mut self, rules: &LicenseRules, lease: &Lease, subject: &Subject) {
-        let demand = lease.wanted.by(subject);
-        for (license, count) in lease.parts() {
+    pub(crate) fn count(&mut self, rules: &LicenseRules, charged: LicenseId, demand: Demand<'_>) {
+        for (license, count) in demand.checkout().parts(charged) {
             self.charges.add(license, &rules.sharing(license, demand), count);
         }
-        if let Some(ruling) = &lease.wanted.ruling {
-            self.quotas.add(ruling, &rules.sharing(lease.charged, demand), demand.count());
+        if let Some(ruling) = &demand.wanted.ruling {
+            self.quotas.add(ruling, &rules.sharing(charged, demand), demand.count());
         }
     }
 
-    pub(crate) fn uncount(&mut self, rules: &LicenseRules, lease: &Lease, subject: &Subject) {
-        let demand = lease.wanted.by(subject);
-        for (license, count) in lease.parts() {
+    pub(crate) fn uncount(&mut self, rules: &LicenseRules, charged: LicenseId, demand: Demand<'_>) {
+        for (license, count) in demand.checkout().parts(charged) {
             self.charges.remove(&license, &rules.sharing(license, demand), count);
         }
-        if let Some(ruling) = &lease.wanted.ruling {
-            self.quotas.remove(ruling, &rules.sharing(lease.charged, demand), demand.count());
+        if let Some(ruling) = &demand.wanted.ruling {
+            self.quotas.remove(ruling, &rules.sharing(charged, demand), demand.count());
         }
     }
 

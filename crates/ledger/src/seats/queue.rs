@@ -3,6 +3,8 @@
 //! A request for several products has a place in each of their queues. Its places are kept,
 //! granted and given up together.
 
+use std::collections::BTreeMap;
+
 use crate::command::{Ending, LeaseId, Outcome, Place, Refusal};
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
@@ -40,7 +42,12 @@ impl Ledger {
         scalars.counters.queued += 1;
         let (ticket, since) = (scalars.last_ticket, scalars.clock);
         let ids: Vec<_> = lines.iter().map(|line| line.id).collect();
+        let mut tickets = BTreeMap::new();
         for Line { id, wanted } in lines {
+            // Products that share a token pool take consecutive places in its queue.
+            let ticket =
+                *tickets.entry(wanted.product.clone()).and_modify(|it| *it += 1).or_insert(ticket);
+            self.state.scalars.last_ticket = self.state.scalars.last_ticket.max(ticket);
             let waiting = Waiting { ticket, wanted, since, wait_until, ask_before };
             self.put(id, request.with(RequestState::Waiting(Box::new(waiting))));
         }

@@ -20,6 +20,7 @@ use crate::seats::charge::{Charges, Sharing};
 use crate::seats::checkout::Demand;
 use crate::seats::overlap;
 use crate::seats::pool::Pool;
+use crate::seats::prices::Priced;
 use crate::seats::requests::{Request, Wanted};
 
 /// What the policy says about one request. Evaluated once for each policy revision.
@@ -39,7 +40,12 @@ pub(crate) struct Ruling {
     unborrowable: Option<(u32, RuleId)>,
     /// The first rule that requires a project.
     project: Option<RuleId>,
+    /// In a token pool, the seats of the product itself.
+    priced_count: u32,
 }
+
+/// Starts the key of a maximum that counts a product's seats instead of tokens. No name has it.
+const OF_PRODUCT: char = '\0';
 
 pub(crate) static NO_RULE: Ruling = Ruling {
     denial: None,
@@ -52,9 +58,35 @@ pub(crate) static NO_RULE: Ruling = Ruling {
     ttl_min_ms: None,
     unborrowable: None,
     project: None,
+    priced_count: 0,
 };
 
 impl Ruling {
+    /// Adds the rules that name a token pool to those of a product that it pays for.
+    fn in_pool(self, pool: Self, priced: &Priced) -> Self {
+        let least = |own: Option<u64>, other| own.into_iter().chain(other).min();
+        let maximums = self.maximums.into_iter().map(|((rule, key), seats)| {
+            ((rule, format!("{OF_PRODUCT}{} {key}", priced.product)), seats)
+        });
+        Self {
+            denial: self.denial.or(pool.denial),
+            priority: if self.priority == 0 { pool.priority } else { self.priority },
+            priced_count: if maximums.len() == 0 { 0 } else { priced.count },
+            maximums: maximums.chain(pool.maximums).collect(),
+            idle_ms: least(self.idle_ms, pool.idle_ms),
+            idle_waiting_ms: least(self.idle_waiting_ms, pool.idle_waiting_ms),
+            ttl_max_ms: least(self.ttl_max_ms, pool.ttl_max_ms),
+            ttl_min_ms: self.ttl_min_ms.max(pool.ttl_min_ms),
+            project: self.project.or(pool.project),
+            ..pool
+        }
+    }
+
+    /// What a lease of `count` seats of its pool adds to a maximum.
+    fn weight(&self, (_, key): &(RuleId, String), count: u32) -> u32 {
+        if key.starts_with(OF_PRODUCT) { self.priced_count } else { count }
+    }
+
     pub(crate) fn has_reservation(&self) -> bool {
         !self.reservations.is_empty()
     }
@@ -108,7 +140,9 @@ impl Quotas {
             self.overlapping += u64::from(ruling.reservations.len() > 1);
         }
         ruling.reservations.iter().for_each(|it| self.reservations.add(it.rule, sharing, count));
-        ruling.maximums.iter().for_each(|(key, _)| self.maximums.add(key.clone(), sharing, count));
+        ruling.maximums.iter().for_each(|(key, _)| {
+            self.maximums.add(key.clone(), sharing, ruling.weight(key, count))
+        });
     }
 
     pub(crate) fn remove(&mut self, ruling: &Ruling, sharing: &Sharing, count: u32) {
@@ -116,7 +150,10 @@ impl Quotas {
             .reservations
             .iter()
             .for_each(|it| self.reservations.remove(&it.rule, sharing, count));
-        ruling.maximums.iter().for_each(|(key, _)| self.maximums.remove(key, sharing, count));
+        ruling
+            .maximums
+            .iter()
+            .for_each(|(key, _)| self.maximums.remove(key, sharing, ruling.weight(key, count)));
         self.unmatched += self.fills(ruling, sharing, count);
         if self.level >= Level::THREE && ruling.has_reservation() {
             self.members.remove(&ruling.reservations, sharing, count);
@@ -144,7 +181,7 @@ impl Quotas {
     ) -> Option<&'a ((RuleId, String), u32)> {
         ruling.maximums.iter().find(|(key, limit)| {
             let charge = self.maximums.get(key);
-            let cost = u64::from(charge.cost(sharing, count));
+            let cost = u64::from(charge.cost(sharing, ruling.weight(key, count)));
             cost > 0 && charge.seats + cost > u64::from(*limit)
         })
     }
@@ -169,9 +206,9 @@ impl Quotas {
         for maximum @ (key, limit) in &waiter.maximums {
             let charge = self.maximums.get(key);
             let room = u64::from(*limit).saturating_sub(charge.seats);
-            let needed = u64::from(charge.cost(waiter_sharing, waiter_count));
+            let needed = u64::from(charge.cost(waiter_sharing, waiter.weight(key, waiter_count)));
             if ruling.maximums.contains(maximum) {
-                let cost = u64::from(charge.cost(sharing, count));
+                let cost = u64::from(charge.cost(sharing, ruling.weight(key, count)));
                 if cost > 0 && cost + needed > room {
                     crowded = crowded.min(width(key.0));
                 }
@@ -266,6 +303,8 @@ impl Ledger {
         if let Some(((rule, key), seats)) =
             quotas.exceeded(ruling, sharing, demand.count()).cloned()
         {
+            let product =
+                if key.starts_with(OF_PRODUCT) { &demand.wanted.asked().0.bare() } else { product };
             return Err(policy.over_maximum(&Maximum { rule, seats, key }, product));
         }
         if cost + quotas.reserved_against(ruling, sharing, demand.count(), cost) <= free {
@@ -302,14 +341,17 @@ impl Ledger {
         requester: &Requester,
         product: &ProductName,
     ) -> bool {
-        self.policy_decision(subject, requester, product, (None, false)).may_list_holders
+        let pool = self.index.prices.pools(product).first().copied().unwrap_or(product);
+        self.policy_decision(subject, requester, (product, pool, false), (None, false))
+            .may_list_holders
     }
 
+    /// The vendor is that of `pool`.
     fn policy_decision(
         &self,
         subject: &Subject,
         requester: &Requester,
-        product: &ProductName,
+        (product, pool, is_named_only): (&ProductName, &ProductName, bool),
         (version, borrowed): (Option<Version>, bool),
     ) -> Decision {
         let who = Who {
@@ -320,20 +362,41 @@ impl Ledger {
             user_authenticated: requester.user_authenticated,
             machine_authenticated: requester.machine_authenticated,
         };
-        let vendor = self.vendor_for_rules(&subject.pool(product));
+        let vendor = self.vendor_for_rules(&subject.pool(pool));
         let context = Context { vendor, version, borrowed };
-        self.index.policy.decide_in(&who, product, context)
+        self.index.policy.decide_among(&who, product, context, is_named_only)
+    }
+
+    /// The rules for a request with this version and borrowing period.
+    pub(crate) fn ruling_of(
+        &self,
+        demand: Demand<'_>,
+        asked: (Option<Version>, Option<u64>),
+    ) -> Ruling {
+        let pool = &demand.wanted.product;
+        let of = |product, is_named_only| {
+            self.ruling_for(
+                demand.subject,
+                &demand.checkout().requester,
+                (product, pool, is_named_only),
+                asked,
+            )
+        };
+        match &demand.wanted.priced {
+            Some(priced) => of(&priced.product, false).in_pool(of(pool, true), priced),
+            None => of(pool, false),
+        }
     }
 
     pub(crate) fn ruling_for(
         &self,
         subject: &Subject,
         requester: &Requester,
-        product: &ProductName,
+        scope @ (product, ..): (&ProductName, &ProductName, bool),
         (version, borrow_ms): (Option<Version>, Option<u64>),
     ) -> Ruling {
         let decision =
-            self.policy_decision(subject, requester, product, (version, borrow_ms.is_some()));
+            self.policy_decision(subject, requester, scope, (version, borrow_ms.is_some()));
         Ruling {
             idle_ms: decision.idle_ms,
             idle_waiting_ms: decision.idle_waiting_ms,
@@ -347,6 +410,7 @@ impl Ledger {
                 .err()
                 .map(Box::new),
             project: decision.project,
+            priced_count: 0,
             priority: decision.priority,
             reservations: decision.reservations,
             maximums: decision
@@ -377,26 +441,17 @@ impl Ledger {
     pub(crate) fn rule<'a>(
         &self,
         demand: Demand<'_>,
-        group: impl Iterator<Item = &'a ProductName>,
+        group: impl Iterator<Item = &'a Wanted>,
     ) -> Option<Arc<Ruling>> {
         if self.index.policy.is_empty() {
             return None;
         }
-        let checkout = demand.checkout();
-        let of = |product: &ProductName, version| {
-            self.ruling_for(
-                demand.subject,
-                &checkout.requester,
-                product,
-                (version, checkout.borrow_ms),
-            )
+        let of = |wanted: &Wanted| {
+            self.ruling_of(wanted.by(demand.subject), (wanted.version, wanted.checkout().borrow_ms))
         };
-        let ruling = of(&demand.wanted.product, demand.wanted.version);
-        let mut ruling = self.with_project(ruling, &demand.wanted.product, demand.wanted.project());
-        // Priority rules have no versions, so all lines of a request agree on this.
-        let others = group.filter(|product| **product != demand.wanted.product);
-        ruling.priority =
-            others.map(|product| of(product, None).priority).fold(ruling.priority, i32::min);
+        let wanted = demand.wanted;
+        let mut ruling = self.with_project(of(wanted), wanted.asked().0, wanted.project());
+        ruling.priority = group.map(|other| of(other).priority).fold(ruling.priority, i32::min);
         (ruling != NO_RULE).then(|| Arc::new(ruling))
     }
 
@@ -406,7 +461,7 @@ impl Ledger {
         for id in ids {
             let Some(demand) = self.state.demand(id) else { continue };
             let group = demand.checkout().group.iter().filter_map(|id| self.state.demand(*id));
-            let ruling = self.rule(demand, group.map(|member| &member.wanted.product));
+            let ruling = self.rule(demand, group.map(|member| member.wanted));
             if ruling != demand.wanted.ruling
                 && let Some(wanted) =
                     self.state.requests.unhashed_mut(&id).and_then(Request::wanted_mut)

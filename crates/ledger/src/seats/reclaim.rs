@@ -17,6 +17,7 @@ use crate::seats::accounting::Accounting;
 use crate::seats::admission::Line;
 use crate::seats::checkout::{Checkout, Demand};
 use crate::seats::pool::Turn;
+use crate::seats::prices::Priced;
 use crate::seats::requests::{BodyDigest, Lease, Wanted};
 use crate::time::ClusterTime;
 
@@ -33,8 +34,10 @@ pub(crate) struct Refused {
     at: ClusterTime,
     subject: Subject,
     /// Each product with the parts that [`Wanted`] does not encode.
-    lines: Vec<(Wanted, Checkout, Option<Accounting>, u32)>,
+    lines: Vec<Parts>,
 }
+
+type Parts = (Wanted, Checkout, Option<Accounting>, u32, Option<Priced>);
 
 /// A queued or refused request.
 struct Waiter {
@@ -67,13 +70,20 @@ impl Ledger {
             return;
         }
         let parts = |Line { wanted, .. }: &Line| {
-            let bare =
-                Wanted { row: None, accounting: None, features: 0, ruling: None, ..wanted.clone() };
+            let bare = Wanted {
+                row: None,
+                accounting: None,
+                features: 0,
+                priced: None,
+                ruling: None,
+                ..wanted.clone()
+            };
             (
                 bare,
                 wanted.checkout().clone(),
                 wanted.accounting.as_deref().cloned(),
                 wanted.features,
+                wanted.priced.as_deref().cloned(),
             )
         };
         let refused = Refused {
@@ -141,11 +151,12 @@ impl Ledger {
             .map(|(who, it)| ((it.at, who, it.lines.first().map(|line| &line.0.product)), it))
             .collect();
         let refused = refused.into_values().map(|Refused { subject, lines, .. }| {
-            let lines = lines.iter().cloned().map(|(bare, row, accounting, features)| {
+            let lines = lines.iter().cloned().map(|(bare, row, accounting, features, priced)| {
                 let wanted = Wanted {
                     row: Some(row.into()),
                     accounting: accounting.map(Into::into),
                     features,
+                    priced: priced.map(Into::into),
                     ..bare
                 };
                 Wanted { ruling: self.rule(wanted.by(subject), [].iter()), ..wanted }
@@ -198,7 +209,7 @@ impl Ledger {
                 return false;
             }
             trial.stop(id, true);
-            if trial.leases_for(waiter).is_some() {
+            if trial.fits(waiter) {
                 return true;
             }
             trial.stop(id, false);
@@ -235,40 +246,62 @@ impl Trial<'_> {
         });
         let idle: BTreeSet<_> = idle.chain([own]).collect();
         idle.iter().for_each(|id| self.stop(*id, true));
-        let are_enough = self.leases_for(waiter).is_some();
+        let are_enough = self.fits(waiter);
         for id in idle.into_iter().rev() {
             self.stop(id, false);
-            if are_enough && self.leases_for(waiter).is_none() {
+            if are_enough && !self.fits(waiter) {
                 self.stop(id, true);
             }
         }
         self.seat(waiter) && self.stopped.contains(&own)
     }
 
-    /// What the waiter would be granted now.
-    fn leases_for(&self, waiter: &Waiter) -> Option<Vec<Lease>> {
-        let mut leases = waiter.lines.iter().map(|wanted| {
+    /// Counts what the waiter would be granted now, if anything.
+    fn place(&mut self, waiter: &Waiter) -> bool {
+        let before = self.seated.len();
+        let place = |wanted: &Wanted| {
             let placement =
                 self.ledger.admit_line(wanted.by(&waiter.subject), waiter.turn, false).ok()?;
             let mut lease =
                 Lease { wanted: wanted.clone(), charged: placement.license, ..self.own.clone() };
             placement.store(&mut lease.wanted);
-            Some(lease)
-        });
-        if waiter.lines.first()?.alternatives().is_empty() {
-            leases.collect()
-        } else {
-            leases.find_map(|lease| Some(vec![lease?]))
+            let index = &mut self.ledger.index;
+            index.pools.get_mut(&wanted.product)?.count(
+                &index.rules,
+                lease.charged,
+                lease.wanted.by(&waiter.subject),
+            );
+            self.seated.push((lease, waiter.subject.clone()));
+            Some(())
+        };
+        let (mut lines, needs_all) = (
+            waiter.lines.iter(),
+            waiter.lines.first().is_some_and(|it| it.alternatives().is_empty()),
+        );
+        let placed = if needs_all { lines.try_for_each(place) } else { lines.find_map(place) };
+        if placed.is_none() {
+            self.unseat_from(before);
+        }
+        placed.is_some()
+    }
+
+    fn unseat_from(&mut self, first: usize) {
+        let index = &mut self.ledger.index;
+        for (lease, subject) in self.seated.drain(first..) {
+            let Some(pool) = index.pools.get_mut(&lease.wanted.product) else { continue };
+            pool.uncount(&index.rules, lease.charged, lease.wanted.by(&subject));
         }
     }
 
+    fn fits(&mut self, waiter: &Waiter) -> bool {
+        let (before, fits) = (self.seated.len(), self.place(waiter));
+        self.unseat_from(before);
+        fits
+    }
+
     fn seat(&mut self, waiter: &Waiter) -> bool {
-        let Some(leases) = self.leases_for(waiter) else { return false };
-        let index = &mut self.ledger.index;
-        for lease in leases {
-            let Some(pool) = index.pools.get_mut(&lease.wanted.product) else { continue };
-            pool.count(&index.rules, &lease, &waiter.subject);
-            self.seated.push((lease, waiter.subject.clone()));
+        if !self.place(waiter) {
+            return false;
         }
         waiter.positions.iter().for_each(|id| self.set_queued(*id, false));
         self.dequeued.extend(&waiter.positions);
@@ -288,11 +321,7 @@ impl Trial<'_> {
 
 impl Drop for Trial<'_> {
     fn drop(&mut self) {
-        let index = &mut self.ledger.index;
-        for (lease, subject) in &self.seated {
-            let Some(pool) = index.pools.get_mut(&lease.wanted.product) else { continue };
-            pool.uncount(&index.rules, lease, subject);
-        }
+        self.unseat_from(0);
         std::mem::take(&mut self.dequeued).into_iter().for_each(|id| self.set_queued(id, true));
         self.stopped.clone().into_iter().for_each(|id| self.stop(id, false));
     }

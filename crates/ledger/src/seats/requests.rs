@@ -14,6 +14,7 @@ use crate::name::{HolderName, Subject};
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
 use crate::seats::pool::Turn;
+use crate::seats::prices::Priced;
 use crate::seats::quota::Ruling;
 use crate::state::encoding;
 use crate::time::{ClusterTime, Ttl};
@@ -100,6 +101,9 @@ pub(crate) struct Wanted {
     /// Its row of the `needed_features` table, or 0.
     #[serde(skip)]
     pub(crate) features: u32,
+    /// Its row of the `priced` table. With one, `product` is a token pool.
+    #[serde(skip)]
+    pub(crate) priced: Option<Arc<Priced>>,
     /// Derived from the policy in force.
     #[serde(skip)]
     pub(crate) ruling: Option<Arc<Ruling>>,

@@ -105,6 +105,7 @@ impl Ledger {
 
     /// Hands seats that came free to who waits for them.
     pub(crate) fn hand_on(&mut self, entry: &mut Entry) {
+        entry.chances.0.iter().filter(|it| it.1.everybody).for_each(|it| self.reprice(it.0));
         while let Some((product, chance)) = entry.chances.0.pop_first() {
             self.hand_on_in(&product, chance, entry);
         }
@@ -247,12 +248,16 @@ impl Ledger {
         if self.is_short(id, &mut 0) {
             return;
         }
-        let (turn, since) = (waiting.turn(), waiting.since);
+        let (group, since) = (self.group(id), waiting.since);
+        let turn = self.waiting(group[0]).map_or(waiting, |first| first.0).turn();
         let request = request.with(RequestState::Open);
         let line = |id| Some(Line { id, wanted: self.waiting(id)?.0.wanted.clone() });
-        let lines: Vec<_> = self.group(id).into_iter().filter_map(line).collect();
+        let lines: Vec<_> = group.into_iter().filter_map(line).collect();
         // Earlier waiters for its other products go first, so leave it to the last pass.
-        let mut others = lines.iter().filter(|line| line.id != id).map(|line| &line.wanted.product);
+        let mut others = lines
+            .iter()
+            .map(|line| &line.wanted.product)
+            .filter(|it| **it != waiting.wanted.product);
         if let Some(pending) = others.find(|product| entry.chances.0.contains_key(*product)) {
             return entry.chances.for_turns(pending, [turn].into_iter());
         }

@@ -20,6 +20,7 @@ use crate::policy::Compiled;
 use crate::seats::charge::Rules;
 use crate::seats::names::{NameIndex, NameList};
 use crate::seats::pool::{LicenseRules, Pool};
+use crate::seats::prices::Prices;
 use crate::seats::quota::Quotas;
 use crate::seats::recent_rows::RecentRows;
 use crate::seats::requests::{Due, Request, RequestState};
@@ -58,6 +59,7 @@ pub(crate) struct Index {
     /// The site policy.
     pub(crate) policy: Arc<Compiled>,
     pub(crate) rules: LicenseRules,
+    pub(crate) prices: Prices,
     /// The number of named users of every license that has any.
     pub(crate) named: BTreeMap<LicenseId, u32>,
     /// Every remembered unit consumption, under its not-after.
@@ -247,6 +249,7 @@ impl Index {
                 held.licenses.insert(place, id);
             }
         });
+        self.prices.update(terms, installed.is_some());
         let product = terms.pool();
         let pool = pool_in(&mut self.pools, &self.policy, &product);
         pool.licenses.retain(|other| *other != id);

@@ -25,6 +25,7 @@ use crate::name::{Name, Subject};
 use crate::policy::StoredPolicy;
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
+use crate::seats::prices::Priced;
 use crate::seats::reclaim::Refused;
 use crate::seats::requests::BodyDigest;
 use crate::state::Installed;
@@ -153,6 +154,8 @@ tables! {
     57, Level::FOUR, refused: (ProductName, Option<BodyDigest>) => Refused;
     /// The dates without a large jump that has not lasted yet, and the time of that jump.
     58, Level::FOUR, before_jump: () => (Calendar, ClusterTime);
+    /// What each live or queued request in a token pool asked for.
+    59, Level::FOUR, priced: LeaseId => Arc<Priced>;
 }
 
 #[cfg(test)]

@@ -8,13 +8,13 @@ use license::model::Model;
 use license::product::{LicenseId, ProductName, WallTime};
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Action, Refusal, Requester};
+use crate::command::{Action, Refusal, Requester, Token};
 use crate::level::Level;
 use crate::name::{Name, Subject};
 use crate::state::codec::{self, CodecError};
 use crate::time::ClusterTime;
 use crate::usage::{Held, Page, Record};
-use crate::view::Flags;
+use crate::view::{Flags, Priced};
 
 /// A page of either level, with its details.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,6 +125,9 @@ pub enum Detail {
     /// What the `UnitsConsumed` that follows is charged to (level 4).
     #[doc(hidden)]
     UnitsProject { project: Name },
+    /// What a lease of a token pool pays for. Precedes its `Granted`, `Carried` and `Ended` (level 4).
+    #[doc(hidden)]
+    Priced { seat: Token, priced: Priced },
 }
 
 impl Detail {
@@ -137,7 +140,7 @@ impl Detail {
             | Self::Active { .. }
             | Self::UnitsCarriedOver { .. }
             | Self::Reclaimed { .. } => Level::THREE,
-            Self::UnitsProject { .. } => Level::FOUR,
+            Self::UnitsProject { .. } | Self::Priced { .. } => Level::FOUR,
             _ => Level::TWO,
         }
     }

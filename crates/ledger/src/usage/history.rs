@@ -86,8 +86,8 @@ impl Entry {
         self.records.push((None, Some(detail)));
     }
 
-    pub(crate) fn note_project(&mut self, lease: &Lease, subject: &Subject) {
-        self.records.extend(lease.project_note(subject).map(|detail| (None, Some(detail))));
+    pub(crate) fn note_purpose(&mut self, lease: &Lease, subject: &Subject) {
+        self.records.extend(lease.purpose(subject).map(|detail| (None, Some(detail))));
     }
 }
 
@@ -103,9 +103,20 @@ impl Lease {
         }
     }
 
-    fn project_note(&self, subject: &Subject) -> Option<Detail> {
-        let project = self.wanted.project()?.clone();
-        Some(Detail::Project { seat: self.held(subject), project })
+    /// The records of its project, and of the product that it pays for.
+    fn purpose(&self, subject: &Subject) -> impl Iterator<Item = Detail> + use<> {
+        let project = self
+            .wanted
+            .project()
+            .cloned()
+            .map(|project| Detail::Project { seat: self.held(subject), project });
+        let priced = self
+            .wanted
+            .priced
+            .as_deref()
+            .cloned()
+            .map(|priced| Detail::Priced { seat: self.grant.token, priced });
+        project.into_iter().chain(priced)
     }
 }
 
@@ -318,7 +329,7 @@ impl Ledger {
         };
         let idle =
             lease.idle().map(|idle| Detail::Idle { seat: lease.held(subject), since: idle.since });
-        [lease.project_note(subject), Some(carried), idle].into_iter().flatten()
+        lease.purpose(subject).chain([carried]).chain(idle)
     }
 
     /// After a restore the history goes on where the backup ends: its chain is

@@ -83,6 +83,7 @@ impl Renamer<'_> {
             | UsagePeriodStarted { .. }
             | EmergencyEnded { .. }
             | UnitsCarriedOver { .. }
+            | Priced { .. }
             | UnitsProject { .. } => {}
         }
     }

@@ -3,6 +3,7 @@
 mod access;
 mod jumps;
 mod reclaim;
+mod tokens;
 
 use ledger::command::{
     AcquireOption, AcquireWith, Batch, Command, Item, LeaseId, Outcome, RecordPortal, Refusal,

@@ -10,7 +10,7 @@ use crate::codec;
 use crate::hosting::{Hosting, Used};
 use crate::key::Bytes;
 use crate::product::{LicenseId, LicenseSerial};
-use crate::traits::{self, LABEL_MAX, SHOWN_MAX, TraitKind, Traits};
+use crate::traits::{self, LABEL_MAX, SHOWN_MAX, Tolerance, TraitKind, Traits};
 use crate::trust::{FirmCertificate, VendorRoot};
 
 /// The most licenses in one request or answer.
@@ -120,11 +120,17 @@ impl MachineId {
     /// would open now, or if two kinds of trait match, as after reinstalling the system. One
     /// kind is not enough: many virtual machines have the same disk serial.
     pub fn is_same(&self, now: &Self) -> bool {
+        self.is_same_at(Tolerance::Medium, now)
+    }
+
+    /// The same for a binding strength. A tight one needs all traits but the network addresses.
+    #[doc(hidden)]
+    pub fn is_same_at(&self, binding: Tolerance, now: &Self) -> bool {
         (self.root, self.drive) == (now.root, now.drive)
             && self
                 .tpm
                 .zip(now.tpm)
-                .map_or_else(|| self.has_traits_of(now), |(one, other)| one == other)
+                .map_or_else(|| self.has_traits_of(binding, now), |(one, other)| one == other)
     }
 
     /// Whether `now` is this machine with another TPM, as after a change of processor. A cloned
@@ -133,7 +139,7 @@ impl MachineId {
     pub fn has_new_tpm(&self, now: &Self) -> bool {
         let mut addresses = self.addresses().peekable();
         self.tpm.zip(now.tpm).is_some_and(|(one, other)| one != other)
-            && self.has_traits_of(now)
+            && self.has_traits_of(Tolerance::Medium, now)
             && (addresses.peek().is_none() || addresses.any(|it| now.traits.contains(it)))
     }
 
@@ -153,10 +159,14 @@ impl MachineId {
         self.traits.iter().filter(|it| it.0 == TraitKind::Network)
     }
 
-    fn has_traits_of(&self, now: &Self) -> bool {
+    fn has_traits_of(&self, binding: Tolerance, now: &Self) -> bool {
         let kinds = self.traits.iter().filter(|it| now.traits.contains(it)).map(|it| it.0);
+        let threshold = binding.local_threshold(self.traits.iter().map(|it| it.0)).max(1);
+        if binding == Tolerance::Tight {
+            return binding.local_threshold(kinds) >= threshold;
+        }
         let weight = traits::counted_weight(kinds.clone());
-        weight >= self.threshold().max(1) || kinds.collect::<BTreeSet<_>>().len() >= 2
+        weight >= threshold || kinds.collect::<BTreeSet<_>>().len() >= 2
     }
 
     /// Whether it is a machine or a drive.

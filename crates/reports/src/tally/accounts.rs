@@ -22,12 +22,13 @@ pub(super) enum Kind {
     Project,
     Machine,
     Month,
+    Token,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
     names: BTreeMap<(Kind, ProductName), BTreeMap<Box<str>, usize>>,
-    counts: [usize; 5],
+    counts: [usize; 6],
     /// The first spelling of each project.
     projects: BTreeMap<String, String>,
     pub(super) rows: Vec<Account>,

@@ -3,7 +3,8 @@
 use ledger::Ledger;
 use ledger::command::{Command, NamedUser, Refusal, Requester, StartEmergency};
 use ledger::name::Name;
-use ledger::view::{Entitlement, Filter, NameFilter};
+use ledger::view::{Entitlement, Filter, NameFilter, Priced};
+use license::addendum::Addendum;
 use license::model::Station;
 use license::product::LicenseId;
 use tonic::{Request, Response, Status};
@@ -45,6 +46,7 @@ impl entitlements_server::Entitlements for Cluster {
                 queued.count,
                 queued.borrowed,
                 queued.project,
+                queued.priced,
             )),
         });
         Ok(Response::new(v2::ListWaitersReply {
@@ -185,6 +187,7 @@ pub(super) fn holder(holder: ledger::view::HolderView) -> v2::Holder {
             holder.count,
             holder.flags.borrowed,
             holder.project,
+            holder.priced,
         )),
         overdraft: holder.flags.overdraft,
         emergency: holder.flags.emergency,
@@ -200,6 +203,7 @@ fn checkout(
     count: u32,
     borrowed: bool,
     project: Option<Name>,
+    priced: Option<Priced>,
 ) -> v2::Checkout {
     v2::Checkout {
         count,
@@ -210,12 +214,17 @@ fn checkout(
         address: text(requester.address),
         borrowed,
         project: text(project),
+        paid_for: text(priced.map(|it| it.product.bare())),
     }
 }
 
 fn terms(license: &Entitlement) -> v2::LicenseTerms {
     let Entitlement { terms, model, .. } = license;
+    let Addendum { licensee, fields, prices, .. } = terms.addendum();
     v2::LicenseTerms {
+        licensee,
+        fields,
+        prices,
         license: terms.license.to_string(),
         product: terms.pool().to_string(),
         display_name: terms.display_name(),

@@ -44,13 +44,18 @@ impl Seats {
         let is_borrow = options.iter().any(|it| matches!(it, AcquireOption::Borrow(_)));
         let longest_ms = if is_borrow { u64::MAX } else { acquire.ttl.millis() };
         let nonce = nonce.map(|nonce| (nonce, longest_ms));
+        let asked = acquire.product.clone();
         let reply = self.acquire_or_wait(acquire, options, hold_open, origin.place).await;
         if let Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) = &reply
             && let Some(product) = holders::short_of(refusal)
         {
             let asker = (&origin.caller, &requester);
             let held_by = self.service.peek(|ledger| holders::held_by(ledger, asker, product));
-            let mut message = format!("{refusal}{}", held_by.unwrap_or_default());
+            let [scoped, pool] = [&asked, product].map(|it| origin.caller.subject.pool(it));
+            let price = self.service.peek(|ledger| ledger.prices_of(&scoped).get(&pool).copied());
+            let price =
+                price.map(|it| format!("; a seat of {asked} takes {it}")).unwrap_or_default();
+            let mut message = format!("{refusal}{price}{}", held_by.unwrap_or_default());
             if !alternatives.is_empty() {
                 message += "; no alternative is available either";
             }
@@ -130,7 +135,18 @@ impl Seats {
             let license = ledger.entitlement(grant.license)?;
             (license.model == Model::default()).then(|| v2::Details {
                 count,
-                display_name: license.terms.display_name(),
+                display_name: if license.terms.name == grant.product {
+                    license.terms.display_name()
+                } else {
+                    grant.product.to_string()
+                },
+                license: Some(v2::LeaseLicense {
+                    id: grant.license.to_string(),
+                    feature_map: grant.feature.map,
+                    feature_text: grant.feature.text.clone(),
+                    licensee: license.terms.licensee(),
+                    fields: license.terms.fields(),
+                }),
                 end_ms: license.end.map(|end| end.0),
                 extendable: ledger.extends_some(),
                 ..Default::default()

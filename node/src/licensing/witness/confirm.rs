@@ -49,7 +49,7 @@ impl Facts<'_> {
         let date = ledger.date_of(evidence.terms.license.firm)?;
         let charged: u64 = evidence.split.iter().map(|(_, seats)| u64::from(*seats)).sum();
         let holds = evidence.token.0 == claim.token
-            && evidence.subject.as_str() == claim.subject
+            && subject(&evidence) == claim.subject
             && evidence.deadline.0 >= claim.deadline_ms
             && ledger.clock().0.checked_sub(claim.stamp_ms)? <= STAMP_AGE_MILLIS_MAX
             && ledger.release_lock(lease) == Some(claim.release_lock)
@@ -78,7 +78,15 @@ impl Facts<'_> {
 
 /// The ledger's id of a claim's lease.
 pub(super) fn lease_of(claim: &Claim) -> Option<LeaseId> {
-    Some(Subject::parse(&claim.subject).ok()?.scope(LeaseId(u128::from_be_bytes(claim.lease))))
+    Some(Subject::parse(claim.identity()).ok()?.scope(LeaseId(u128::from_be_bytes(claim.lease))))
+}
+
+/// Who holds this lease and, in a token pool, what it pays for.
+pub(crate) fn subject(evidence: &Evidence<'_>) -> String {
+    match evidence.priced {
+        Some(it) => format!("{} {} {}", evidence.subject, it.product.bare(), it.count),
+        None => evidence.subject.to_string(),
+    }
 }
 
 /// What a claim says of the seats of this lease.

@@ -1,6 +1,6 @@
 """Arguments and results. Returned times are in UTC."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta
 from enum import Enum
@@ -80,7 +80,22 @@ class Proof:
 
 
 @dataclass(frozen=True, kw_only=True)
-class SeatInfo:
+class _Labels:
+    ends: datetime | None
+    """When the license ends."""
+    licensee: str = ""
+    """The customer's name."""
+    fields: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """The vendor's custom fields."""
+
+    @property
+    def valid_through(self) -> date | None:
+        """The last valid day in UTC."""
+        return (self.ends - timedelta(seconds=1)).date() if self.ends else None
+
+
+@dataclass(frozen=True, kw_only=True)
+class SeatInfo(_Labels):
     """A snapshot of a seat."""
 
     product: str
@@ -91,8 +106,6 @@ class SeatInfo:
     """The fencing token, which also names the seat to operators."""
     feature_map: int
     feature_text: str
-    ends: datetime | None
-    """When the license ends."""
     trial: bool
     overdraft: bool
     emergency: bool
@@ -152,7 +165,7 @@ class Borrowed:
 
 
 @dataclass(frozen=True, kw_only=True)
-class LocalLicense:
+class LocalLicense(_Labels):
     """A node-locked license, for display. `product` is empty for a file that is damaged."""
 
     product: str
@@ -162,7 +175,6 @@ class LocalLicense:
     """How many instances may run at once; None is unlimited."""
     seats_used: int
     units_left: int | None
-    ends: datetime | None
     contact_due: datetime | None
     """When it stops serving unless it is synchronized."""
     trial: bool

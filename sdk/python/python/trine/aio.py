@@ -199,6 +199,14 @@ class Local(BaseLocal):
         """Redeems a ticket at the portal, and returns that vendor's licenses."""
         return await wait(self._local.activate(ticket))
 
+    async def start_trial(self, product: str, email: str | None = None) -> list[LocalLicense]:
+        """Installs or continues a product's public trial. The email address is optional."""
+        return await wait(self._local.start_trial(product, email))
+
+    async def replace_machine(self, ticket: str, lost: str | None = None) -> list[LocalLicense]:
+        """Activates, and uses a move to free the lost machine of this name, or the only one."""
+        return await wait(self._local.replace_machine(ticket, lost))
+
     async def status(self) -> list[LocalLicense]:
         """Lists the installed licenses, valid or not."""
         return await wait(self._local.status())

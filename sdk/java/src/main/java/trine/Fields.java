@@ -1,10 +1,12 @@
 package trine;
+import static java.util.stream.Collectors.toUnmodifiableMap;
 
 import com.sun.jna.Pointer;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalLong;
 import java.util.function.BiFunction;
@@ -108,5 +110,11 @@ final class Fields {
   private long next(int size) {
     offset = (offset + size - 1) / size * size + size;
     return offset - size;
+  }
+
+  /** Reads lines of name=value. */
+  Map<String, String> pairs() {
+    var pairs = text().lines().map(line -> line.split("=", 2)).filter(it -> it.length == 2);
+    return pairs.collect(toUnmodifiableMap(it -> it[0], it -> it[1], (first, other) -> first));
   }
 }

@@ -168,6 +168,10 @@ interface Lib {
 
   int trine_local_activate(Pointer local, byte[] ticket);
 
+  int trine_local_replace_machine(Pointer local, byte[] ticket, byte[] lost);
+
+  int trine_local_start_trial(Pointer local, byte[] product, byte[] email);
+
   int trine_local_sync(Pointer local, byte[] product);
 
   int trine_local_deactivate(Pointer local, byte[] product);

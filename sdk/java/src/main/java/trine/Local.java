@@ -95,6 +95,18 @@ public final class Local {
     run(local -> LIB.trine_local_activate(local, text("ticket", ticket)));
   }
 
+  /** Activates, and uses a move to free the named machine, or with null the only one. */
+  public void replaceMachine(String ticket, String lost) {
+    byte[] given = lost == null ? null : text("lost", lost);
+    run(local -> LIB.trine_local_replace_machine(local, text("ticket", ticket), given));
+  }
+
+  /** Installs or continues a product's public trial. The email address may be null. */
+  public void startTrial(String product, String email) {
+    byte[] given = email == null ? null : text("email", email);
+    run(local -> LIB.trine_local_start_trial(local, text("product", product), given));
+  }
+
   /** Lists the installed licenses by product, valid or not. */
   public List<LocalLicense> licenses() {
     return get(

@@ -1,6 +1,9 @@
 package trine;
 
 import java.time.Instant;
+import java.time.LocalDate;
+import java.time.ZoneOffset;
+import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalLong;
 
@@ -20,6 +23,8 @@ import java.util.OptionalLong;
  * @param trial whether the license is a trial
  * @param onDrive whether it is bound to a drive instead of this machine
  * @param code the specific cause of the problem, or else its reason
+ * @param licensee the customer's name; may be empty
+ * @param fields the vendor's custom fields
  */
 public record LocalLicense(
     String product,
@@ -34,7 +39,9 @@ public record LocalLicense(
     int seatsUsed,
     boolean trial,
     boolean onDrive,
-    Optional<String> code) {
+    Optional<String> code,
+    String licensee,
+    Map<String, String> fields) {
   /** Creates one whose {@code code} is its {@code reason}. */
   public LocalLicense(
       String product,
@@ -62,7 +69,14 @@ public record LocalLicense(
         seatsUsed,
         trial,
         onDrive,
-        reason);
+        reason,
+        "",
+        Map.of());
+  }
+
+  /** Returns the last valid day in UTC; empty for never. */
+  public Optional<LocalDate> validThrough() {
+    return ends.map(end -> LocalDate.ofInstant(end.minusSeconds(1), ZoneOffset.UTC));
   }
 
   static LocalLicense read(Fields f) {
@@ -79,6 +93,8 @@ public record LocalLicense(
         f.int32(),
         f.bool(),
         f.bool(),
-        f.optionalText());
+        f.optionalText(),
+        f.text(),
+        f.pairs());
   }
 }

@@ -2,6 +2,9 @@ package trine;
 
 import java.time.Duration;
 import java.time.Instant;
+import java.time.LocalDate;
+import java.time.ZoneOffset;
+import java.util.Map;
 import java.util.Optional;
 
 /**
@@ -24,6 +27,8 @@ import java.util.Optional;
  * @param inOutage whether the seat is running on the vendor's outage tolerance
  * @param risk why the seat is at risk, such as SEAT_IDLE; empty in other states
  * @param riskCode the specific cause of the risk, or else the same as {@code risk}
+ * @param licensee the customer's name; may be empty
+ * @param fields the vendor's custom fields
  */
 public record SeatInfo(
     String product,
@@ -42,7 +47,9 @@ public record SeatInfo(
     boolean borrowed,
     boolean inOutage,
     Optional<String> risk,
-    Optional<String> riskCode) {
+    Optional<String> riskCode,
+    String licensee,
+    Map<String, String> fields) {
   /** Creates one whose {@code riskCode} is its {@code risk}. */
   public SeatInfo(
       String product,
@@ -78,7 +85,14 @@ public record SeatInfo(
         borrowed,
         inOutage,
         risk,
-        risk);
+        risk,
+        "",
+        Map.of());
+  }
+
+  /** Returns the last valid day in UTC; empty for never. */
+  public Optional<LocalDate> validThrough() {
+    return ends.map(end -> LocalDate.ofInstant(end.minusSeconds(1), ZoneOffset.UTC));
   }
 
   static SeatInfo read(Fields f) {
@@ -99,6 +113,8 @@ public record SeatInfo(
         f.bool(),
         f.bool(),
         f.optionalText(),
-        f.optionalText());
+        f.optionalText(),
+        f.text(),
+        f.pairs());
   }
 }

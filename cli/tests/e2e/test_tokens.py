@@ -1,0 +1,121 @@
+"""Token pools, the licensee and custom fields, on a real cluster."""
+
+import shutil
+import subprocess
+
+import pytest
+import requests
+
+from conftest import TRINE, eventually
+
+
+def used(cluster):
+    return {it["name"]: it["used"] for it in cluster.json("products")["products"] if it["used"]}
+
+
+@pytest.fixture
+def pin(cluster, tmp_path):
+    cluster.env["TRINE_BORROW_DIR"] = str(tmp_path / "borrowed")
+    return "--vendor-root", cluster.vendor_root
+
+
+def test_a_proved_holder_outlasts_a_price_change_and_is_listed_and_reported(cluster, pin):
+    cluster.license("tokens", "--seats", 30, "--price", "draw=10,solver=25")
+    job = cluster.start(
+        "run",
+        "draw",
+        "--count",
+        2,
+        "--ttl",
+        "4s",
+        "--user",
+        "ann",
+        *pin,
+        "--",
+        "cat",
+        stdin=subprocess.PIPE,
+    )
+    eventually(lambda: used(cluster) == {"draw": 2, "tokens": 20})
+    assert "a seat of solver takes 25" in cluster.run("run", "solver", "--", "true", code=3).stderr
+    waiter = cluster.start("run", "solver", "--wait", "60s", *pin, "--", "sleep", 6)
+    eventually(lambda: "queued" in cluster.run("lmstat", "-f", "solver").stdout)
+    (seat,) = cluster.json("seats", "tokens")["seats"]
+    assert (seat["count"], seat["paid_for"]) == (20, "draw")
+    status = cluster.run("lmstat", "-a").stdout
+    # The free tokens are held back for the waiter, so a scheduler must not count on them.
+    assert "Users of draw:  (Total of 3 licenses issued;  Total of 3 licenses in use)" in status
+    assert status.count("    ann ") == 2
+
+    cluster.license("tokens", "--price", "draw=30,solver=5")
+    assert waiter.wait(60) == 0
+    assert job.communicate("running\n", timeout=60)[0] == "running\n" and job.returncode == 0
+    rows = cluster.json("usage", "--by", "token")["tokens"]
+    assert {it["name"]: it["peak_seats"] for it in rows} == {"draw": 20, "solver": 5}
+    assert "their pool" in str(cluster.json("usage", "--by", "user", "--product", "draw"))
+
+    (cluster.home / "policy.toml").write_text("deny = [{ products = 'tokens', users = 'bob' }]")
+    cluster.run("policy", "apply", "policy.toml")
+    for user, code in (("ann", 0), ("bob", 3)):
+        cluster.run("run", "draw", "--user", user, "--", "true", code=code)
+        assert cluster.json("policy", "explain", "draw", "--user", user)["allowed"] == (code == 0)
+
+
+def test_the_longest_price_list_is_proved(cluster, pin):
+    names = [f"{number:064}" for number in range(200)]
+    cluster.license("all", "--seats", 1, "--price", ",".join(f"{it}=1" for it in names))
+    cluster.run("run", names[-1], *pin, "--", "true")
+
+
+def test_tokens_open_only_the_granted_products_files_also_when_borrowed(cluster, pin):
+    for name in ("mesh", "plot"):
+        keys = "--dir", cluster.dir / "vendor", "--product", name
+        cluster.run("vendor", "protect", shutil.which("echo"), *keys, "-o", name)
+    cluster.license(
+        "suite",
+        "--seats",
+        4,
+        "--price",
+        "mesh=3,plot=1,art=1",
+        "--borrow",
+        "7d",
+        "--borrow-content",
+        "yes",
+    )
+    program = *pin, "--protected", "--", cluster.home / "mesh", "hi"
+    assert cluster.run("run", "mesh", *program).stdout == "hi\n"
+    for other in ("plot", "suite"):
+        assert cluster.run("run", other, *program, code=None).stdout == ""
+
+    assert cluster.json("borrow", "mesh", "--for", "1d", *pin)["count"] == 1
+    cluster.license("suite", "--price", "mesh=4")
+    cluster.run("borrow", "mesh", "--for", "2d", "--extend", *pin)
+    assert used(cluster)["suite"] == 3
+    offline = "unshare", "--map-root-user", "--net", TRINE, "run", "mesh", *program
+    assert subprocess.check_output(offline, env=cluster.env) == b"hi\n"
+    cluster.run("return", "mesh")
+    assert "suite" not in used(cluster)
+
+
+def test_an_update_keeps_the_licensee_and_other_fields(cluster, pin):
+    cluster.license(
+        "mixer",
+        "--seats",
+        3,
+        "--licensee",
+        "Müller AG",
+        "--field",
+        "channels=8",
+        "--field",
+        "old=1",
+    )
+    cluster.license("mixer", "--field", "old=", "--field", "mode=a=b")
+    for flags in ((), pin):
+        shown = cluster.run(
+            "run", "mixer", *flags, "--", "printenv", "TRINE_LICENSEE", "TRINE_FIELDS"
+        )
+        assert shown.stdout == "Müller AG\nchannels=8\nmode=a=b\n\n"
+    url = f"https://{cluster.hosts[0].replace('127.0.0.1', 'localhost')}/v1/leases"
+    tls = {"cert": cluster.application, "verify": cluster.ca, "timeout": 30}
+    lease = requests.post(url, json={"product": "mixer"}, **tls).json()
+    assert (lease["licensee"], lease["fields"]["channels"]) == ("Müller AG", "8")
+    assert requests.delete(f"{url}/{lease['id']}", **tls).ok
