@@ -84,7 +84,7 @@ impl Ticket {
         // The previous customer's site must not learn the name, and nobody has verified a trial user's.
         if site.owner_id == self.customer_id
             && !(self.public_trial && model.trial)
-            && !self.customer.starts_with(ERASED_CUSTOMER)
+            && !is_placeholder(&self.customer)
         {
             addendum.licensee.clone_from(&self.customer);
         }
@@ -184,4 +184,10 @@ impl Tx {
         self.update("tickets", ticket, json!({"delivery": delivery})).await?;
         Ok(delivery)
     }
+}
+
+/// Whether the portal made up this customer's name, in an erasure or an import.
+fn is_placeholder(name: &str) -> bool {
+    let is_id = |it: &str| it.len() == 32 && it.bytes().all(|it| it.is_ascii_hexdigit());
+    name.starts_with(ERASED_CUSTOMER) || name.strip_prefix("Cluster ").is_some_and(is_id)
 }
