@@ -1,4 +1,5 @@
 package trine;
+
 import static java.util.stream.Collectors.toUnmodifiableMap;
 
 import com.sun.jna.Pointer;
