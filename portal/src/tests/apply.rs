@@ -126,6 +126,7 @@ impl World {
             (terms["borrow"], terms["moves"], terms["machines"]) =
                 (json!("60d"), json!(moves), Value::Null);
         }
+        terms["borrow_content"] = json!(terms.get("borrow").map(|_| index.is_multiple_of(2)));
         if sale.needs_contact {
             (terms["contact_every"], terms["copies"]) =
                 (json!(format!("{CONTACT_DAYS}d")), json!(1));

@@ -55,6 +55,13 @@ impl World {
                 "a license lacks its fields"
             );
             self.licensee = details.licensee;
+            let proof = seat.proof().unwrap();
+            let is_sold = proof.terms().model().borrow_max_ms.is_some() && sale.is_multiple_of(2);
+            promise!(
+                P2,
+                proof.terms().borrow_content() == is_sold,
+                "offline content is not as sold"
+            );
             seats.push(seat);
         }
         if let Some((seat, must_call)) = seats.first().zip(must_call) {

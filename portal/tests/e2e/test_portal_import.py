@@ -51,6 +51,11 @@ def shop(tmp_path, new_database):
         yield portal
 
 
+def test_a_number_that_another_customer_has_is_refused(shop):
+    shop.api.customer(name="Alpha", reference="007")
+    assert "Alpha has this number" in upload(shop, SALES, 422)["fields"][0]["message"]
+
+
 def test_an_import_sells_nothing_and_its_tickets_go_on(shop, tmp_path):
     api, file = shop.api, tmp_path / "sales.csv"
     file.write_text(SALES)
