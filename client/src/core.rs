@@ -30,6 +30,7 @@ use crate::requester;
 use crate::retry::{self, Next};
 use crate::self_renewal::Renewer;
 use crate::sign_in::Home;
+use crate::source::Boxed;
 use crate::time::ClusterTime;
 
 /// Acquires held open at a time; further ones ask at intervals instead.
@@ -43,6 +44,9 @@ const COURTESY_PATIENCE: Duration = Duration::from_secs(60);
 const ELECTION: Duration = Duration::from_secs(1);
 /// During an election, how long another host has to accept a connection.
 const ACCEPT_WITHIN: Duration = Duration::from_millis(100);
+
+/// A value of any type. Code that takes it is compiled once, which keeps the C library small.
+pub(crate) type Erased = Box<dyn std::any::Any + Send>;
 
 /// Shared by a client, its seats and its operators.
 pub(crate) struct Core {
@@ -217,17 +221,29 @@ impl Core {
     }
 
     /// Makes a unary gRPC call, with the retries of [`Self::persist`].
-    pub(crate) async fn call<T, F>(
+    pub(crate) async fn call<T: Send + 'static, F>(
         &self,
         patience: Patience,
-        call: impl Fn(Connection) -> F,
+        call: impl Fn(Connection) -> F + Sync,
     ) -> Result<T, CallError>
     where
-        F: Future<Output = Result<tonic::Response<T>, Status>>,
+        F: Future<Output = Result<tonic::Response<T>, Status>> + Send,
     {
-        let call = &call;
-        let once = |endpoint, within| async move { self.exchange(&endpoint, within, call).await };
-        Ok(self.persist(patience, once).await?.into_inner())
+        let call = |connection| -> Boxed<'_, _> {
+            let reply = call(connection);
+            Box::pin(async { Ok(Box::new(reply.await?.into_inner()) as Erased) })
+        };
+        Ok(*self.call_erased(patience, &call).await?.downcast().expect("the type of the reply"))
+    }
+
+    fn call_erased<'a, 'b: 'a>(
+        &'a self,
+        patience: Patience,
+        call: &'a (dyn Fn(Connection) -> Boxed<'b, Result<Erased, Status>> + Sync),
+    ) -> Boxed<'a, Result<Erased, CallError>> {
+        let once =
+            move |endpoint, within| async move { self.exchange(&endpoint, within, call).await };
+        Box::pin(self.persist(patience, once))
     }
 
     /// Tries `once` at one endpoint after another, with pauses, until it gives
@@ -377,7 +393,7 @@ impl Core {
             }
             drop(permit);
         };
-        self.background.spawn_on(task, &self.runtime());
+        self.background.spawn_on(Box::pin(task) as Boxed<'_, ()>, &self.runtime());
     }
 
     /// Waits until no courtesy is under way, at most so long. Whether none is.
@@ -393,7 +409,7 @@ impl Core {
         &self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> AbortOnDropHandle<()> {
-        AbortOnDropHandle::new(self.runtime().spawn(task))
+        AbortOnDropHandle::new(self.runtime().spawn(Box::pin(task) as Boxed<'_, ()>))
     }
 
     /// Where connections live: not in a runtime of one thread that may stand still while

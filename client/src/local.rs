@@ -36,12 +36,14 @@ pub(crate) use self::portal::{failed, proxy_from_env, roots_of, ticket_code};
 pub(crate) use self::source::Licenses;
 pub use self::status::License;
 pub use self::store::Store;
+use crate::core::Erased;
 use crate::error::{Failure, Outcome, Reason};
 
 /// Runs file and TPM access on a thread where it cannot delay the renewal of other seats.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let work: Box<dyn FnOnce() -> Erased + Send> = Box::new(|| Box::new(work()));
     match tokio::task::spawn_blocking(work).await.map_err(|error| error.try_into_panic()) {
-        Ok(value) => value,
+        Ok(value) => *value.downcast().expect("the type of the result"),
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         // The runtime is shutting down, and drops this task too.
         Err(Err(_)) => std::future::pending().await,

@@ -347,20 +347,23 @@ impl Operator {
         paging::all(&self.only, |page| ask(Page { account: self.account.clone(), ..page })).await
     }
 
-    async fn ask<T, F>(&self, call: impl Fn(Connection) -> F) -> Result<T, CallError>
+    async fn ask<T: Send + 'static, F>(
+        &self,
+        call: impl Fn(Connection) -> F + Sync,
+    ) -> Result<T, CallError>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         self.ask_with(self.core.patiently(), call).await
     }
 
-    async fn ask_with<T, F>(
+    async fn ask_with<T: Send + 'static, F>(
         &self,
         patience: Patience,
-        call: impl Fn(Connection) -> F,
+        call: impl Fn(Connection) -> F + Sync,
     ) -> Result<T, CallError>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         self.core
             .call(patience, |connection| call(connection.acting_for(self.person.clone())))

@@ -151,7 +151,7 @@ pub(crate) async fn content_key(
 /// Asks for the parts of a content key, with a fresh `request` for each try.
 pub(crate) async fn key_parts(
     core: &Core,
-    request: impl Fn() -> v2::ContentKeyRequest,
+    request: impl Fn() -> v2::ContentKeyRequest + Sync,
 ) -> Result<v2::ContentKeyReply, CallError> {
     let request = &request;
     let ask = |connection| async move {

@@ -1,5 +1,7 @@
 //! The background thread of a client.
 
+use std::any::Any;
+use std::pin::Pin;
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -68,11 +70,16 @@ impl Executor {
         &self,
         call: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Task<T> {
-        let call = self.closing.clone().run_until_cancelled_owned(Box::pin(call));
+        // All calls share one type of task, which keeps the C library small.
+        let call: Pin<Box<dyn Future<Output = Box<dyn Any + Send>> + Send>> = {
+            let call = Box::pin(call);
+            Box::pin(async { Box::new(call.await) as _ })
+        };
+        let call = self.closing.clone().run_until_cancelled_owned(call);
         let call = tokio_util::task::AbortOnDropHandle::new(self.spawn(call));
         Task::new(async {
             match call.await {
-                Ok(Some(result)) => result,
+                Ok(Some(result)) => *result.downcast().expect("the type of the result"),
                 Err(error) if error.is_panic() => Err(Error::internal(error)),
                 _ => {
                     Err(Error { outcome_unknown: true, ..Error::canceled("the client is closed") })
