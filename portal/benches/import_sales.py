@@ -27,4 +27,5 @@ def test_import(tmp_path, new_database, rows):
         command, began = [*portal.command, "import-sales", file.name], time.monotonic()
         _, status, usage = os.wait4(os.posix_spawn(command[0], command, {"RUST_LOG": "warn"}), 0)
         print(f"{rows} rows: {time.monotonic() - began:.1f} s, {usage.ru_maxrss >> 10} MiB at most")
+        print(f"{usage.ru_utime + usage.ru_stime:.1f} s of CPU time")
         assert status == 0 and str(rows) in portal.sql("SELECT COUNT(*) FROM tickets")
