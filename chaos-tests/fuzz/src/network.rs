@@ -8,7 +8,7 @@ use axum::http::{Extensions, Request};
 use ledger::name::HolderName;
 use ledger::time::Ttl;
 use license::product::ProductName;
-use rest::{Labels, Backend, Consume, Lease, Problem, Release, Renew, Renewal, SeatOrder};
+use rest::{Backend, Consume, Labels, Lease, Problem, Release, Renew, Renewal, SeatOrder};
 use tower::ServiceExt;
 
 use crate::{NEXT, Seeds, block_on, shown, split};
@@ -78,7 +78,11 @@ struct Granting;
 impl Backend for Granting {
     const IS_AGENT: bool = true;
 
-    async fn acquire_seats(&self, _: &Extensions, order: SeatOrder) -> Result<Vec<(Lease, Labels)>, Problem> {
+    async fn acquire_seats(
+        &self,
+        _: &Extensions,
+        order: SeatOrder,
+    ) -> Result<Vec<(Lease, Labels)>, Problem> {
         let request = order.request;
         Ttl::from_millis(request.ttl_ms).unwrap();
         HolderName::parse(&request.holder).unwrap();
