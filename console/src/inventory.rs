@@ -118,19 +118,28 @@ impl Inventory {
         show::ends(product.ends_ms, product.usage_period_ms.filter(|_| product.ends_ms.is_none()))
     }
 
-    /// Without the products that only a token pool pays for.
-    fn pools(&self) -> impl Iterator<Item = &v2::Product> {
-        self.products
-            .iter()
-            .filter(|it| it.pools.is_empty() || !self.licenses_of(&it.name).is_empty())
-    }
-
+    /// The figure of a priced product includes leases that its token pool counts too.
     pub(crate) fn seats_used(&self) -> u64 {
-        self.pools().map(|product| product.used).sum()
+        let own = |product: &v2::Product| {
+            if product.pools.is_empty() {
+                product.used
+            } else {
+                self.licenses_of(&product.name).iter().map(|it| it.status.seats_held).sum()
+            }
+        };
+        self.products.iter().map(own).sum()
     }
 
+    /// A request for a priced product usually waits in its token pool too.
     pub(crate) fn waiting(&self) -> u64 {
-        self.pools().map(|product| u64::from(product.queue)).sum()
+        let queued = self.products.iter().filter(|it| it.queue > 0);
+        let queues = BTreeMap::from_iter(queued.clone().map(|it| (&it.name, it.queue)));
+        let own = |product: &v2::Product| {
+            let account = product.name.trim_end_matches(|it| it != '/');
+            let pools = product.pools.keys().filter_map(|it| queues.get(&format!("{account}{it}")));
+            u64::from(product.queue.saturating_sub(pools.sum()))
+        };
+        queued.map(own).sum()
     }
 
     pub(crate) fn full(&self) -> usize {

@@ -9,6 +9,8 @@ use super::{Claim, ProofError, Terms, Verified, Version};
 /// How far a site may extend a renewal beyond the TTL, for a maintenance window.
 const EXTENSION_MS_MAX: u64 = 5 * 60 * 60 * 1_000;
 
+pub(crate) const UNDERPAID: ProofError = ProofError::OtherRequest("price");
+
 /// Checks one item of a request against a lease, which may hold more seats than it asks for.
 pub(crate) fn item(
     request: &SeatRequest,
@@ -31,7 +33,7 @@ pub(crate) fn grant(
     proof: &Verified,
 ) -> Result<(), ProofError> {
     lease(request, position, proof, request.ttl_ms)?;
-    require(proof.claim().pays_price(proof.terms()), "price")
+    proof.claim().pays_price(proof.terms()).then_some(()).ok_or(UNDERPAID)
 }
 
 fn lease(

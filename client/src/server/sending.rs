@@ -14,6 +14,8 @@ use crate::error::{AcquireError, CallError, Failure, Reason};
 use crate::hold::Hold;
 use crate::lease::{Grant, LeaseId};
 use crate::patience::Patience;
+use crate::proof::covers::UNDERPAID;
+use crate::proof::exchange::refused;
 use crate::source::{Ask, Held};
 use crate::time::millis;
 use crate::{request, retry};
@@ -54,8 +56,14 @@ impl Sending<'_> {
             }
             // The grant's reply was lost, and the lease ran out before a retry got through.
             let has_expired = matches!(error, AcquireError::Ended { how: "expired" });
-            let reason =
-                if has_expired && self.ask.lease.is_none() { Reason::TooLate } else { reason };
+            // A token price rose between the grant and its proof.
+            let is_underpaid = is_rejected
+                && error.failure().is_some_and(|it| it.message == refused(UNDERPAID).message);
+            let reason = if (has_expired || is_underpaid) && self.ask.lease.is_none() {
+                Reason::TooLate
+            } else {
+                reason
+            };
             match attempts.new_id(reason, in_doubt, core.now(), || core.bits()) {
                 Some(span) => pause(span).await,
                 None => return Err(error),

@@ -311,3 +311,15 @@ class TestLargeCatalog(OnOwnCluster):
             tab.get_by_role("searchbox").fill("TOOL-01")
             press(tab, "Search")
             expect(tab.locator(row)).to_have_count(10)
+
+
+class TestTokens(OnOwnCluster):
+    def test_totals_count_a_product_with_its_own_license_and_a_pool_once(self, tab, cluster):
+        cluster.license("cad", "--seats", 1)
+        cluster.license("tokens", "--seats", 10, "--price", "cad=10")
+        for user in ("ann", "bob"):
+            acquire(cluster, "cad", user)
+        cluster.start("acquire", "cad", "--wait", "5m")
+        tab.goto("/")
+        expect(tab.locator("dt:text-is('Seats in use') + dd")).to_have_text("11")
+        expect(tab.locator("dt:text-is('Requests waiting') + dd")).to_have_text("1")

@@ -9,6 +9,7 @@ use crate::command::{LeaseId, Refusal};
 use crate::ledger::{Entry, Ledger};
 use crate::name::Subject;
 use crate::seats::admission::{Admitted, Blocked, Line};
+use crate::seats::charge::Sharing;
 use crate::seats::requests::{RequestState, Waiting, Wanted};
 use crate::seats::serve::is_by_rule;
 
@@ -37,9 +38,15 @@ impl Ledger {
         }
         if refused.iter().any(|(_, blocked)| blocked.may_wait) {
             refused.retain(|(_, blocked)| blocked.may_wait);
-            // In one token pool, the cheapest alternative is always free first.
-            let cost =
-                |(line, _): &(Line, _)| (line.wanted.product.clone(), line.wanted.checkout().count);
+            // A request has one position in a token pool: the cheapest that no maximum blocks.
+            let cost = |(Line { wanted, .. }, _): &(Line, _)| {
+                let (pool, count) =
+                    (self.index.pools.get(&wanted.product), wanted.checkout().count);
+                let is_capped = pool.is_some_and(|it| {
+                    it.quotas.exceeded(wanted.ruling(), &Sharing::Alone, count).is_some()
+                });
+                (wanted.product.clone(), (is_capped, count))
+            };
             let mut cheapest = Vec::from_iter(refused.iter().map(cost).zip(0..));
             cheapest.sort();
             cheapest.dedup_by_key(|((pool, _), _)| pool.clone());

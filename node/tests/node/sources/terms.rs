@@ -197,3 +197,31 @@ async fn a_node_locked_license_refuses_the_terms_that_it_does_not_enforce() {
         assert_eq!(terms.validate().is_ok(), Hosting::Machine.enforces(term), "{term:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_price_rise_between_a_grant_and_its_proof_refuses_nobody() {
+    let pool = |seats, price| {
+        move |terms: &mut Terms, _: &mut Model| {
+            let mut addendum = terms.addendum();
+            addendum.prices = [("solver".to_owned(), price)].into();
+            terms.set_addendum(&addendum);
+            terms.seats = seats;
+        }
+    };
+    let mut site = Site::new(1).await;
+    let sale = site.sell(OURS, Place::Server(0), pool(1, 1)).await;
+    let client = site.client().await;
+    let _holder = client.acquire("solver").send().await.unwrap();
+    let (waiter, ()) = tokio::join!(client.acquire("solver").wait(60 * SECOND).send(), async {
+        sleep(SECOND).await;
+        site.connect(0, false);
+        site.update(sale, pool(3, 1)).await;
+        sleep(SECOND).await;
+        assert_eq!(site.used().await, [(2, 0)]);
+        site.update(sale, pool(3, 2)).await;
+        sleep(SECOND).await;
+        site.connect(0, true);
+    });
+    let _seat = waiter.unwrap();
+    assert_eq!(site.used().await, [(3, 0)]);
+}

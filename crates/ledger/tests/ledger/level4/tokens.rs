@@ -142,6 +142,17 @@ fn the_cheaper_alternative_is_granted() {
 }
 
 #[test]
+fn a_dearer_alternative_is_granted_while_a_maximum_blocks_the_cheaper() {
+    let mut cluster = with_tokens(35);
+    cluster.set_rules([rule("cad", Effect::Maximum(1, Per::Rule))]);
+    cluster.expect(ask(1, "ann"), "ok");
+    cluster.expect(ask(2, "bob").of("solver"), "ok");
+    assert_eq!(short(cluster.ask_any(3, &["cad", "solver"], |it| it.wait())), "queued");
+    cluster.release(2);
+    assert_eq!(cluster.lease(3).display_name, "solver");
+}
+
+#[test]
 fn rules_count_a_products_seats_and_a_pools_tokens() {
     let mut cluster = with_tokens(200);
     let most = |name, seats| rule(name, Effect::Maximum(seats, Per::User));
