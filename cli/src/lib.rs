@@ -8,14 +8,15 @@
 
 pub mod args;
 pub mod commands;
+mod help;
 pub mod sealed;
 
 use std::process::ExitCode;
 
 use admin::terminal::Console;
 use admin::world::World;
-use clap::Parser;
 use clap::error::ErrorKind;
+use clap::{CommandFactory, FromArgMatches};
 use common::failure::Failure;
 
 use crate::args::Cli;
@@ -38,7 +39,7 @@ pub fn main(world: World) -> ExitCode {
     if let Some(exit) = supervisor::internal_main() {
         return exit;
     }
-    let cli = match Cli::try_parse_from(args::of_process()) {
+    let cli = match parse() {
         Ok(cli) => cli,
         Err(error) => return not_understood(&error),
     };
@@ -52,6 +53,13 @@ pub fn main(world: World) -> ExitCode {
             failure.exit().into()
         }
     }
+}
+
+fn parse() -> Result<Cli, clap::Error> {
+    let words = args::of_process();
+    let mut command = help::grouped(Cli::command(), words.last().is_some_and(|it| it == "help"));
+    let mut matches = command.try_get_matches_from_mut(words)?;
+    Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
 /// Help and versions are results; anything else clap says is a usage error.

@@ -24,7 +24,7 @@ use super::Call;
 /// The console's usual port is this far above the cluster's client port.
 const PORT_OFFSET: u16 = 4;
 
-/// Serve the web console: seats, servers, licenses, policy, reports and access
+/// Serve the web console for seats, licenses, policy and reports
 ///
 /// Runs anywhere an operator certificate is, and keeps working without a quorum. By
 /// default it listens on loopback and prints a one-time login link. For a team, add TLS

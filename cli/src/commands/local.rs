@@ -21,7 +21,7 @@ use vendor::directory::FILE_BYTES_MAX;
 
 use super::Call;
 
-/// Manage node-locked licenses, which live on this machine and need no server
+/// Manage node-locked licenses, which need no server
 ///
 /// `trine run` and programs that use a Trine library find them before they ask a server.
 /// They are saved in TRINE_LOCAL_DIR; by default in /var/lib/trine-local if that exists,

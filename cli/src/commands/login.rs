@@ -17,8 +17,8 @@ use super::local::{failed, open_portal};
 /// Sign in to a vendor's portal, to use the seats that it hosts
 ///
 /// Shows a code to approve in a browser, and stores a credential that only you can read, in
-/// TRINE_SIGN_IN_DIR or ~/.local/share/trine/sign-ins. Commands and applications use it unless
-/// a server is configured.
+/// TRINE_SIGN_IN_DIR or ~/.local/share/trine/sign-ins. Commands and applications use it after
+/// any configured servers.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -45,7 +45,8 @@ const GRACE_DEFAULT: Duration = Duration::from_secs(10);
 ///
 /// The program's environment has TRINE_PRODUCT, TRINE_LICENSE, TRINE_TOKEN (the
 /// seat number, which increases with every grant), TRINE_COUNT, TRINE_FEATURE_MAP,
-/// TRINE_FEATURE_TEXT, TRINE_LICENSE_END, and TRINE_TRIAL, TRINE_OVERDRAFT and
+/// TRINE_FEATURE_TEXT, TRINE_LICENSE_END, TRINE_LICENSEE, TRINE_FIELDS,
+/// and TRINE_TRIAL, TRINE_OVERDRAFT and
 /// TRINE_EMERGENCY (0 or 1). For further products, append _2, _3 and so on.
 ///
 /// Signals are forwarded to the program. Ctrl-C, Ctrl-Z and nohup work as usual.

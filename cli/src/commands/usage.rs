@@ -106,7 +106,7 @@ struct List {
     /// Comma-separated values with a header, for spreadsheets; for totals, add --by
     #[arg(long, conflicts_with = "summary")]
     csv: bool,
-    /// Add the columns user, machine, count, flags, units, rule, project and idle_ms to the CSV of records
+    /// Add the columns user, machine, count, flags, units, rule, project, idle_ms and paid_for to the CSV of records
     #[arg(long, requires = "csv", conflicts_with = "by")]
     details: bool,
     /// Show a report by product, user, group, project, machine, month, token, denial (its reason), hour (of the week) or time

@@ -87,3 +87,22 @@ fn the_exit_codes_are_in_the_help() {
         assert!(after.contains(&format!("\n  {code}  ")), "{code} is not explained");
     }
 }
+
+#[test]
+fn the_short_help_fits_a_screen_and_both_list_every_command() {
+    let [short, full] = ["--help", "help"].map(|word| {
+        let output =
+            std::process::Command::new(env!("CARGO_BIN_EXE_trine")).arg(word).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    });
+    assert!(short.lines().count() <= 35 && short.lines().all(|it| it.len() <= 80), "{short}");
+    assert!(full.contains("Exit codes:") && full.contains("--json"), "{full}");
+    for name in Cli::command().get_subcommands().map(Command::get_name) {
+        assert_eq!(
+            short.lines().flat_map(|it| it.split("  ")).filter(|it| it.trim() == name).count(),
+            1,
+            "{name}"
+        );
+        assert!(full.contains(&format!("\n  {name}  ")), "{name}");
+    }
+}

@@ -62,7 +62,7 @@ pub enum ClientRole {
     Application,
     /// Reads status, seats and reports, and changes nothing
     Viewer,
-    /// Takes backups, and nothing else
+    /// Takes backups, and reads the status and the usage history
     Backup,
 }
 

@@ -16,7 +16,7 @@ use super::{Call, matching};
 ///
 /// Two nodes sign it with their shares. It shows which revision is in force, also a
 /// revocation, and contains no usage. `trine license activate` and `sync` send receipts
-/// themselves. Needs feature level 2.
+/// themselves.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

@@ -14,7 +14,7 @@ use super::{Call, batch, parse_license};
 ///
 /// The license stops granting at once. Each held seat moves to another license of the
 /// product, or ends at its deadline. Install the same file to bring the license back;
-/// that resets no serial, date or withdrawn share. Needs feature level 2.
+/// that resets no serial, date or withdrawn share.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

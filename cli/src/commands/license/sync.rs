@@ -23,7 +23,7 @@ use super::Call;
 /// Updates the installed licenses that the portal manages, and sends a receipt for each.
 /// Names the vendor's licenses that the portal does not know.
 /// Sends no usage unless you add --send-reports. Works with one node down. An outage of the
-/// portal does not affect seats. A single server does this by itself. Needs feature level 2.
+/// portal does not affect seats. A single server does this by itself.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

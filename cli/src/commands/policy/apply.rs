@@ -34,7 +34,7 @@ pub(super) struct Check {
 /// Show how a policy file differs from the policy in force, and apply it
 ///
 /// The change is atomic and needs no restart. Current holders keep their seats. On a
-/// terminal it asks first. Needs feature level 2.
+/// terminal it asks first.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
