@@ -50,6 +50,11 @@ fn sold() -> Vec<Terms> {
         terms.set_model(&model);
         terms
     };
+    let mut pool = support::terms("tokens", 3, 1, 1, 12);
+    let mut addendum = pool.addendum();
+    addendum.prices = [("cad".into(), 2), ("solver".into(), 3)].into();
+    (addendum.licensee, addendum.fields) = ("Acme".into(), [("a".into(), "b".into())].into());
+    pool.set_addendum(&addendum);
     vec![
         with("cad", 1, Counting::PerInstance, |it| {
             (it.borrow_max_ms, it.units) = (Some(60_000), Some(100));
@@ -63,6 +68,7 @@ fn sold() -> Vec<Terms> {
         with("cad", 1, Counting::PerInstance, |it| {
             it.devices = Some(DeviceQuota { total: 10, development: false, stations: true });
         }),
+        pool,
     ]
 }
 
@@ -130,6 +136,7 @@ pub(crate) fn terms(data: &[u8]) -> Option<()> {
     static FORMED: LazyLock<Ledger> = LazyLock::new(|| Cluster::new().ledger);
     let mut terms: Terms = postcard::from_bytes(data).ok()?;
     crate::licenses::describe(&terms);
+    terms.addendum().facts();
     let ours = support::terms("cad", 1, 1, 1, 1);
     (terms.cluster, terms.act, terms.license.firm) = (ours.cluster, ours.act, ours.license.firm);
     terms.validate_at(LEVEL).ok().filter(|()| terms.hosting() <= Hosting::Server)?;
@@ -212,7 +219,7 @@ fn backups() -> Seeds {
         decryptor.decrypt([&key as _].into_iter()).unwrap().read_to_end(&mut plain).unwrap();
         plain
     };
-    [files(GOLDEN, "backup"), ["0.1.0", "0.1.1"].map(decrypt).into()].concat()
+    [files(GOLDEN, "backup"), ["0.1.0", "0.1.1", "0.1.2"].map(decrypt).into()].concat()
 }
 
 pub(crate) fn backup_seeds() -> Seeds {

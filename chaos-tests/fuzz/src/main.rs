@@ -48,6 +48,8 @@ const TARGETS: &[Target] = &[
     ("device-list", devices::list_seeds, devices::list),
     ("device-license", devices::license_seeds, devices::license),
     ("proxy", network::proxy_seeds, network::proxy),
+    ("join-code", network::join_seeds, network::join),
+    ("proxy-url", network::url_seeds, network::url),
     ("rest", network::rest_seeds, network::rest),
     ("local", offline::local_seeds, offline::local),
     ("borrow", offline::borrow_seeds, offline::borrow),

@@ -110,3 +110,35 @@ impl Backend for Granting {
         Ok(Vec::new())
     }
 }
+
+pub(crate) fn join_seeds() -> Seeds {
+    let body = [7; 48];
+    let digits = hex::encode([&body, &crate::support::digest_of(&body)[..2]].concat());
+    [format!("lic-1/{digits}"), format!("Run: trine join “[fd00::1],lic-2:7/{digits}”.\r\n")]
+        .map(Vec::from)
+        .into()
+}
+
+pub(crate) fn join(data: &[u8]) -> Option<()> {
+    use trine_client::join::Code;
+    let code = shown(Code::parse(&String::from_utf8_lossy(data)))?;
+    // The printed form has every port, so it can be over the size limit.
+    let text = Some(code.to_string()).filter(|it| it.len() <= 8_192)?;
+    assert!(Code::parse(&text).is_ok_and(|it| it == code), "{text}");
+    Some(())
+}
+
+pub(crate) fn url_seeds() -> Seeds {
+    ["proxy:3128", "http://ann:p%40ss@[fd00::1]:8080/", "HTTP://ann@10.0.0.1:80"]
+        .map(Vec::from)
+        .into()
+}
+
+pub(crate) fn url(data: &[u8]) -> Option<()> {
+    let proxy = trine_activation::proxy::Proxy::parse(&String::from_utf8_lossy(data)).ok()?;
+    let (host, port) = proxy.address();
+    assert!(!host.is_empty() && port != 0);
+    assert!(proxy.url.username().is_empty() && proxy.url.password().is_none());
+    assert!(!(host + &proxy.authorization.unwrap_or_default()).contains(char::is_control));
+    Some(())
+}

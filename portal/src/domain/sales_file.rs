@@ -290,6 +290,9 @@ pub(super) fn guessable_lines(lines_by_key: &BTreeMap<String, u64>) -> Vec<u64> 
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::string::string_regex as regex;
+
     use super::*;
 
     #[test]
@@ -309,6 +312,32 @@ mod tests {
         }
         assert_eq!(day("3/4/2027", Some(DateOrder::DayFirst)), "2027-04-03".parse());
         assert_eq!(day("3/4/2027", Some(DateOrder::MonthFirst)), "2027-03-04".parse());
+    }
+
+    /// Near misses of valid cells, and arbitrary text.
+    const CELL: &str = r#"[a-zA-Z0-9]{1,9}|[0-9]{1,21}([.,]0|E\+9)?|([0-9]{1,4}[-/. T:]){2,5}[0-9]{1,4}|none|yes|cancelled|a@b\.c|"\{""\w{0,3}"":[0-9"]{1,11}\}"|["',;|=\t\r\n]{0,4}|.{0,9}"#;
+    const COLUMN: &str = r"user|status|starts_on|paid through|seats|expiration|prices|fields|places|hosting|text|ticket\..{0,3}|.?";
+
+    proptest::proptest! {
+        #[test]
+        fn any_sales_file_gives_rows_or_errors_in_line_order(
+            columns in vec(regex(COLUMN).unwrap(), 0..4),
+            rows in vec(vec(regex(CELL).unwrap(), 0..8), 0..12),
+            (delimiter, end) in ("[,;|\t]", "\r|\n|\r\n"),
+            damage in vec((0..999_usize, 0..=255_u8), 0..2),
+        ) {
+            let header = ["key", "customer", "item"].map(String::from).into_iter().chain(columns);
+            let lines = [header.collect()].into_iter().chain(rows).map(|it| it.join(&delimiter));
+            let mut bytes = Vec::from_iter(lines).join(&end).into_bytes();
+            damage.into_iter().for_each(|(at, byte)| bytes.insert(at % bytes.len(), byte));
+            let (text, mut keys, mut last) = (decode_text(&bytes).0, BTreeMap::new(), 1);
+            for (line, row) in SalesFile::new(&text, None).into_iter().flatten() {
+                assert!(line > std::mem::replace(&mut last, line));
+                keys.extend(row.map(|it| (it.key, line)));
+            }
+            assert!(keys.keys().all(|key| key.bytes().all(|it| it.is_ascii_graphic())));
+            assert!(guessable_lines(&keys).iter().all(|line| *line <= last));
+        }
     }
 
     #[test]
