@@ -1,4 +1,4 @@
-//! The application of the vendor tutorial: it works only with a seat that its vendor sold.
+//! An application that works only with a seat that its vendor sold.
 //!
 //! The `vendor.root` beside this file is a test root. Replace it with yours.
 

@@ -1,4 +1,4 @@
-"""`trine local` against the portal, and the vendor tutorial."""
+"""`trine local` against the portal, and one program on every kind of license."""
 
 import base64
 import os
@@ -136,9 +136,7 @@ def test_an_air_gapped_machine_exchanges_files_with_the_portal(portal, vendor, l
     laptop("next").run(*activate)
 
 
-def test_the_tutorial_runs_one_program_on_a_machine_a_server_and_a_cluster(
-    cluster, portal, vendor, tmp_path
-):
+def test_one_program_runs_on_a_machine_a_server_and_a_cluster(cluster, portal, vendor, tmp_path):
     example = TRINE.parent / "examples/pinned"
     assert example.exists(), "run `cargo build --workspace --example pinned`"
     # This takes the place of compiling it with the new root.
