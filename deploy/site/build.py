@@ -90,7 +90,7 @@ def main() -> None:
         if not shutil.which(program):
             parser.error(f"{program} is not on PATH")
     with tempfile.TemporaryDirectory() as book:
-        shutil.copy(Path(__file__).with_name("book.toml"), book)
+        shutil.copytree(Path(__file__).parent, book, dirs_exist_ok=True)
         source = Path(book) / "src"
         write_pages(source)
         summary, parent = source / "SUMMARY.md", "(reference/cli.md)\n"

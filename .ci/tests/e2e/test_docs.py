@@ -39,13 +39,16 @@ def test_the_reference_has_every_command(site, tmp_path):
     assert len(names) > 100 and not [it for it in names if f'id="{it}"' not in reference]
 
 
-def test_a_search_finds_a_flag(site, chromium):
+@pytest.mark.parametrize(
+    "words,page", [("--function-fuel", "trine-portal serve"), ("NO_SEAT_FREE", "Errors")]
+)
+def test_a_search_finds_flags_and_errors(site, chromium, words, page):
     with new_tab(chromium, None) as tab:
         tab.goto((site / "index.html").as_uri())
         tab.get_by_label("Toggle Searchbar").click()
-        tab.get_by_role("searchbox").press_sequentially("function-fuel")
-        tab.locator("#mdbook-searchresults a", has_text="trine-portal serve").click()
-        expect(tab.locator("main")).to_contain_text("--function-fuel <N>")
+        tab.get_by_role("searchbox").press_sequentially(words)
+        tab.locator("#mdbook-searchresults a", has_text=page).first.click()
+        expect(tab.locator("main")).to_contain_text(words)
 
 
 def test_the_tests_of_the_guarantees_exist():
