@@ -6,7 +6,7 @@ import subprocess
 import pytest
 import requests
 
-from conftest import TRINE, eventually
+from conftest import TRINE, OnOwnCluster, eventually
 
 
 def used(cluster):
@@ -19,45 +19,50 @@ def pin(cluster, tmp_path):
     return "--vendor-root", cluster.vendor_root
 
 
-def test_a_proved_holder_outlasts_a_price_change_and_is_listed_and_reported(cluster, pin):
-    cluster.license("tokens", "--seats", 30, "--price", "draw=10,solver=25")
-    job = cluster.start(
-        "run",
-        "draw",
-        "--count",
-        2,
-        "--ttl",
-        "4s",
-        "--user",
-        "ann",
-        *pin,
-        "--",
-        "cat",
-        stdin=subprocess.PIPE,
-    )
-    eventually(lambda: used(cluster) == {"draw": 2, "tokens": 20})
-    assert "a seat of solver takes 25" in cluster.run("run", "solver", "--", "true", code=3).stderr
-    waiter = cluster.start("run", "solver", "--wait", "60s", *pin, "--", "sleep", 6)
-    eventually(lambda: "queued" in cluster.run("lmstat", "-f", "solver").stdout)
-    (seat,) = cluster.json("seats", "tokens")["seats"]
-    assert (seat["count"], seat["paid_for"]) == (20, "draw")
-    status = cluster.run("lmstat", "-a").stdout
-    # The free tokens are held back for the waiter, so a scheduler must not count on them.
-    assert "Users of draw:  (Total of 3 licenses issued;  Total of 3 licenses in use)" in status
-    assert status.count("    ann ") == 2
+class TestPriceChange(OnOwnCluster):
+    def test_a_proved_holder_outlasts_a_price_change_and_is_listed_and_reported(self, cluster, pin):
+        cluster.license("tokens", "--seats", 30, "--price", "draw=10,solver=25")
+        job = cluster.start(
+            "run",
+            "draw",
+            "--count",
+            2,
+            "--ttl",
+            "4s",
+            "--user",
+            "ann",
+            *pin,
+            "--",
+            "cat",
+            stdin=subprocess.PIPE,
+        )
+        eventually(lambda: used(cluster) == {"draw": 2, "tokens": 20})
+        assert (
+            "a seat of solver takes 25" in cluster.run("run", "solver", "--", "true", code=3).stderr
+        )
+        waiter = cluster.start("run", "solver", "--wait", "60s", *pin, "--", "sleep", 6)
+        eventually(lambda: "queued" in cluster.run("lmstat", "-f", "solver").stdout)
+        (seat,) = cluster.json("seats", "tokens")["seats"]
+        assert (seat["count"], seat["paid_for"]) == (20, "draw")
+        status = cluster.run("lmstat", "-a").stdout
+        # The free tokens are held back for the waiter, so a scheduler must not count on them.
+        assert "Users of draw:  (Total of 3 licenses issued;  Total of 3 licenses in use)" in status
+        assert status.count("    ann ") == 2
 
-    cluster.license("tokens", "--price", "draw=30,solver=5")
-    assert waiter.wait(60) == 0
-    assert job.communicate("running\n", timeout=60)[0] == "running\n" and job.returncode == 0
-    rows = cluster.json("usage", "--by", "token")["tokens"]
-    assert {it["name"]: it["peak_seats"] for it in rows} == {"draw": 20, "solver": 5}
-    assert "their pool" in str(cluster.json("usage", "--by", "user", "--product", "draw"))
+        cluster.license("tokens", "--price", "draw=30,solver=5")
+        assert waiter.wait(60) == 0
+        assert job.communicate("running\n", timeout=60)[0] == "running\n" and job.returncode == 0
+        rows = cluster.json("usage", "--by", "token")["tokens"]
+        assert {it["name"]: it["peak_seats"] for it in rows} == {"draw": 20, "solver": 5}
+        assert "their pool" in str(cluster.json("usage", "--by", "user", "--product", "draw"))
 
-    (cluster.home / "policy.toml").write_text("deny = [{ products = 'tokens', users = 'bob' }]")
-    cluster.run("policy", "apply", "policy.toml")
-    for user, code in (("ann", 0), ("bob", 3)):
-        cluster.run("run", "draw", "--user", user, "--", "true", code=code)
-        assert cluster.json("policy", "explain", "draw", "--user", user)["allowed"] == (code == 0)
+        (cluster.home / "policy.toml").write_text("deny = [{ products = 'tokens', users = 'bob' }]")
+        cluster.run("policy", "apply", "policy.toml")
+        for user, code in (("ann", 0), ("bob", 3)):
+            cluster.run("run", "draw", "--user", user, "--", "true", code=code)
+            assert cluster.json("policy", "explain", "draw", "--user", user)["allowed"] == (
+                code == 0
+            )
 
 
 def test_the_longest_price_list_is_proved(cluster, pin):

@@ -9,7 +9,7 @@ from console_browser import accessibility_faults, http, press
 from playwright.sync_api import expect
 from portal_fixtures import Portal
 
-from conftest import eventually
+from conftest import OnOwnCluster, eventually
 
 pytest_plugins = ["console_browser"]
 
@@ -86,22 +86,23 @@ def test_a_user_is_followed_across_products(tab, cluster):
         inspect(tab, path.replace("/", "-"))
 
 
-def test_a_maintenance_window_names_who_has_not_followed(tab, cluster):
-    cluster.license("fem", "--seats", 2)
-    lease = cluster.json("acquire", "fem", "--user", "bo<b>", "--ttl", "5m")
-    press(tab, "Maintenance")
-    tab.get_by_label("Length in minutes").fill("10")
-    press(tab, "Open the window")
-    expect(tab.locator("#window")).to_contain_text("Not safe to stop yet")
-    expect(tab.locator("#unextended")).to_contain_text("bo<b>")
-    inspect(tab, "maintenance")
-    url = f"https://{cluster.hosts[0]}/v1/leases/{lease['lease']}-{lease['token']}/renew"
-    for body, is_extended in (({}, False), ({"may_extend": True}, True)):
-        renewal = http(cluster.ca).post(url, json=body, cert=cluster.application).json()
-        assert (renewal["expires_in"] > 900) == is_extended
-    expect(tab.locator("#window")).to_contain_text("Safe to stop every server")
-    press(tab, "End the window")
-    expect(tab.locator("#window")).to_contain_text("No window is open")
+class TestMaintenance(OnOwnCluster):
+    def test_a_maintenance_window_names_who_has_not_followed(self, tab, cluster):
+        cluster.license("fem", "--seats", 2)
+        lease = cluster.json("acquire", "fem", "--user", "bo<b>", "--ttl", "5m")
+        press(tab, "Maintenance")
+        tab.get_by_label("Length in minutes").fill("10")
+        press(tab, "Open the window")
+        expect(tab.locator("#window")).to_contain_text("Not safe to stop yet")
+        expect(tab.locator("#unextended")).to_contain_text("bo<b>")
+        inspect(tab, "maintenance")
+        url = f"https://{cluster.hosts[0]}/v1/leases/{lease['lease']}-{lease['token']}/renew"
+        for body, is_extended in (({}, False), ({"may_extend": True}, True)):
+            renewal = http(cluster.ca).post(url, json=body, cert=cluster.application).json()
+            assert (renewal["expires_in"] > 900) == is_extended
+        expect(tab.locator("#window")).to_contain_text("Safe to stop every server")
+        press(tab, "End the window")
+        expect(tab.locator("#window")).to_contain_text("No window is open")
 
 
 def test_named_users_emergency_mode_and_removal(tab, cluster):
