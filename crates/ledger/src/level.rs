@@ -253,6 +253,8 @@ impl Ledger {
         }
         if level < Level::FOUR && asked >= Level::FOUR {
             self.index.sort_licenses(&self.state);
+            self.index.policy = self.state.compile_policy();
+            self.rule_all();
             self.hand_on_again(entry);
         }
         Ok(())

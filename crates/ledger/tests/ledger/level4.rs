@@ -251,3 +251,12 @@ fn a_window_or_a_minimum_ttl_extends_a_lease_within_its_license() {
     cluster.apply(window(60 * MINUTE)).unwrap();
     assert_eq!(minutes_after(&mut cluster, 0), 20);
 }
+
+#[test]
+fn after_the_raise_a_running_node_has_the_policy_of_a_restarted_one() {
+    let mut cluster = Cluster::selling([license(1, 1, 2, BASIC)]);
+    cluster.set_rules([for_everyone(Effect::Priority(1))]);
+    cluster.expect(ask(1, "ann"), "ok");
+    cluster.raise_to_four();
+    assert!(ledger::Ledger::restore(&cluster.ledger.snapshot()).unwrap() == cluster.ledger);
+}
