@@ -24,6 +24,14 @@ struct Member {
 }
 
 impl Model {
+    /// An operator can raise the level only while all members are heard.
+    #[doc(hidden)]
+    pub fn request_level(&mut self, level: u16) {
+        if self.members.iter().all(|node| self.is_heard(*node)) {
+            self.raise_level(level);
+        }
+    }
+
     /// From level 3, every signature and every change of a node or a share causes a review.
     #[doc(hidden)]
     pub fn raise_level(&mut self, level: u16) {

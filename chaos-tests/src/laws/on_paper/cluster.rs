@@ -228,7 +228,7 @@ impl Cluster {
             Command::Trust(Trust { anchor: Anchor::Vendor(root), .. }) => {
                 self.roots.push(root.clone())
             }
-            Command::RaiseLevel(it) => model.raise_level(it.level.number()),
+            Command::RaiseLevel(it) => model.request_level(it.level.number()),
             Command::SetMaintenance(it) => model.set_maintenance(it.length_ms),
             // They have nothing to do with seats.
             Command::IssueToken(_)
