@@ -248,7 +248,10 @@ impl Run {
                     }
                 }
                 report = job.report() => match report? {
-                    Report::Starting => started = true,
+                    Report::Starting => {
+                        started = true;
+                        control.start();
+                    }
                     Report::CannotStart { errno } => {
                         return Err(job::cannot_start(&self.command[0], errno));
                     }

@@ -95,6 +95,11 @@ impl Job {
 }
 
 impl Control {
+    /// Answers [`Report::Starting`].
+    pub fn start(&self) {
+        protocol::send(&self.orders, &Order::Start);
+    }
+
     /// Lets the job run until `until`, and keeps it stopped afterwards.
     pub fn run_until(&self, until: Moment) {
         if self.run_until.replace(until) != until {

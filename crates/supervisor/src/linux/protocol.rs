@@ -22,7 +22,7 @@ pub(super) const EXEC: &str = "__exec";
 pub(super) const PROCESS_NAME: &str = "seat-supervisor";
 
 /// The second argument of both. The executable and its argv follow.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Setup {
     pub(super) orders: RawFd,
     pub(super) reports: RawFd,
@@ -43,6 +43,9 @@ impl Setup {
 /// From the wrapper. Closing the pipe kills the job.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Order {
+    /// Let the program start. Until now its signals are blocked, so a forwarded signal merges
+    /// with the same one from the terminal.
+    Start,
     /// Let the job run until this time, and keep it stopped afterwards.
     RunUntil(Duration),
     /// Forward a signal, unless the program got it from the terminal too.

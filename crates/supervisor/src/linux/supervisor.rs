@@ -6,14 +6,15 @@
 use std::error::Error;
 use std::ffi::{CString, OsString};
 use std::fs::File;
-use std::io;
-use std::os::fd::RawFd;
+use std::io::{self, PipeWriter, Read};
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitCode};
 use std::time::Duration;
 
 use admin::connection;
 use nix::errno::Errno;
+use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
@@ -53,7 +54,10 @@ fn supervise(setup: &Setup, program: &[OsString]) -> Result<ExitCode, Box<dyn Er
         let orders = Receiver::new(File::open(path_of(setup.orders))?)?;
         let reports = File::options().write(true).open(path_of(setup.reports))?;
         close(setup.orders)?;
-        let mut command = setup.command(EXEC)?;
+        let (their_start, start) = io::pipe()?;
+        fcntl(&their_start, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        let mut command =
+            Setup { orders: their_start.as_raw_fd(), ..setup.clone() }.command(EXEC)?;
         // On a terminal the program shares the wrapper's process group, for job control.
         // Elsewhere it gets its own, so that a signal to the wrapper's group arrives once.
         if File::open("/dev/tty").is_err() {
@@ -64,6 +68,7 @@ fn supervise(setup: &Setup, program: &[OsString]) -> Result<ExitCode, Box<dyn Er
         setsid()?;
         let supervisor = Supervisor {
             program: Some(program),
+            start,
             wrapper_group,
             reports,
             run_until: Moment(setup.run_until),
@@ -86,6 +91,9 @@ fn exec(setup: &Setup, program: &[OsString]) -> Result<ExitCode, Box<dyn Error>>
     let reports = File::options().write(true).open(path_of(setup.reports))?;
     close(setup.reports)?;
     protocol::send(&reports, &Report::Starting);
+    // Waits for `Order::Start`.
+    File::open(path_of(setup.orders))?.read_exact(&mut [0])?;
+    close(setup.orders)?;
     let unblock = setup.unblock.iter().map(|signal| Signal::try_from(*signal));
     unblock.collect::<Result<SigSet, _>>()?.thread_unblock()?;
     let error = Command::new(executable).arg0(name).args(arguments).exec();
@@ -101,6 +109,7 @@ fn path_of(fd: RawFd) -> String {
 struct Supervisor {
     /// `None` once it has been reaped.
     program: Option<Child>,
+    start: PipeWriter,
     wrapper_group: Pid,
     reports: File,
     run_until: Moment,
@@ -116,6 +125,7 @@ impl Supervisor {
             let next_check = self.enforce();
             tokio::select! {
                 order = orders.next(), if wrapper_lives => match order {
+                    Some(Order::Start) => protocol::send(&self.start, &Order::Start),
                     Some(Order::RunUntil(until)) => self.run_until = Moment(until),
                     Some(Order::Forward { signal, from_terminal }) => {
                         self.forward(Signal::try_from(signal)?, from_terminal);

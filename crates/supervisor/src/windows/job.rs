@@ -158,6 +158,9 @@ fn supervise(
 }
 
 impl Control {
+    /// The program does not wait for this on Windows.
+    pub fn start(&self) {}
+
     pub fn run_until(&self, until: Moment) {
         self.run_until.set(until);
         let _ = self.orders.send(Order::RunUntil(until));
