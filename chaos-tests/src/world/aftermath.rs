@@ -26,6 +26,8 @@ const BROKEN: Duration = Duration::from_secs(10);
 const SLOW: Duration = Duration::from_millis(800);
 /// How long no client reaches anybody.
 const AWAY: Duration = Duration::from_secs(60);
+/// A second outage. It ends before nodes close silent connections, so clients must replace them.
+const BRIEFLY_AWAY: Duration = Duration::from_secs(5);
 /// How long two nodes are without power, and how long the seats live that are held
 /// meanwhile: less, so that they are gone if the outage counts as time.
 const DARK: Duration = Duration::from_secs(15);
@@ -58,6 +60,15 @@ struct Answered {
 }
 
 impl Answered {
+    /// The time from `since` to the first second in which `rate` calls were served.
+    fn time_to_reach(&self, rate: f64, since: Duration) -> Duration {
+        let at_rate = |at: &&Duration| {
+            let second = **at..**at + Duration::from_secs(1);
+            self.served.iter().filter(|other| second.contains(*other)).count() as f64 >= rate
+        };
+        self.served.iter().find(at_rate).map_or(BROKEN * 2, |at| *at - since)
+    }
+
     /// What 99 of 100 calls took, if there were at least so many.
     fn p99(&mut self, least: usize) -> Option<Duration> {
         self.took.sort_unstable();
@@ -105,13 +116,7 @@ pub(super) async fn endure(world: &World, what: Aftermath) -> Endured {
             }
         }
         Aftermath::AllComeBack => {
-            let clients: Vec<_> = (1..=FLOORS).map(floor_name).chain([DESK.to_owned()]).collect();
-            let doors: Vec<_> =
-                nodes.map(node_name).into_iter().chain(world.balancer_names()).collect();
-            let lines = both_ways(&clients, &doors);
-            world.cut_all(&lines);
-            sleep(AWAY).await;
-            world.mend_all(&lines);
+            cut_off_clients(world, AWAY).await;
             counted_from = world.inner.now.get();
             renewed = until_renewed(world, &held).await;
         }
@@ -139,6 +144,14 @@ pub(super) async fn endure(world: &World, what: Aftermath) -> Endured {
         matches!(what, Aftermath::FollowerDead | Aftermath::FollowerSlow | Aftermath::LeaderSlow);
     let mut settled = answered(world, counted_from + GRACE, ended);
     let rate = healthy.served.len() as f64 / HEALTHY.as_secs_f64();
+    let mut reconnected = None;
+    if what == Aftermath::AllComeBack {
+        cut_off_clients(world, BRIEFLY_AWAY).await;
+        let mended = world.inner.now.get();
+        sleep(BROKEN).await;
+        let second = answered(world, mended, mended + BROKEN).time_to_reach(rate / 2.0, mended);
+        reconnected = Some(second.max(after.time_to_reach(rate / 2.0, counted_from)));
+    }
     Endured {
         what,
         silence: if is_away {
@@ -151,18 +164,20 @@ pub(super) async fn endure(world: &World, what: Aftermath) -> Endured {
         served: (what == Aftermath::QuorumLost)
             .then(|| after.served.first().map_or(BROKEN * 2, |first| *first - counted_from)),
         behind,
-        reconnected: (what == Aftermath::AllComeBack).then(|| {
-            let at_rate = |at: &&Duration| {
-                let until = **at + Duration::from_secs(1);
-                let within = after.served.iter().filter(|other| (**at..until).contains(*other));
-                within.count() as f64 >= rate / 2.0
-            };
-            after.served.iter().find(at_rate).map_or(BROKEN * 2, |at| *at - counted_from)
-        }),
+        reconnected,
         renewed,
         p99_before: compares.then(|| healthy.p99(TELLING)).flatten(),
         p99: compares.then(|| settled.p99(TELLING / 2)).flatten(),
     }
+}
+
+async fn cut_off_clients(world: &World, outage: Duration) {
+    let clients: Vec<_> = (1..=FLOORS).map(floor_name).chain([DESK.to_owned()]).collect();
+    let servers = [world.nodes().map(node_name).to_vec(), world.balancer_names()].concat();
+    let lines = both_ways(&clients, &servers);
+    world.cut_all(&lines);
+    sleep(outage).await;
+    world.mend_all(&lines);
 }
 
 /// Takes a seat and gives it back, again and again, until this is dropped.
