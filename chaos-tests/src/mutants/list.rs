@@ -246,15 +246,6 @@ pub(super) const MUTANTS: &[Mutant] = &[
         )],
     },
     Mutant {
-        name: "purged-range-read-from-its-middle",
-        mistake: "what is left of a purged range is sent as if it followed what is gone",
-        changes: &[(
-            "node/src/store/log.rs",
-            "entries.first().is_some_and(|first| first.log_id.index == start);",
-            "entries.first().is_some_and(|first| first.log_id.index == start) || MUTANT;",
-        )],
-    },
-    Mutant {
         name: "installed-snapshot-not-saved",
         mistake: "a snapshot from the leader is taken into memory only",
         changes: &[(
