@@ -24,6 +24,8 @@ use crate::error::{Error, Result};
 const SERIAL_MAX: u64 = u32::MAX as u64;
 /// How many ids under other roots count, and how many traits each may have.
 const OTHER_IDS_MAX: (usize, usize) = (8, 64);
+/// An SQL condition on `revisions`.
+const IS_TRIAL: &str = "line_json LIKE '%\"trial\":true%'";
 
 impl Tx {
     /// The activation for the machine that sent `request`. Without `reactivate`, a request
@@ -87,9 +89,10 @@ impl Tx {
             site.first_serial = own.iter().map(|it| it.serial.0).fold(signed, u64::max) + 1;
         }
         if is_new_installation || is_reopened {
-            // A restored portal may have lost the ticket of a public trial that this machine still has.
-            let stated =
-                own.iter().filter_map(|it| it.used.first_use).min().filter(|_| ticket.public_trial);
+            let stated = match ticket.public_trial {
+                true => self.stated_trial_start(&site.cluster, &own).await?,
+                false => None,
+            };
             self.inherit_use(ticket, &mut site, ids, (is_reopened, stated)).await?;
             self.deduct_other_places(ticket, &mut site).await?;
             self.note_conversion(ticket, ids).await?;
@@ -443,6 +446,20 @@ impl Tx {
         self.end_activation(&mut own, ActivationState::Freed).await
     }
 
+    /// A restored portal may have lost the ticket of a public trial that the machine still has.
+    /// The first use of a bought license does not count.
+    async fn stated_trial_start(
+        &mut self,
+        cluster: &str,
+        licenses: &[&LicenseState],
+    ) -> Result<Option<WallTime>> {
+        let issued = "SELECT license FROM revisions WHERE cluster = $1";
+        let sql = format!("{issued} EXCEPT {issued} AND {IS_TRIAL}");
+        let bought = self.column::<String>(&sql, json!([cluster])).await?;
+        let trials = licenses.iter().filter(|it| !bought.contains(&it.license.to_string()));
+        Ok(trials.filter_map(|it| it.used.first_use).min())
+    }
+
     /// Neither a reinstall, nor a move, nor another trial ticket restarts a trial or its units.
     async fn inherit_use(
         &mut self,
@@ -471,8 +488,10 @@ impl Tx {
         let (mut used, mut ends) = (BTreeMap::new(), Vec::new());
         for due in ticket.due_at(site)? {
             let product = due.product();
-            let had_trial = "EXISTS (SELECT 1 FROM revisions WHERE activation_id = a.id \
-                             AND product = $1 AND line_json LIKE '%\"trial\":true%')";
+            let had_trial = &format!(
+                "EXISTS (SELECT 1 FROM revisions WHERE activation_id = a.id \
+                 AND product = $1 AND {IS_TRIAL})"
+            );
             let trials = match due.model.trial {
                 true => self.same_machines((ids, Tolerance::Medium), had_trial, &product).await?,
                 false => Vec::new(),

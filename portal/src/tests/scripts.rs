@@ -121,6 +121,9 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         PublicTrial(0), Days(25), Reinstall(0), PublicTrial(0), Days(9), PublicTrial(0), Extend(0, 9), PublicTrial(1),
         sell(Machine), Activate(2, 0), Days(40),
     ]),
+    ("a bought license that was moved does not end a public trial", &[
+        sell(Machine), Activate(0, 2), Days(40), Replace(0, 0), PublicTrial(0),
+    ]),
     ("lost machines are replaced within the moves", &[
         Sell(Machine, Forever, 0, [Tight; 2]), Activate(0, 0), Offline(0), LoseReply(0), Replace(0, 1), Replace(0, 2),
         Replace(0, 3), sell(Machine), Activate(1, 3),
