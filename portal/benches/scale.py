@@ -50,8 +50,10 @@ def fill(portal, sample, size):
         f"""INSERT INTO tickets (code, reference, cluster, customer_id, {ticket}) {numbers}
         SELECT 'code' || n, 'order-' || n, 'cluster' || n, 100 + n % {size // 100} * 100, {ticket}
         FROM numbers, tickets WHERE id = {sample}""",
-        f"""INSERT INTO activations (ticket_id, customer_id, cluster, kind, state, activated_at)
-        SELECT id, customer_id, cluster, 'cluster', 'active', created_at FROM tickets
+        "UPDATE tickets SET ordered_by = customer_id",
+        f"""INSERT INTO activations
+        (ticket_id, customer_id, owner_id, cluster, kind, state, activated_at)
+        SELECT id, customer_id, customer_id, cluster, 'cluster', 'active', created_at FROM tickets
         WHERE id > {sample}""",
         f"""INSERT INTO revisions (ticket_id, activation_id, cluster, license, {revision})
         SELECT a.ticket_id, a.id, a.cluster, '1:2:' || a.id, {revision}
