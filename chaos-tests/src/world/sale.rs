@@ -12,6 +12,11 @@ use super::World;
 use super::callers::endpoint;
 
 impl World {
+    /// Makes the cluster form at this feature level.
+    pub fn limit_level(&self, level: u16) {
+        self.inner.addresses.report_level(Some(level));
+    }
+
     /// Forms the cluster; returns its virtual container.
     pub async fn form(&self) -> String {
         let at = self.operator().operator().at(endpoint(1));

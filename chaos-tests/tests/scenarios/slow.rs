@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chaos_tests::world::{
-    Ending, NODES, PRODUCT, Survives, World, others, play_coarsely, play_single_server,
+    Ending, NODES, PRODUCT, Survives, World, others, play, play_coarsely, play_single_server,
 };
 use futures_util::future::join_all;
 use tokio::time::sleep;
@@ -162,6 +162,48 @@ fn one_starved_node_costs_nothing_after_five_seconds() {
             assert!(slowest <= 2 * usual, "node-{starved}: {slowest:?} after {usual:?}");
             assert!(!world.leads(starved));
             Ok(())
+        });
+    }
+}
+
+fn a_silent_follower_delays_proofs_briefly(level: u16) {
+    for silent in [2, 3] {
+        play(704, async move |world| {
+            world.limit_level(level);
+            world.serve_license(1).await;
+            assert!(world.leads(1));
+            let clients = [world.default_application("line-1", true)];
+            let usual = slowest_start(&world, &clients).await;
+            world.isolate(silent);
+            let first = slowest_start(&world, &clients).await;
+            assert!(first < Duration::from_millis(250), "node-{silent}: {first:?}");
+            let later = slowest_start(&world, &clients).await;
+            assert!(later <= 2 * usual, "node-{silent}: {later:?} after {usual:?}");
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn a_silent_follower_delays_proofs_of_format_1_briefly() {
+    a_silent_follower_delays_proofs_briefly(2);
+}
+
+#[test]
+fn a_silent_follower_delays_proofs_of_format_2_briefly() {
+    a_silent_follower_delays_proofs_briefly(4);
+}
+
+#[test]
+fn a_distant_follower_signs_while_the_third_node_is_down() {
+    for (level, down) in [(2, 2), (2, 3), (4, 2), (4, 3)] {
+        play_coarsely(705, async move |world| {
+            world.limit_level(level);
+            world.serve_license(1).await;
+            world.set_round_trips(Duration::from_millis(140)).await;
+            world.kill(down).await;
+            let client = world.default_application("line-1", true);
+            Ok(client.acquire(PRODUCT).fail_fast().send().await?.release().await?)
         });
     }
 }

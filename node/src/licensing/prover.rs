@@ -7,10 +7,13 @@ mod pair;
 mod paired;
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use ledger::command::{DeviceItem, LeaseId};
 use ledger::level::Level;
 use license::content;
@@ -29,8 +32,10 @@ use super::witness::{Witness, checkout, lock};
 use crate::peer::pool::Peers;
 use crate::raft::speed::Speeds;
 
-/// How long one pair of nodes may take before the next is asked.
+/// How long one pair of nodes may take.
 const PAIR_MAX: Duration = Duration::from_millis(600);
+/// When an answer is this late, the third node is asked as well.
+const HEDGE_AFTER: Duration = Duration::from_millis(100);
 /// After a slower answer, the other node is asked first.
 const SLOW_ANSWER: Duration = Duration::from_millis(50);
 /// How long a caller waits for its proof.
@@ -122,6 +127,8 @@ pub(crate) struct Prover {
     /// A queue has an entry exactly while a task signs its batches.
     queues: Mutex<BTreeMap<Queue, Vec<Pending>>>,
     share_batches: Semaphore,
+    /// One request at a time may ask two pairs at once, so that overload does not double the work.
+    hedge: Semaphore,
     /// The node that last failed or was slow, which is asked last.
     suspect: AtomicU64,
     /// A moving average of the claims in a batch.
@@ -138,6 +145,7 @@ impl Prover {
             peers,
             queues: Mutex::default(),
             share_batches: Semaphore::new(SHARE_BATCHES_MAX),
+            hedge: Semaphore::new(1),
             suspect: AtomicU64::default(),
             usual_batch: AtomicU64::default(),
             speeds,
@@ -317,17 +325,32 @@ impl Prover {
         let shares = &self.witness.shares;
         let mut nodes: Vec<_> = shares.signers(edition).into_iter().map(|(node, _)| node).collect();
         nodes.sort_by_cached_key(|node| self.rank(*node));
-        let mut first_failure = None;
-        for (one, other, left_out) in [(1, 0, 2), (2, 0, 1), (2, 1, 0)] {
-            let (Some(one), Some(other)) = (nodes.get(one), nodes.get(other)) else { break };
-            let pair = Pair { prover: self, nodes: [*one, *other] };
-            let began = Instant::now();
-            let failure = match tokio::time::timeout(PAIR_MAX, ask(pair)).await {
+        let mut attempts = [(1, 0, 2), (2, 0, 1), (2, 1, 0)].into_iter().filter_map(|order| {
+            let pair = [*nodes.get(order.0)?, *nodes.get(order.1)?];
+            let answer = tokio::time::timeout(PAIR_MAX, ask(Pair { prover: self, nodes: pair }));
+            Some(answer.map(move |answer| (pair, order.2, answer)))
+        });
+        let mut late = pin!(tokio::time::sleep(HEDGE_AFTER).then(|()| self.hedge.acquire()).fuse());
+        let (began, mut running) = (Instant::now(), FuturesUnordered::new());
+        let (mut first_failure, mut _permit) = (None, None);
+        loop {
+            running.extend(attempts.next());
+            let finished = tokio::select! {
+                biased;
+                finished = running.next() => finished,
+                permit = &mut late => {
+                    _permit = Some(permit);
+                    continue;
+                }
+            };
+            let Some(([one, other], left_out, answer)) = finished else { break };
+            let failure = match answer {
                 Ok(Ok(answer)) => {
-                    if first_failure.is_some() {
-                        self.suspect.store(nodes[left_out].0, Ordering::Relaxed);
+                    // Only the first pair leaves out the last node.
+                    if left_out == 2 {
+                        self.note_answer(one, began);
                     } else {
-                        self.note_answer(*one, began);
+                        self.suspect.store(nodes[left_out].0, Ordering::Relaxed);
                     }
                     return Ok(answer);
                 }

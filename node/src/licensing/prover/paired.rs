@@ -2,49 +2,74 @@
 
 use std::sync::atomic::Ordering;
 
-use futures_util::future::join;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use ledger::view::MemberView;
 use license::key::Signature;
 use license::proof::paired::{self, Claims, Delegation, Signer};
+use tokio::time::{Instant, timeout};
 use tonic::{Request, Status};
 use wire::peer_v2::VouchRequest;
 use wire::peer_v2::witness_server::Witness as _;
 
 use super::pair::call;
-use super::{NotProved, PAIR_MAX, Pending, Prover};
+use super::{HEDGE_AFTER, NotProved, PAIR_MAX, Pending, Prover};
 use crate::licensing::shares::{decode, encode};
 
 /// One node's signatures of the claims that it was asked about.
 type Vouched = Result<Vec<Option<Signer>>, NotProved>;
 
 impl Prover {
-    /// Asks two nodes, and then the third about the claims that only one of them signed.
+    /// Asks two nodes, and the third about the claims that one of them refuses or is late for.
     pub(super) async fn prove_paired(&self, batch: &[Pending]) -> Vec<Result<Vec<u8>, NotProved>> {
         let Some([one, other, third]) = self.members_in_order() else {
             return batch.iter().map(|_| Err(NotProved::not_live())).collect();
         };
-        let all: Vec<_> = batch.iter().collect();
-        let answers = join(self.ask_to_vouch(&one, &all), self.ask_to_vouch(&other, &all)).await;
+        let mut unanswered = vec![one.node, other.node];
+        let ask = |member: MemberView, claims: Vec<usize>| async move {
+            let pending: Vec<_> = claims.iter().map(|at| &batch[*at]).collect();
+            (member.node, claims, self.ask_to_vouch(&member, &pending).await)
+        };
+        let mut running: FuturesUnordered<_> =
+            [one, other].into_iter().map(|it| ask(it, (0..batch.len()).collect())).collect();
+        // Waiting for a silent node would delay the proofs of all products.
+        let mut third = third.live.then_some(third);
         let mut signers: Vec<Vec<Signer>> = batch.iter().map(|_| Vec::new()).collect();
-        let mut failure = None;
-        for (member, answer) in [(one, answers.0), (other, answers.1)] {
+        let (began, mut failure) = (Instant::now(), None);
+        loop {
+            let possible = running.len() + usize::from(third.is_some());
+            let is_open = |at: &usize| signers[*at].len() < 2 && signers[*at].len() + possible >= 2;
+            let open: Vec<_> = (0..batch.len()).filter(is_open).collect();
+            if open.is_empty() {
+                break;
+            }
+            // The delay counts from the first answer: the third node can replace only one.
+            let answer = if running.len() == 1 && third.is_some() {
+                timeout(HEDGE_AFTER, running.next()).await.unwrap_or_default()
+            } else {
+                running.next().await
+            };
+            let Some((node, claims, answer)) = answer else {
+                running.extend(third.take().map(|third| ask(third, open)));
+                continue;
+            };
+            unanswered.retain(|it| *it != node);
             match answer {
-                Ok(signed) => signers.iter_mut().zip(signed).for_each(|(all, it)| all.extend(it)),
+                Ok(signed) => {
+                    for (at, signer) in claims.into_iter().zip(signed) {
+                        signers[at].extend(signer);
+                        signers[at].truncate(2);
+                    }
+                }
                 Err(why) => {
-                    tracing::debug!(node = %member.node, %why, "a node did not confirm leases");
-                    self.suspect.store(member.node.0, Ordering::Relaxed);
-                    failure = Some(why);
+                    tracing::debug!(%node, %why, "a node did not confirm leases");
+                    self.suspect.store(node.0, Ordering::Relaxed);
+                    failure.get_or_insert(why);
                 }
             }
         }
-        let (lacking, pending): (Vec<_>, Vec<_>) =
-            signers.iter_mut().zip(batch).filter(|(signers, _)| signers.len() == 1).unzip();
-        // Waiting for a silent node would delay the proofs of all products.
-        if !pending.is_empty() && third.live {
-            match self.ask_to_vouch(&third, &pending).await {
-                Ok(signed) => lacking.into_iter().zip(signed).for_each(|(all, it)| all.extend(it)),
-                Err(why) => failure = failure.or(Some(why)),
-            }
+        for node in unanswered {
+            self.note_answer(node, began);
         }
         let proof = |(signers, pending): (Vec<Signer>, &Pending)| match signers.try_into() {
             Ok(pair) => Ok(paired::encode(&pending.opened.package, pending.claim.clone(), pair)),
@@ -66,8 +91,8 @@ impl Prover {
             index: batch.iter().map(|pending| pending.index).max().unwrap_or(0),
             claims: encode(&claims).map_err(NotProved::Unavailable)?,
         };
-        let began = tokio::time::Instant::now();
-        let reply = tokio::time::timeout(PAIR_MAX, call!(self, member.node, vouch, request)).await;
+        let began = Instant::now();
+        let reply = timeout(PAIR_MAX, call!(self, member.node, vouch, request)).await;
         self.note_answer(member.node, began);
         let reply = reply.map_err(|_| NotProved::late())??;
 
