@@ -203,7 +203,9 @@ impl State {
 
     /// Whether a node was heard within three seconds.
     pub(crate) fn is_heard(&self, node: NodeId) -> bool {
-        let vitals = self.vitals.get(&node);
+        // A restore resets the time to zero, which is recent in the backup of a new cluster.
+        let is_restored = self.scalars.level >= Level::FOUR && self.scalars.restored.is_some();
+        let vitals = self.vitals.get(&node).filter(|v| !is_restored || v.heard.0 > 0);
         vitals.is_some_and(|v| self.scalars.clock.millis_since(v.heard) <= SILENCE_MILLIS)
     }
 }
