@@ -348,12 +348,17 @@ fn who_waits_gets_no_seat_of_a_leader_from_before_the_restore() {
         let seat = world.application("line-1").acquire(PRODUCT).ttl(long).send().await?;
         let backup = world.back_up().await;
         let app = world.application("line-2");
-        let waits =
-            tokio::task::spawn_local(async move { app.acquire(PRODUCT).wait(long).send().await });
+        let mut waits = Box::pin(async move { app.acquire(PRODUCT).wait(long).send().await });
         let is_full = |nodes: &[u64]| {
             nodes.iter().all(|node| world.taken_and_waiting(*node) == Some((1, 1))).then_some(())
         };
-        world.until("one waits", async || is_full(&NODES)).await;
+        // The waiter then pauses until the old nodes lead. The oracle judges one log, so no
+        // call may be decided in the restored one.
+        tokio::select! {
+            biased;
+            ended = &mut waits => panic!("the request did not wait: {ended:?}"),
+            () = world.until("one waits", async || is_full(&NODES)) => {}
+        }
         let disks = NODES.map(|node| world.copy_disk(node));
         world.lose_all_and_restore(&backup).await;
         world.until_serving().await;
@@ -372,6 +377,7 @@ fn who_waits_gets_no_seat_of_a_leader_from_before_the_restore() {
                 (reason == Reason::EpochsDiffer).then_some(())
             })
             .await;
+        let waits = tokio::task::spawn_local(waits);
         assert!(is_full(&strays).is_some(), "the story is told wrongly");
         seat.release().await?;
         for _ in 0..10 {
