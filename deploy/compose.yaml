@@ -3,7 +3,7 @@ name: trine
 
 x-trine: &trine
   # Built once, by `setup`.
-  image: &image trine:0.1.3
+  image: &image trine:0.1.4
   pull_policy: never
   depends_on:
     setup: {condition: service_completed_successfully}
