@@ -216,7 +216,7 @@ pub(super) fn needs_cluster() -> No {
 pub(super) fn not_answered(why: &NotAnswered) -> No {
     let message = why.to_string();
     match why {
-        NotAnswered::NoQuorum { .. } | NotAnswered::SlowDisks { .. } => {
+        NotAnswered::NoQuorum { .. } => {
             No::new((Code::Unavailable, "NO_QUORUM"), message, NOT_DONE, [])
         }
         NotAnswered::NotLeader { leader: Some(leader) } => {

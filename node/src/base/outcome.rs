@@ -6,13 +6,15 @@ use ledger::level::Level;
 use license::product::NodeId;
 use wire::peer::{NotDone, not_done};
 
+/// Begins the detail of a [`NotAnswered::NoQuorum`] whose cause is slow disks. Programs match
+/// the enum without a wildcard, so it cannot gain a variant.
+const SLOW_DISKS: &str = "slow disks: ";
+
 /// Why there is no reply of the ledger.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotAnswered {
     /// Definitely not done.
-    #[error(
-        "no quorum: {detail}; nothing was done, ask again when the server, or most of the cluster, is up"
-    )]
+    #[error("{}", no_quorum_message(detail))]
     NoQuorum {
         /// What is missing.
         detail: String,
@@ -80,13 +82,17 @@ pub enum NotAnswered {
         /// What broke.
         detail: String,
     },
-    /// Definitely not done: the nodes are up, but cannot write. Callers get `NO_QUORUM`.
-    #[doc(hidden)]
-    #[error("{detail}; nothing was done, ask again when the storage has recovered")]
-    SlowDisks {
-        /// Which disks.
-        detail: String,
-    },
+}
+
+fn no_quorum_message(detail: &str) -> String {
+    match detail.strip_prefix(SLOW_DISKS) {
+        Some(disks) => {
+            format!("{disks}; nothing was done, ask again when the storage has recovered")
+        }
+        None => format!(
+            "no quorum: {detail}; nothing was done, ask again when the server, or most of the cluster, is up"
+        ),
+    }
 }
 
 /// Who leads, and where applications and operators reach it.
@@ -99,16 +105,26 @@ pub struct LeaderHint {
 }
 
 impl NotAnswered {
+    /// Definitely not done: the nodes are up, but cannot write. `disks` says which are slow.
+    pub(crate) fn slow_disks(disks: &str) -> Self {
+        Self::NoQuorum { detail: format!("{SLOW_DISKS}{disks}") }
+    }
+
+    /// Whether [`NotAnswered::slow_disks`] made it. Asking again at once would not help.
+    pub(crate) fn is_slow_disks(&self) -> bool {
+        matches!(self, Self::NoQuorum { detail } if detail.starts_with(SLOW_DISKS))
+    }
+
     /// As the leader tells it to the node that forwarded; `None` if unknown.
     pub(crate) fn to_wire(&self) -> Option<NotDone> {
         use not_done::Why;
         let told = |why: Why| NotDone { why: why.into(), ..NotDone::default() };
         Some(match self {
-            Self::NoQuorum { detail } => NotDone { detail: detail.clone(), ..told(Why::NoQuorum) },
-            Self::SlowDisks { detail } => {
+            Self::NoQuorum { detail } => match detail.strip_prefix(SLOW_DISKS) {
                 // `node` marks it; older releases read a lost quorum with this detail.
-                NotDone { detail: detail.clone(), node: 1, ..told(Why::NoQuorum) }
-            }
+                Some(disks) => NotDone { detail: disks.into(), node: 1, ..told(Why::NoQuorum) },
+                None => NotDone { detail: detail.clone(), ..told(Why::NoQuorum) },
+            },
             // To the node that forwarded, both mean: look for the leader afresh.
             Self::LeaderChanged | Self::NotLeader { .. } => told(Why::LeaderChanged),
             Self::LedgersDiffer { with } => NotDone { node: with.0, ..told(Why::LedgersDiffer) },
@@ -132,7 +148,7 @@ impl NotAnswered {
     pub(crate) fn from_wire(told: NotDone) -> Self {
         use not_done::Why;
         match told.why() {
-            Why::NoQuorum if told.node != 0 => Self::SlowDisks { detail: told.detail },
+            Why::NoQuorum if told.node != 0 => Self::slow_disks(&told.detail),
             Why::NoQuorum | Why::Unspecified => Self::NoQuorum { detail: told.detail },
             // The leader that goes hands over first: another will take it.
             Why::LeaderChanged | Why::Draining => Self::LeaderChanged,
@@ -174,6 +190,20 @@ mod tests {
         assert_eq!(NotAnswered::from_wire(told), why);
         let told = NotAnswered::EpochsUnknown.to_wire().expect("it is definite");
         assert_eq!(NotAnswered::from_wire(told), NotAnswered::EpochsUnknown);
+    }
+
+    #[test]
+    fn slow_disks_keep_the_wire_form_and_message_of_release_0_1_3() {
+        let why = NotAnswered::slow_disks("a sync takes 2.0 s");
+        let told = why.to_wire().expect("it is definite");
+        assert_eq!((told.why(), told.node), (not_done::Why::NoQuorum, 1));
+        assert_eq!(told.detail, "a sync takes 2.0 s");
+        assert_eq!(NotAnswered::from_wire(told), why);
+        assert!(why.is_slow_disks());
+        assert_eq!(
+            why.to_string(),
+            "a sync takes 2.0 s; nothing was done, ask again when the storage has recovered"
+        );
     }
 
     #[test]

@@ -228,6 +228,7 @@ impl Formation {
         let give_up = Instant::now() + ELECTION_WAIT_MAX;
         loop {
             match self.service.submit(command.clone()).await {
+                Err(why) if why.is_slow_disks() => return Err(why.into()),
                 // A slow machine reports a missing quorum as overload.
                 Err(
                     NotAnswered::NoQuorum { .. }

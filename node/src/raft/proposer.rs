@@ -238,7 +238,7 @@ impl Proposer {
             return NotAnswered::Overloaded;
         }
         if let Some(detail) = self.speeds.slow_disks() {
-            return NotAnswered::SlowDisks { detail };
+            return NotAnswered::slow_disks(&detail);
         }
         self.no_quorum("replication has stalled because a node or its disk is down or slow")
     }

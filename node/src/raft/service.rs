@@ -140,6 +140,7 @@ impl Service {
                 // Nothing happened, and the next leader will know better.
                 Ok(Reply { outcome: Outcome::Refused(Refusal::StaleStamp), .. })
                 | Err(NotAnswered::NotLeader { .. }) => NotAnswered::LeaderChanged,
+                Err(why) if why.is_slow_disks() => return Err(why),
                 Err(again @ (NotAnswered::NoQuorum { .. } | NotAnswered::LeaderChanged)) => again,
                 decided => return decided,
             };
