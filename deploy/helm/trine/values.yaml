@@ -7,19 +7,22 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# Set both to deploy only applications and their agents, for a Trine cluster elsewhere.
+# With any of these, the chart deploys only applications and their agents.
 external:
-  # HOST[:PORT] of its virtual IP or balancers.
+  # A Trine cluster elsewhere: HOST[:PORT] of its virtual IP or balancers.
   hosts: []
   # Its CA certificate: --set-file external.ca=ca.pem
   ca: ""
+  # Seats that vendors host: a Secret with the JSON files that `trine login` wrote.
+  signInSecret: ""
 
 # Deployments with the agent as a sidecar, by name. Each gets a ServiceAccount of that name.
 #   cad:
 #     image: registry.example.com/cad:4   # default: Trine's image
 #     replicas: 2
 # Also: command, args, env, envFrom, ports, resources, volumeMounts, volumes,
-# securityContext, nodeSelector and tolerations.
+# securityContext, nodeSelector, tolerations, affinity, topologySpreadConstraints and
+# priorityClassName.
 applications: {}
 
 serviceAccounts:
@@ -34,6 +37,10 @@ serviceAccounts:
   keysUrl: ""
 
 agent:
+  # Default: image.tag. A new sidecar restarts the application, so pin it to upgrade only servers.
+  imageTag: ""
+  # More variables, such as HTTPS_PROXY.
+  env: []
   # The kubelet replaces a token after 80% of this time. The rest covers an API server outage.
   tokenSeconds: 86400
   resources:
@@ -43,6 +50,27 @@ agent:
 # A Job that enrolls the nodes and forms the cluster. It does not change a formed cluster.
 bootstrap:
   enabled: true
+
+# A pod that restarts the nodes one at a time when their image or settings change. Its Role may
+# evict only those three pods. Without it, run deploy/helm/restart-nodes after an upgrade.
+rollout:
+  enabled: true
+
+backup:
+  # Public keys (age1...) from `trine cluster backup-key`. Backups are encrypted to them, and
+  # then include the nodes' containers.
+  recipients: []
+  # An existing PersistentVolumeClaim. With it, a CronJob takes backups.
+  claimName: ""
+  # In UTC.
+  schedule: "0 2 * * *"
+  keep: 14
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 1Gi}
+
+# Form no cluster and take no backups. Nodes with empty volumes wait for deploy/helm/restore.
+restore: false
 
 node:
   ids: [1, 2, 3]
@@ -54,6 +82,7 @@ node:
   storage:
     # rocksdb or embedded. Default: rocksdb if the image includes it.
     engine: ""
+    # A StatefulSet cannot change it. The manual says how to grow the volumes.
     size: 10Gi
     className: ""
     # Node id: name of a PersistentVolumeClaim to use instead of a new one.
@@ -120,9 +149,20 @@ networkPolicy:
 # No two nodes, and no two balancers, share a value of this label. Set it to "" for a
 # trial on fewer than three machines.
 topologyKey: kubernetes.io/hostname
+# The next three apply to Trine's own pods. `node` and `balancer` can each override them.
+# Anti-affinity is added to the rule of topologyKey.
+affinity: {}
+priorityClassName: ""
+# For nodes and balancers. The chart supplies a missing labelSelector. Default:
+#   - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
+topologySpreadConstraints: []
+
+# The rest also applies to applications.
 nodeSelector: {}
 tolerations: []
 podAnnotations: {}
+# true omits runAsUser, runAsGroup and fsGroup, which OpenShift assigns. auto detects OpenShift.
+openShift: auto
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -3,7 +3,10 @@
 import base64
 import json
 import os
+import re
 import secrets
+import subprocess
+from pathlib import Path
 
 from containers import DEPLOY, Container
 
@@ -13,8 +16,20 @@ CHART = DEPLOY / "helm/trine"
 API = "10.96.0.1"
 ISSUER = "https://issuer.trine.test"
 CONTROLLERS = (
-    "deployment,replicaset,statefulset,job,serviceaccount,root-ca-cert-publisher,garbagecollector"
+    "deployment,replicaset,statefulset,job,serviceaccount,root-ca-cert-publisher,garbagecollector,"
+    "disruption"
 )
+# The commit of each release that has a chart.
+RELEASES = dict(re.findall(r"^  (\S+)=(\w{40})$", (DEPLOY.parent / ".ci/lib").read_text(), re.M))
+del RELEASES["0.1.0"]
+
+
+def released_chart(home: Path, version: str) -> Path:
+    """Unpacks a release's chart, with its scripts beside it."""
+    command = ["git", "-C", DEPLOY.parent, "archive", f"--prefix={version}/", RELEASES[version]]
+    archive = subprocess.check_output([*command, "deploy/helm"])
+    subprocess.run(["tar", "-xC", home], input=archive, check=True)
+    return home / version / "deploy/helm/trine"
 
 
 class Kubernetes:
@@ -84,6 +99,10 @@ class Release:
         command = ("helm", "-n", self.namespace, action, self.name, chart, *args)
         return self.site.run(*command, **options).stdout
 
+    def apply(self, *args: str, chart: Path = CHART) -> None:
+        """Deploys as GitOps tools do: no hooks, no `lookup` and no record of a release."""
+        self.kubectl("apply", "-f-", input=self.helm("template", *args, chart=chart))
+
     def token(self, account, *flags):
         return self.kubectl("create", "token", account, *flags).strip()
 
@@ -123,7 +142,7 @@ class Pod:
         return Container(
             f"{self.name}-{spec['name']}",
             self.network,
-            spec.get("command", ["trine"]) + spec.get("args", []),
+            [it.replace("$$", "$") for it in spec.get("command", ["trine"]) + spec.get("args", [])],
             user="{runAsUser}:{runAsGroup}".format(**self.spec["securityContext"]),
             env={it["name"]: it["value"] for it in spec.get("env", [])},
             mounts=[

@@ -37,7 +37,7 @@ class Chart(Release):
                 pod.wait_for(probe)
 
     def find_pods(self):
-        self.all = self.pods(8)
+        self.all = self.pods(9)
         self.nodes, self.balancers, [self.console], [self.bootstrap], [self.app] = (
             [pod for pod in self.all if pod.labels.get("app.kubernetes.io/component") == component]
             for component in ("node", "balancer", "console", "bootstrap", None)

@@ -9,6 +9,10 @@ applications:
     volumeMounts: [{name: scratch, mountPath: /scratch}]
     securityContext: {runAsUser: 1000}
     nodeSelector: {gpu: "true"}
+agent: {imageTag: "1", env: [{name: HTTPS_PROXY, value: "http://proxy.test:3128"}]}
+backup:
+  recipients: [age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p]
+  claimName: backups
 bootstrap: {enabled: false}
 node:
   ids: [1, 2, 4]

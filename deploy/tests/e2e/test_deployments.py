@@ -163,7 +163,8 @@ def test_network_policies_admit_operators_and_no_strangers(chart):
     for source in (operator, chart.console.labels, chart.bootstrap.labels, balancer.labels):
         assert ports(source, node) == {22450, 22452}
     assert 22451 in ports(chart.nodes[1].labels, node)
-    assert ports(chart.app.labels, balancer) == {22450}
+    backup = chart.console.labels | {"app.kubernetes.io/component": "backup"}
+    assert ports(chart.app.labels, balancer) == ports(backup, node) == {22450}
     assert ports(chart.app.labels, node) == ports({}, node) == ports({}, balancer) == set()
 
 
@@ -297,7 +298,7 @@ def test_optional_values_are_admitted_and_serve_the_console_over_tls(site, kuber
     release.kubectl("create", "secret", "tls", "web", *pair)
     release.kubectl("create", "secret", "generic", "oidc", "--from-literal=client-secret=test")
     release.helm("install", "-f", DEPLOY / "tests/e2e/optional-values.yaml")
-    app, balancer, console, _, _, node = release.pods(6)
+    app, balancer, console, _, _, node, _ = release.pods(7)
     assert app.spec["containers"][0]["image"] == "registry.test/cad:4"
     for server in (balancer.sync_volumes().main, node.sync_volumes().main):
         server.exec(*server.command, "--check")
@@ -385,33 +386,9 @@ def check_old_and_new_tokens_work_after_the_issuer_changes(site, kubernetes, cha
 
 
 @pytest.mark.failover
-def test_a_release_is_restarted_migrated_and_gets_a_new_node(own_chart):
-    check_nodes_restart_one_at_a_time(own_chart.site, own_chart)
+def test_a_release_is_migrated_and_gets_a_new_node(own_chart):
     check_existing_volumes_open_under_new_host_names(own_chart.site, own_chart)
     check_a_node_is_replaced(own_chart.site, own_chart)
-
-
-def check_nodes_restart_one_at_a_time(site, chart):
-    def pods():
-        found = chart.get("pods", "--selector=app.kubernetes.io/component=node")
-        return {it["metadata"]["uid"]: it["metadata"]["name"] for it in found}
-
-    def set_ready(name):
-        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
-        chart.kubectl(
-            "patch", "pod", name, "--subresource=status", "-p", json.dumps({"status": status})
-        )
-
-    known = pods()
-    script = site.network.start("restart", DEPLOY / "helm/restart-nodes", "licensing")
-    for name in known.values():
-        set_ready(name)
-    for _ in range(3):
-        [new] = eventually(lambda: pods().keys() - known.keys())
-        assert len(pods().keys() & known.keys()) == 2
-        known.update(pods())
-        set_ready(known[new])
-    assert script.wait(60) == 0
 
 
 def check_existing_volumes_open_under_new_host_names(site, chart):

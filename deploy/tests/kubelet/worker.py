@@ -97,6 +97,9 @@ def new_cgroups(site):
         site.stack.callback(eventually, lambda group=group: remove_cgroup(group))
         for setting in group.glob("cpuset.[cm][pe][um]s"):
             setting.write_text((group.parent / setting.name).read_text())
+        # By default, all pods together would get as much of a busy CPU as one other process.
+        for setting in group.glob("cpu.shares"):
+            setting.write_text(str(8 * 1024))
         yield group
 
 
@@ -112,6 +115,8 @@ def start_worker(kubernetes, binaries):
     site, start = kubernetes.site, kubernetes.site.network.start
     tools = {name: shutil.which(name) for name in ("bash", "sleep")}
     write_image(site, "pause:1", tools, ["sleep", "infinity"])
+    # What the chart uses of the image's Debian packages.
+    tools |= {name: f"/usr/bin/{name}" for name in ("cat", "openssl", "timeout")}
     for binary in binaries:
         version = site.run(binary, "-V").stdout.split()[1]
         write_image(site, f"trine:{version}", tools | {"trine": binary}, ["/usr/bin/trine"])
@@ -148,6 +153,7 @@ def add_volumes(kubernetes, count):
             "kind": "StorageClass",
             "metadata": {"name": "local", "annotations": default},
             "provisioner": "kubernetes.io/no-provisioner",
+            "volumeBindingMode": "WaitForFirstConsumer",
         }
     ]
     anywhere = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "Exists"}]}

@@ -1,14 +1,24 @@
 {{/* The sidecar, as an entry of initContainers. A parent chart passes .Subcharts.trine. */}}
 {{- define "trine.agent.container" -}}
+{{- $container := include "trine.container" . | fromYaml }}
+{{- with .Values.agent.imageTag }}
+{{- $_ := set $container "image" (printf "%s:%s" $.Values.image.repository .) }}
+{{- end -}}
 - name: trine-agent
-  {{- include "trine.container" . | nindent 2 }}
+  {{- toYaml $container | nindent 2 }}
   restartPolicy: Always
   args: [agent, --state-dir, /var/lib/trine/agent]
   env:
+    {{- if include "trine.agent.hasServer" . }}
     - name: TRINE_HOST
       value: {{ join "," .Values.external.hosts | default (printf "%s.%s.svc" (include "trine.name" .) .Release.Namespace) | quote }}
     - {name: TRINE_CA, value: /etc/trine/ca.pem}
     - {name: TRINE_TOKEN_FILE, value: /etc/trine/token}
+    {{- end }}
+    {{- if .Values.external.signInSecret }}
+    - {name: TRINE_SIGN_IN_DIR, value: /etc/trine}
+    {{- end }}
+    {{- with .Values.agent.env }}{{ toYaml . | nindent 4 }}{{ end }}
   {{- include "trine.loopbackProbe" 22450 | nindent 2 }}
   resources: {{ toJson .Values.agent.resources }}
   volumeMounts:
@@ -20,11 +30,21 @@
 - name: trine-identity
   projected:
     sources:
+      {{- if include "trine.agent.hasServer" . }}
       - configMap: {name: {{ include "trine.name" . }}-ca}
       - serviceAccountToken:
           path: token
           audience: {{ quote .Values.serviceAccounts.audience }}
           expirationSeconds: {{ int .Values.agent.tokenSeconds }}
+      {{- end }}
+      {{- with .Values.external.signInSecret }}
+      - secret: {name: {{ quote . }}}
+      {{- end }}
 - name: trine-state
   emptyDir: {}
+{{- end }}
+
+{{/* Empty if the agent uses only hosted seats. */}}
+{{- define "trine.agent.hasServer" -}}
+{{ if or .Values.external.hosts (include "trine.hasCluster" .) }}true{{ end }}
 {{- end }}

@@ -1,3 +1,13 @@
+{{/*
+`helm upgrade --reuse-values` hides the defaults in values.yaml. The templates must therefore
+work without any value that an earlier release lacks.
+*/}}
+
+{{/* Empty if the release has only applications and their agents. */}}
+{{- define "trine.hasCluster" -}}
+{{ if not (or .Values.external.hosts .Values.external.signInSecret) }}true{{ end }}
+{{- end }}
+
 {{/* The prefix of resource names. create-secrets derives the same one. */}}
 {{- define "trine.name" -}}
 {{ .Release.Name }}{{ if not (contains "trine" .Release.Name) }}-trine{{ end }}
@@ -30,15 +40,63 @@ labels: {{- include "trine.labels" (initial .) | nindent 2 }}
 {{ ternary "[::]" "0.0.0.0" .Values.ipv6 }}
 {{- end }}
 
+{{/* What all pods have in common, including the applications'. */}}
 {{- define "trine.pod" -}}
+{{- $security := deepCopy .Values.podSecurityContext }}
+{{- $detected := .Capabilities.APIVersions.Has "security.openshift.io/v1" }}
+{{- if ternary .Values.openShift $detected (kindIs "bool" .Values.openShift) }}
+{{- $security = omit $security "runAsUser" "runAsGroup" "fsGroup" }}
+{{- end -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
-securityContext: {{ toJson .Values.podSecurityContext }}
+securityContext: {{ toJson $security }}
 {{- range $key, $value := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" }}
 {{- if $value }}
 {{ $key }}: {{ toJson $value }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* For Trine's pods that have no replicas. */}}
+{{- define "trine.singlePod" -}}
+{{ include "trine.pod" . }}
+{{- range $key, $value := pick .Values "affinity" "priorityClassName" }}
+{{- if $value }}
+{{ $key }}: {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+For nodes and balancers. Takes (list $ COMPONENT COUNTED). COUNTED says which pods a spread
+constraint counts, unless the constraint has its own labelSelector.
+*/}}
+{{- define "trine.replicatedPod" -}}
+{{- $root := first . }}
+{{- $values := $root.Values }}
+{{- $own := get $values (index . 1) }}
+{{- $counted := last . }}
+{{- $affinity := $own.affinity | default $values.affinity | default dict | deepCopy }}
+{{- if $values.topologyKey }}
+{{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $labels := include "trine.labels" (initial .) | fromYaml }}
+{{- $term := dict "topologyKey" $values.topologyKey "labelSelector" (dict "matchLabels" $labels) }}
+{{- $apart := $affinity.podAntiAffinity | default dict }}
+{{- $_ := set $affinity "podAntiAffinity" (set $apart $key (append (get $apart $key | default list) $term)) }}
+{{- end }}
+{{- /* DoNotSchedule would exclude every machine that has no zone label. */}}
+{{- $zones := dict "topologyKey" "topology.kubernetes.io/zone" "maxSkew" 1 "whenUnsatisfiable" "ScheduleAnyway" }}
+{{- include "trine.pod" $root }}
+{{- with $affinity }}
+affinity: {{ toJson . }}
+{{- end }}
+{{- with $own.priorityClassName | default $values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
+topologySpreadConstraints:
+  {{- range $own.topologySpreadConstraints | default $values.topologySpreadConstraints | default (list $zones) }}
+  - {{ ternary . (merge (deepCopy .) $counted) (hasKey . "labelSelector") | toJson }}
+  {{- end }}
 {{- end }}
 
 {{- define "trine.container" -}}
@@ -48,18 +106,6 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
-{{- end }}
-
-{{/* Takes (list $ COMPONENT). */}}
-{{- define "trine.antiAffinity" -}}
-{{- with (first .).Values.topologyKey -}}
-affinity:
-  podAntiAffinity:
-    requiredDuringSchedulingIgnoredDuringExecution:
-      - topologyKey: {{ quote . }}
-        labelSelector:
-          matchLabels: {{- include "trine.labels" $ | nindent 12 }}
-{{- end }}
 {{- end }}
 
 {{/* A server without a quorum is live but not ready, and must not be restarted. */}}

@@ -35,12 +35,12 @@ spec:
       labels: {{ toJson $labels }}
       annotations: {{ toJson $.Values.podAnnotations }}
     spec:
-      {{- mergeOverwrite $pod (pick $app "nodeSelector" "tolerations") | toYaml | nindent 6 }}
+      {{- mergeOverwrite $pod (pick $app "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName") | toYaml | nindent 6 }}
       serviceAccountName: {{ quote $name }}
       initContainers: {{- include "trine.agent.container" $ | nindent 8 }}
       containers:
         - name: app
-          {{- mergeOverwrite $container (omit $app "replicas" "env" "volumes" "nodeSelector" "tolerations") | toYaml | nindent 10 }}
+          {{- mergeOverwrite $container (omit $app "replicas" "env" "volumes" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" "priorityClassName") | toYaml | nindent 10 }}
           env:
             # For programs that use Trine. The agent does not speak CodeMeter's protocol.
             - {name: CODEMETER_HOST, value: localhost}

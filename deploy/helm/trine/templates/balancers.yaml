@@ -11,7 +11,7 @@ health = "{{ include "trine.nodeHost" (list $ .) }}:22452"
 {{- end }}
 {{- end }}
 
-{{- if not .Values.external.hosts }}
+{{- if include "trine.hasCluster" . }}
 {{- $labels := include "trine.labels" (list . "balancer") }}
 {{- $metadata := include "trine.metadata" (list . "balancer" "balancer") }}
 {{- $config := include "trine.balancer.config" . }}
@@ -41,6 +41,7 @@ kind: PodDisruptionBudget
 metadata: {{- $metadata | nindent 2 }}
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- $labels | nindent 6 }}
 ---
@@ -59,8 +60,9 @@ spec:
       labels: {{- $labels | nindent 8 }}
       annotations: {{ merge (dict "checksum/config" (sha256sum $config)) .Values.podAnnotations | toJson }}
     spec:
-      {{- include "trine.pod" . | nindent 6 }}
-      {{- include "trine.antiAffinity" (list . "balancer") | nindent 6 }}
+      {{- /* The pods that an upgrade is about to remove do not count. */}}
+      {{- $counted := dict "labelSelector" (dict "matchLabels" (fromYaml $labels)) "matchLabelKeys" (list "pod-template-hash") }}
+      {{- include "trine.replicatedPod" (list . "balancer" $counted) | nindent 6 }}
       containers:
         - name: balancer
           {{- include "trine.container" . | nindent 10 }}

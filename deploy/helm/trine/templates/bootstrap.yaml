@@ -3,7 +3,7 @@ metadata:
   labels: {{- include "trine.labels" (list . "bootstrap") | nindent 4 }}
   annotations: {{ toJson .Values.podAnnotations }}
 spec:
-  {{- include "trine.pod" . | nindent 2 }}
+  {{- include "trine.singlePod" . | nindent 2 }}
   restartPolicy: Never
   containers:
     - name: bootstrap
@@ -20,7 +20,7 @@ spec:
       secret: {secretName: {{ include "trine.name" . }}-bootstrap, defaultMode: 288}
 {{- end }}
 
-{{- if and .Values.bootstrap.enabled (not .Values.external.hosts) }}
+{{- if and .Values.bootstrap.enabled (not .Values.restore) (include "trine.hasCluster" .) }}
 {{- $pod := include "trine.bootstrap.pod" . }}
 # Not a hook: with --wait, hooks run after the pods are ready, and they need this Job first.
 # A Job's pod is immutable, so the name changes with it.

@@ -1,4 +1,4 @@
-{{- if and .Values.console.enabled (not .Values.external.hosts) }}
+{{- if and .Values.console.enabled (include "trine.hasCluster" .) }}
 {{- $console := .Values.console }}
 {{- $labels := include "trine.labels" (list . "console") }}
 {{- $metadata := include "trine.metadata" (list . "console" "console") }}
@@ -15,7 +15,7 @@ spec:
       labels: {{- $labels | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
     spec:
-      {{- include "trine.pod" . | nindent 6 }}
+      {{- include "trine.singlePod" . | nindent 6 }}
       containers:
         - name: console
           {{- include "trine.container" . | nindent 10 }}

@@ -1,11 +1,13 @@
-{{- if and .Values.networkPolicy.enabled (not .Values.external.hosts) }}
+{{- if and .Values.networkPolicy.enabled (include "trine.hasCluster" .) }}
 {{- $policy := .Values.networkPolicy }}
 {{- $peers := dict }}
-{{- range list "node" "balancer" "console" "bootstrap" }}
+{{- range list "node" "balancer" "console" "bootstrap" "backup" }}
 {{- $_ := set $peers . (dict "podSelector" (dict "matchLabels" (include "trine.labels" (list $ .) | fromYaml))) }}
 {{- end }}
 {{- /* Part of each configurable list, because an empty `from` would admit everyone. */}}
 {{- $operators := concat (list $peers.console $peers.bootstrap) $policy.operators }}
+{{- /* Policies see the port of the DNS pod, which on OpenShift is 5353. */}}
+{{- $dns := "ports: [{port: 53}, {port: 53, protocol: UDP}, {port: 5353}, {port: 5353, protocol: UDP}]" }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata: {{- include "trine.metadata" (list . "node" "node") | nindent 2 }}
@@ -15,19 +17,17 @@ spec:
   ingress:
     - from: {{- list $peers.node | toYaml | nindent 8 }}
       ports: [{port: 22450}, {port: 22451}]
-    - from: {{- append $operators $peers.balancer | toYaml | nindent 8 }}
+    - from: {{- concat $operators (list $peers.balancer $peers.backup) | toYaml | nindent 8 }}
       ports: [{port: 22450}]
     - from: {{- concat $operators (list $peers.balancer) $policy.monitoring | toYaml | nindent 8 }}
       ports: [{port: 22452}]
   egress:
     - to: {{- list $peers.node | toYaml | nindent 8 }}
       ports: [{port: 22450}, {port: 22451}]
-    - ports:
-        - {port: 53}
-        - {port: 53, protocol: UDP}
-        {{- range $policy.apiServerPorts }}
-        - {port: {{ . }}}
-        {{- end }}
+    - {{ $dns }}
+    {{- range $policy.apiServerPorts }}
+    - ports: [{port: {{ . }}}]
+    {{- end }}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -43,5 +43,5 @@ spec:
   egress:
     - to: {{- list $peers.node | toYaml | nindent 8 }}
       ports: [{port: 22450}, {port: 22452}]
-    - ports: [{port: 53}, {port: 53, protocol: UDP}]
+    - {{ $dns }}
 {{- end }}

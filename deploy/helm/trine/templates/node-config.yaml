@@ -1,5 +1,39 @@
-{{- if not .Values.external.hosts }}
-{{- $any := include "trine.anyAddress" . }}
+{{/* The tables that a node reads only when it starts. */}}
+{{- define "trine.node.settings" -}}
+{{- $any := include "trine.anyAddress" . -}}
+[listen]
+client = "{{ $any }}:22450"
+peer = "{{ $any }}:22451"
+health = "{{ $any }}:22452"
+[tls]
+ca = "ca.pem"
+cert = "tls.crt"
+key = "tls.key"
+[container]
+key_file = "container.key"
+[proxy]
+trusted = {{ toJson .Values.podNetworks }}
+{{- with .Values.node.storage.engine }}
+[storage]
+engine = {{ quote . }}
+{{- end }}
+[trust]
+vendor_roots = ["vendor.root"]
+service_accounts = "service-accounts.toml"
+[limits]
+{{- range $key, $value := .Values.node.limits }}
+{{ $key }} = {{ int64 $value }}
+{{- end }}
+{{- with (.Values.backup).recipients }}
+[backup]
+recipients = {{ toJson . }}
+{{- end }}
+[log]
+level = {{ quote .Values.node.logLevel }}
+format = "json"
+{{- end }}
+
+{{- if include "trine.hasCluster" . }}
 {{- $allow := dict }}
 {{- range $name, $_ := .Values.applications }}
 {{- $_ := set $allow (printf "%s/%s" $.Release.Namespace $name) $name }}
@@ -34,37 +68,12 @@ data:
     {{- with $.Values.node.activationId }}
     act = {{ int64 . }}
     {{- end }}
-    [listen]
-    client = "{{ $any }}:22450"
-    peer = "{{ $any }}:22451"
-    health = "{{ $any }}:22452"
     {{- range $.Values.node.ids }}
     [[members]]
     id = {{ . }}
     peer = "{{ include "trine.nodeHost" (list $ .) }}:22451"
     client = "{{ include "trine.nodeHost" (list $ .) }}:22450"
     {{- end }}
-    [tls]
-    ca = "ca.pem"
-    cert = "tls.crt"
-    key = "tls.key"
-    [container]
-    key_file = "container.key"
-    [proxy]
-    trusted = {{ toJson $.Values.podNetworks }}
-    {{- with $.Values.node.storage.engine }}
-    [storage]
-    engine = {{ quote . }}
-    {{- end }}
-    [trust]
-    vendor_roots = ["vendor.root"]
-    service_accounts = "service-accounts.toml"
-    [limits]
-    {{- range $key, $value := $.Values.node.limits }}
-    {{ $key }} = {{ int64 $value }}
-    {{- end }}
-    [log]
-    level = {{ quote $.Values.node.logLevel }}
-    format = "json"
+    {{- include "trine.node.settings" $ | nindent 4 }}
   {{- end }}
 {{- end }}

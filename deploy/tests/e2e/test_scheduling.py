@@ -1,0 +1,268 @@
+"""Where the chart's pods go and when they restart, with a real scheduler and simulated workers."""
+
+import json
+from contextlib import contextmanager
+
+import pytest
+from containers import DEPLOY, new_site
+from control_plane import RELEASES, Pod, released_chart
+from simulated_workers import (
+    CRASHING,
+    HOST,
+    READY,
+    UNREADY,
+    ZONE,
+    Workers,
+    component,
+    nodes_of,
+    state_of,
+)
+
+from conftest import eventually
+
+THREE_ZONES = "aaabbbccc"
+DONE = "all nodes are up to date and ready"
+
+
+@pytest.fixture(scope="module")
+def workers():
+    with new_site() as site:
+        yield Workers(site)
+
+
+def installed(workers, zones, *values, **options):
+    pool = workers.add_pool(zones)
+    pool.helm("install", *values, **options)
+    pool.settle()
+    return pool
+
+
+def uids(pods):
+    return {name: pod["metadata"]["uid"] for name, pod in pods.items()}
+
+
+def volumes(pool):
+    return {it["metadata"]["uid"]: it["spec"]["volumeName"] for it in pool.get("pvc")}
+
+
+def image(pod):
+    return pod["spec"]["containers"][0]["image"]
+
+
+def node_id(pod):
+    return pod["metadata"]["labels"].get("trine.example/node")
+
+
+class TestPlacement:
+    @pytest.mark.parametrize("attempt", range(10))
+    def test_three_zones_get_a_node_each(self, workers, attempt):
+        pool = installed(workers, THREE_ZONES)
+        assert pool.zones("node") == "abc"
+        assert len(set(pool.zones("balancer"))) == 2
+
+    @pytest.mark.parametrize(
+        ("machines", "zones"), [("---", "-"), ("aaa", "a"), ("aaab", "ab"), ("--a", "-a")]
+    )
+    def test_fewer_zones_suffice(self, workers, machines, zones):
+        pool = installed(workers, machines)
+        assert set(pool.zones("node")) == set(zones)
+        assert len({it["spec"]["nodeName"] for it in pool.settle().values()}) == 3
+
+    def test_balancers_stay_apart_through_upgrades(self, workers):
+        pool = installed(workers, "aaabb")
+        for tag in range(4):
+            pool.helm("upgrade", f"--set-string=image.tag={tag}")
+            pool.settle()
+            assert pool.zones("balancer") == "ab"
+
+    def test_a_new_node_takes_the_zone_of_the_one_it_replaces(self, workers):
+        pool = installed(workers, THREE_ZONES)
+        nodes = pool.settle()
+        old = next(it for it in nodes if workers.zones[nodes[it]["spec"]["nodeName"]] == "c")
+        ids = sorted({*"1234"} - {old})
+        # Without pruning, the old node still runs when the new one is placed.
+        pool.apply(f"--set=node.ids={{{','.join(ids)}}}")
+        assert workers.zones[pool.settle("1234")["4"]["spec"]["nodeName"]] == "c"
+
+    def test_a_lost_zone_leaves_a_quorum_and_its_node_can_be_replaced(self, workers):
+        pool = installed(workers, THREE_ZONES)
+        nodes = pool.settle()
+        left = [it for it in nodes if workers.zones[nodes[it]["spec"]["nodeName"]] != "a"]
+        assert "a" in pool.zones("balancer")
+        pool.lose_zone("a")
+        pool.settle(left)
+        assert pool.zones("node") == pool.zones("balancer") == "bc"
+        pool.helm("upgrade", f"--set=node.ids={{{','.join(left)},4}}")
+        pool.settle([*left, "4"])
+        assert pool.zones("node") in ("bbc", "bcc")
+
+    def test_a_strict_constraint_waits_for_the_third_zone(self, workers):
+        pool = workers.add_pool("aabb")
+        strict = {"topologyKey": ZONE, "maxSkew": 1, "minDomains": 3}
+        strict["whenUnsatisfiable"] = "DoNotSchedule"
+        pool.helm("install", f"--set-json=node.topologySpreadConstraints={json.dumps([strict])}")
+        eventually(lambda: "spread constraints" in json.dumps(pool.get("pods")))
+        eventually(lambda: pool.zones("node") == "ab")
+
+    def test_affinity_and_priority_add_to_the_charts_rules(self, workers):
+        workers.kubectl("create", "priorityclass", "licensing", "--value=1000")
+        required = "requiredDuringSchedulingIgnoredDuringExecution"
+        outside_a = {"matchExpressions": [{"key": ZONE, "operator": "NotIn", "values": ["a"]}]}
+        noisy = {"topologyKey": HOST, "labelSelector": {"matchLabels": {"noisy": "true"}}}
+        affinity = {
+            "nodeAffinity": {required: {"nodeSelectorTerms": [outside_a]}},
+            "podAntiAffinity": {required: [noisy]},
+        }
+        values = "--set=priorityClassName=licensing,applications.cad.replicas=1"
+        pool = installed(
+            workers, THREE_ZONES, values, f"--set-json=affinity={json.dumps(affinity)}"
+        )
+        assert set(pool.zones("node")) == set(pool.zones("balancer")) == {"b", "c"}
+        for pod in pool.settle().values():
+            assert len(pod["spec"]["affinity"]["podAntiAffinity"][required]) == 2
+        for pod in pool.get("pods"):
+            is_trine = pod["metadata"]["labels"]["app.kubernetes.io/name"] == "trine"
+            assert pod["spec"]["priority"] == (1000 if is_trine else 0)
+
+
+@contextmanager
+def rollout(pool):
+    """Runs the current rollout pod's script with its own permissions. Yields its log's reader."""
+    [deployment] = pool.get("deployments", "--selector=app.kubernetes.io/component=rollout")
+    args = deployment["spec"]["template"]["spec"]["containers"][0]["args"]
+
+    def current():
+        pods = component(pool.sync(), "rollout")
+        return [it for it in pods if it["spec"]["containers"][0]["args"] == args and state_of(it)]
+
+    pod = Pod(pool, eventually(current, 180)[0], []).start()
+    try:
+        yield pod.main.log
+    finally:
+        pod.stop()
+
+
+def one_at_a_time(pool, is_done):
+    """Plays the kubelets until `is_done`, and checks that two nodes stay ready."""
+
+    def step():
+        states = [state_of(it) for it in nodes_of(pool.sync()).values()]
+        assert states.count(READY) >= 2, states
+        return is_done()
+
+    eventually(step, 300)
+
+
+def roll(pool):
+    with rollout(pool) as log:
+        one_at_a_time(pool, lambda: DONE in log())
+    return pool.settle()
+
+
+class TestRollout:
+    @pytest.mark.parametrize("version", RELEASES)
+    def test_a_released_chart_upgrades_in_place(self, workers, tmp_path, version):
+        pool = installed(workers, "abc", chart=released_chart(tmp_path, version))
+        before = volumes(pool)
+        pool.helm("upgrade", "--reuse-values", "--set=image.tag=next")
+        assert {image(it) for it in roll(pool).values()} == {"trine:next"}
+        assert volumes(pool) == before
+
+    def test_applied_manifests_roll_forward_and_back(self, workers):
+        pool = workers.add_pool("abc")
+        pool.apply("--set=image.tag=old")
+        first = uids(pool.settle())
+        assert uids(roll(pool)) == first
+        for tag in ("new", "old"):
+            pool.apply(f"--set=image.tag={tag}")
+            assert {image(it) for it in roll(pool).values()} == {f"trine:{tag}"}
+
+    @pytest.mark.parametrize("fault", [CRASHING, UNREADY])
+    def test_a_bad_upgrade_stops_at_one_node_and_a_rollback_repairs_it(self, workers, fault):
+        pool = installed(workers, "abc")
+        before = uids(pool.settle())
+        pool.state = lambda pod: fault if node_id(pod) and image(pod) == "trine:bad" else READY
+        pool.helm("upgrade", "--set=image.tag=bad")
+        with rollout(pool) as log:
+            one_at_a_time(pool, lambda: "ready: trine-node-1\n" in log())
+            pool.settle()
+        pool.site.run("helm", "-n", pool.namespace, "rollback", "trine")
+        after = uids(roll(pool))
+        assert [it for it in "123" if before[it] != after[it]] == ["1"]
+
+    def test_an_upgrade_repairs_three_crashing_nodes(self, workers):
+        pool = workers.add_pool("abc")
+        pool.state = lambda pod: CRASHING if node_id(pod) and image(pod) == "trine:bad" else READY
+        pool.helm("install", "--set=image.tag=bad")
+        pool.settle()
+        pool.helm("upgrade", "--set=image.tag=good")
+        with rollout(pool) as log:
+            eventually(lambda: pool.sync() and DONE in log(), 300)
+
+    def test_no_serving_node_restarts_while_another_is_down(self, workers):
+        pool = installed(workers, "abc")
+        pool.state = lambda pod: UNREADY if node_id(pod) == "3" else READY
+        before = uids(pool.settle())
+        pool.helm("upgrade", "--set=image.tag=next")
+        with rollout(pool) as log:
+            one_at_a_time(pool, lambda: "ready: trine-node-3\n" in log())
+            after = uids(pool.settle())
+            assert [it for it in "123" if before[it] != after[it]] == ["3"]
+            pool.state = lambda pod: READY
+            one_at_a_time(pool, lambda: DONE in log())
+
+    def test_a_replacement_restarts_no_other_node(self, workers):
+        pool = installed(workers, "abc")
+        before = uids(pool.settle())
+        pool.helm("upgrade", "--set=node.ids={1,2,4},node.activationId=7")
+        pool.settle("124")
+        with rollout(pool) as log:
+            one_at_a_time(pool, lambda: DONE in log())
+        after = uids(pool.settle("124"))
+        assert [before[it] for it in "12"] == [after[it] for it in "12"]
+
+    def test_restart_nodes_can_run_during_a_rollout(self, workers):
+        pool = installed(workers, "abc")
+        pool.helm("upgrade", "--set=image.tag=next")
+        with rollout(pool) as log:
+            script = pool.site.network.start(
+                "restart", DEPLOY / "helm/restart-nodes", pool.namespace
+            )
+            one_at_a_time(pool, lambda: DONE in log() and script.poll() is not None)
+        assert script.returncode == 0
+
+    def test_restart_nodes_does_the_work_without_a_rollout_pod(self, workers):
+        pool = installed(workers, "abc", "--set=rollout.enabled=false")
+        pool.helm("upgrade", "--set=rollout.enabled=false,image.tag=next")
+        assert not pool.get("roles")
+        script = pool.site.network.start("restart", DEPLOY / "helm/restart-nodes", pool.namespace)
+        one_at_a_time(pool, lambda: script.poll() is not None)
+        assert script.returncode == 0
+        assert {image(it) for it in pool.settle().values()} == {"trine:next"}
+
+
+def test_a_drain_ends_without_a_quorum(workers):
+    pool = workers.add_pool("abc")
+    pool.state = lambda pod: UNREADY
+    pool.helm("install")
+    pool.settle()
+    machine = component(pool.get("pods"), "balancer")[0]["spec"]["nodeName"]
+    drain = pool.site.network.start("drain", "kubectl", "drain", machine, "--delete-emptydir-data")
+    eventually(lambda: pool.sync() and drain.poll() is not None, 120)
+    assert drain.returncode == 0
+
+
+def test_volumes_grow_without_a_restart(workers):
+    pool = installed(workers, "abc")
+    before = uids(pool.settle()), volumes(pool)
+    claims = (f"data-trine-node-{it}-0" for it in "123")
+    pool.kubectl(
+        "patch", "pvc", *claims, '-p={"spec":{"resources":{"requests":{"storage":"20Gi"}}}}'
+    )
+    pool.kubectl(
+        "delete", "statefulset", "-l", "app.kubernetes.io/instance=trine", "--cascade=orphan"
+    )
+    pool.helm("upgrade", "--reset-then-reuse-values", "--set=node.storage.size=20Gi")
+    assert (uids(roll(pool)), volumes(pool)) == before
+    assert {it["spec"]["resources"]["requests"]["storage"] for it in pool.get("pvc")} == {"20Gi"}
+    assert all(it["metadata"]["ownerReferences"] for it in pool.settle().values())
