@@ -5,5 +5,6 @@
 
 pub mod fencing;
 pub(crate) mod handshake;
+pub(crate) mod links;
 pub mod pool;
 pub(crate) mod startup;

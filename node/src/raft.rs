@@ -4,6 +4,7 @@
 //! batches commands and stamps each batch with cluster time.
 
 pub(crate) mod cluster_clock;
+pub(crate) mod connectivity;
 pub(crate) mod divergence;
 pub(crate) mod fast_election;
 pub(crate) mod leader_transfer;
@@ -18,8 +19,6 @@ pub mod status;
 pub mod timing;
 pub(crate) mod waiters;
 
-use serde::{Deserialize, Serialize};
-
 pub use crate::base::raft_types::{
     Endpoints, Entry, EntryPayload, LeaderId, LogId, Membership, NodeId, Proposal, Replies,
     Runtime, SnapshotMeta, StoredMembership, TypeConfig, Vote, log_id, seeded, spawn,
@@ -28,15 +27,6 @@ pub use crate::store::state_machine::Snapshot;
 
 /// Raft over our log and machine.
 pub type Raft = openraft::Raft<TypeConfig, crate::store::state_machine::Machine>;
-
-/// The first message of a snapshot on its way to a follower.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SnapshotHeader {
-    pub(crate) vote: Vote,
-    pub(crate) meta: SnapshotMeta,
-    /// How many bytes follow.
-    pub(crate) bytes: u64,
-}
 
 /// Who leads and where applications reach it, if the membership knows.
 pub(crate) fn leader_hint(

@@ -476,11 +476,12 @@ pub(super) const MUTANTS: &[Mutant] = &[
         changes: &[(
             "node/src/raft/network.rs",
             "let answer = self.append_entries(first, option).await?;",
-            "let asked = self.append_entries(first, option);
+            "let last = first.last_log_id();
+                let asked = self.append_entries(first, option);
                 let answer = match MUTANT {
                     true => match tokio::time::timeout(Duration::from_millis(40), asked).await {
                         Ok(Ok(answer)) => answer,
-                        _ => AppendEntriesResponse::Success,
+                        _ => Ok(last),
                     },
                     false => asked.await?,
                 };",

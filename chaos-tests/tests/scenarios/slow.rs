@@ -96,15 +96,17 @@ fn a_leader_that_dies_while_disks_are_slow_is_replaced_in_time() {
 
 #[test]
 fn a_cluster_starts_on_slow_disks() {
-    play_coarsely(698, async |world| {
-        world.serve_license(10).await;
-        set_sync_times(&world, SYNC_TIMES[1]);
-        join_all(NODES.map(|node| world.kill(node))).await;
-        join_all(NODES.map(|node| world.restart(node))).await;
-        sleep(TTL + TTL / 2).await;
-        world.default_application("line-1", true).acquire(PRODUCT).send().await?.release().await?;
-        Ok(())
-    });
+    for seed in 698..704 {
+        play_coarsely(seed, async |world| {
+            world.serve_license(10).await;
+            set_sync_times(&world, SYNC_TIMES[1]);
+            join_all(NODES.map(|node| world.kill(node))).await;
+            join_all(NODES.map(|node| world.restart(node))).await;
+            sleep(TTL + TTL / 2).await;
+            let client = world.default_application("line-1", true);
+            Ok(client.acquire(PRODUCT).send().await?.release().await?)
+        });
+    }
 }
 
 #[test]

@@ -13,10 +13,7 @@ use axum::middleware::{self, Next};
 use futures_util::{Stream, StreamExt};
 use license::product::{ClusterId, NodeId};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use openraft::vote::RaftLeaderId as _;
 use pki::Fingerprint;
 use serde::Serialize;
@@ -49,19 +46,19 @@ use crate::peer::fencing::{Clearance, WAITS};
 use crate::peer::handshake::{Acquaintances, Unmet};
 use crate::peer::pool::{Incarnation, MESSAGE_BYTES_MAX, Peers};
 use crate::raft::membership::Roster;
-use crate::raft::message::{pack, unpack};
+use crate::raft::message::{
+    Append, AppendAnswer, Ballot, Candidacy, SnapshotAnswer, SnapshotHeader, StreamAnswer,
+    Transfer, TransferAnswer, pack, unpack,
+};
 use crate::raft::service::Service;
 use crate::raft::status::RaftRole;
 use crate::raft::timing::HEARTBEAT;
-use crate::raft::{LogId, Raft, Snapshot, SnapshotHeader, TypeConfig, Vote, spawn};
+use crate::raft::{Raft, Snapshot, TypeConfig, Vote, connectivity, spawn};
 use crate::store::log::Log;
 use crate::store::state_machine::SnapshotBytes;
 
 /// What reaches a node that is about to be cleared waits so long for it.
 const CLEARANCE_WAIT_MAX: Duration = Duration::from_millis(300);
-
-/// How long the reply to a heartbeat waits for the entries before it to be synced.
-const SYNC_WAIT: Duration = Duration::from_millis(10);
 
 /// What a node answers to its peers.
 pub(crate) struct PeerDoor {
@@ -86,6 +83,7 @@ impl PeerDoor {
     /// read: a message of a peer may be long.
     pub(crate) fn routes(self, witness: Arc<Witness>, reporter: Arc<Reporter>) -> Router {
         let (roster, service) = (self.roster.clone(), self.service.clone());
+        let peers = self.peers.clone();
         let door = Arc::new(self);
         let forwarder = ForwarderServer::from_arc(door.clone());
         let door = PeerServer::from_arc(door)
@@ -98,7 +96,8 @@ impl PeerDoor {
             .into_axum_router();
         routes.route_layer(middleware::from_fn(
             move |request: axum::extract::Request, next: Next| {
-                let admitted = admitted(&roster, &service, request.extensions().get());
+                let admitted = admitted(&roster, &service, request.extensions().get())
+                    .inspect(|caller| peers.links().called_by(*caller));
                 async move {
                     match admitted {
                         Ok(_) => next.run(request).await,
@@ -143,17 +142,15 @@ impl PeerDoor {
         caller.message(&packed, vote)
     }
 
-    /// Resolves if Raft follows `vote` now, and everything that a heartbeat refers to is durable.
-    ///
-    /// Raft itself also waits for all later entries, so a slow disk would look like a dead node.
-    async fn confirms(&self, vote: Vote, previous: Option<LogId>) {
-        tokio::time::sleep(SYNC_WAIT).await;
-        // Unlike `with_raft_state`, this logs no error if Raft's own answer comes first.
-        let (tell, told) = tokio::sync::oneshot::channel();
-        drop(self.raft.external_request(move |state| _ = tell.send(*state.vote_ref())).await);
-        if !(told.await == Ok(vote) && self.log.holds(&vote, previous)) {
-            std::future::pending().await
-        }
+    /// A request for a vote or a pre-vote, and what goes with its answer.
+    async fn candidacy(
+        &self,
+        request: Request<Packed>,
+    ) -> Result<(VoteRequest<TypeConfig>, Promises), Status> {
+        let (candidacy, promises) = self.message(request, |it: &Candidacy| &it.vote).await?;
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let own = own.map_err(|stopped| Status::unavailable(stopped.to_string()))?;
+        Ok((candidacy.into_request(own), promises))
     }
 
     /// The answer to a message of Raft, of a node that still takes part.
@@ -230,12 +227,11 @@ impl Heard {
         &self,
         packed: &Packed,
     ) -> Result<(AppendEntriesRequest<TypeConfig>, Promises), Status> {
-        let (message, promises) =
-            self.message(packed, |append: &AppendEntriesRequest<TypeConfig>| &append.vote)?;
+        let (message, promises) = self.message(packed, |append: &Append| &append.vote)?;
         let Self { node, incarnation, acquaintances, .. } = self;
         acquaintances.require_same_entries(*node, *incarnation, &message.entries)?;
         self.service.hear_leader(&message.vote);
-        Ok((message, promises))
+        Ok((message.into(), promises))
     }
 }
 
@@ -281,7 +277,7 @@ impl Peer for PeerDoor {
             // found nobody there would let it wait for the entries it missed.
             let (peers, raft) = (self.peers.clone(), self.raft.clone());
             drop(spawn(async move {
-                peers.open(caller).await;
+                peers.probe(caller).await;
                 drop(raft.trigger().reset_backoff([caller]).await);
             }));
         }
@@ -300,20 +296,15 @@ impl Peer for PeerDoor {
         let headers = request.metadata().clone();
         let (caller, packed) = self.hear(request).await?;
         let (message, promises) = caller.append(&packed)?;
-        let (vote, previous, committed) =
-            (message.vote, message.prev_log_id, message.leader_commit);
-        let is_heartbeat = message.entries.is_empty();
-        let answered = tokio::select! {
-            biased;
-            answered = self.raft.append_entries(message) => answered,
-            () = self.confirms(vote, previous), if is_heartbeat => Ok(AppendEntriesResponse::Success),
-        };
-        if matches!(answered, Ok(AppendEntriesResponse::Success)) {
+        let (previous, committed) = (message.prev_log_id, message.leader_commit);
+        let answered = self.raft.append_entries(message).await;
+        if matches!(answered, Ok(Ok(_))) {
             self.service.catch_up().heard(previous, committed);
             self.service.speeds().hear_leader(&headers);
         }
-        let mut reply = self.answer(answered, promises)?;
+        let mut reply = self.answer(answered.map(AppendAnswer::from), promises)?;
         self.service.speeds().tell_leader(reply.metadata_mut());
+        connectivity::tell_leader(&self.raft, self.peers.links(), reply.metadata_mut());
         Ok(reply)
     }
 
@@ -344,38 +335,36 @@ impl Peer for PeerDoor {
             if let Ok(Ok(held)) = &answered {
                 service.catch_up().heard(*held, committed);
             }
-            answer(&acquaintances, answered, promises)
+            answer(&acquaintances, answered.map(StreamAnswer::from), promises)
         });
         Ok(Response::new(Box::pin(answers)))
     }
 
     async fn vote(&self, request: Request<Packed>) -> Result<Response<Packed>, Status> {
-        let (message, promises) =
-            self.message(request, |asked: &VoteRequest<TypeConfig>| &asked.vote).await?;
-        self.answer(self.raft.vote(message).await, promises)
+        let (message, promises) = self.candidacy(request).await?;
+        self.answer(self.raft.vote(message).await.map(Ballot::from), promises)
     }
 
     async fn pre_vote(&self, request: Request<Packed>) -> Result<Response<Packed>, Status> {
-        let (message, promises) =
-            self.message(request, |asked: &VoteRequest<TypeConfig>| &asked.vote).await?;
+        let (message, promises) = self.candidacy(request).await?;
         // The candidate's timer may have run out while this node synced its vote. A yes would
         // overtake that vote and start another election.
         let answer = self.raft.pre_vote(message).await.map(|mut answer| {
-            answer.vote_granted &= !self.log.has_voted_within(HEARTBEAT);
-            answer
+            answer.vote_granted &= !self.log.is_electing(HEARTBEAT);
+            Ballot::from(answer)
         });
         self.answer(answer, promises)
     }
 
     async fn transfer_leader(&self, request: Request<Packed>) -> Result<Response<Packed>, Status> {
-        let from = TransferLeaderRequest::<TypeConfig>::from_leader;
-        let (message, promises) = self.message(request, from).await?;
+        let (message, promises) = self.message(request, |it: &Transfer| &it.from).await?;
         let own = self.service.node_status();
         // Raft would have whoever is named stand for election.
-        if *message.to_node_id() == own.id && own.role == RaftRole::Learner {
+        if message.to == own.id && own.role == RaftRole::Learner {
             return Err(Status::failed_precondition("this node has no vote, so it cannot lead"));
         }
-        self.answer(self.raft.handle_transfer_leader(message).await, promises)
+        let answered = self.raft.handle_transfer_leader(message.into()).await;
+        self.answer::<TransferAnswer>(answered.map(|it| it.map_err(Into::into)), promises)
     }
 
     async fn install_snapshot(
@@ -392,8 +381,7 @@ impl Peer for PeerDoor {
         let own = self.raft.server_metrics().borrow_watched().vote;
         let is_current = header.vote >= own;
         if !is_current {
-            let refused = SnapshotResponse::<TypeConfig>::new(own);
-            return self.answer(Ok::<_, Infallible>(refused), promises);
+            return self.answer(Ok::<_, Infallible>(SnapshotAnswer(own)), promises);
         }
         let arrival = self.snapshots.begin(header.vote, own)?;
         let bytes = arrival.receive(header.bytes, messages).await?;
@@ -407,7 +395,7 @@ impl Peer for PeerDoor {
             raft.install_full_snapshot(header.vote, snapshot).await
         });
         let installed = installed.await.map_err(|ended| Status::unavailable(ended.to_string()))?;
-        self.answer(installed, promises)
+        self.answer(installed.map(|answer| SnapshotAnswer(answer.vote)), promises)
     }
 
     async fn forward(

@@ -1,7 +1,7 @@
 //! openraft's types, configured with Trine's entries, replies and addresses.
 
+pub(crate) mod format;
 mod proposal;
-mod runtime;
 
 use std::fmt;
 use std::future::Future;
@@ -11,7 +11,6 @@ use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 
 pub use self::proposal::Proposal;
-pub(crate) use self::runtime::VOTE_TIMEOUT;
 
 openraft::declare_raft_types!(
     /// The types this node gives to openraft.
@@ -31,7 +30,8 @@ openraft::declare_raft_types!(
 ///
 /// Everything that touches Raft runs inside [`seeded`] or is started by
 /// [`spawn`] from within it; outside, openraft panics for want of a seed.
-pub type Runtime = openraft_rt::deterministic_rng::DeterministicRng<runtime::Patient>;
+pub type Runtime =
+    openraft_rt::deterministic_rng::DeterministicRng<openraft_rt_tokio::TokioRuntime>;
 
 /// Runs `future` with `seed` as the root of Raft's randomness.
 ///

@@ -30,6 +30,7 @@ use wire::peer_v2::witness_client::WitnessClient;
 pub(crate) use self::forwarder::{FORWARDED_MAX, Forwarder};
 use self::unhurried::Unhurried;
 use crate::peer::handshake::origin::Origin;
+use crate::peer::links::Links;
 
 /// A byte stream between two nodes.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -88,7 +89,7 @@ pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
 const CONNECT_MAX: Duration = Duration::from_millis(500);
 
 /// A peer that was heard a moment ago answers within a fraction of this.
-const OPEN_MAX: Duration = Duration::from_secs(1);
+const PROBE_MAX: Duration = Duration::from_secs(1);
 
 /// A silent peer is asked for a sign of life this often, and given as long to answer.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
@@ -109,6 +110,7 @@ struct Inner {
     dial: Arc<dyn Dial>,
     introduction: Introduction,
     lanes: RwLock<BTreeMap<u64, Lanes>>,
+    links: Links,
     /// What another node said about this one belonging no more.
     sent_away: watch::Sender<Option<SentAway>>,
 }
@@ -128,8 +130,8 @@ struct Lanes {
     witness: WitnessClient<Channel>,
     reporter: ReporterClient<Channel>,
     forwarder: Forwarder,
-    /// Held while the first is opened.
-    opening: Arc<Semaphore>,
+    /// Held during a probe.
+    probing: Arc<Semaphore>,
 }
 
 impl Peers {
@@ -147,6 +149,7 @@ impl Peers {
             dial,
             introduction: Introduction(MetadataValue::from_bytes(&incarnation.0)),
             lanes: RwLock::default(),
+            links: Links::default(),
             sent_away: watch::Sender::new(None),
         };
         let configured = inner.configured.clone();
@@ -191,8 +194,8 @@ impl Peers {
         let reporter = ReporterClient::new(channel.clone());
         let forwarder = Forwarder::new(channel.clone(), self.inner.introduction.clone());
         let calls = client(channel, self.inner.introduction.clone());
-        let opening = Arc::new(Semaphore::new(1));
-        lanes.insert(id, Lanes { address, raft, calls, witness, reporter, forwarder, opening });
+        let probing = Arc::new(Semaphore::new(1));
+        lanes.insert(id, Lanes { address, raft, calls, witness, reporter, forwarder, probing });
     }
 
     /// Whether a stream to the peer opens now; if not, why.
@@ -204,17 +207,20 @@ impl Peers {
         dialed.unwrap_or_else(late).map(drop)
     }
 
-    /// Opens the connection for Raft's own messages. A follower has no use for it
-    /// until it stands for election, and a handshake then would lengthen that.
-    /// Once at a time, however often the peer says hello.
-    pub(crate) async fn open(self, id: u64) {
-        let lane = self.lanes().get(&id).map(|lane| (lane.raft.clone(), lane.opening.clone()));
-        let Some((mut client, opening)) = lane else { return };
-        let Ok(_opening) = opening.try_acquire() else { return };
-        let opened = tokio::time::timeout(OPEN_MAX, client.present(PresentRequest {})).await;
-        if !matches!(opened, Ok(Ok(_))) {
-            tracing::debug!(id, "cannot connect to a peer yet");
+    /// Tests the link to a peer, one call at a time. This also keeps Raft's connection open on a
+    /// follower, so that an election needs no handshake.
+    pub(crate) async fn probe(self, id: u64) {
+        let lane = self.lanes().get(&id).map(|lane| (lane.raft.clone(), lane.probing.clone()));
+        let Some((mut client, probing)) = lane else { return };
+        let Ok(_probing) = probing.try_acquire() else { return };
+        let answer = tokio::time::timeout(PROBE_MAX, client.present(PresentRequest {})).await;
+        if matches!(answer, Ok(Ok(_))) {
+            self.links().answered_by(id);
         }
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.inner.links
     }
 
     /// The client for Raft's own messages.
@@ -349,17 +355,17 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_way_to_a_peer_is_opened_once_at_a_time() {
+    async fn a_peer_is_probed_once_at_a_time() {
         let members = [2, 3].map(|node| (node, format!("node-{node}:22451")));
         let peers = Peers::new(1, members, Arc::new(Nowhere), Incarnation([1; 16]));
-        let mut first = std::pin::pin!(peers.clone().open(2));
+        let mut first = std::pin::pin!(peers.clone().probe(2));
         assert!(first.as_mut().now_or_never().is_none(), "it is under way");
         for _ in 0..1_000 {
-            assert!(peers.clone().open(2).now_or_never().is_some(), "there is one");
+            assert!(peers.clone().probe(2).now_or_never().is_some(), "there is one");
         }
-        let mut other = std::pin::pin!(peers.clone().open(3));
+        let mut other = std::pin::pin!(peers.clone().probe(3));
         assert!(other.as_mut().now_or_never().is_none(), "another peer's is another");
         first.await;
-        assert!(peers.clone().open(2).now_or_never().is_none(), "and once more");
+        assert!(peers.clone().probe(2).now_or_never().is_none(), "and once more");
     }
 }

@@ -63,7 +63,7 @@ async fn greet(peer: u64, acquaintances: Acquaintances, peers: Peers, clearance:
         });
         let unwelcome = match answer {
             Ok(Ok(reply)) => match acquaintances.answered(peer, reply.into_inner()) {
-                Ok(()) => return peers.open(peer).await,
+                Ok(()) => return peers.probe(peer).await,
                 Err(why) => why,
             },
             Ok(Err(status)) => {

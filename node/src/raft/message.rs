@@ -1,19 +1,24 @@
 //! How Raft's messages and the ledger's commands travel between nodes: in
 //! postcard, with a format number.
 
+mod types;
+
 use ledger::level::Level;
-use openraft::EntryPayload;
-use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tonic::Status;
 use wire::peer::Packed;
 
-use super::TypeConfig;
+pub(crate) use self::types::{
+    Append, AppendAnswer, Ballot, Candidacy, SnapshotAnswer, SnapshotHeader, StreamAnswer,
+    Transfer, TransferAnswer,
+};
+use super::EntryPayload;
 
 /// Changes whenever the bytes of a message do; another than ours is refused.
 pub(crate) const FORMAT: u32 = 2;
 
+/// `message` must be a type of Trine, never one of openraft.
 pub(crate) fn pack(message: &impl Serialize) -> Result<Packed, Status> {
     let body = postcard::to_allocvec(message)
         .map_err(|error| Status::internal(format!("message does not encode: {error}")))?;
@@ -25,7 +30,7 @@ pub(crate) fn pack(message: &impl Serialize) -> Result<Packed, Status> {
 pub(crate) fn pack_entries(
     ledger: Level,
     promises: Vec<wire::peer::NodePromise>,
-    append: &AppendEntriesRequest<TypeConfig>,
+    append: &Append,
 ) -> Result<Packed, Status> {
     let levels = append.entries.iter().filter_map(|entry| match &entry.payload {
         EntryPayload::Normal(proposal) => Some(proposal.batch().level()),
@@ -55,14 +60,13 @@ mod tests {
     use ledger::name::Subject;
     use ledger::time::{ClusterTime, Stamp};
     use openraft::raft::{
-        AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        VoteRequest, VoteResponse,
+        AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
     };
 
     use super::*;
     use crate::raft::{
-        Endpoints, Entry, Membership, Proposal, SnapshotHeader, SnapshotMeta, StoredMembership,
-        Vote, log_id,
+        Endpoints, Entry, Membership, Proposal, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+        log_id,
     };
 
     fn batch() -> Batch {
@@ -84,72 +88,108 @@ mod tests {
         Entry { log_id: log_id(3, index), payload }
     }
 
-    /// One of every message that two builds exchange as openraft encodes it.
-    fn messages() -> Vec<(&'static str, Packed)> {
-        let vote = Vote::new_committed(3, 1);
-        let (last, higher) = (Some(log_id(3, 7)), Vote::new(4, 2));
-        let append = AppendEntriesRequest::<TypeConfig> {
-            vote,
-            prev_log_id: last,
-            entries: vec![
-                entry(8, EntryPayload::Blank),
-                entry(9, EntryPayload::Normal(Proposal::from(batch()))),
-                entry(10, EntryPayload::Membership(membership())),
-            ],
-            leader_commit: last,
-        };
-        let streamed: [StreamAppendResult<TypeConfig>; 1] = [Ok(last)];
-        let meta = SnapshotMeta {
-            last_log_id: last,
+    fn meta() -> SnapshotMeta {
+        SnapshotMeta {
+            last_log_id: Some(log_id(3, 7)),
             last_membership: StoredMembership::new(Some(log_id(1, 1)), membership()),
-        };
-        let answered = [
-            AppendEntriesResponse::<TypeConfig>::Success,
-            AppendEntriesResponse::PartialSuccess(last),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(higher),
-        ];
-        let packed = [
-            ("append", pack(&append)),
-            ("append answers", pack(&answered)),
-            ("streamed append answer", pack(&streamed)),
-            ("vote", pack(&VoteRequest::<TypeConfig>::new(higher, last))),
-            ("vote answer", pack(&VoteResponse::<TypeConfig>::new(higher, last, true))),
-            ("transfer", pack(&TransferLeaderRequest::<TypeConfig>::new(vote, 2, last))),
-            ("snapshot header", pack(&SnapshotHeader { vote, meta, bytes: 300 })),
-            ("snapshot answer", pack(&SnapshotResponse::<TypeConfig>::new(vote))),
-            ("forwarded command", pack(&batch().commands[0])),
-        ];
-        packed.map(|(name, packed)| (name, packed.expect("it encodes"))).into()
+        }
     }
 
-    /// openraft's types are encoded as its pinned version has them. A version
-    /// that encodes them otherwise needs another [`FORMAT`], and a build that
-    /// speaks both, or a rolling upgrade stops the cluster.
+    /// The bytes of `message`, which must decode to a message with the same bytes.
+    fn bytes<T: Serialize + DeserializeOwned>(message: &T) -> String {
+        let packed = pack(message).expect("it encodes");
+        let decoded: T = unpack(&packed).expect("it decodes");
+        assert_eq!(pack(&decoded).expect("it encodes"), packed);
+        hex::encode(packed.body)
+    }
+
+    /// Released nodes send these bytes. Other bytes need another [`FORMAT`], and a build that
+    /// speaks both.
+    fn assert_golden(file: &str, messages: &[(&str, String)]) {
+        let mut text = String::new();
+        for (name, hex) in messages {
+            writeln!(text, "{name}: {hex}").expect("text");
+        }
+        let path = format!("{}/tests/golden/{file}-{FORMAT}.txt", env!("CARGO_MANIFEST_DIR"));
+        assert_eq!(text, std::fs::read_to_string(path).expect("a golden file"));
+    }
+
     #[test]
     fn messages_have_the_bytes_they_always_had() {
-        let mut told = String::new();
-        for (name, packed) in messages() {
-            let hex = hex::encode(&packed.body);
-            writeln!(told, "{name}: {hex}").expect("text");
+        let vote = Vote::new_committed(3, 1);
+        let (last, higher) = (Some(log_id(3, 7)), Vote::new(4, 2));
+        let entries = vec![
+            entry(8, EntryPayload::Blank),
+            entry(9, EntryPayload::Normal(Proposal::from(batch()))),
+            entry(10, EntryPayload::Membership(membership())),
+        ];
+        let answers = [
+            AppendAnswer::from(Ok(last)),
+            AppendAnswer::PartialSuccess(last),
+            AppendAnswer::from(Err(AppendError::Conflict { log_id: log_id(3, 7), hint: None })),
+            AppendAnswer::from(Err(AppendError::HigherVote(higher))),
+        ];
+        let messages = [
+            ("append", bytes(&Append { vote, previous: last, entries, committed: last })),
+            ("append answers", bytes(&answers)),
+            ("streamed append answer", bytes(&StreamAnswer::from(Ok(last)))),
+            ("vote", bytes(&Candidacy::from(VoteRequest::new(higher, last)))),
+            ("vote answer", bytes(&Ballot::from(VoteResponse::new(higher, last, true)))),
+            ("transfer", bytes(&Transfer::from(TransferLeaderRequest::new(vote, 2, last)))),
+            ("snapshot header", bytes(&SnapshotHeader { vote, meta: meta(), bytes: 300 })),
+            ("snapshot answer", bytes(&SnapshotAnswer(vote))),
+            ("forwarded command", bytes(&batch().commands[0])),
+        ];
+        assert_golden("peer-messages", &messages);
+    }
+
+    #[test]
+    fn transfers_and_refusals_have_the_bytes_they_always_had() {
+        let (vote, higher, last) = (Vote::new_committed(3, 1), Vote::new(4, 2), log_id(3, 7));
+        let transfer = |answer: Result<(), TransferLeaderError<TypeConfig>>| {
+            bytes::<TransferAnswer>(&answer.map_err(Into::into))
+        };
+        let streamed = |refusal| bytes(&StreamAnswer::from(Err(refusal)));
+        let changed = TransferLeaderError::VoteChanged { expected: vote, actual: higher };
+        let behind = TransferLeaderError::LogNotFlushed { expected: Some(last), actual: None };
+        let messages = [
+            ("vote after a transfer", bytes(&asked_to_stand_by(vote))),
+            ("vote refused", bytes(&Ballot::from(VoteResponse::new(vote, None, false)))),
+            ("transfer accepted", transfer(Ok(()))),
+            ("transfer, vote changed", transfer(Err(changed))),
+            ("transfer, log behind", transfer(Err(behind))),
+            ("streamed conflict", streamed(AppendError::Conflict { log_id: last, hint: None })),
+            ("streamed higher vote", streamed(AppendError::HigherVote(higher))),
+        ];
+        assert_golden("peer-variants", &messages);
+    }
+
+    /// Node 2 stands for term 4.
+    fn asked_to_stand_by(leader: Vote) -> Candidacy {
+        let request = VoteRequest::new(Vote::new(4, 2), Some(log_id(3, 7)));
+        VoteRequest { leadership_transfer_from: Some(leader), ..request }.into()
+    }
+
+    #[test]
+    fn a_transfer_overrides_only_the_lease_of_the_leader_that_asked_for_it() {
+        let leader = Vote::new_committed(3, 1);
+        let overrides = |own| asked_to_stand_by(leader).into_request(own).leadership_transfer_from;
+        assert_eq!(overrides(leader), Some(leader));
+        for other in [Vote::new_committed(2, 3), Vote::new_committed(4, 3), Vote::new(3, 3)] {
+            assert_eq!(overrides(other), None);
         }
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join(format!("tests/golden/peer-messages-{FORMAT}.txt"));
-        if std::env::var_os("UPDATE").is_some() {
-            std::fs::write(&path, &told).expect("the golden file");
-        }
-        let known = std::fs::read_to_string(&path).expect("a golden file; write it with UPDATE=1");
-        assert!(told == known, "messages changed: give them a new FORMAT\n{told}");
+        let unasked = Candidacy::from(VoteRequest::new(Vote::new(4, 2), None));
+        assert_eq!(unasked.into_request(leader).leadership_transfer_from, None);
     }
 
     #[test]
     fn entries_travel_under_the_higher_level() {
         let level = Level::new(7).expect("a level");
-        let append = AppendEntriesRequest::<TypeConfig> {
+        let append = Append {
             vote: Vote::new_committed(3, 1),
-            prev_log_id: None,
+            previous: None,
             entries: vec![entry(9, EntryPayload::Normal(Proposal::from(batch())))],
-            leader_commit: None,
+            committed: None,
         };
         let under = |ledger| pack_entries(ledger, Vec::new(), &append).expect("it encodes").level;
         assert_eq!(under(level), 7);

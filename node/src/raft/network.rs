@@ -5,14 +5,11 @@
 //! node remembered of it before it asked (S21).
 
 mod outages;
-mod pace;
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::future::Future;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, ready};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
@@ -22,22 +19,23 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 use wire::peer::Packed;
 
 use self::outages::Outages;
-use self::pace::Pace;
-use super::message::{pack, pack_entries, unpack};
+use super::message::{
+    Append, AppendAnswer, Ballot, Candidacy, SnapshotAnswer, SnapshotHeader, StreamAnswer,
+    Transfer, TransferAnswer, pack, pack_entries, unpack,
+};
 use super::speed::{SYNC_MAX, Speeds};
 use super::timing::HEARTBEAT;
-use super::{Endpoints, LeaderId, LogId, Snapshot, SnapshotHeader, TypeConfig, Vote};
+use super::{Endpoints, LogId, Snapshot, TypeConfig, Vote, connectivity};
 use crate::base::config::Snapshots;
 use crate::peer::handshake::Acquaintances;
 use crate::peer::pool::{Client, Peers, never_sent};
@@ -101,8 +99,12 @@ impl RaftNetworkFactory<TypeConfig> for Factory {
             outages: self.outages.clone(),
             speeds: self.speeds.clone(),
             sends: None,
-            led_by: leader(&self.log),
+            is_for_heartbeats: false,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Endpoints) -> Network {
+        Network { is_for_heartbeats: true, ..self.new_client(target, node).await }
     }
 }
 
@@ -116,20 +118,15 @@ pub(crate) struct Network {
     acquaintances: Acquaintances,
     view: View,
     log: Log,
-    /// See [`Pace`].
+    /// Entries that the peer may be behind the latest snapshot and still be sent the log.
     lag_max: u64,
     outages: Outages,
     speeds: Speeds,
     /// The snapshot that the peer needs, kept between tries to send it: Raft reads it anew
     /// for each, and finds it read.
     sends: Option<SnapshotBytes>,
-    /// Whom this node had voted for when this was made: itself, where it is to send entries.
-    led_by: Option<LeaderId>,
-}
-
-/// Whom the node of this log has voted for last.
-fn leader(log: &Log) -> Option<LeaderId> {
-    log.vote().map(|vote| *vote.leader_id())
+    /// Heartbeats are single calls; entries share a stream.
+    is_for_heartbeats: bool,
 }
 
 impl Network {
@@ -206,6 +203,7 @@ impl Network {
         let remembered = self.acquaintances.remembered(self.id);
         let answer = async {
             let answer = send(self.client()?, request?).await?;
+            self.peers.links().answered_by(self.id);
             self.counted(answer.get_ref(), remembered)
         };
         match tokio::time::timeout(within, answer).await {
@@ -222,68 +220,57 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let (term, last) = (request.vote.leader_id().term, reach(&request));
-        let message = pack_append(self.level(), &self.acquaintances, &request);
-        let (id, speeds) = (self.id, &self.speeds);
-        let answer = self
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
+        let term = request.vote.leader_id().term;
+        let (previous, last) = (request.prev_log_id, request.last_log_id());
+        let message = pack_append(self.level(), &self.acquaintances, request);
+        let (id, speeds, links) = (self.id, &self.speeds, self.peers.links());
+        let answer: AppendAnswer = self
             .call(message, option.hard_ttl(), |mut client, message| async move {
                 let mut request = tonic::Request::new(message);
                 speeds.tell_follower(request.metadata_mut());
                 let reply = client.append_entries(request).await?;
                 speeds.hear_follower(id, reply.metadata());
+                connectivity::hear_follower(id, links, reply.metadata());
                 Ok(reply)
             })
             .await?;
-        match answer {
-            AppendEntriesResponse::Success => self.acknowledged(term, last),
-            AppendEntriesResponse::PartialSuccess(last) => self.acknowledged(term, last),
-            AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}
+        let impossible = || self.failed(&Status::internal("a conflict before the first entry"));
+        let result = answer.into_result(previous, last).ok_or_else(impossible)?;
+        if let Ok(last) = result {
+            self.acknowledged(term, last);
         }
-        Ok(answer)
+        Ok(result)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
-        mut entries: S,
-        // Raft cuts off a heartbeat by itself; of the stream of entries this would be too short.
+        mut input: S,
+        // Its deadline suits a heartbeat, but is too short for entries.
         option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
-        // Only a heartbeat's stream has a known length.
-        let is_heartbeat = entries.size_hint().1 == Some(1);
-        // Once deposed, a node has another leader's log, which may end before what was sent of
-        // its own. Raft would go on from there, and has an assertion against it.
-        let (own, led_by, mut sent) = (self.log.clone(), self.led_by, None);
-        let mut input = stream::poll_fn(move |context| {
-            if leader(&own) != led_by && index(own.last()) < index(sent) {
-                return Poll::Ready(None);
-            }
-            let next = ready!(entries.poll_next_unpin(context));
-            sent = next.as_ref().map_or(sent, reach);
-            Poll::Ready(next)
-        });
         Box::pin(async move {
             // Dialing for a stream that will carry nothing would dial a dead peer in a loop.
             let Some(first) = input.next().await else {
                 return Ok(stream::empty().boxed());
             };
-            if is_heartbeat {
-                let (previous, last) = (first.prev_log_id, reach(&first));
+            if self.is_for_heartbeats {
                 let answer = self.append_entries(first, option).await?;
-                return Ok(stream::iter([Ok(answer.into_stream_result(previous, last))]).boxed());
+                return Ok(stream::iter([Ok(answer)]).boxed());
             }
-            let (log, view) = (self.log.clone(), self.view.clone());
-            let mut pace = Pace::new(self.lag_max);
-            let lags = pace.lags.clone();
-            // Whoever lets go of the answers begins another stream, and both would draw
-            // from one source.
-            let (hears, unheard) = oneshot::channel::<Infallible>();
+            // Raft purges nothing that a stream has yet to send, so a peer that answers in time
+            // but never catches up would let the log grow without limit (S26).
+            let lags = Arc::new(AtomicBool::new(false));
+            let (view, lag_max, is_lagging) = (self.view.clone(), self.lag_max, lags.clone());
+            let rest = input.take_while(move |append| {
+                let lag = index(view.covered()).saturating_sub(index(append.prev_log_id));
+                let lags = !append.entries.is_empty() && lag > lag_max;
+                is_lagging.store(lags, Ordering::Relaxed);
+                std::future::ready(!lags)
+            });
             // A stream is one leader's, and so of one term.
             let term = first.vote.leader_id().term;
             let unanswered = Unanswered::default();
@@ -292,16 +279,12 @@ impl RaftNetworkV2<TypeConfig> for Network {
             // As of now: entries of a later level say so themselves.
             let level = self.level();
             let outbound = stream::iter([first])
-                .chain(input)
-                .take_until(unheard)
-                .take_while(move |request| {
-                    std::future::ready(pace.goes_on(request, log.purged(), view.covered()))
-                })
+                .chain(rest)
                 .map(move |request| {
                     // A stream outlives the moment at which this node is denied.
                     acquaintances.require_cleared()?;
                     sent.all().push_back((Instant::now(), acquaintances.remembered(id)));
-                    pack_append(level, &acquaintances, &request)
+                    pack_append(level, &acquaintances, request)
                 })
                 // A request that is not sent ends the stream; Raft then starts another.
                 .take_while(|message| std::future::ready(message.is_ok()))
@@ -316,10 +299,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 }
             };
             let network = &*self;
-            let answers = stream::unfold(Some((inbound, hears)), move |hearing| {
+            let answers = stream::unfold(Some(inbound), move |inbound| {
                 let (unanswered, lags) = (unanswered.clone(), lags.clone());
                 async move {
-                    let (mut inbound, hears) = hearing?;
+                    let mut inbound = inbound?;
                     let within = || APPEND_ANSWER_MAX + network.speeds.delay_of(network.id);
                     let answer = next_answer(&mut inbound, &unanswered, within).await;
                     let Some(answer) = answer else {
@@ -333,14 +316,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
                         return failure.map(|status| (Err(network.failed(&status)), None));
                     };
                     let answer = answer.and_then(|(answer, remembered)| {
-                        network.counted::<StreamAppendResult<TypeConfig>>(&answer, remembered)
+                        network.counted(&answer, remembered).map(StreamAnswer::into_result)
                     });
                     match answer {
                         Ok(answer) => {
                             if let Ok(last) = &answer {
                                 network.acknowledged(term, *last);
                             }
-                            Some((Ok(answer), Some((inbound, hears))))
+                            Some((Ok(answer), Some(inbound)))
                         }
                         Err(status) => Some((Err(network.failed(&status)), None)),
                     }
@@ -357,11 +340,13 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         // A late vote does no harm, so it is waited for as long as a slow disk may need.
         let within = option.hard_ttl() + 2 * SYNC_MAX;
-        let answer: VoteResponse<TypeConfig> = self
+        let request = Candidacy::from(request);
+        let answer: Ballot = self
             .call(self.pack(&request), within, |mut client, message| async move {
                 client.vote(message).await
             })
             .await?;
+        let answer = VoteResponse::from(answer);
         if answer.is_granted_to(&request.vote) {
             self.acknowledged(request.vote.leader_id().term, None);
         }
@@ -374,13 +359,16 @@ impl RaftNetworkV2<TypeConfig> for Network {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         // Raft's election timer also ran during the sync. That election must get its chance.
-        if self.log.has_voted_within(HEARTBEAT) {
+        if self.log.is_electing(HEARTBEAT) {
             return Err(NetworkError::from_string("an election is in progress").into());
         }
-        self.call(self.pack(&request), option.hard_ttl(), |mut client, message| async move {
-            client.pre_vote(message).await
-        })
-        .await
+        let message = self.pack(&Candidacy::from(request));
+        let answer: Ballot = self
+            .call(message, option.hard_ttl(), |mut client, message| async move {
+                client.pre_vote(message).await
+            })
+            .await?;
+        Ok(answer.into())
     }
 
     async fn full_snapshot(
@@ -417,14 +405,13 @@ impl RaftNetworkV2<TypeConfig> for Network {
             let messages = stream::iter(std::iter::once(header).chain(chunks));
             let remembered = self.acquaintances.remembered(self.id);
             let answer = self.client()?.install_snapshot(messages).await?;
-            let answer: SnapshotResponse<TypeConfig> =
-                self.counted(answer.get_ref(), remembered)?;
-            if answer.vote == vote {
+            let SnapshotAnswer(theirs) = self.counted(answer.get_ref(), remembered)?;
+            if theirs == vote {
                 // How far its log reaches it says itself, once that is so: it may
                 // have refused the snapshot, and purges behind it later.
                 self.acknowledged(term, None);
             }
-            Ok::<_, Status>(answer)
+            Ok::<_, Status>(SnapshotResponse::new(theirs))
         };
         let answer = tokio::select! {
             closed = cancel => return Err(closed.into()),
@@ -447,9 +434,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         // cluster wait for an election. So it is told again: a message may be
         // overtaken by an append, and be refused for it, or end with its connection.
         let deadline = Instant::now() + option.soft_ttl();
+        let request = Transfer::from(request);
         loop {
             let within = deadline.saturating_duration_since(Instant::now());
-            let told = self
+            let told: Result<TransferAnswer, _> = self
                 .call(self.pack(&request), within, |mut client, message| async move {
                     client.transfer_leader(message).await
                 })
@@ -459,7 +447,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                     tracing::debug!(%error, "resending the leadership transfer request");
                     tokio::time::sleep(TELL_AGAIN).await;
                 }
-                told => return told,
+                told => return told.map(|answer| answer.map_err(Into::into)),
             }
         }
     }
@@ -469,19 +457,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
 fn pack_append(
     level: Level,
     acquaintances: &Acquaintances,
-    append: &AppendEntriesRequest<TypeConfig>,
+    append: AppendEntriesRequest<TypeConfig>,
 ) -> Result<Packed, Status> {
-    let packed = pack_entries(level, acquaintances.promises(), append)?;
+    let packed = pack_entries(level, acquaintances.promises(), &Append::from(append))?;
     Ok(Packed { origin: acquaintances.origin(), ..packed })
 }
 
 fn index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
-}
-
-/// How far a follower's log reaches that has taken in all of `request`.
-fn reach(request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
 }
 
 /// When each request was made that the peer has not answered, and what was remembered of

@@ -416,7 +416,12 @@ impl Proposer {
             let began = Instant::now();
             let write = raft.client_write(Proposal::from(Batch { stamp, commands }));
             // Each caller stops waiting by itself; this only gives the place back.
-            let outcome = match speeds.wait(began + ANSWER_MAX, write).await.ok_or(()) {
+            let written = tokio::select! {
+                biased;
+                written = speeds.wait(began + ANSWER_MAX, write) => written.ok_or(()),
+                () = quorum_lost(&raft) => Err(()),
+            };
+            let outcome = match written {
                 Ok(Ok(response)) => {
                     metrics.observe_commit(began.elapsed());
                     Ok(response.data)
@@ -431,6 +436,19 @@ impl Proposer {
             drop(place);
             hand_out(outcome, answers);
         });
+    }
+}
+
+/// Resolves when no quorum has confirmed this leader for [`ANSWER_MAX`]. Batches leave until the
+/// leader lease ends, so their own deadlines would exceed L4's two seconds after the loss.
+async fn quorum_lost(raft: &Raft) {
+    loop {
+        let confirmed = raft.metrics().borrow_watched().last_quorum_acked;
+        let silence = confirmed.map(|at| at.elapsed()).unwrap_or_default();
+        if silence >= ANSWER_MAX {
+            return;
+        }
+        tokio::time::sleep(ANSWER_MAX - silence).await;
     }
 }
 

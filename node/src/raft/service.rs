@@ -24,6 +24,7 @@ use wire::peer::{ForwardRequest, forward_reply};
 use crate::base::notify::or_never;
 use crate::base::outcome::{LeaderHint, NotAnswered};
 use crate::peer::fencing::{Clearance, WAITS};
+use crate::peer::links::Link;
 use crate::peer::pool::{Peers, never_sent};
 use crate::raft::message::{pack, unpack};
 use crate::raft::proposer::{Submission, unconfirmed};
@@ -365,8 +366,15 @@ impl Service {
             hears_leader: self.leader_heard().is_some_and(|at| at.elapsed() <= SILENCE_MAX),
             is_draining: self.is_draining(),
             speeds: self.speeds(),
+            links: self.inner.peers.links(),
         };
         NodeStatus::of(self.inner.id, &self.inner.raft, &self.inner.view, process)
+    }
+
+    /// The link to each other node.
+    pub(crate) fn links(&self) -> Vec<(u64, Link)> {
+        let peers = &self.inner.peers;
+        peers.ids().into_iter().map(|peer| (peer, peers.links().to(peer))).collect()
     }
 
     pub(crate) fn speeds(&self) -> &Speeds {

@@ -137,6 +137,11 @@ impl Speeds {
         self.findings().well.is_some_and(|well| !well.contains(&node))
     }
 
+    /// Whether `follower` answers this leader, and is neither slow nor starved.
+    pub(super) fn is_well(&self, follower: u64) -> bool {
+        self.of_follower(follower) == Some(Speed::default())
+    }
+
     /// Names the disks that delay commits, if any do.
     pub(crate) fn slow_disks(&self) -> Option<String> {
         let Findings { slow, sync, .. } = self.findings();

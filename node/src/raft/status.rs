@@ -8,6 +8,7 @@ use openraft::{Instant as _, ServerState};
 
 use crate::base::outcome::LeaderHint;
 use crate::peer::fencing::WAITS;
+use crate::peer::links::Links;
 use crate::raft::speed::Speeds;
 use crate::raft::timing::LEADER_LEASE;
 use crate::raft::{LogId, Raft, leader_hint};
@@ -79,6 +80,7 @@ pub(crate) struct ProcessStatus<'a> {
     /// Whether it is about to end.
     pub(crate) is_draining: bool,
     pub(crate) speeds: &'a Speeds,
+    pub(crate) links: &'a Links,
 }
 
 /// What was committed when this process first held all of it. Whoever restarts nodes
@@ -107,7 +109,8 @@ impl CatchUp {
 impl NodeStatus {
     /// Of node `id`, now.
     pub(crate) fn of(id: u64, raft: &Raft, view: &View, process: ProcessStatus<'_>) -> Self {
-        let ProcessStatus { is_cleared, catch_up, hears_leader, is_draining, speeds } = process;
+        let ProcessStatus { is_cleared, catch_up, hears_leader, is_draining, speeds, links } =
+            process;
         let is_formed = view.look(|ledger| ledger.charter().is_some());
         let applied_index = view.read(|applied| index(applied.last));
         let metrics = raft.metrics();
@@ -128,6 +131,17 @@ impl NodeStatus {
             // It may be cut off from the leader alone, which the others still follow.
             _ => (hears_leader, "no contact with the leader"),
         };
+        // Requests and share heartbeats travel on connections that the followers open.
+        let (is_linked, unlinked) = match role {
+            RaftRole::Leader => (
+                metrics.membership_config.voter_ids().any(|node| links.to(node).inbound),
+                "no other node can dial this leader",
+            ),
+            _ => (
+                metrics.current_leader.is_some_and(|leader| links.to(leader).outbound),
+                "cannot dial the leader",
+            ),
+        };
         let unready = match () {
             () if is_draining => Some("shutting down"),
             () if role == RaftRole::Down => Some("raft has stopped"),
@@ -135,6 +149,7 @@ impl NodeStatus {
             () if !is_formed => Some("the cluster is not formed"),
             () if leader.is_none() => Some("no leader is known"),
             () if !is_confirmed => Some(unconfirmed),
+            () if !is_linked => Some(unlinked),
             () if speeds.are_disks_stuck() => Some("the disks do not finish their syncs"),
             () if role != RaftRole::Leader && speeds.is_to_be_avoided() => Some("short of CPU"),
             () if !catch_up.is_done(applied_index) => Some("catching up with the leader"),

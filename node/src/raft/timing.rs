@@ -28,7 +28,7 @@ pub(crate) const MOMENT: Duration = Duration::from_millis(25);
 pub(crate) const TURN: Duration = HEARTBEAT;
 
 /// The shortest election timeout, beyond the lease. A vote that takes longer still counts.
-pub(crate) const ELECTION_TIMEOUT_MIN: Duration = crate::base::raft_types::VOTE_TIMEOUT;
+pub(crate) const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(350);
 
 /// The longest election timeout, and the leader lease. A candidate asks for votes
 /// after a sync of its own; the other must not stand meanwhile, or neither wins.

@@ -52,7 +52,7 @@ use crate::raft::proposer::{Proposer, SUBMISSIONS_MAX};
 use crate::raft::service::Service;
 use crate::raft::speed::Speeds;
 use crate::raft::{
-    Endpoints, Raft, fast_election, leader_transfer, snapshot_schedule, spawn, timing,
+    Endpoints, Raft, connectivity, fast_election, leader_transfer, snapshot_schedule, spawn, timing,
 };
 use crate::server::inspect::Window;
 use crate::server::{stop_reason, watchdog};
@@ -451,6 +451,7 @@ pub(super) async fn run_with(
         error = watchdog::part_ended(&mut background) => Err(error),
         () = follow_own_lead(&raft, &service, &closer) => Ok(()),
         never = Box::pin(speeds.run(&raft, &service, &*clock)) => match never {},
+        never = Box::pin(connectivity::run(&raft, &service, &links)) => match never {},
         never = shed::run(&service, &closer) => match never {},
         never = ca_sync::follow(setup.id, &view, &certificates, [&closer, &peer_closer]) => match never {},
     };

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::frame::{self, Damaged};
 use super::keys;
+use crate::base::raft_types::format::{Encoded as _, Record};
 use crate::base::raft_types::{Entry, Membership, Proposal, log_id};
 
 const BLANK: u8 = 0;
@@ -45,7 +46,8 @@ pub fn encode(entry: &Entry) -> Result<Vec<u8>, Unencodable> {
             (COMMANDS, proposal.encoded().map_err(|error| unencodable(&error))?)
         }
         EntryPayload::Membership(membership) => {
-            members = postcard::to_stdvec(membership).map_err(|error| unencodable(&error))?;
+            members = postcard::to_stdvec(&membership.to_format())
+                .map_err(|error| unencodable(&error))?;
             (MEMBERSHIP, &members[..])
         }
     };
@@ -76,7 +78,7 @@ pub fn decode(index: u64, framed: &[u8]) -> Result<Entry, Damaged> {
             })?)
         }
         MEMBERSHIP => EntryPayload::Membership(
-            strictly::<Membership>(contents).map_err(|error| damaged(&error))?,
+            strictly::<Record<Membership>>(contents).map_err(|error| damaged(&error))?.0,
         ),
         _ => return Err(damaged(&"unknown kind of entry")),
     };

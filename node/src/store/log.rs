@@ -18,7 +18,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -27,6 +26,7 @@ use self::leftovers::Leftovers;
 use self::window::Window;
 use super::frame::Damaged;
 use super::{Disk, Key, Limit, Writes, entry, keys};
+use crate::base::raft_types::format::{Encoded, Record};
 use crate::base::raft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::store::peer_watermarks::Memory;
 use crate::store::watermark::Promise;
@@ -63,8 +63,8 @@ struct Shared {
 /// The log as Raft sees it: ahead of the disk by what the flusher holds.
 struct State {
     vote: Option<Vote>,
-    /// When a vote last became durable.
-    voted: Option<Instant>,
+    /// When a vote last became durable, and how long that took.
+    voted: Option<(Instant, Duration)>,
     committed: Option<LogId>,
     purged: Option<LogId>,
     /// Index of the first entry; `None` when there are no entries.
@@ -140,29 +140,16 @@ impl Log {
         self.0.state().vote
     }
 
-    /// Whether a vote became durable within `span`.
-    pub(crate) fn has_voted_within(&self, span: Duration) -> bool {
-        self.0.state().voted.is_some_and(|at| at.elapsed() < span)
-    }
-
-    /// Whether this node's vote for the leader of `vote` and the entries up to `last` are durable.
-    pub(crate) fn holds(&self, vote: &Vote, last: Option<LogId>) -> bool {
-        self.vote().is_some_and(|own| own.leader_id() == vote.leader_id())
-            && self.0.progress.durable() >= last
+    /// Whether the election of this node's last vote may still succeed. The other voters need
+    /// `round_trip`, and up to two syncs that take as long as this node's did.
+    pub(crate) fn is_electing(&self, round_trip: Duration) -> bool {
+        let state = self.0.state();
+        let syncs = if state.vote.is_some_and(|vote| vote.is_committed()) { 0 } else { 2 };
+        state.voted.is_some_and(|(at, took)| at.elapsed() < round_trip + syncs * took)
     }
 
     pub(crate) fn sync_time(&self) -> &sync_time::SyncTime {
         &self.0.progress.sync_time
-    }
-
-    /// The last entry, or else the last that was purged; ahead of the disk.
-    pub(crate) fn last(&self) -> Option<LogId> {
-        self.0.state().last
-    }
-
-    /// The last entry that is no longer held, because a snapshot has it.
-    pub(crate) fn purged(&self) -> Option<LogId> {
-        self.0.state().purged
     }
 
     /// The first of `entries` under whose log id something else is held here:
@@ -305,22 +292,24 @@ impl RaftLogStorage<TypeConfig> for Log {
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let key = keys::vote();
         let mut writes = Writes::new();
-        writes.put(key.clone(), entry::encode_record(&key, vote)?);
+        writes.put(key.clone(), entry::encode_record(&key, &Record(*vote))?);
         self.0.progress.check()?;
         // Only the result of the election is new. Raft stands still while it waits for a sync,
         // and a node that forgets the result still cannot vote twice.
-        if self.holds(vote, None) {
+        if self.vote().is_some_and(|own| own.leader_id() == vote.leader_id()) {
             let mut state = self.0.state();
             state.vote = Some(*vote);
             return state.send(writes, false, Done::Whenever);
         }
+        let began = Instant::now();
         let (done, saved) = oneshot::channel();
         self.0.state().send(writes, true, Done::Answer(done))?;
         saved.await.map_err(|_| {
             io::Error::new(io::ErrorKind::BrokenPipe, "the log's flusher has stopped")
         })??;
         let mut state = self.0.state();
-        (state.vote, state.voted) = (Some(*vote), Some(Instant::now()));
+        state.vote = Some(*vote);
+        state.voted = Some((Instant::now(), began.elapsed()));
         Ok(())
     }
 
@@ -331,7 +320,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         let key = keys::committed();
         let mut writes = Writes::new();
         match committed {
-            Some(id) => writes.put(key.clone(), entry::encode_record(&key, &id)?),
+            Some(id) => writes.put(key.clone(), entry::encode_record(&key, &Record(id))?),
             None => writes.delete(key),
         }
         self.0.progress.check()?;
@@ -399,7 +388,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         let mut writes = Writes::new();
         // Only the mark: the flusher deletes the entries once it is written. A crash in
         // between leaves entries too many, never too few.
-        writes.put(key.clone(), entry::encode_record(&key, &id)?);
+        writes.put(key.clone(), entry::encode_record(&key, &Record(id))?);
         // What is purged is in a snapshot, which is durable before the purge.
         self.0.progress.reach(Some(id));
         let mut state = self.0.state();
@@ -423,9 +412,10 @@ fn delete(range: impl RangeBounds<u64>) -> Writes {
     writes
 }
 
-async fn record<T: DeserializeOwned>(disk: &dyn Disk, key: Key) -> io::Result<Option<T>> {
+async fn record<T: Encoded>(disk: &dyn Disk, key: Key) -> io::Result<Option<T>> {
     let value = disk.get(key.clone()).await?;
-    Ok(value.map(|value| entry::decode_record(&key, &value)).transpose()?)
+    let record = value.map(|value| entry::decode_record(&key, &value)).transpose()?;
+    Ok(record.map(|Record(value)| value))
 }
 
 /// Reads and checks every entry, and keeps the latest in the window.

@@ -12,7 +12,7 @@ use tokio::sync::Mutex as AsyncMutex;
 
 use super::frame::{self, Damaged};
 use super::{Disk, Limit, Writes, entry, keys};
-use crate::base::raft_types::{LogId, SnapshotMeta};
+use crate::base::raft_types::{LogId, SnapshotMeta, format};
 use crate::store::state_machine::Snapshot;
 
 /// With its key and frame a chunk fits in 256 KiB. redb rounds a page up to a power of two.
@@ -51,6 +51,7 @@ pub(super) struct Snapshots {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Header {
+    #[serde(with = "format")]
     meta: SnapshotMeta,
     chunks: u32,
     bytes: u64,

@@ -22,6 +22,7 @@ use super::frame::{self, Damaged};
 use super::history::History;
 pub use super::snapshots::SnapshotBytes;
 use super::snapshots::Snapshots;
+use crate::base::raft_types::format::{Encoded as _, Record};
 use crate::base::raft_types::{Entry, LogId, Replies, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// A snapshot and what it covers.
@@ -359,7 +360,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 /// `what it covers · the ledger's own encoding`, framed. The latter carries the
 /// ledger's hash, which restoring compares (S19).
 async fn pack(ledger: Still, meta: &SnapshotMeta) -> io::Result<SnapshotBytes> {
-    let mut framed = postcard::to_extend(meta, frame::OPEN.to_vec()).map_err(io::Error::other)?;
+    let mut framed =
+        postcard::to_extend(&meta.to_format(), frame::OPEN.to_vec()).map_err(io::Error::other)?;
     let mut pieces = ledger.into_pieces();
     let is_large = !write_until(LARGE_BYTES, &mut pieces, |piece| framed.extend(piece)).await;
     let finish = move || {
@@ -401,7 +403,7 @@ async fn write_until(
 
 fn restore(meta: &SnapshotMeta, snapshot: &SnapshotBytes) -> Result<Applied, SnapshotError> {
     let body = frame::open(FRAMED_FOR, &snapshot.0)?;
-    let (covers, bytes): (SnapshotMeta, _) =
+    let (Record(covers), bytes): (Record<SnapshotMeta>, _) =
         postcard::take_from_bytes(body).map_err(|error| Damaged::body(FRAMED_FOR, error))?;
     if covers != *meta {
         return Err(SnapshotError::OtherPlace {

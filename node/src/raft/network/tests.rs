@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use license::product::NodeId;
-use openraft::storage::{RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 
 use super::*;
 use crate::peer::fencing::Clearance;
@@ -71,7 +71,7 @@ impl tonic::server::ClientStreamingService<Packed> for Taking {
             while chunks.message().await?.is_some() {
                 tokio::time::sleep(each).await;
             }
-            pack(&SnapshotResponse::<TypeConfig>::new(vote)).map(tonic::Response::new)
+            pack(&SnapshotAnswer(vote)).map(tonic::Response::new)
         })
     }
 }
@@ -106,12 +106,12 @@ impl tonic::server::StreamingService<Packed> for Answers {
     fn call(&mut self, request: tonic::Request<tonic::Streaming<Packed>>) -> Self::Future {
         let Self(after) = *self;
         let answers = request.into_inner().then(move |append| async move {
-            let append: AppendEntriesRequest<TypeConfig> = unpack(&append?)?;
+            let append = AppendEntriesRequest::from(unpack::<Append>(&append?)?);
             tokio::time::sleep(after).await;
-            let last = reach(&append);
+            let last = append.last_log_id();
             let promise = wire::peer::Promise { term: 1, held: last.map(|last| last.index) };
             let promises = vec![wire::peer::NodePromise { node: 2, promise: Some(promise) }];
-            Ok(Packed { promises, ..pack(&StreamAppendResult::<TypeConfig>::Ok(last))? })
+            Ok(Packed { promises, ..pack(&StreamAnswer::Holds(last))? })
         });
         Box::pin(async move { Ok(tonic::Response::new(answers.boxed())) })
     }
@@ -222,17 +222,6 @@ async fn a_follower_that_lags_far_behind_the_snapshot_does_not_keep_the_log() {
     }
 }
 
-/// While a peer is sent a snapshot, its leader's heartbeats begin where nothing is left.
-#[tokio::test]
-async fn a_peer_that_needs_a_snapshot_hears_its_leader() {
-    let (_, mut network) = node_1(AT_ONCE).await;
-    network.log.purge(log_id(1, 9)).await.expect("purged");
-    let option = RPCOption::new(Duration::from_secs(1));
-    let heartbeat = stream::iter([append(0, 0)]);
-    let answers = network.stream_append(heartbeat, option).await.expect("opened");
-    assert_eq!(answers.count().await, 1);
-}
-
 /// Entries come at any moment, also just before somebody looks whether all are answered.
 #[tokio::test(start_paused = true)]
 async fn an_append_after_a_quiet_time_has_as_long_to_be_answered_as_any() {
@@ -249,38 +238,6 @@ async fn an_append_after_a_quiet_time_has_as_long_to_be_answered_as_any() {
     }
 }
 
-/// Raft gives up on a stream by letting go of its answers, and begins another. One that went on
-/// would take entries from that, and answers to them would be heard by nobody.
-#[tokio::test(start_paused = true)]
-async fn a_stream_whose_answers_nobody_hears_asks_for_no_more_entries() {
-    let (_, mut network) = node_1(AT_ONCE).await;
-    let (asks, let_go) = oneshot::channel::<()>();
-    let appends = stream::iter([append(0, 1)]).chain(stream::once(async move {
-        let _asks = asks;
-        std::future::pending().await
-    }));
-    let option = RPCOption::new(Duration::from_secs(1));
-    let mut answers = network.stream_append(appends.boxed(), option).await.expect("opened");
-    answers.next().await.expect("an answer").expect("in time").expect("it follows");
-    drop(answers);
-    let let_go = tokio::time::timeout(Duration::from_secs(60), let_go).await;
-    let_go.expect("the source is let go").expect_err("nothing was sent");
-}
-
-/// Its log is another leader's by then, and may end before what was sent of its own.
-#[tokio::test]
-async fn who_was_deposed_reads_nothing_beyond_the_end_of_its_log() {
-    let (_, mut network) = node_1(AT_ONCE).await;
-    network.log.save_vote(&Vote::new(2, 3)).await.expect("saved");
-    let beyond = stream::poll_fn(|_| -> Poll<Option<AppendEntriesRequest<TypeConfig>>> {
-        panic!("the log was read")
-    });
-    let option = RPCOption::new(Duration::from_secs(1));
-    let appends = stream::iter([append(0, 5)]).chain(beyond);
-    let answers = network.stream_append(appends, option).await.expect("opened");
-    assert_eq!(answers.count().await, 1);
-}
-
 /// The one who is to lead refuses the message that says so, because an append
 /// overtook it. It is told again; else the cluster would wait for an election.
 #[tokio::test]
@@ -292,17 +249,4 @@ async fn who_is_to_lead_is_told_again_when_the_message_was_overtaken() {
     let told = network.transfer_leader(transfer, RPCOption::new(Duration::from_millis(400))).await;
     told.expect_err("it never comes in time");
     assert!(came.load(Ordering::SeqCst) > 1, "it was told once");
-}
-
-/// Right after an election one follower has answered, so more is committed than the
-/// other is known to hold. It is told all the same: a stream that ends without a
-/// word counts as a peer in trouble, which Raft lets wait for its entries. But when
-/// the leader reads nothing, again and again, the entries are gone.
-#[test]
-fn a_follower_is_told_what_is_committed_and_not_again_and_again_when_it_needs_a_snapshot() {
-    for (held, purged, goes_on) in [(0, None, true), (5, Some(5), true), (5, Some(6), false)] {
-        let (mut pace, purged) = (Pace::new(100), purged.map(|index| log_id(1, index)));
-        assert!(pace.goes_on(&append(held, 0), purged, None), "{held:?}, {purged:?}");
-        assert_eq!(pace.goes_on(&append(held, 0), purged, None), goes_on, "{held:?}, {purged:?}");
-    }
 }

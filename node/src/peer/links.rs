@@ -1,0 +1,86 @@
+//! Which connections between this node and each peer work, by direction.
+//!
+//! A firewall can close one direction alone. Raft needs only the leader's connections, but share
+//! heartbeats and forwarded requests need the followers' too.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// A peer that has answered nothing for this long is probed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A direction without a call for this long is closed. One probe may be lost.
+const SILENCE_MAX: Duration = Duration::from_millis(2_500);
+
+/// The link to one peer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Link {
+    /// The peer answers this node's calls.
+    pub(crate) outbound: bool,
+    /// The peer's calls reach this node.
+    pub(crate) inbound: bool,
+}
+
+impl Link {
+    pub(crate) fn is_two_way(self) -> bool {
+        self.outbound && self.inbound
+    }
+}
+
+/// The last calls to and from each peer.
+#[derive(Default)]
+pub(crate) struct Links(Mutex<BTreeMap<u64, Contact>>);
+
+#[derive(Clone, Copy, Default)]
+struct Contact {
+    answered: Option<Instant>,
+    called: Option<Instant>,
+    /// How many two-way links it had when it last answered a heartbeat.
+    two_way: usize,
+}
+
+impl Links {
+    pub(crate) fn answered_by(&self, peer: u64) {
+        self.contacts().entry(peer).or_default().answered = Some(Instant::now());
+    }
+
+    pub(crate) fn called_by(&self, peer: u64) {
+        self.contacts().entry(peer).or_default().called = Some(Instant::now());
+    }
+
+    pub(crate) fn note_two_way(&self, peer: u64, links: usize) {
+        self.contacts().entry(peer).or_default().two_way = links;
+    }
+
+    /// How many two-way links `peer` has reported.
+    pub(crate) fn two_way_of(&self, peer: u64) -> usize {
+        self.contact(peer).two_way
+    }
+
+    pub(crate) fn to(&self, peer: u64) -> Link {
+        let contact = self.contact(peer);
+        Link {
+            outbound: is_within(contact.answered, SILENCE_MAX),
+            inbound: is_within(contact.called, SILENCE_MAX),
+        }
+    }
+
+    pub(crate) fn is_probe_due(&self, peer: u64) -> bool {
+        !is_within(self.contact(peer).answered, PROBE_INTERVAL)
+    }
+
+    fn contact(&self, peer: u64) -> Contact {
+        self.contacts().get(&peer).copied().unwrap_or_default()
+    }
+
+    fn contacts(&self) -> MutexGuard<'_, BTreeMap<u64, Contact>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_within(at: Option<Instant>, span: Duration) -> bool {
+    at.is_some_and(|at| at.elapsed() < span)
+}

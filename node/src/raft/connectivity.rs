@@ -1,0 +1,106 @@
+//! Moves leadership to the node with the most two-way links.
+//!
+//! Raft keeps a leader whose own connections work, even if no follower can dial it. Such a leader
+//! gets no share heartbeats, and so serves no license. Each follower therefore reports its
+//! two-way links in its answers to heartbeats, and a leader with fewer hands over.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::{Instant, sleep};
+use tonic::metadata::MetadataMap;
+
+use super::leader_transfer::hand_over;
+use super::service::Service;
+use super::{Raft, spawn};
+use crate::peer::links::Links;
+use crate::peer::pool::Peers;
+
+const HEADER: &str = "trine-links";
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// How long a follower must be better connected. Nodes notice a change at different moments.
+const TRANSFER_DELAY: Duration = Duration::from_millis(1_500);
+
+/// The same for a leader without a two-way link, whose licenses are about to stop.
+const URGENT_TRANSFER_DELAY: Duration = Duration::from_millis(750);
+
+/// A follower that is better connected than the leader.
+#[derive(Clone, Copy)]
+struct Successor {
+    node: u64,
+    since: Instant,
+    /// It must hold the log this far, or the transfer would only interrupt the service.
+    needs_index: u64,
+}
+
+/// Probes the peers, and hands over to a better connected follower. Never resolves.
+pub(crate) async fn run(raft: &Raft, service: &Service, peers: &Peers) -> Infallible {
+    let mut successor: Option<Successor> = None;
+    loop {
+        for peer in peers.ids().into_iter().filter(|peer| peers.links().is_probe_due(*peer)) {
+            drop(spawn(peers.clone().probe(peer)));
+        }
+        sleep(CHECK_INTERVAL).await;
+
+        let Some(node) = better_connected(raft, service, peers.links()) else {
+            successor = None;
+            continue;
+        };
+        let status = service.node_status();
+        let first_seen =
+            Successor { node, since: Instant::now(), needs_index: status.applied_index };
+        let Successor { since, needs_index, .. } =
+            *successor.insert(successor.filter(|it| it.node == node).unwrap_or(first_seen));
+        let own = two_way_links(raft, peers.links());
+        let is_due = match own {
+            0 => since.elapsed() >= URGENT_TRANSFER_DELAY,
+            _ => {
+                since.elapsed() >= TRANSFER_DELAY && status.matched.get(&node) >= Some(&needs_index)
+            }
+        };
+        if is_due {
+            let closed: Vec<_> =
+                service.links().into_iter().filter(|it| !it.1.is_two_way()).collect();
+            tracing::warn!(to = node, ?closed, "a follower has more working peer links");
+            drop(hand_over(raft, service, Some(node)).await);
+            successor = None;
+        }
+    }
+}
+
+/// A follower with more two-way links than this node, if this node leads.
+fn better_connected(raft: &Raft, service: &Service, links: &Links) -> Option<u64> {
+    service.leading_term()?;
+    let own = two_way_links(raft, links);
+    // A starved follower would hand leadership back.
+    let is_fit = |node: u64| own == 0 || service.speeds().is_well(node);
+    (other_voters(raft).into_iter())
+        .filter(|node| links.to(*node).outbound && links.two_way_of(*node) > own && is_fit(*node))
+        .max_by_key(|node| (links.two_way_of(*node), service.speeds().is_well(*node)))
+}
+
+fn two_way_links(raft: &Raft, links: &Links) -> usize {
+    other_voters(raft).into_iter().filter(|node| links.to(*node).is_two_way()).count()
+}
+
+fn other_voters(raft: &Raft) -> Vec<u64> {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.membership_config.voter_ids().filter(|node| *node != metrics.id).collect()
+}
+
+pub(crate) fn tell_leader(raft: &Raft, links: &Links, answer: &mut MetadataMap) {
+    answer.insert(HEADER, two_way_links(raft, links).into());
+}
+
+pub(super) fn hear_follower(follower: u64, links: &Links, answer: &MetadataMap) {
+    let reported = answer.get(HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    links.note_two_way(follower, reported.unwrap_or(0));
+    if reported.is_none() {
+        // Releases before 0.1.4 send no probes, so their silence proves nothing.
+        links.called_by(follower);
+    }
+}
