@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -17,6 +18,10 @@ use crate::probe::ProbeError;
 use crate::report::Reporter;
 use crate::telemetry::Telemetry;
 use crate::topology::{Change, Health, Leadership, NodeId, Observation, Report, Topology};
+
+/// How long a node is tried last after a connection to its client port timed out. Probes use
+/// the health port, so they do not notice a firewall that drops only clients.
+const AVOIDED_FOR: Duration = Duration::from_secs(10);
 
 pub(crate) struct Board {
     pub(crate) telemetry: Telemetry,
@@ -36,6 +41,8 @@ struct State {
     cuts: BTreeMap<NodeId, CancellationToken>,
     /// Why each node's last probe failed.
     errors: BTreeMap<NodeId, String>,
+    /// When a connection to each node's client port last timed out.
+    timeouts: BTreeMap<NodeId, Instant>,
     draining: bool,
 }
 
@@ -83,6 +90,7 @@ impl Board {
                 topology: Topology::new(ids(), config.probe.failures),
                 cuts: ids().map(|id| (id, CancellationToken::new())).collect(),
                 errors: BTreeMap::new(),
+                timeouts: BTreeMap::new(),
                 draining: false,
             }),
             nodes: addresses.collect(),
@@ -114,7 +122,10 @@ impl Board {
         };
         for change in &changes {
             match change {
-                Change::CameUp(node) => info!(%node, "node is up"),
+                Change::CameUp(node) => {
+                    state.timeouts.remove(node);
+                    info!(%node, "node is up");
+                }
                 Change::LeaderMoved(Some(Leadership { node, term })) => {
                     info!(%node, term, "leader moved");
                 }
@@ -160,8 +171,11 @@ impl Board {
     /// The nodes to try for a new connection, best first.
     pub(crate) fn route(&self, is_spread: bool) -> Vec<Target> {
         let mut state = self.state();
-        let order =
+        let mut order =
             if is_spread { state.topology.route_preferring(None) } else { state.topology.route() };
+        order.sort_by_key(|node| {
+            state.timeouts.get(node).is_some_and(|at| at.elapsed() < AVOIDED_FOR)
+        });
         order
             .into_iter()
             .filter_map(|node| {
@@ -171,6 +185,10 @@ impl Board {
                 Some(Target { node, address: address.clone(), cut, heard })
             })
             .collect()
+    }
+
+    pub(crate) fn connect_timed_out(&self, node: NodeId) {
+        self.state().timeouts.insert(node, Instant::now());
     }
 
     /// From here on `/readyz` says no.

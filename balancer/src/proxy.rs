@@ -151,6 +151,9 @@ async fn reach<C: Connector>(
             Err(error) => {
                 debug!(node = %target.node, %error, "connecting failed");
                 board.telemetry.connect_failed(target.node);
+                if error.kind() == io::ErrorKind::TimedOut {
+                    board.connect_timed_out(target.node);
+                }
             }
         }
     }
