@@ -123,6 +123,15 @@ impl World {
         connect(root.into_iter().fold(options, Options::vendor_root))
     }
 
+    /// An application that verifies proofs and reaches only `nodes`, or else the balancers.
+    pub fn pinned_application(&self, name: &str, nodes: &[u64]) -> Client {
+        let endpoints = match nodes {
+            [] => self.doors(Door::Balancers),
+            _ => nodes.iter().copied().map(endpoint).collect(),
+        };
+        self.site_client(name, false, endpoints, Some(self.inner.vendor.borrow().root()), None)
+    }
+
     fn options_of(
         &self,
         clock: &HostClock,

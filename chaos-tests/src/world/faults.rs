@@ -146,6 +146,7 @@ impl Blow {
             Fault::AddressFlaps => self.address_flaps().await,
             Fault::Isolate => self.isolate().await,
             Fault::OneWay => self.one_way().await,
+            Fault::ClosedPorts => self.close_ports().await,
             Fault::Ring => self.ring().await,
             Fault::HalfForEver => self.half_for_ever(),
             Fault::ClientsCut => self.clients_cut(true).await,

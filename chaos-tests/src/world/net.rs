@@ -18,15 +18,16 @@ use node::incoming::{Connection, Incoming};
 use node::peers::{Dial, Dialing};
 use pki::Identity;
 use prost::Message as _;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf, ReadHalf};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::transport::{Channel, Endpoint};
 use trine_client::connect::{Connecting, Connector};
-use turmoil::net::tcp::OwnedReadHalf;
 use turmoil::net::{TcpListener, TcpStream};
 use wire::peer::BuildReply;
 use wire::peer::peer_client::PeerClient;
+
+use super::firewall::{Filtered, Firewall};
 
 /// Where nodes listen for applications and operators.
 pub(super) const CLIENT_PORT: u16 = 22_450;
@@ -46,7 +47,10 @@ pub(super) const VIRTUAL: &str = "trine";
 /// On which machine a name is found when it is not the one of that name, and
 /// which machines have the virtual address. Clones share it.
 #[derive(Clone, Default)]
-pub(super) struct Addresses(Arc<Mutex<Found>>);
+pub(super) struct Addresses {
+    found: Arc<Mutex<Found>>,
+    pub(super) firewall: Firewall,
+}
 
 #[derive(Default)]
 struct Found {
@@ -106,13 +110,13 @@ impl Addresses {
     }
 
     fn found(&self) -> MutexGuard<'_, Found> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A connection to a name, reset when the name has moved to another machine.
 struct Routed {
-    stream: TcpStream,
+    stream: Filtered<TcpStream>,
     name: String,
     machine: String,
     addresses: Addresses,
@@ -256,9 +260,11 @@ impl Dial for PeerDial {
         let machine = self.1.machine(address.split(':').next().unwrap_or_default(), 0);
         Box::pin(async move {
             let machine = machine.ok_or(io::ErrorKind::HostUnreachable)?;
-            let stream = call(&machine, PEER_PORT, Some(&identity)).await?;
+            let path = (identity.node_id(), machine.clone(), PEER_PORT);
+            let calling = call(&machine, PEER_PORT, Some(&identity));
+            let stream = addresses.firewall.connect(path, calling).await?;
             if addresses.found().level_reported.is_some() {
-                let (reader, writer) = stream.into_split();
+                let (reader, writer) = tokio::io::split(stream);
                 let stream = tokio::io::join(OlderBuild(reader, addresses), writer);
                 return Ok(Box::new(stream) as Box<dyn node::peers::Stream>);
             }
@@ -268,7 +274,7 @@ impl Dial for PeerDial {
 }
 
 /// Rewrites the level in a peer's `BuildReply`, while [`Addresses::report_level`] says so.
-struct OlderBuild(OwnedReadHalf, Addresses);
+struct OlderBuild(ReadHalf<Filtered<TcpStream>>, Addresses);
 
 impl AsyncRead for OlderBuild {
     fn poll_read(
@@ -314,7 +320,9 @@ impl Connector for Caller {
                 tokio::time::sleep(DIAL_MAX).await;
                 return Err(io::ErrorKind::HostUnreachable.into());
             };
-            let stream = call(&machine, endpoint.port(), self.identity.as_ref()).await?;
+            let path = (None, machine.clone(), endpoint.port());
+            let calling = call(&machine, endpoint.port(), self.identity.as_ref());
+            let stream = self.addresses.firewall.connect(path, calling).await?;
             let addresses = self.addresses.clone();
             let routed = Routed { stream, name, machine, addresses };
             Ok(Box::new(routed) as Box<dyn trine_client::connect::Stream>)

@@ -88,6 +88,11 @@ impl World {
         }
     }
 
+    /// The Raft term of a node that runs.
+    pub fn term(&self, node: u64) -> Option<u64> {
+        self.machine(node).window().as_ref().map(|window| window.standing().term)
+    }
+
     /// Whether a node leads, as far as it knows itself.
     pub fn leads(&self, node: u64) -> bool {
         let machine = self.machine(node);

@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 use turmoil::net::{TcpListener, TcpStream};
 
+use super::firewall::{Filtered, Firewall};
 use super::net::{BALANCER, CLIENT_PORT, HEALTH_PORT};
 use super::sometimes::Sometimes;
 use super::{Ending, World};
@@ -98,7 +99,7 @@ impl Balancer {
     }
 
     /// The balancer, from its start to its crash.
-    pub(super) async fn run(self: Rc<Self>) -> Ending {
+    pub(super) async fn run(self: Rc<Self>, firewall: Firewall) -> Ending {
         let (notices, told) = tokio::io::duplex(4_096);
         self.notices.replace(Some(notices));
         let weight = self.weight.clone();
@@ -111,7 +112,7 @@ impl Balancer {
         let parts = Parts {
             clients: Listening(bind(CLIENT_PORT).await?),
             health: Listening(bind(HEALTH_PORT).await?),
-            connector: Line,
+            connector: Line(firewall),
             pair: Some(Pair { notices: Box::new(told), tell }),
         };
         run(self.config()?, parts, self.drain.notified()).await?;
@@ -151,13 +152,14 @@ impl Incoming for Listening {
 }
 
 /// How a balancer reaches the nodes.
-struct Line;
+struct Line(Firewall);
 
 impl Connector for Line {
-    type Stream = TcpStream;
+    type Stream = Filtered<TcpStream>;
 
-    async fn connect(&self, address: &HostPort) -> io::Result<TcpStream> {
-        TcpStream::connect((address.host(), address.port())).await
+    async fn connect(&self, address: &HostPort) -> io::Result<Self::Stream> {
+        let (host, port) = (address.host(), address.port());
+        self.0.connect((None, host.to_owned(), port), TcpStream::connect((host, port))).await
     }
 }
 
@@ -167,8 +169,9 @@ impl World {
         for number in 0..BALANCERS {
             let balancer = Rc::new(Balancer::new(number, self.nodes()));
             self.inner.balancers.borrow_mut().push(balancer.clone());
+            let firewall = self.inner.addresses.firewall.clone();
             self.order(move |sim| {
-                sim.host(balancer.name.clone(), move || balancer.clone().run());
+                sim.host(balancer.name.clone(), move || balancer.clone().run(firewall.clone()));
             })
             .await;
         }

@@ -106,6 +106,8 @@ pub enum Fault {
     Handover,
     /// An operator revokes seats.
     Revoke,
+    /// A firewall closes some ports of a node, and opens them again.
+    ClosedPorts,
 }
 
 impl Fault {

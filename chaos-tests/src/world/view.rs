@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use turmoil::net::TcpStream;
 use wire::peer::{PresentReply, PresentRequest};
 
+use super::net::HEALTH_PORT;
+use super::nodes::node_name;
 use super::{Ending, Line, PRODUCT, World};
 
 impl World {
@@ -22,6 +26,18 @@ impl World {
     pub async fn leader(&self) -> u64 {
         let operator = self.operator().operator();
         self.until("somebody leads", async || Some(operator.status().await.ok()?.leader)).await
+    }
+
+    /// Whether a node answers `/readyz` with 200.
+    pub async fn is_ready(&self, node: u64) -> bool {
+        let ask = async {
+            let mut stream = TcpStream::connect((node_name(node), HEALTH_PORT)).await?;
+            stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: node\r\n\r\n").await?;
+            let mut status = [0; 12];
+            stream.read_exact(&mut status).await?;
+            std::io::Result::Ok(status.ends_with(b"200"))
+        };
+        ask.await.expect("the node is up")
     }
 
     /// How a node stands as itself sees it: index applied, and hash of the ledger there.

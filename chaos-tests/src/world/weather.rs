@@ -337,6 +337,7 @@ impl World {
     /// Takes back all that went wrong.
     pub(super) async fn heal(&self) {
         self.note("all is healed");
+        self.inner.addresses.firewall.open_all();
         let cuts = self.inner.cuts.borrow().clone();
         for ((from, to), often) in cuts {
             (0..often).for_each(|_| self.mend(&from, &to));

@@ -321,16 +321,15 @@ fn a_leader_that_starts_again_lists_every_seat() {
 }
 
 /// Whoever dials the leader is refused, though it lives. A follower that hears it
-/// keeps to it; one that restarts, and so cannot meet it, is alone in taking it for
-/// dead.
+/// keeps to it. One that restarts is alone in taking it for dead, and starts no election.
+/// The leader then hands over to the follower that both can dial.
 #[test]
 fn a_live_leader_is_not_unseated_because_it_refuses_connections() {
     play(68, async |world| {
         world.serve_license(4).await;
         let leader = world.leader().await;
-        let restarts = world.followers().await[0];
-        let operator = world.client_at(Role::Operator, "ana", &[leader], Duration::from_secs(3));
-        let operator = operator.operator();
+        let [restarts, linked] = world.followers().await;
+        let operator = world.operator().operator();
         let term = operator.status().await?.term;
         let app = world.application("line-1");
         world.shut_out_callers(leader);
@@ -343,7 +342,9 @@ fn a_live_leader_is_not_unseated_because_it_refuses_connections() {
                 app.acquire(PRODUCT).send().await?.release().await?;
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            assert_eq!(operator.status().await?.term, term, "an election without a cause");
+            let status = operator.status().await?;
+            let expected = if restart { (linked, term + 1) } else { (leader, term) };
+            assert_eq!((status.leader, status.term), expected, "an election without a cause");
         }
         Ok(())
     });

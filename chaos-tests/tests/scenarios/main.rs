@@ -2,6 +2,7 @@
 
 mod amnesia;
 mod batching;
+mod closed_ports;
 mod determinism;
 mod doors;
 mod failover;

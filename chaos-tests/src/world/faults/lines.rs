@@ -9,7 +9,7 @@ use super::super::lines::both_ways;
 use super::super::net::BALANCER;
 use super::super::nodes::node_name;
 use super::super::sometimes::Sometimes;
-use super::super::{FLOORS, floor_name};
+use super::super::{Closure, FLOORS, Port, floor_name};
 use super::{Blow, CUT};
 
 impl Blow {
@@ -28,6 +28,16 @@ impl Blow {
     pub(super) async fn one_way(&mut self) {
         self.world.saw([Sometimes::OneWayCut]);
         self.cut(vec![(node_name(self.node), node_name(self.others[0]))]).await;
+    }
+
+    pub(super) async fn close_ports(&mut self) {
+        let closure = *[Closure::Drop, Closure::Refuse].choose(&mut self.rng).expect("two");
+        let peers = self.others.iter().copied().map(Port::PeerFrom);
+        let mut ports: Vec<_> = peers.chain([Port::Client, Port::Health]).collect();
+        ports.retain(|_| self.rng.random_bool(0.6));
+        ports.iter().for_each(|port| self.world.close_port(self.node, *port, closure));
+        self.pause(CUT).await;
+        ports.iter().for_each(|port| self.world.open_port(self.node, *port));
     }
 
     pub(super) async fn ring(&mut self) {

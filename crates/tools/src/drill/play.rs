@@ -92,6 +92,13 @@ impl<'a> Play<'a> {
                 let leader = self.leader().await?;
                 self.unplug(leader).await?;
             }
+            Scenario::LeaderPortClosed => {
+                let leader = self.leader().await?;
+                self.mark(format_args!("packets to the peer port of {leader} are dropped"));
+                self.lab.run(&["close", &leader.to_string(), "peer"]).await?;
+                tokio::time::sleep(FAULT).await;
+                self.heal().await?;
+            }
             Scenario::BalancerUnplugged => {
                 let master = self.master().await?;
                 self.unplug(master).await?;

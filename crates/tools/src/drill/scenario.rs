@@ -12,6 +12,8 @@ pub(super) enum Scenario {
     LeaderFrozen,
     /// The leader is disconnected from the network for five seconds
     LeaderUnplugged,
+    /// Packets to the leader's peer port are dropped for ten seconds; its own connections work
+    LeaderPortClosed,
     /// A follower gets SIGKILL, and is started again
     FollowerKilled,
     /// A follower is paused (SIGSTOP) for five seconds
@@ -58,6 +60,7 @@ impl Scenario {
             Self::LeaderKilled => "leader-killed",
             Self::LeaderFrozen => "leader-frozen",
             Self::LeaderUnplugged => "leader-unplugged",
+            Self::LeaderPortClosed => "leader-port-closed",
             Self::FollowerKilled => "follower-killed",
             Self::FollowerFrozen => "follower-frozen",
             Self::BalancerKilled => "balancer-killed",

@@ -1,0 +1,147 @@
+//! Any two nodes that can dial each other serve, whatever else a firewall closes.
+
+use std::time::Duration;
+
+use chaos_tests::world::{Closure, NODES, PRODUCT, Port, World, others, play_coarsely};
+use futures_util::future::join_all;
+use tokio::time::sleep;
+use trine_client::Client;
+
+use crate::storm::Holder;
+
+const TTL: Duration = Duration::from_secs(10);
+const RECOVERY_MAX: Duration = Duration::from_secs(5);
+const CLOSURES: [Closure; 2] = [Closure::Drop, Closure::Refuse];
+
+/// The caller and the called node of each link. Node 1 leads at first.
+const LINKS: [(u64, u64); 6] = [(2, 1), (3, 1), (1, 2), (1, 3), (2, 3), (3, 2)];
+
+/// Closed ports, and their nodes.
+type Rules = Vec<(u64, Port)>;
+
+fn rules(links: &[(u64, u64)]) -> Rules {
+    links.iter().map(|(from, to)| (*to, Port::PeerFrom(*from))).collect()
+}
+
+fn can_dial(rules: &Rules, from: u64, to: u64) -> bool {
+    !rules.contains(&(to, Port::PeerFrom(from)))
+}
+
+/// The nodes that have a two-way link and an open client port.
+fn serving(rules: &Rules) -> Vec<u64> {
+    let is_paired = |node| {
+        others(node).into_iter().any(|it| can_dial(rules, node, it) && can_dial(rules, it, node))
+    };
+    let is_open = |node| !rules.contains(&(node, Port::Client));
+    NODES.into_iter().filter(|node| is_paired(*node) && is_open(*node)).collect()
+}
+
+/// Applications that verify proofs: behind the balancers, with all three addresses, and one for
+/// each of `nodes` that reaches no other.
+fn applications(world: &World, nodes: &[u64], name: &str) -> Vec<(String, Client)> {
+    let ways = [vec![], NODES.to_vec()].into_iter().chain(nodes.iter().map(|node| vec![*node]));
+    let application = |nodes: Vec<u64>| {
+        let way: String = nodes.iter().map(u64::to_string).collect();
+        let name = format!("{name}-via-{}", if way.is_empty() { "balancer" } else { &way });
+        (name.clone(), world.pinned_application(&name, &nodes))
+    };
+    ways.map(application).collect()
+}
+
+/// Each application gets a seat, after at most one dial that is dropped.
+async fn assert_starts(world: &World, applications: Vec<(String, Client)>) {
+    let start = async |(name, client): (String, Client)| {
+        let began = world.now();
+        let seat = client.acquire(PRODUCT).send().await.unwrap_or_else(|it| panic!("{name}: {it}"));
+        let took = world.now() - began;
+        assert!(took < Duration::from_millis(1_500), "{name} waited {took:?}");
+        seat.release().await.expect("a release");
+    };
+    join_all(applications.into_iter().map(start)).await;
+}
+
+/// Closes ports for longer than a TTL, and opens them again.
+fn check(seed: u64, rules: Rules, closure: Closure) {
+    println!("{closure:?}: {rules:?}");
+    play_coarsely(seed, async move |world| {
+        world.serve_license(20).await;
+        world.open_doors().await;
+        assert!(world.leads(1));
+        let serving = serving(&rules);
+        let mut holders = Vec::new();
+        for (name, client) in applications(&world, &serving, "holder") {
+            holders.push((name, Holder::of(client.acquire(PRODUCT).ttl(TTL).send().await?)));
+            sleep(Duration::from_millis(300 + seed * 70 % 400)).await;
+        }
+
+        rules.iter().for_each(|(node, port)| world.close_port(*node, *port, closure));
+        sleep(RECOVERY_MAX).await;
+        if serving.is_empty() {
+            for node in NODES {
+                assert!(!world.is_ready(node).await, "node-{node} is ready without a pair");
+            }
+        } else {
+            let starts = applications(&world, &serving, "start");
+            let terms = serving.iter().map(|node| world.term(*node)).collect::<Vec<_>>();
+            tokio::join!(assert_starts(&world, starts), sleep(TTL));
+            let stopped = holders.iter().filter(|(_, holder)| holder.was_stopped());
+            let stopped: Vec<_> = stopped.map(|(name, _)| name).collect();
+            assert!(stopped.is_empty(), "{stopped:?} lost a seat");
+            let later = serving.iter().map(|node| world.term(*node));
+            assert!(later.eq(terms), "leadership is not settled");
+            for node in NODES {
+                if rules.iter().all(|(_, port)| matches!(port, Port::PeerFrom(_))) {
+                    let serves = serving.contains(&node);
+                    assert_eq!(world.is_ready(node).await, serves, "readiness of node-{node}");
+                }
+            }
+        }
+
+        rules.iter().for_each(|(node, port)| world.open_port(*node, *port));
+        sleep(RECOVERY_MAX).await;
+        assert_starts(&world, applications(&world, &NODES, "later")).await;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_leader_that_cannot_be_dialed_hands_over() {
+    for closure in CLOSURES {
+        check(900, rules(&[(2, 1), (3, 1)]), closure);
+    }
+}
+
+/// Node 3's clients reach no other node, and node 3 cannot forward to node 1.
+#[test]
+fn the_node_that_is_linked_to_both_others_leads() {
+    check(901, rules(&[(3, 1), (1, 3)]), Closure::Drop);
+}
+
+fn check_every_set_of_links(closure: Closure) {
+    for set in 0..1 << LINKS.len() {
+        let links = (0..).zip(LINKS).filter(|(bit, _)| set >> bit & 1 == 1);
+        check(1_000 + set, rules(&links.map(|(_, link)| link).collect::<Vec<_>>()), closure);
+    }
+}
+
+#[test]
+#[ignore = "slow; .ci/full runs it"]
+fn every_set_of_dropped_links_serves_if_it_leaves_a_pair() {
+    check_every_set_of_links(Closure::Drop);
+}
+
+#[test]
+#[ignore = "slow; .ci/full runs it"]
+fn every_set_of_refused_links_serves_if_it_leaves_a_pair() {
+    check_every_set_of_links(Closure::Refuse);
+}
+
+#[test]
+fn one_closed_client_or_health_port_costs_no_seat() {
+    for closure in CLOSURES {
+        for node in NODES {
+            check(910 + node, vec![(node, Port::Client)], closure);
+            check(920 + node, vec![(node, Port::Health)], closure);
+        }
+    }
+}
