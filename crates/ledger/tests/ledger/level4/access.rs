@@ -57,7 +57,7 @@ impl Cluster {
         access(AccessChange::Join { code: [0; 32], subject: joined(number), machine })
     }
 
-    fn consumption(&self, id: u128) -> Consume {
+    pub(super) fn consumption(&self, id: u128) -> Consume {
         let (id, requester) = (LeaseId(id), ask(id, "ann").requester);
         let not_after = self.ledger.clock().plus_millis(1_000);
         Consume {

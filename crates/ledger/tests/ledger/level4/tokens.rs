@@ -1,11 +1,14 @@
 //! Token pools.
 
+use ledger::command::Command;
+use ledger::name::Name;
 use ledger::policy::{Effect, Per, Rule};
+use ledger::usage::detail::{Detail, DetailedPage};
 use license::terms::Terms;
 
 use super::selling;
 use crate::level3::cluster::Cluster;
-use crate::level3::requests::{DAY, ask, product, short};
+use crate::level3::requests::{DAY, ask, cad, product, short};
 use crate::level3::site::for_everyone;
 use crate::support::{golden, terms};
 
@@ -52,6 +55,25 @@ fn products_share_the_tokens_and_one_queue() {
     golden("snapshot-2-level-4-tokens.bin", &cluster.ledger.snapshot());
     cluster.release(2);
     assert_eq!((cluster.seated(), cluster.lease(4).count), (vec![1, 4, 5], 1));
+}
+
+#[test]
+fn history_details_of_level_4_keep_their_bytes() {
+    let mut cluster = selling([cad(1, 1, |model| model.units = Some(9))]);
+    cluster.sell(pool(1, 100, &PRICES));
+    cluster.expect(ask(1, "ann").of("solver").count(2), "ok");
+    cluster.release(1);
+    let project = Name::parse("apollo").unwrap();
+    cluster.apply(Command::ConsumeFor(cluster.consumption(2), project)).unwrap();
+
+    let pages = cluster.pages.iter().map(|page| DetailedPage::decode(&page.bytes).unwrap());
+    let details: Vec<_> = pages
+        .flat_map(|page| page.entries().filter_map(|it| it.1.cloned()).collect::<Vec<_>>())
+        .collect();
+    assert!(details.iter().any(|it| matches!(it, Detail::Priced { .. })));
+    assert!(details.iter().any(|it| matches!(it, Detail::UnitsProject { .. })));
+    let bytes: Vec<u8> = cluster.pages.iter().flat_map(|page| page.bytes.clone()).collect();
+    golden("pages-1-level-4.bin", &bytes);
 }
 
 #[test]
