@@ -1,4 +1,4 @@
-"""This build and release 0.1.2, which TRINE_RELEASED names, on one node-locked store."""
+"""This build and the release that TRINE_RELEASED names, on one node-locked store."""
 
 import os
 

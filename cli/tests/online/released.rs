@@ -4,6 +4,7 @@
 
 mod level_2;
 mod level_3;
+mod level_4;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ use super::caller::{Caller, PATIENCE, eventually};
 use super::cluster::{Cluster, word};
 
 /// Each release's version and feature level.
-const RELEASES: [(&str, u16); 3] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3)];
+const RELEASES: [(&str, u16); 4] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4)];
 
 /// A private, unpacked copy of one release's files.
 struct Fixtures(TempDir);
@@ -72,6 +73,20 @@ impl Fixtures {
         let extras = (0..opened.len()).find(|at| opened[*at..].starts_with(b"trine backup extras"));
         opened.truncate(extras.unwrap_or(usize::MAX));
         Backup::decode(opened).expect("a backup")
+    }
+}
+
+/// The files of each release that has this feature level.
+fn since_level(level: u16) -> impl Iterator<Item = Fixtures> {
+    RELEASES.into_iter().filter(move |it| it.1 >= level).map(|it| Fixtures::copy(it.0))
+}
+
+/// Replaces a recorded address or id in the text files of a directory.
+fn replace_in(dir: &Path, recorded: &str, present: &str) {
+    for path in fs::read_dir(dir).expect("a directory").map(|it| it.expect("a file").path()) {
+        if let Ok(text) = fs::read_to_string(&path) {
+            fs::write(path, text.replace(recorded, present)).expect("written back");
+        }
     }
 }
 

@@ -128,6 +128,22 @@ fn the_database_and_backup_of_0_1_2_open() {
     }
 }
 
+#[test]
+fn the_database_and_backup_of_0_1_3_open() {
+    for portal in [Portal::from_database("0.1.3"), Portal::from_backup("0.1.3")] {
+        assert_serves_its_catalog_tickets_and_licenses(&portal);
+        assert_eq!(portal.oldest("tickets?reference=hosted")["terms"]["hosted"], "enterprise");
+        assert_eq!(portal.get_with_new_key("devices")["items"][0]["name"], "laptop");
+        assert_eq!(portal.oldest("products?q=TRIAL-1")["public_trial"], true);
+        let pool = portal.oldest("tickets?reference=pool");
+        assert_eq!(pool["terms"]["prices"], json!({"viewer": 5}));
+        assert_eq!(pool["terms"]["fields"], json!({"tier": "gold"}));
+        assert_eq!(pool["metadata"], json!({"order": "42"}));
+        let customer = portal.get_with_new_key(&format!("customers/{}", pool["customer_id"]));
+        assert_eq!(customer["metadata"], json!({"region": "north"}));
+    }
+}
+
 fn assert_serves_its_catalog_tickets_and_licenses(portal: &Portal) {
     let product = portal.oldest("products?q=VIEW-1");
     assert_eq!(product["name"], "viewer");

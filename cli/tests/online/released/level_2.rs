@@ -9,19 +9,15 @@ use serde_json::{Value, json};
 use trine_client::content::Protected;
 use vendor::directory::VendorDir;
 
-use super::{Fixtures, RELEASES, as_recorder, fields, rows, run};
+use super::{as_recorder, fields, rows, run, since_level};
 use crate::backup::{hosts, lose_everything};
 use crate::caller::{Caller, eventually};
 use crate::cluster::Cluster;
 
-fn each_release() -> impl Iterator<Item = Fixtures> {
-    RELEASES[1..].iter().map(|(release, _)| Fixtures::copy(release))
-}
-
 /// One cluster serves all checks that need the recorded ledger.
 #[test]
 fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
-    for files in each_release() {
+    for files in since_level(2) {
         let cluster = Cluster::alone();
         let user = files.user().with("TRINE_CONTEXT", cluster.servers().layout().context());
         let user = user.with("TRINE_HOST", hosts(&cluster));
@@ -38,6 +34,9 @@ fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
             assert_install_stops_at_64_licenses(&user);
         } else {
             super::level_3::assert_account_and_history_are_restored(&user);
+        }
+        if level >= 4 {
+            super::level_4::assert_pool_machines_and_window_are_restored(&user);
         }
     }
 }
@@ -102,7 +101,7 @@ fn assert_borrow_is_returned(user: &Caller) {
 
 #[test]
 fn its_history_has_its_details() {
-    for files in each_release() {
+    for files in since_level(2) {
         let records = files.user().told(&["--file", "history.usage", "--last", "1000"]);
         let expected = [
             json!({"what": "granted", "product": "solver", "user": "alice", "machine": "ws1", "count": 8}),
@@ -121,7 +120,7 @@ fn its_history_has_its_details() {
 
 #[test]
 fn its_proof_verifies_and_its_protected_file_decrypts() {
-    for files in each_release() {
+    for files in since_level(2) {
         let proof = run(&files.user(), "proof verify seat.proof --vendor-root vendor/vendor.root");
         assert_eq!(
             fields(&proof, "product seats feature_map feature_text"),
@@ -143,7 +142,7 @@ fn its_proof_verifies_and_its_protected_file_decrypts() {
 
 #[test]
 fn its_station_issues_offline() {
-    for files in each_release() {
+    for files in since_level(2) {
         let user = files.user().with("TRINE_STATION", "station");
         assert_eq!(
             rows(
@@ -165,7 +164,7 @@ fn its_station_issues_offline() {
 
 #[test]
 fn its_plan_is_planned_again_and_its_bundles_install() {
-    for files in each_release() {
+    for files in since_level(2) {
         let user = files.user();
         Bundle::read(&files.read("plan/node-1.bundle")[..]).expect("a node's bundle");
         let install = "cluster install plan/balancer-1.bundle --root host";
