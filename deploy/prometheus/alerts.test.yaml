@@ -48,7 +48,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, job: trine-node}
             exp_annotations:
-              summary: a is unreachable; another node failure loses the quorum
+              summary: "a is unreachable: the node is down, or its health port is closed"
               runbook: docs/operate/alerts.md#trinenodedown
       - eval_time: 4m
         alertname: TrineShareMissing
@@ -180,7 +180,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, cluster: p, instance: x, node: "2"}
             exp_annotations:
-              summary: Balancer x cannot reach node 2
+              summary: Balancer x cannot reach the health port of node 2
               runbook: docs/operate/alerts.md#trinebalancerblind
       - eval_time: 15m
         alertname: TrineLicenseNotServing
@@ -291,9 +291,9 @@ tests:
       - eval_time: 6m
         alertname: TrineEpochsDiffer
         exp_alerts:
-          - exp_labels: {severity: critical, cluster: p}
+          - exp_labels: {severity: critical, cluster: p, instance: b}
             exp_annotations:
-              summary: Nodes have different restore epochs; grants and renewals stop while a node from before the restore leads
+              summary: b has data from before a restore; grants and renewals stop while it leads
               runbook: docs/operate/alerts.md#trineepochsdiffer
       - eval_time: 18m
         alertname: TrineEpochsDiffer
@@ -405,3 +405,109 @@ tests:
               summary: "a has 7 device licenses left"
               runbook: docs/operate/alerts.md#trinedevicestocklow
       - {eval_time: 4m, alertname: TrineDeviceStockLow, exp_alerts: []}
+
+  # The tests below list every alert that fires.
+  - name: the leader's closed health port is no lost quorum (prometheus-operator issue 1766)
+    interval: 5s
+    input_series:
+      - {series: 'up{job="trine-node",cluster="p",instance="a"}', values: "0x60"}
+      - {series: 'up{job="trine-node",cluster="p",instance="b"}', values: "1x60"}
+      - {series: 'up{job="trine-node",cluster="p",instance="c"}', values: "1x60"}
+      - {series: 'trine_has_quorum{cluster="p",instance="b"}', values: "1x60"}
+      - {series: 'trine_ready{cluster="p",instance="b"}', values: "1x60"}
+      # The third node is cut off as well.
+      - {series: 'trine_has_quorum{cluster="p",instance="c"}', values: "0x60"}
+      - {series: 'trine_ready{cluster="p",instance="c"}', values: "0x60"}
+    promql_expr_test:
+      - expr: &firing count by (alertname, instance, peer) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="TrineNodeDown",instance="a"}', value: 1}
+
+  - name: peers report a node that has left service discovery (etcd pull request 10906)
+    interval: 5s
+    input_series:
+      - {series: 'up{job="trine-node",cluster="p",instance="a"}', values: "1x60"}
+      - {series: 'trine_peer_link_up{cluster="p",instance="a",peer="2"}', values: "1x4 0x3 1x52"}
+      - {series: 'trine_peer_link_up{cluster="p",instance="a",peer="3"}', values: "0x60"}
+    alert_rule_test:
+      - eval_time: 40s
+        alertname: TrinePeerUnreachable
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, instance: a, peer: "3"}
+            exp_annotations:
+              summary: a gets no answer from the peer port of node 3
+              runbook: docs/operate/alerts.md#trinepeerunreachable
+
+  # Node a leads and b follows it, but cannot send heartbeats. Node c is cut off.
+  - name: an outage with a quorum is critical, whatever a stale ledger says
+    interval: 5s
+    input_series:
+      - {series: 'trine_has_quorum{cluster="p",instance="a"}', values: "1x60"}
+      - {series: 'trine_has_quorum{cluster="p",instance="c"}', values: "0x60"}
+      - {series: 'trine_ready{cluster="p",instance="a"}', values: "0x60"}
+      - {series: 'trine_peer_link_up{cluster="p",instance="b",peer="1"}', values: "0x60"}
+      - {series: 'trine_license_serving{cluster="p",instance="a",license="1:2:3"}', values: "0x60"}
+      - {series: 'trine_license_serving{cluster="p",instance="c",license="1:2:3"}', values: "1x60"}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="TrineLicenseNotServing"}', value: 1}
+          - {labels: '{alertname="TrineNoNodeReady"}', value: 1}
+          - {labels: '{alertname="TrinePeerUnreachable",instance="b",peer="1"}', value: 1}
+
+  - name: a stale ledger neither hides a missing share nor prolongs a grant freeze
+    interval: 5s
+    input_series:
+      - {series: 'trine_has_quorum{cluster="p",instance="a"}', values: "1x60"}
+      - {series: 'trine_has_quorum{cluster="p",instance="c"}', values: "0x60"}
+      - {series: 'trine_shares_live{cluster="p",instance="a",license="1:2:3"}', values: "2x60"}
+      - {series: 'trine_shares_live{cluster="p",instance="c",license="1:2:3"}', values: "0x60"}
+      - {series: 'trine_grant_freeze_remaining_seconds{cluster="p",instance="a"}', values: "120-5x24 0x35"}
+      - {series: 'trine_grant_freeze_remaining_seconds{cluster="p",instance="c"}', values: "120x60"}
+    alert_rule_test:
+      - eval_time: 30s
+        alertname: TrineGrantsFrozen
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: p}
+            exp_annotations:
+              summary: The restored cluster grants no seats for another 1m 30s
+              runbook: docs/operate/alerts.md#trinegrantsfrozen
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="TrineShareMissing"}', value: 1}
+
+  - name: an unfinished restore has a quorum and no licenses, and is critical
+    interval: 5s
+    input_series:
+      - {series: 'trine_has_quorum{cluster="p",instance="a"}', values: "1x20"}
+      - {series: 'trine_ready{cluster="p",instance="a"}', values: "0x20"}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: TrineNoNodeReady
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: p}
+            exp_annotations:
+              summary: There is a quorum, but no node is ready to serve
+              runbook: docs/operate/alerts.md#trinenonodeready
+
+  - name: a closed client port is named, but not that of a node that restarts or is down
+    interval: 5s
+    input_series:
+      - {series: 'trine_balancer_connect_failures_total{cluster="p",instance="x",node="1"}', values: "0+1x60"}
+      - {series: 'trine_balancer_node_up{cluster="p",instance="x",node="1"}', values: "1x60"}
+      - {series: 'trine_balancer_connect_failures_total{cluster="p",instance="x",node="2"}', values: "0x2 9x57"}
+      - {series: 'trine_balancer_node_up{cluster="p",instance="x",node="2"}', values: "1x60"}
+      - {series: 'trine_balancer_connect_failures_total{cluster="p",instance="x",node="3"}', values: "0+1x60"}
+      - {series: 'trine_balancer_node_up{cluster="p",instance="x",node="3"}', values: "0x60"}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: TrineClientPortUnreachable
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, instance: x, node: "1"}
+            exp_annotations:
+              summary: Balancer x cannot reach the client port of node 1, which is running
+              runbook: docs/operate/alerts.md#trineclientportunreachable

@@ -1,5 +1,8 @@
 # Prometheus alerts. Each links to its section of docs/operate/alerts.md.
 # Tested by *.test.yaml (`promtool test rules`).
+#
+# A node without a quorum keeps reporting its last ledger. Rules about the present state of
+# licenses and grants leave that node out, so that it neither hides a fault nor invents one.
 groups:
   - name: trine
     rules:
@@ -11,12 +14,28 @@ groups:
           summary: No node has a quorum; nothing is granted or renewed
           runbook: docs/operate/alerts.md#trinequorumlost
 
+      - alert: TrineNoNodeReady
+        expr: max by (cluster) (trine_ready) == 0 and max by (cluster) (trine_has_quorum) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: There is a quorum, but no node is ready to serve
+          runbook: docs/operate/alerts.md#trinenonodeready
+
+      - alert: TrinePeerUnreachable
+        expr: trine_peer_link_up == 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} gets no answer from the peer port of node {{ $labels.peer }}"
+          runbook: docs/operate/alerts.md#trinepeerunreachable
+
       - alert: TrineNodeDown
         expr: up{job="trine-node"} == 0
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is unreachable; another node failure loses the quorum"
+          summary: "{{ $labels.instance }} is unreachable: the node is down, or its health port is closed"
           runbook: docs/operate/alerts.md#trinenodedown
 
       - alert: TrineAllNodesDown
@@ -29,13 +48,23 @@ groups:
 
       - alert: TrineLicenseNotServing
         expr: |
-          max by (cluster, license) (trine_license_serving) == 0
+          max by (cluster, license) (trine_license_serving
+              unless on (cluster, instance) max_over_time(trine_has_quorum[15s]) == 0) == 0
             unless max by (cluster, license) (trine_license_required) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: "License {{ $labels.license }} is not serving"
           runbook: docs/operate/alerts.md#trinelicensenotserving
+
+      - alert: TrineGrantsFrozen
+        expr: |
+          max by (cluster) (trine_grant_freeze_remaining_seconds
+              unless on (cluster, instance) max_over_time(trine_has_quorum[15s]) == 0) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The restored cluster grants no seats for another {{ $value | humanizeDuration }}"
+          runbook: docs/operate/alerts.md#trinegrantsfrozen
 
       - alert: TrineLicenseExpiring
         expr: min by (cluster, license, product) (trine_license_remaining_seconds) > 0 <= 28 * 24 * 3600
@@ -65,7 +94,8 @@ groups:
 
       - alert: TrineShareMissing
         expr: |
-          min by (cluster, license) (trine_shares_live) == 2
+          min by (cluster, license) (trine_shares_live
+              unless on (cluster, instance) max_over_time(trine_has_quorum[15s]) == 0) == 2
             unless max by (cluster, license) (trine_license_required) == 0
         for: 2m
         labels: {severity: warning}
@@ -117,10 +147,10 @@ groups:
           runbook: docs/operate/alerts.md#trineledgersdiffer
 
       - alert: TrineEpochsDiffer
-        expr: max by (cluster) (trine_epochs_differing) > 0
+        expr: max by (cluster, instance) (trine_epochs_differing) > 0
         labels: {severity: critical}
         annotations:
-          summary: Nodes have different restore epochs; grants and renewals stop while a node from before the restore leads
+          summary: "{{ $labels.instance }} has data from before a restore; grants and renewals stop while it leads"
           runbook: docs/operate/alerts.md#trineepochsdiffer
 
       - alert: TrineLeaderUnstable
@@ -227,8 +257,17 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Balancer {{ $labels.instance }} cannot reach node {{ $labels.node }}"
+          summary: "Balancer {{ $labels.instance }} cannot reach the health port of node {{ $labels.node }}"
           runbook: docs/operate/alerts.md#trinebalancerblind
+
+      # `for` is longer than the range, so the failures during a node's restart do not fire it.
+      - alert: TrineClientPortUnreachable
+        expr: increase(trine_balancer_connect_failures_total[2m]) > 0 and trine_balancer_node_up == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "Balancer {{ $labels.instance }} cannot reach the client port of node {{ $labels.node }}, which is running"
+          runbook: docs/operate/alerts.md#trineclientportunreachable
 
       - alert: TrineTwoMasters
         expr: sum by (cluster) (trine_balancer_vrrp{standing="master"}) > 1

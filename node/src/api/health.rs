@@ -129,7 +129,9 @@ async fn figures(State(health): State<Health>) -> Response {
     let show = |ledger: &Ledger, id: &LicenseId| license(ledger, *id, &mut reader);
     let (licenses, _) = Listing::all().finish(&health.service, show).await;
     let reading = health.service.peek(|ledger| reading(ledger, &status));
-    health.metrics.set(&Reading { epochs_differing, disk, pools, licenses, ..reading });
+    // An inbound link is the peer's outbound one, so one series for each direction is enough.
+    let links = health.service.links().into_iter().map(|(peer, it)| (peer, it.outbound)).collect();
+    health.metrics.set(&Reading { epochs_differing, disk, pools, licenses, links, ..reading });
     ([(CONTENT_TYPE, OPEN_METRICS)], health.metrics.text()).into_response()
 }
 
@@ -220,6 +222,9 @@ fn reading(ledger: &Ledger, status: &NodeStatus) -> Reading {
         ldap_groups_stale: policy::stale::groups(ledger.policy().policy()).len() as u64,
         last_backup: (ledger.charter().is_some() && ledger.level() >= ledger::level::Level::TWO)
             .then(|| ledger.last_backup().map_or(0, |at| at.0 / 1_000)),
+        grant_freeze: Duration::from_millis(
+            ledger.quiet_until().map_or(0, |until| until.millis_since(ledger.clock())),
+        ),
         cluster_time: Duration::from_millis(ledger.clock().0),
         is_leader: status.role == RaftRole::Leader,
         has_quorum: status.has_quorum,

@@ -29,6 +29,7 @@
 //! | `trine_devices_low` | gauge | product, kind | cluster | 1 when at most a tenth of the stock after the latest refill is left |
 //! | `trine_ldap_groups_stale` | gauge | | cluster | LDAP groups that were never synced, or whose last sync failed |
 //! | `trine_last_backup_timestamp_seconds` | gauge | | cluster | when the last backup was taken; 0 if never, -1 if the cluster cannot record it |
+//! | `trine_grant_freeze_remaining_seconds` | gauge | | cluster | time until a restored cluster grants seats again; 0 without a freeze |
 //! | `trine_cluster_time_seconds` | gauge | | cluster | cluster time |
 //! | `trine_calls_turned_away_total` | counter | reason | node | calls that never reached the ledger, by reason of trine.v1 |
 //! | `trine_calls_refused_total` | counter | reason | node | calls that the ledger refused, by the reason that the caller got |
@@ -44,6 +45,7 @@
 //! | `trine_is_leader` | gauge | | node | 1 on the leader |
 //! | `trine_has_quorum` | gauge | | node | 1 while it hears its leader or, on the leader, a quorum confirms it |
 //! | `trine_ready` | gauge | | node | 1 when `/readyz` answers 200 |
+//! | `trine_peer_link_up` | gauge | peer | node | 1 while that node answers this node's calls |
 //! | `trine_leader_changes_total` | counter | | node | changes of leader this node saw |
 //! | `trine_raft_term` | gauge | | node | current term |
 //! | `trine_raft_last_log_index` | gauge | | node | last entry in its log |
@@ -73,8 +75,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use labels::{
-    Build, Call, CallCode, Kind, License, LicenseProduct, ListenerLabel, ListenerReason, Product,
-    Reason, ReloadResult, Which,
+    Build, Call, CallCode, Kind, License, LicenseProduct, ListenerLabel, ListenerReason, Peer,
+    Product, Reason, ReloadResult, Which,
 };
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
@@ -161,6 +163,7 @@ pub struct Metrics {
     devices: devices::DeviceGauges,
     ldap_groups_stale: Gauge,
     last_backup: Gauge,
+    grant_freeze: Gauge<f64, AtomicU64>,
     cluster_time: Gauge<f64, AtomicU64>,
     calls_refused: Family<Reason, Counter>,
     turned_away: Family<Reason, Counter>,
@@ -176,6 +179,7 @@ pub struct Metrics {
     is_leader: Gauge,
     has_quorum: Gauge,
     ready: Gauge,
+    peer_link_up: Family<Peer, Gauge>,
     leader_changes: Counter,
     term: Gauge<i64, AtomicI64>,
     last_log: Gauge,
@@ -233,6 +237,12 @@ impl Metrics {
                 "Last backup, in Unix time",
                 Gauge::default(),
             ),
+            grant_freeze: seconds(
+                r,
+                "grant_freeze_remaining",
+                "Time until a restored cluster grants seats again",
+                Gauge::default(),
+            ),
             cluster_time: seconds(r, "cluster_time", "Cluster time", Gauge::default()),
             calls_refused: named(r, "calls_refused", "Calls the ledger refused, by error reason"),
             turned_away: named(
@@ -257,6 +267,7 @@ impl Metrics {
             is_leader: named(r, "is_leader", "1 on the leader"),
             has_quorum: named(r, "has_quorum", "1 while a leader has a quorum"),
             ready: named(r, "ready", "1 when this node can serve"),
+            peer_link_up: named(r, "peer_link_up", "1 while the peer answers this node's calls"),
             leader_changes: named(r, "leader_changes", "Changes of leader seen"),
             term: named(r, "raft_term", "Current term"),
             last_log: named(r, "raft_last_log_index", "Last entry in the log"),
@@ -503,6 +514,7 @@ mod tests {
                 remaining_seconds: Some(1),
             }],
             devices: vec![("sensor".into(), Default::default())],
+            links: vec![(2, true)],
             ..Reading::default()
         });
         metrics.call_turned_away("OVERLOADED");

@@ -9,7 +9,7 @@ use ledger::devices::Stock;
 use prometheus_client::metrics::counter::Counter;
 
 use super::Metrics;
-use super::labels::{License, LicenseProduct, Product, Reason};
+use super::labels::{License, LicenseProduct, Peer, Product, Reason};
 
 /// Products that have series. Beyond this, those with waiters and the fullest are shown.
 const PRODUCTS_MAX: usize = 5_000;
@@ -29,10 +29,13 @@ pub(crate) struct Reading {
     pub(crate) ldap_groups_stale: u64,
     /// Seconds since 1970, or 0 if there was none. `None` if the ledger cannot record one.
     pub(crate) last_backup: Option<i64>,
+    pub(crate) grant_freeze: Duration,
     pub(crate) cluster_time: Duration,
     pub(crate) is_leader: bool,
     pub(crate) has_quorum: bool,
     pub(crate) ready: bool,
+    /// Each other node, and whether it answers this node's calls.
+    pub(crate) links: Vec<(u64, bool)>,
     pub(crate) term: u64,
     pub(crate) last_log_index: u64,
     pub(crate) applied_index: u64,
@@ -141,10 +144,15 @@ impl Metrics {
         self.devices.set(&reading.devices);
         self.ldap_groups_stale.set(figure(reading.ldap_groups_stale));
         self.last_backup.set(reading.last_backup.unwrap_or(-1));
+        self.grant_freeze.set(reading.grant_freeze.as_secs_f64());
         self.cluster_time.set(reading.cluster_time.as_secs_f64());
         self.is_leader.set(i64::from(reading.is_leader));
         self.has_quorum.set(i64::from(reading.has_quorum));
         self.ready.set(i64::from(reading.ready));
+        self.peer_link_up.clear();
+        for &(peer, is_up) in &reading.links {
+            self.peer_link_up.get_or_create(&Peer { peer }).set(i64::from(is_up));
+        }
         self.term.set(figure(reading.term));
         self.last_log.set(figure(reading.last_log_index));
         self.applied.set(figure(reading.applied_index));
