@@ -9,7 +9,7 @@ use admin::doctor::diagnose::{Thresholds, diagnose, is_about_terms};
 use admin::doctor::finding::{Finding, Severity};
 use admin::doctor::gather::gather;
 use admin::doctor::observations::{Observations, Seen, name};
-use admin::doctor::single_server;
+use admin::doctor::{quorum, single_server};
 use common::failure::Failure;
 use futures_util::future::join_all;
 use license::product::WallTime;
@@ -157,16 +157,22 @@ fn node(seen: &Observations, node: &Seen<v1::NodeStatusReply>) -> Server {
     let (role, detail) = match (member, &node.answer) {
         (Some(member), _) if member.leader || member.alive => (
             if member.leader { Label::new("accent", "Leader") } else { Label::new("", "Follower") },
-            match &node.answer {
-                Ok(own) => {
-                    Label::new("good", format!("Term {}, version {}", own.term, own.version))
-                }
-                Err(_) => Label::new("warn", "No answer to the console"),
-            },
+            own_status(node),
         ),
         (Some(member), Ok(_)) => {
             let since = member.heard_ms_ago.map_or("yet".into(), |ms| format!("for {}", ms.span()));
             (Label::new("warn", "Silent"), Label::new("warn", format!("No heartbeat {since}")))
+        }
+        (None, answer) if quorum::finding(seen).is_some() => {
+            let latest = seen.answering().max_by_key(|it| (it.term, it.leader));
+            let role = match answer {
+                _ if latest.is_some_and(|it| it.leader == node.id) => {
+                    Label::new("accent", "Leader")
+                }
+                Ok(own) => Label::new("", own.role.words()),
+                Err(_) => no_answer().0,
+            };
+            (role, own_status(node))
         }
         (None, Ok(_)) => {
             (Label::new("warn", "Waiting"), Label::new("warn", "Up, without a quorum"))
@@ -181,6 +187,13 @@ fn node(seen: &Observations, node: &Seen<v1::NodeStatusReply>) -> Server {
     });
     let facts = [detail].into_iter().chain(shares).collect();
     Server { name: Observations::name_of(node), address: node.address.clone(), role, facts }
+}
+
+fn own_status(node: &Seen<v1::NodeStatusReply>) -> Label {
+    match &node.answer {
+        Ok(own) => Label::new("good", format!("Term {}, version {}", own.term, own.version)),
+        Err(_) => Label::new("warn", "No answer to the console"),
+    }
 }
 
 fn single(seen: &Observations, server: &Seen<v1::NodeStatusReply>) -> Server {

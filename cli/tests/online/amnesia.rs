@@ -8,8 +8,9 @@ use serde_json::json;
 use trine_cli::devcluster::{Death, Server, health};
 
 use super::backup::{back_up, hosts, lose_everything};
-use super::caller::{PATIENCE, eventually, eventually_or};
+use super::caller::{PATIENCE, eventually, eventually_or, text};
 use super::cluster::{Cluster, word};
+use super::findings::{examined, until_found};
 use super::outage::copy;
 
 /// A cluster with one of its followers, and that one's files.
@@ -127,6 +128,78 @@ fn a_node_that_lost_data_stops_and_says_what_to_do() {
     replace(&stage.data(), &own);
     stage.start();
     stage.until_ready();
+}
+
+/// Neither can be replaced without a quorum. The way out that they and the doctor name works.
+#[test]
+fn two_rolled_back_nodes_advise_a_restore_from_the_third() {
+    let cluster = Cluster::alone();
+    let user = cluster.caller();
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = |name: &str| dir.path().join(name).display().to_string();
+    let data = |node| cluster.servers().layout().home(Server::Node(node)).join("data");
+    let start = |node| {
+        cluster.block_on(async { cluster.servers().start(Server::Node(node)) }).expect("a node");
+    };
+    let old = |node: u8| dir.path().join(format!("old-{node}"));
+    for node in [2, 3] {
+        cluster.stop(Server::Node(node));
+        copy(&data(node), &old(node));
+        start(node);
+    }
+    cluster.license("line", 5);
+    // Node 1 then remembers what both have acknowledged.
+    eventually("node-1 leads, and all shares are live", || {
+        user.run(&["cluster", "transfer-leader", "--to", "1"]);
+        (cluster.leader() == 1 && examined(user, &[]).0 == 0).then_some(())
+    });
+    for node in [2, 3] {
+        cluster.stop(Server::Node(node));
+        replace(&data(node), &old(node));
+    }
+    let way_out = "troubleshooting.md#two-nodes-are-lost";
+    for node in [2, 3] {
+        start(node);
+        let death = eventually("the node stops", || {
+            cluster.block_on(async { cluster.servers().deaths().pop() })
+        });
+        assert!(death.last_words.contains(way_out), "{}", death.last_words);
+    }
+    let report = user.run(&["cluster", "doctor"]);
+    assert!(String::from_utf8_lossy(&report.stdout).contains(way_out), "{report:?}");
+
+    cluster.stop(Server::Node(1));
+    let (key, backup, last) = (file("key"), file("last.backup"), data(1));
+    let recipient = word(&user.json(&["cluster", "backup-key", "-o", &key]), "recipient");
+    user.json(&[
+        "cluster",
+        "backup",
+        &backup,
+        "--from-data",
+        text(&last),
+        "--recipient",
+        &recipient,
+    ]);
+    lose_everything(&cluster, &[1, 2, 3]);
+    let nodes = hosts(&cluster);
+    user.json(&[
+        "--host",
+        &nodes,
+        "cluster",
+        "restore",
+        &backup,
+        "--identity",
+        &key,
+        "--quiet",
+        "1h",
+    ]);
+    until_found(user, &[], 7, &[("RESTORED", "cluster")]);
+    let port = cluster.servers().ports().health(Server::Node(1));
+    let left = eventually("node-1 exports the grant freeze", || {
+        let page = cluster.block_on(health::get(port, "/metrics"))?.body;
+        health::metric(&page, "trine_grant_freeze_remaining_seconds").filter(|left| *left > 0.0)
+    });
+    assert!(left <= 3_600.0, "{left}");
 }
 
 /// After a restore a node is started with its data from before, whose term is

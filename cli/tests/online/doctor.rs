@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use trine_cli::devcluster::Server;
+use serde_json::Value;
+use trine_cli::devcluster::{Server, health};
 
 use super::amnesia::wipe;
 use super::caller::{Caller, PATIENCE, eventually};
-use super::cluster::{Cluster, prepared, prepared_on};
+use super::cluster::{Cluster, prepared, prepared_on, word};
 use super::disk::SmallDisk;
 use super::findings::{examined, until_found};
 use super::newcomer::free_port;
@@ -61,6 +62,41 @@ fn a_node_that_is_stopped_is_named_and_then_the_quorum() {
     assert!(!said.contains("it is not known whether"), "{said}");
 }
 
+#[test]
+fn a_leader_with_a_closed_client_port_is_no_lost_quorum() {
+    let cluster = Cluster::for_failover();
+    let caller = cluster.caller();
+    cluster.license("cad", 50);
+    let node = Server::Node(3);
+    let (config, port) = {
+        let servers = cluster.servers();
+        (servers.layout().config(node), servers.ports().client(node))
+    };
+    // The first `client` is the listener; the member's address stays.
+    let written = fs::read_to_string(&config).expect("the configuration");
+    let client = |host| format!("client = \"{host}:{port}\"");
+    fs::write(&config, written.replacen(&client("127.0.0.1"), &client("127.0.0.9"), 1))
+        .expect("the configuration");
+    cluster.restart_as(node, super::cluster::trine());
+    let status = eventually("node-3 leads", || {
+        caller.run(&["cluster", "transfer-leader", "--to", "3"]);
+        let output = caller.run(&["--json", "cluster", "status"]);
+        let status: Value = serde_json::from_slice(&output.stdout).ok()?;
+        (output.status.code() == Some(4) && status["quorum"] == true).then_some(status)
+    });
+    assert!(
+        word(&status, "problem")
+            .contains(&format!("node-3, does not answer this machine at 127.0.0.1:{port}")),
+        "{status}"
+    );
+    caller.json(&["acquire", "cad", "--ttl", "1s"]);
+    until_found(caller, &[], 8, &[("LEADER_UNREACHABLE", "cluster"), ("NODE_DOWN", "node-3")]);
+
+    // The doctor's advice works.
+    cluster.restart_as(node, super::cluster::trine());
+    until_found(caller, &[], 8, &[("NODE_DOWN", "node-3")]);
+}
+
 /// Its data directory was emptied, and it listens where nobody looks for it: nobody
 /// tells it what it lost, and it learns of no cluster.
 #[test]
@@ -90,6 +126,12 @@ fn a_member_that_nobody_reaches_and_that_knows_no_cluster_is_said_to_know_none()
         let is = |code: &str, about: &str| found.contains(&(code.into(), about.into()));
         let unreached = is("PEER_UNREACHED", "node-1") && is("PEER_UNREACHED", "node-2");
         (exit == 8 && is("NOT_CAUGHT_UP", "node-3") && unreached).then_some(())
+    });
+    let port = cluster.servers().ports().health(Server::Node(1));
+    eventually("node-1 exports its links", || {
+        let page = cluster.block_on(health::get(port, "/metrics"))?.body;
+        let link = |peer| health::metric(&page, &format!("trine_peer_link_up{{peer=\"{peer}\"}}"));
+        ((link(2), link(3)) == (Some(1.0), Some(0.0))).then_some(())
     });
 }
 

@@ -17,7 +17,7 @@ use crate::show::Label;
 const KINDS: &[(&str, &[&str])] = &[
     (
         "A server is down",
-        &["CLUSTER_DOWN", "NODE_", "BALANCER_", "DOOR_", "KEEPALIVED_", "VIRTUAL_IP_"],
+        &["CLUSTER_DOWN", "LEADER_", "NODE_", "BALANCER_", "DOOR_", "KEEPALIVED_", "VIRTUAL_IP_"],
     ),
     ("A license is about to end, or does not serve", &["LICENSE_"]),
     ("A credential is about to end", &["CREDENTIAL_ENDING", "CERTIFICATE_ENDING"]),

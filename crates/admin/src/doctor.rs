@@ -16,6 +16,8 @@ pub mod observations;
 pub mod other_cluster;
 #[doc(hidden)]
 pub mod queries;
+#[doc(hidden)]
+pub mod quorum;
 pub mod settling;
 #[doc(hidden)]
 pub mod single_server;

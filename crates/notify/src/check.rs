@@ -5,7 +5,7 @@ use admin::doctor::diagnose::{self, diagnose};
 use admin::doctor::finding::Finding;
 use admin::doctor::gather::gather;
 use admin::doctor::observations::Observations;
-use admin::doctor::queries;
+use admin::doctor::{queries, quorum};
 use common::failure::Failure;
 use license::product::WallTime;
 use trine_client::Endpoint;
@@ -21,7 +21,7 @@ const DISK_FREE: u64 = 2 << 30;
 pub struct Check {
     /// What is wrong.
     pub findings: Vec<Finding>,
-    /// Set if the cluster did not answer. The only finding then says so.
+    /// Set if no leader answered. The only finding then says so.
     pub is_blind: bool,
     /// The codes that could not be checked.
     pub unknown: &'static [&'static str],
@@ -51,11 +51,15 @@ impl Checker {
         let target = &connection.target;
         let seeds = if target.nodes.is_empty() { &target.hosts } else { &target.nodes };
         let seen = gather(connection, seeds, &self.balancers).await;
-        if let Err(problem) = &seen.cluster {
-            let refused = seen.turned_away().or(problem.reason.is_not_allowed().then_some(problem));
-            return refused.map_or_else(|| cluster_down(&seen), |it| cannot_check(&it.message));
+        if let Some(unreachable) = quorum::finding(&seen) {
+            return blind(unreachable);
         }
         let mut findings = diagnose(&seen, &diagnose::Thresholds { disk_free: DISK_FREE }, now);
+        if let Err(problem) = &seen.cluster {
+            let refused = seen.turned_away().or(problem.reason.is_not_allowed().then_some(problem));
+            return refused
+                .map_or_else(|| cluster_down(&seen, &findings), |it| cannot_check(&it.message));
+        }
         findings.extend(queries::findings(connection, &seen, now).await);
         let mut check = Check { findings, ..Check::default() };
         if let Err(why) = self.check_usage(connection, &mut check).await {
@@ -87,12 +91,18 @@ impl Checker {
 }
 
 /// One condition for the whole outage, however the nodes come and go during it.
-fn cluster_down(seen: &Observations) -> Check {
+fn cluster_down(seen: &Observations, findings: &[Finding]) -> Check {
     let silent = seen.nodes.iter().chain(&seen.doors).filter(|node| node.answer.is_err());
     let silent: Vec<_> = silent.map(Observations::name_of).collect();
-    let mut what = "no leader answers, so seats are neither granted nor renewed".to_owned();
+    let mut what = match seen.answering().next() {
+        Some(_) => "no leader answers, so seats are neither granted nor renewed".to_owned(),
+        None => "the servers are down, or the notifier cannot reach them".to_owned(),
+    };
     if !silent.is_empty() {
         what = format!("{what}; no answer from {}", silent.join(", "));
+    }
+    for link in findings.iter().filter(|finding| finding.code == "PEER_UNREACHED") {
+        what = format!("{what}; {}: {}", link.about, link.what);
     }
     let advice = "run `trine cluster doctor`; if it finds no fault, check the notifier's network";
     blind(Finding::error("CLUSTER_DOWN", "cluster", what, advice))

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin::doctor::finding::{Finding, Severity};
+use admin::doctor::quorum::LEADER_UNREACHABLE;
 use serde::{Deserialize, Serialize};
 
 use crate::check::Check;
@@ -147,7 +148,8 @@ fn may_be_hidden(condition: &Condition, check: &Check) -> bool {
         let may_know = other.code == "NODE_DOWN" && condition.code == "CREDENTIAL_ENDING";
         is_summarized || may_know || (is_same_subject && is_worse)
     };
-    check.is_blind
+    let has_quorum = check.findings.iter().any(|finding| finding.code == LEADER_UNREACHABLE);
+    (check.is_blind && !(has_quorum && condition.code == "CLUSTER_DOWN"))
         || check.unknown.contains(&condition.code.as_str())
         || check.findings.iter().any(hides)
 }
@@ -175,6 +177,7 @@ mod tests {
                 'n' => Some(Finding::error("NODE_DOWN", "node-1", "", "")),
                 'd' => Some(Finding::error("DISK_FULL", "node-1", "", "")),
                 'c' => Some(Finding::error("CLUSTER_DOWN", "cluster", "", "")),
+                'l' => Some(Finding::error(LEADER_UNREACHABLE, "cluster", "", "")),
                 'e' => Some(expiring("cad".to_owned())),
                 'm' => Some(expiring(format!("cad and {number} more licenses"))),
                 'x' => Some(Finding::error("LICENSE_NOT_SERVING", "cad", "", "")),
@@ -182,7 +185,7 @@ mod tests {
                 _ => None,
             };
             let findings = finding.into_iter().collect();
-            let check = Check { findings, is_blind: letter == 'c', ..Check::default() };
+            let check = Check { findings, is_blind: "cl".contains(letter), ..Check::default() };
             let mut tracker: Tracker = serde_json::from_str(&stored).unwrap();
             for (change, condition) in tracker.update(&check, TIMING, "") {
                 all.push(format!("{number} {change:?} {}", condition.code));
@@ -213,6 +216,12 @@ mod tests {
             ["1 Started LICENSE_EXPIRING", "3 Started CLUSTER_DOWN", "9 Ended CLUSTER_DOWN"];
         assert_eq!(changes("eeccccceeee"), expected);
         assert_eq!(changes("ddnnnnnd"), ["1 Started DISK_FULL", "3 Started NODE_DOWN"]);
+    }
+
+    #[test]
+    fn a_quorum_ends_an_outage_although_the_leader_is_unreachable() {
+        let changes = changes("ddccllll");
+        assert_eq!(changes[2..], ["5 Started LEADER_UNREACHABLE", "6 Ended CLUSTER_DOWN"]);
     }
 
     #[test]

@@ -18,6 +18,16 @@ use crate::store::watermark::Promise;
 /// What an operator reads while it is not cleared.
 pub(crate) const WAITS: &str = "waits for a peer to confirm that it has lost no data";
 
+/// How to get a node back that may never vote again. It cannot know whether the others serve.
+fn replacement(node: NodeId) -> String {
+    format!(
+        "if the other two nodes serve, replace it (trine cluster replace {} NEW); that needs their \
+         quorum, so if a second node is lost too, restore the cluster instead (see \
+         docs/operate/troubleshooting.md#two-nodes-are-lost)",
+        node.0
+    )
+}
+
 /// What an operator must know besides who empties all three nodes on purpose: the
 /// one that remembers is to be put aside too, unless it is of the restore.
 fn if_restoring(witness: NodeId, kept: &Promise, epoch: Option<u64>) -> String {
@@ -49,10 +59,9 @@ pub enum Denial {
     #[error(
         "{node} has lost data: {witness} recorded that it acknowledged {remembered}, but its data \
          directory holds {kept}; the directory was emptied, restored from an older copy, or its \
-         disk lost synced writes. It must not vote under this identity again: leave it stopped and \
-         replace it (trine cluster replace {} NEW; see \
-         docs/operate/troubleshooting.md#lost-data){}",
-        node.0,
+         disk lost synced writes. It must not vote under this identity again: leave it stopped (see \
+         docs/operate/troubleshooting.md#lost-data); {}{}",
+        replacement(*node),
         if_restoring(*witness, kept, *epoch)
     )]
     LostData {
@@ -71,9 +80,9 @@ pub enum Denial {
     #[error(
         "{node} has lost data: {witness} holds a different {at} than this node has, and {node} \
          wrote both; its machine was rolled back to an earlier state while it was leader. It must \
-         not vote under this identity again: leave it stopped and replace it (trine cluster \
-         replace {} NEW; see docs/operate/troubleshooting.md#lost-data)",
-        node.0
+         not vote under this identity again: leave it stopped (see \
+         docs/operate/troubleshooting.md#lost-data); {}",
+        replacement(*node)
     )]
     Rewrote {
         /// This node.

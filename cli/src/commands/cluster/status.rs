@@ -8,7 +8,7 @@ use admin::connection::Connection;
 use admin::context::Target;
 use admin::doctor::before_restore::FromBefore;
 use admin::doctor::settling::is_unheard;
-use admin::doctor::{direct, other_cluster, single_server};
+use admin::doctor::{direct, other_cluster, quorum, single_server};
 use admin::report;
 use admin::validity::{self, PendingUpdate};
 use clap::Args;
@@ -25,9 +25,9 @@ use super::Call;
 
 /// Show the leader, node health and the live shares of each license
 ///
-/// Reads the current status from the leader. Without a quorum, shows each reachable
-/// node's own status and exits with code 4. That requires the node addresses, from
-/// --host or the context. More than 20 licenses are summarized, except in JSON.
+/// Reads the current status from the leader. If no leader answers, shows whether there is
+/// a quorum and each reachable node's own status, and exits with code 4. That requires the
+/// node addresses, from --host or the context. More than 20 licenses are summarized, except in JSON.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -46,10 +46,9 @@ pub(super) struct Status {}
 /// `trine cluster status --json`
 #[derive(Debug, Serialize)]
 struct Report {
-    /// Whether a quorum answered. If not, only `nodes` is filled, each node in
-    /// its own words.
+    /// Whether the cluster has a quorum.
     quorum: bool,
-    /// Why not, if not.
+    /// Why no leader answered. Then only `nodes` is filled, with each node's own status.
     problem: Option<String>,
     /// What the cluster as a whole says.
     cluster: Option<Whole>,
@@ -242,7 +241,13 @@ impl Status {
                 if failure.exit() != Exit::Unreachable {
                     return Err(failure);
                 }
-                let report = Report::pieces(words, &error);
+                let answering = words.iter().filter(|(_, said)| said.is_ok());
+                let addresses = answering.map(|(address, _)| address.clone()).collect();
+                let confirmed = quorum::confirm(&connection, addresses).await;
+                let mut report = Report::pieces(words, &error);
+                if let Some(problem) = confirmed {
+                    (report.quorum, report.problem) = (true, Some(problem.message));
+                }
                 if report.nodes.iter().all(|node| node.problem.is_some()) {
                     return Err(failure);
                 }

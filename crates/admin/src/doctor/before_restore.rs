@@ -72,7 +72,7 @@ impl FromBefore {
             "first find out whether this cluster was restored on purpose, because the wrong \
              choice destroys it. If it was not, and {} from a test restore: stop {}, and leave \
              {} alone; grants resume ten seconds later. If it was restored: stop {}, and for \
-             each node {afresh}",
+             each node {afresh}. If neither has its restored directory, restore the cluster again",
             are(restored),
             names(restored),
             names(&before),

@@ -8,7 +8,7 @@ use trine_client::{CallError, Endpoint, Reason};
 use wire::{v1, v2};
 
 use super::observations::{BalancerStatus, Observations, Problem, Seen};
-use super::{direct, single_server};
+use super::{direct, quorum, single_server};
 use crate::connection::Connection;
 use crate::{health, validity};
 
@@ -31,8 +31,12 @@ pub async fn gather(
     if let Some(bypass) = &bypass {
         cluster = status(bypass).await;
     }
-    let (cluster, validity) = match cluster {
+    let (mut cluster, validity) = match cluster {
         Ok((status, validity)) => (Ok(status), validity),
+        // A node that names a leader does not prove a quorum.
+        Err(problem) if problem.reason == Reason::NotLeader => {
+            (Err(Problem { reason: Reason::NoQuorum, ..problem }), Vec::new())
+        }
         Err(problem) => (Err(problem), Vec::new()),
     };
     // Without a leader there is nobody to ask.
@@ -88,7 +92,14 @@ pub async fn gather(
     };
     let mut nodes: Vec<_> = nodes.into_iter().map(seen).collect();
     nodes.sort_by_key(|node| (node.id, node.address.clone()));
-    let doors = doors.into_iter().map(seen).collect();
+    let doors: Vec<_> = doors.into_iter().map(seen).collect();
+    if let Err(problem) = &mut cluster {
+        let answering = nodes.iter().chain(&doors).filter(|it| it.answer.is_ok());
+        let addresses = answering.map(|it| it.address.clone()).collect();
+        if let Some(unreachable) = quorum::confirm(connection, addresses).await {
+            *problem = unreachable;
+        }
+    }
     Observations { cluster, validity, nodes, doors, balancers, revoked }
 }
 

@@ -9,7 +9,8 @@ use wire::{v1, v2};
 /// Everything that was seen.
 #[derive(Debug, Clone)]
 pub struct Observations {
-    /// The cluster as its leader sees it.
+    /// The cluster as its leader sees it. The reason `NotLeader` means that the cluster has a
+    /// quorum, and that only other nodes answer.
     pub cluster: Result<v1::StatusReply, Problem>,
     /// The dates of its licenses; empty if the leader does not report them.
     pub validity: Vec<v2::Validity>,
@@ -104,6 +105,14 @@ impl Observations {
     /// The nodes that answered, with what they said.
     pub fn answering(&self) -> impl Iterator<Item = &v1::NodeStatusReply> {
         self.nodes.iter().filter_map(|node| node.answer.as_ref().ok())
+    }
+
+    /// Whether a node answers here or on its peer port.
+    pub(crate) fn is_running(&self, id: u64) -> bool {
+        self.answering().any(|node| {
+            let mut members = node.checkup.iter().flat_map(|checkup| &checkup.members);
+            node.id == id || members.any(|member| member.id == id && member.problem.is_empty())
+        })
     }
 
     /// Whether a node still shows a certificate that was revoked: the others hear

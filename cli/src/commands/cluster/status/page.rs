@@ -15,7 +15,9 @@ impl Report {
             Some(whole) => whole.show(page),
             None => {
                 let problem = self.problem.as_deref().unwrap_or_default();
-                let title = page.tone(Tone::Bad, &format!("No quorum: {problem}"));
+                let state =
+                    if self.quorum { "The cluster's status is incomplete" } else { "No quorum" };
+                let title = page.tone(Tone::Bad, &format!("{state}: {problem}"));
                 page.line(title);
                 page.line("Status reported by each node:");
             }
@@ -54,7 +56,7 @@ impl Report {
         let unheard =
             self.nodes.iter().filter(|node| node.alive.is_none()).filter_map(|node| node.id);
         let unheard: Vec<String> = unheard.map(|id| format!("node-{id}")).collect();
-        if self.quorum && !is_single && !unheard.is_empty() {
+        if self.cluster.is_some() && !is_single && !unheard.is_empty() {
             let line = format!(
                 "Not known yet whether {} is up: no heartbeat since the cluster was formed or \
                  restored, or since it joined; check again in 10 s",
@@ -69,7 +71,7 @@ impl Report {
         if !self.licenses.is_empty() {
             report::license_summary(&self.licenses, &self.validity, self.withholds(), page);
             PendingUpdate::show_all(&self.pending_updates, page);
-        } else if self.quorum {
+        } else if self.cluster.is_some() {
             page.line(
                 "No licenses are installed. Ask the vendor for one with `trine license request`.",
             );

@@ -63,6 +63,6 @@ fn can_rise(seen: &Observations, status: &v1::StatusReply) -> Option<Finding> {
         "LEVEL_CAN_RISE",
         "cluster",
         format!("the feature level is {}, and all builds support level {common}", status.level),
-        "review the changes with `trine cluster upgrade --check`, and run `trine cluster upgrade` once you no longer need to roll back",
+        "review the changes with `trine cluster upgrade --check`, and run `trine cluster upgrade` while all nodes are up, once you no longer need to roll back",
     ))
 }

@@ -140,7 +140,9 @@ fn of_license(
             ));
         }
         let advice = if live < 2 {
-            "silent shares return when their nodes do; other missing shares need a license update from the vendor"
+            "a silent share returns when its node and the leader can dial each other; other missing shares need a license update from the vendor"
+        } else if !license.signed {
+            "two nodes must sign for each new leader: fix the findings about nodes; if there are none, read the leader's log"
         } else {
             "its shares are live. If it is expired or not yet active, and the date in `trine cluster status` is correct, have the vendor reissue it (`trine license request`)"
         };

@@ -1,7 +1,7 @@
 //! The nodes: there or not, of one cluster and one ledger, and within reach of
 //! one another.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use common::dates::show_millis;
 use trine_client::Reason;
@@ -11,14 +11,15 @@ use wire::v1::checkup::Member;
 use super::super::finding::Finding;
 use super::super::observations::{Observations, Problem, Seen, name};
 use crate::doctor::before_restore::FromBefore;
-use crate::doctor::other_cluster;
 use crate::doctor::settling::is_unheard;
+use crate::doctor::{other_cluster, quorum};
 
 /// Entries a node may be behind: those of a few busy seconds.
 const LAG_MAX: u64 = 20_000;
 
 pub(super) fn findings(seen: &Observations) -> Vec<Finding> {
-    let mut findings: Vec<Finding> = cluster(seen).into_iter().chain(quiet(seen)).collect();
+    let mut findings: Vec<Finding> =
+        quorum::finding(seen).or_else(|| cluster(seen)).into_iter().chain(quiet(seen)).collect();
     let from_before = FromBefore::among(seen.answering());
     findings.extend(before_restore(from_before.as_ref()));
     findings.extend(seen.nodes.iter().filter_map(|node| absent(seen, node)));
@@ -70,16 +71,18 @@ fn cluster(seen: &Observations) -> Option<Finding> {
         return None;
     }
     let what = match problem.reason {
-        // These messages name the last leader, which may be down.
-        Reason::NotLeader | Reason::NoQuorum => "no quorum: no leader answers".to_owned(),
+        // Its message names the last leader, which may be down.
+        Reason::NoQuorum => "no quorum: no leader answers".to_owned(),
         _ => format!("no quorum: {}", problem.message),
     };
-    Some(Finding::error(
-        "NO_QUORUM",
-        "cluster",
-        what,
-        "bring back the nodes below: any two of the three are enough",
-    ))
+    let running = seen.nodes.iter().filter(|node| node.id.is_some_and(|id| seen.is_running(id)));
+    let advice = if running.count() >= 2 {
+        "enough nodes are running: fix the findings below, so that two of them can dial each other"
+    } else {
+        "bring back the nodes below: any two of the three are enough. If two have lost their data, \
+         neither can be replaced: restore the cluster (docs/operate/troubleshooting.md#two-nodes-are-lost)"
+    };
+    Some(Finding::error("NO_QUORUM", "cluster", what, advice))
 }
 
 /// One that was begun and not ended, which nothing else tells.
@@ -129,11 +132,6 @@ fn quiet(seen: &Observations) -> Option<Finding> {
 fn absent(seen: &Observations, node: &Seen<v1::NodeStatusReply>) -> Option<Finding> {
     let Problem { reason, message } = node.answer.as_ref().err()?;
     let about = Observations::name_of(node);
-    let reached = seen.answering().any(|other| {
-        let members = other.checkup.iter().flat_map(|checkup| &checkup.members);
-        let mut reached = members.filter(|m| Some(m.id) == node.id && m.problem.is_empty());
-        reached.next().is_some() && Some(other.id) != node.id
-    });
     if reason.is_not_allowed() {
         return Some(Finding::error(
             "NODE_NOT_TRUSTED",
@@ -148,11 +146,11 @@ fn absent(seen: &Observations, node: &Seen<v1::NodeStatusReply>) -> Option<Findi
             "the port accepts connections but does not respond: the process may be paused or its disk stuck. Check `systemctl status trine-node` and its log, then restart it"
                 .to_owned()
         }
-        _ if reached => format!(
+        _ if node.id.is_some_and(|id| seen.is_running(id)) => format!(
             "the other nodes reach it, so it is running: check that {} is its client port and that no firewall blocks this machine",
             node.address
         ),
-        _ => "the other nodes do not reach it either: check that it is running (systemctl status trine-node) and read its log. After exit code 6, leave it stopped and follow the instructions in its log; otherwise start or restart it".to_owned(),
+        _ => "the other nodes do not reach it either: check that it is running (systemctl status trine-node) and read its log. If it is running, open its client and peer ports. After exit code 6, leave it stopped and follow the instructions in its log; otherwise start it".to_owned(),
     };
     Some(Finding::error("NODE_DOWN", about, what, advice))
 }
@@ -197,14 +195,12 @@ fn strangers(known: Option<&(String, BTreeMap<u64, String>)>, seen: &Observation
 
 /// Nodes that run and do not reach one another.
 fn unreached(seen: &Observations) -> Vec<Finding> {
-    let running: BTreeSet<u64> = seen.answering().map(|node| node.id).collect();
     let mut findings = Vec::new();
     for node in seen.answering() {
         let members = node.checkup.iter().flat_map(|checkup| &checkup.members);
         // Who is revoked has a finding of its own, and no firewall is to blame.
         let is_sound = |id| !seen.shows_revoked(node.id) && !seen.shows_revoked(id);
-        let missed =
-            |m: &&Member| !m.problem.is_empty() && running.contains(&m.id) && is_sound(m.id);
+        let missed = |m: &&Member| !m.problem.is_empty() && seen.is_running(m.id) && is_sound(m.id);
         for member in members.filter(missed) {
             findings.push(Finding::error(
                 "PEER_UNREACHED",
@@ -238,7 +234,7 @@ fn as_the_leader_sees(
             "LEDGER_DIFFERS",
             name(node.id),
             format!("its ledger differs from that of the leader, {}", name(status.leader)),
-            "one of the two is damaged: compare versions, check both disks, and replace the one that the third node contradicts (`trine cluster replace`)",
+            "one of the two is damaged: compare versions and check both disks. Start the third node if it is down; the node that it contradicts then exits, and you can replace that one (`trine cluster replace`)",
         ));
     }
     if answers && is_unheard(status, node) {
@@ -252,7 +248,7 @@ fn as_the_leader_sees(
             "NODE_SILENT",
             name(node.id),
             "it responds here, but the leader has had no heartbeat from it for three seconds or more: its shares do not count",
-            "check that it can reach the other nodes' peer ports and is not out of memory or disk space",
+            "check that it and the leader reach each other's peer ports, and that it is not out of memory or disk space",
         ));
     }
     let last = status.nodes.iter().filter_map(|node| node.matched_index).max();

@@ -5,6 +5,7 @@ mod caller;
 mod clocks;
 mod doors;
 mod licenses;
+mod links;
 mod machines;
 
 use std::collections::BTreeSet;

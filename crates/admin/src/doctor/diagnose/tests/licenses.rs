@@ -54,6 +54,14 @@ fn a_license_that_does_not_serve_says_why() {
 }
 
 #[test]
+fn the_vendor_is_not_asked_to_fix_an_unsigned_term() {
+    let mut seen = healthy();
+    let license = &mut seen.cluster().licenses[0];
+    (license.serving, license.signed) = (false, false);
+    assert!(!findings(&seen)[0].advice.contains("vendor"));
+}
+
+#[test]
 fn a_missing_share_is_a_warning_while_two_are_live() {
     for state in ["not proved", "withdrawn", "silent"] {
         let change =
