@@ -94,6 +94,11 @@ const FORMING_MAX: Duration = Duration::from_secs(30);
 
 impl Cluster {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        if let Action::Restore(command) = &self.action
+            && command.restore.rehearse
+        {
+            return command.rehearse(call);
+        }
         connection::runtime()?.block_on(async {
             // Not before it is known that there is somebody to ask.
             let target = || Target::resolve(&call.global, Purpose::Operator);

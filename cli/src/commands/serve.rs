@@ -128,6 +128,7 @@ struct BackUpServer {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  trine serve restore today.backup --identity backup.key --rehearse
   trine serve restore today.backup --identity backup.key --quiet 10m
 
 If interrupted, run the same command again.")]
@@ -225,6 +226,9 @@ impl BackUpServer {
 
 impl RestoreServer {
     fn run(self, call: &Call) -> Result<Exit, Failure> {
+        if self.restore.rehearse {
+            return restore::rehearsal::of_server(&self.restore, call);
+        }
         let dir = self.dir.resolve()?;
         let opened = self.restore.read(call)?;
         let (state, _lock) = dir.begin_restore(&opened.backup, &opened.keys)?;

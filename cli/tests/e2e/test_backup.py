@@ -38,6 +38,13 @@ def back_up(site, *args, recipient="cluster/backup.pub"):
     return site.json("cluster", "backup", *args, "--recipient", recipient)
 
 
+def rehearse(site, *args, code=0):
+    """How many containers a restore would have, and what its only license would lack."""
+    result = site.json(*RESTORE, "--rehearse", *args, code=code)
+    (license,) = result["licenses"]
+    return result["containers"], license["reason"]
+
+
 def last_backup(site, host):
     with urlopen(f"http://{host}:{site.port + 2}/metrics") as page:
         text = page.read().decode()
@@ -102,6 +109,7 @@ def test_one_file_and_its_key_restore_on_new_hosts(site):
     survivor = next(f"127.0.0.1{node[-1]}" for node in NODES if node != leader)
     assert time.time() - last_backup(site, survivor) < 3600
     assert back_up(site, "two.backup")["included"]["containers"] == 2
+    assert rehearse(site, "two.backup") == (2, "SHARES_MISSING")
     for node in NODES:
         cluster.kill(node)
     kept = contents(other.parent)
@@ -131,6 +139,9 @@ def test_one_file_and_its_key_restore_on_new_hosts(site):
     # Reports must not take the time between backup and restore for a time without use.
     assert site.json("usage", "--by=product")["incomplete_before_ms"]
     assert back_up(site, "next.backup")["included"]["plan"]
+    assert (
+        rehearse(site, "next.backup") == rehearse(site, "next.backup", "--dir=cluster") == (3, None)
+    )
 
     # The containers are bound to the new hosts, as they were to the old ones.
     shutil.copytree(site.home / "node-1", site.home / "copy")
@@ -142,6 +153,7 @@ def test_one_file_and_its_key_restore_on_new_hosts(site):
 def test_the_survivor_of_a_replacement_and_a_rotation_is_restored(site):
     cluster = form(site)
     shutil.copytree(site.dir, site.home / "old", symlinks=True)
+    back_up(site, "first")
     cluster.kill("node-3")
     eventually(lambda: cluster.alive() == [1, 2])
     replace = ("cluster", "replace", 3, "--with", "127.0.0.14", "--repair-shares")
@@ -150,6 +162,11 @@ def test_the_survivor_of_a_replacement_and_a_rotation_is_restored(site):
     site.run(*replace)
     eventually(lambda: cluster.alive() == [1, 2, 4])
     assert back_up(site, "nightly")["included"]["containers"] == 3
+    assert rehearse(site, "nightly", "--dir=cluster") == (3, None)
+    # The backup has the plan of node-1, whose new bundle is not installed yet.
+    assert "--nodes" in site.error(*RESTORE, "nightly", "--rehearse")["message"]
+    assert rehearse(site, "nightly", "--nodes=127.0.0.31,127.0.0.32,127.0.0.34") == (3, None)
+    assert rehearse(site, "first", "--dir=cluster") == (2, "SHARES_MISSING")
     site.run("cluster", "rotate-ca", "--wait=0s", code=4)
     nodes = ("node-1", "node-2", "node-4")
     for node in nodes:
@@ -169,6 +186,11 @@ def test_the_survivor_of_a_replacement_and_a_rotation_is_restored(site):
     restore = (*RESTORE, "last", "--containers-from=nightly")
     assert cluster.refuses(*RESTORE[1:], "last", "--dir=cluster")["reason"] == "SHARES_MISSING"
     assert site.error(*restore, "--dir=old")["reason"] == "PLAN_STALE"
+    assert site.error(*restore, "--dir=old", "--rehearse")["reason"] == "PLAN_STALE"
+    assert rehearse(site, "last", code=3) == (1, "SHARES_MISSING")
+    # The only plan in these backups is from before the rotation.
+    assert site.error(*restore, "--rehearse")["reason"] == "PLAN_STALE"
+    assert rehearse(site, "last", "--containers-from=nightly", "--dir=cluster") == (3, None)
     restore += ("--dir=cluster", "--nodes=127.0.0.11,127.0.0.32,127.0.0.34")
     site.run(*restore, "--wait=0s", code=4)
 
@@ -253,6 +275,18 @@ def test_a_single_server_keeps_its_latest_backups_and_can_be_saved_from_its_disk
     first = site.json(*command, "backups", "--keep=1", "--ledger-only")
     latest = site.json(*command, "backups", "--keep=1")
     assert (first["included"]["history"], latest["removed"]) == (False, [first["file"]])
+    # A server without licenses would not serve.
+    rehearsal = (
+        "serve",
+        "restore",
+        latest["file"],
+        "--dir",
+        folder,
+        "--identity=key",
+        "--rehearse",
+    )
+    result = site.json(*rehearsal, code=3)
+    assert (result["containers"], result["licenses"]) == (3, [])
     server.terminate()
     server.wait()
     site.run(*command, "saved", "--from-data", folder / "node-1")

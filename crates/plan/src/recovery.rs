@@ -107,10 +107,18 @@ impl PlanDir<'_> {
         copy: &str,
         decrypt: impl FnOnce(&[u8]) -> Result<Vec<u8>, Failure>,
     ) -> Result<(), Failure> {
-        let damaged = || Failure::refused("BACKUP_REFUSED", "the plan in the backup is damaged");
         let encrypted = copy.lines().nth(1).and_then(|line| hex::decode(line).ok());
-        let archive = decrypt(&encrypted.ok_or_else(damaged)?)?;
-        for entry in tar::Archive::new(&archive[..]).entries().map_err(|_| damaged())? {
+        self.extract(&decrypt(&encrypted.ok_or_else(damaged)?)?)
+    }
+
+    /// Copies this plan's sources, which include its keys, into a new directory.
+    #[doc(hidden)]
+    pub fn copy_to(self, other: PlanDir<'_>) -> Result<(), Failure> {
+        other.extract(&self.archive(|_| true)?)
+    }
+
+    fn extract(self, archive: &[u8]) -> Result<(), Failure> {
+        for entry in tar::Archive::new(archive).entries().map_err(|_| damaged())? {
             let entry = entry.map_err(|_| damaged())?;
             let name = entry.path().map_err(|_| damaged())?.into_owned();
             let is_inside = name.components().all(|part| matches!(part, Component::Normal(_)));
@@ -125,6 +133,10 @@ impl PlanDir<'_> {
         }
         Ok(())
     }
+}
+
+fn damaged() -> Failure {
+    Failure::refused("BACKUP_REFUSED", "the plan in the backup is damaged")
 }
 
 /// The keys in a file of the age format.

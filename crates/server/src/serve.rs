@@ -205,6 +205,16 @@ pub async fn while_restoring<T>(
     restored.ok_or_else(|| Failure::failed("the server stopped during the restore"))
 }
 
+/// The clock and the randomness of this process. Nodes notice renewed files by themselves.
+#[doc(hidden)]
+pub fn machine() -> Machine {
+    Machine {
+        clock: Arc::new(SystemClock),
+        entropy: Arc::new(SystemEntropy),
+        reload: Arc::default(),
+    }
+}
+
 /// Runs the nodes, and `work` once they listen. `None` if they were replaced before it ended.
 async fn run_nodes<T>(
     dir: &ServerDir,
@@ -219,14 +229,12 @@ async fn run_nodes<T>(
     configs.iter_mut().for_each(|config| config.limits.connections = connections);
     let listening = CancellationToken::new();
     let nodes = Nodes { configs, extras, health, listening: listening.clone(), growing };
-    // The nodes notice renewed files by themselves.
-    let (clock, entropy, reload) = (Arc::new(SystemClock), Arc::new(SystemEntropy), Arc::default());
     let mut outcome = None;
     let working = async {
         listening.cancelled().await;
         outcome = Some(async { work(dir.write_context(state)?).await }.await);
     };
-    let ended = Box::pin(single::run(nodes, Machine { clock, entropy, reload }, working)).await;
+    let ended = Box::pin(single::run(nodes, machine(), working)).await;
     ended.map_err(|error| with_remedy(failure_of(error)))?;
     outcome.transpose()
 }

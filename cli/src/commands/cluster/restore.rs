@@ -2,6 +2,7 @@
 
 mod history;
 mod planned;
+pub(crate) mod rehearsal;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -11,7 +12,7 @@ use admin::connection::Connection;
 use admin::context::{Purpose, Target};
 use admin::summary;
 use admin::terminal::Tone;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use common::dates::{parse_duration, show_date, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
@@ -57,20 +58,26 @@ const PARTS_AT_ONCE: usize = 8;
 ///
 /// Never restore a single node of a running cluster; use `trine cluster replace`.
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("unpacks").args(["dir", "rehearse"]).multiple(true)))]
 #[command(after_help = "\
 Examples:
+  trine cluster restore today.backup --identity backup.key --rehearse
   trine cluster restore today.backup --identity backup.key --dir cluster --nodes m1,m2,m3
   trine --host node1,node2,node3 cluster restore today.backup --identity backup.key --quiet 10m
 
 If interrupted, run the same command again to resume or to see the result.")]
 pub(super) struct RestoreCluster {
     #[command(flatten)]
-    restore: Restore,
+    pub(super) restore: Restore,
     #[command(flatten)]
     planned: planned::Planned,
 }
 
 impl RestoreCluster {
+    pub(super) fn rehearse(&self, call: &Call) -> Result<Exit, Failure> {
+        rehearsal::of_cluster(&self.restore, &self.planned, call)
+    }
+
     pub(super) async fn run(self, call: &Call) -> Result<Exit, Failure> {
         let Self { restore, planned } = self;
         let restored = match &planned.dir {
@@ -90,6 +97,12 @@ impl RestoreCluster {
 pub(crate) struct Restore {
     /// Backup file
     file: PathBuf,
+    /// Restore into memory only, and report which licenses would serve
+    ///
+    /// This is safe while production runs: it contacts no server, opens no port and changes no
+    /// file. It exits with 3 if a license would be lost, or none would serve.
+    #[arg(long)]
+    pub(crate) rehearse: bool,
     /// Freeze grants for this long; use the longest TTL that any application requests [default:
     /// 24h]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
@@ -149,7 +162,7 @@ impl Restore {
                 .next("give 24h or less, or leave it out"));
         }
         let opened = self.opening.read(&self.file)?;
-        if self.quiet.is_none() && !self.yes {
+        if self.quiet.is_none() && !self.yes && !self.rehearse {
             confirm(call, &opened.backup)?;
         }
         Ok(opened)
@@ -161,26 +174,34 @@ impl Restore {
         mut target: Target,
         opened: &Opened,
     ) -> Result<Restored, Failure> {
-        let backup = &opened.backup;
-        let history = opened.history.as_ref().filter(|_| backup.ledger.level() >= Level::THREE);
         // Balancers lead to whoever leads, and nobody does yet.
         target.hosts = nodes(&target, call);
-        let connection = Connection::patient(target, ANSWER_MAX).await?;
-        check_containers(&connection, opened.charter()).await?;
+        self.apply_over(call, &Connection::patient(target, ANSWER_MAX).await?, opened).await
+    }
+
+    async fn apply_over(
+        &self,
+        call: &Call,
+        connection: &Connection,
+        opened: &Opened,
+    ) -> Result<Restored, Failure> {
+        let backup = &opened.backup;
+        let history = opened.history.as_ref().filter(|_| backup.ledger.level() >= Level::THREE);
+        check_containers(connection, opened.charter()).await?;
         let request = self.request(&backup.header);
-        let already = match begin(&connection, request).await {
+        let already = match begin(connection, request).await {
             Ok(begun) => {
-                hand_over(&connection, call, backup, &begun).await?;
+                hand_over(connection, call, backup, &begun).await?;
                 if let Some(reach) = history {
-                    history::send(&connection, call, opened, reach).await?;
+                    history::send(connection, call, opened, reach).await?;
                 }
-                finish(&connection, backup.header.digest).await?;
+                finish(connection, backup.header.digest).await?;
                 false
             }
             // Interrupted after its end: what it would have said is said now.
             Err(refused)
                 if refused.reason() == Reason::RestoreRefused.as_str()
-                    && is_restored(&connection, backup).await =>
+                    && is_restored(connection, backup).await =>
             {
                 true
             }
@@ -188,21 +209,21 @@ impl Restore {
         };
         let afterwards = |failure: Failure| failure.after("the cluster is restored");
         if let Some(reach) = history {
-            history::wait(&connection, reach).await.map_err(afterwards)?;
+            history::wait(connection, reach).await.map_err(afterwards)?;
         } else if opened.history.is_some() {
             call.console.progress(
                 "warning: below feature level 3 the usage history is not restored; write it to a \
                  file with `trine cluster backup --verify FILE --unpack DIR`",
             );
         }
-        let restored = self.restored(&connection, backup).await.map_err(afterwards)?;
+        let restored = self.restored(connection, backup).await.map_err(afterwards)?;
         Ok(Restored { already, history: history.is_some(), ..restored })
     }
 
     fn request(&self, header: &Header) -> v1::BeginRestoreRequest {
         v1::BeginRestoreRequest {
             front: header.encode(),
-            quiet_ms: self.quiet.map_or(Ttl::MILLIS_MAX, |quiet| {
+            quiet_ms: self.quiet.filter(|_| !self.rehearse).map_or(Ttl::MILLIS_MAX, |quiet| {
                 u64::try_from(quiet.as_millis()).unwrap_or(u64::MAX)
             }),
             epoch: self.epoch,

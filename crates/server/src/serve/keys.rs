@@ -35,6 +35,18 @@ impl Keys {
         (!self.0.is_empty()).then(|| self.0.keys().filter(|name| name.ends_with(PORTABLE)).count())
     }
 
+    /// A node's container, if it opens on any machine.
+    #[doc(hidden)]
+    pub fn container(&self, node: u64) -> Option<&[u8]> {
+        self.file(&format!("node-{node}/{PORTABLE}"))
+    }
+
+    /// A file by its path in the server's directory.
+    #[doc(hidden)]
+    pub fn file(&self, path: &str) -> Option<&[u8]> {
+        self.0.get(path).map(Vec::as_slice)
+    }
+
     pub fn encode(&self) -> Result<Vec<u8>, Failure> {
         if self.0.is_empty() {
             return Ok(Vec::new());
@@ -171,7 +183,7 @@ impl ServerDir {
         let (mut unusable, mut failed) = (Vec::new(), None);
         let (configs, extras) = self.configs(&state)?;
         for config in configs {
-            if let Some(container) = keys.0.get(&format!("{}/{PORTABLE}", config.id)) {
+            if let Some(container) = keys.container(config.id.0) {
                 files::private_dir("directory", &config.data)?;
                 let sealed =
                     node::host::seal_here(&config, &extras, container, Arc::new(SystemEntropy));

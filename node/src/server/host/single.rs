@@ -4,6 +4,7 @@
 //! that leads, as it would through a balancer.
 
 mod group;
+mod isolated;
 mod links;
 
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 pub use self::group::Group;
+pub use self::isolated::Isolated;
 use self::links::PeerQueue;
 use super::{
     HostError, Machine, Prepared, account_verifier, bind, client_threads, health_listener,

@@ -25,6 +25,10 @@ impl Containers {
         self.0.get(&node)
     }
 
+    pub(crate) fn take(&mut self, node: u64) -> Option<Container> {
+        self.0.remove(&node)
+    }
+
     pub(super) fn count(&self) -> usize {
         self.0.len()
     }

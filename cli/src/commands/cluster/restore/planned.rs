@@ -1,5 +1,6 @@
 //! `trine cluster restore --dir`: from a backup to bundles to a restored cluster.
 
+use std::env::temp_dir;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use futures_util::future::join_all;
 use plan::{Forming, PlanDir, if_unreachable, not_ready, retry};
+use trine_client::Reason;
 
 use super::super::backup::contents::Opened;
 use super::super::backup::unpack::Containers;
@@ -27,10 +29,10 @@ pub(super) struct Planned {
     #[arg(long, value_name = "DIR")]
     pub(super) dir: Option<PathBuf>,
     /// Three new hosts, in the order of the nodes' ids [default: the plan's]
-    #[arg(long, value_name = "HOSTS", value_delimiter = ',', requires = "dir")]
+    #[arg(long, value_name = "HOSTS", value_delimiter = ',', requires = "unpacks")]
     nodes: Option<Vec<String>>,
     /// Also take containers and the plan from this earlier backup
-    #[arg(long, value_name = "FILE", requires = "dir")]
+    #[arg(long, value_name = "FILE", requires = "unpacks")]
     containers_from: Option<PathBuf>,
     /// Go on with fewer than two containers in the backup; hosts keep their own, if they have any
     #[arg(long, requires = "dir")]
@@ -51,31 +53,10 @@ impl Planned {
             return Err(Failure::usage("--dir and --host exclude each other")
                 .next("name new hosts with --nodes"));
         }
-        let mut opened = restore.read(call)?;
-        if let Some(file) = &self.containers_from {
-            let earlier = Opened::read(file, restore.opening.key()?)?;
-            if earlier.header.cluster != opened.header.cluster {
-                let message = format!("{} is a backup of another cluster", file.display());
-                return Err(Failure::refused("OTHER_CLUSTER", message));
-            }
-            opened.secrets.containers.extend(earlier.secrets.containers);
-            opened.secrets.plan = opened.secrets.plan.take().or(earlier.secrets.plan);
-        }
-        let (plan, key) = (PlanDir(dir), restore.opening.recovery_key());
-        let containers = opened.containers(key.as_ref())?;
+        let (opened, containers) = self.read(restore, call)?;
+        let plan = PlanDir(dir);
         if !plan.exists() {
-            let copy = opened.secrets.plan.as_deref().ok_or_else(|| {
-                Failure::usage(format!("neither {} nor the backup holds a plan", dir.display()))
-                    .next("name the plan with --dir, or an earlier backup with --containers-from")
-            })?;
-            let decrypt = |bytes: &[u8]| {
-                let plain = key.as_ref().map(|key| key.decrypt(bytes)).transpose()?.flatten();
-                plain.map(|plain| plain.to_vec()).ok_or_else(|| {
-                    Failure::refused("WRONG_KEY", "the plan in the backup has another key")
-                        .next("give it with --recovery-key")
-                })
-            };
-            plan.recreate(copy, decrypt, |draft| {
+            recreate(plan, dir, restore, &opened, |draft| {
                 self.check(draft, &opened, &containers).map(drop)
             })?;
             call.console.progress(format_args!(
@@ -100,6 +81,61 @@ impl Planned {
         let restored = restore.apply(call, plan.target()?, &opened).await?;
         plan.end_restore()?;
         Ok(restored)
+    }
+
+    /// Reads the backup, and decrypts its containers and those of `--containers-from`.
+    pub(super) fn read(
+        &self,
+        restore: &Restore,
+        call: &Call,
+    ) -> Result<(Opened, Containers), Failure> {
+        let mut opened = restore.read(call)?;
+        if let Some(file) = &self.containers_from {
+            let earlier = Opened::read(file, restore.opening.key()?)?;
+            if earlier.header.cluster != opened.header.cluster {
+                let message = format!("{} is a backup of another cluster", file.display());
+                return Err(Failure::refused("OTHER_CLUSTER", message));
+            }
+            opened.secrets.containers.extend(earlier.secrets.containers);
+            opened.secrets.plan = opened.secrets.plan.take().or(earlier.secrets.plan);
+        }
+        let containers = opened.containers(restore.opening.recovery_key().as_ref())?;
+        Ok((opened, containers))
+    }
+
+    /// Writes the bundles from a copy of the plan, and deletes that. Gives the ids of the nodes
+    /// to restore, and what an external CA would have to sign.
+    pub(super) fn rehearse(
+        &self,
+        restore: &Restore,
+        opened: &Opened,
+        call: &Call,
+    ) -> Result<([u64; 3], Vec<String>), Failure> {
+        // The copy has the CA's key, so it stays in memory where the system allows that.
+        let scratch = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+        let scratch = scratch.map_err(|it| Failure::writing("directory", &temp_dir(), &it))?;
+        let path = scratch.path().join("plan");
+        let (copy, charter, now) = (PlanDir(&path), opened.charter(), call.world.wall_time());
+        let dir = self.dir.as_deref().unwrap_or(Path::new("PLAN"));
+        if self.dir.is_some() && PlanDir(dir).exists() {
+            PlanDir(dir).check_against(charter)?;
+            PlanDir(dir).copy_to(copy)?;
+        } else {
+            recreate(copy, dir, restore, opened, |draft| draft.check_against(charter))?;
+        }
+        let mut ids = copy.restored_ids(charter)?;
+        ids.sort_unstable();
+        let planned = copy.relocate(ids, charter.act.0, self.nodes.as_deref(), now);
+        let requests = planned.and_then(|planned| match planned.requests.is_empty() {
+            true => admin::enroll::open_enroller(&copy.pki(), now).map(|_| Vec::new()),
+            false => Ok(planned.requests),
+        });
+        let requests = requests.map_err(|failure| {
+            let why = failure.to_string().replace(&*path.to_string_lossy(), &dir.to_string_lossy());
+            Failure::refused(Reason::RestoreRefused.as_str(), why).during("the plan is unusable")
+        })?;
+        let names = requests.iter().filter_map(|it| it.request.file_stem());
+        Ok((ids, names.map(|name| name.display().to_string()).collect()))
     }
 
     /// Gives the ids of the nodes to restore.
@@ -169,6 +205,29 @@ impl Planned {
             result => result.map(drop).map_err(if_unreachable(next)),
         }
     }
+}
+
+/// Creates `plan` from the backup's copy, because `missing` holds none.
+fn recreate(
+    plan: PlanDir<'_>,
+    missing: &Path,
+    restore: &Restore,
+    opened: &Opened,
+    check: impl FnOnce(PlanDir<'_>) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let copy = opened.secrets.plan.as_deref().ok_or_else(|| {
+        Failure::usage(format!("neither {} nor the backup holds a plan", missing.display()))
+            .next("name the plan with --dir, or an earlier backup with --containers-from")
+    })?;
+    let decrypt = |bytes: &[u8]| {
+        let key = restore.opening.recovery_key();
+        let plain = key.map(|key| key.decrypt(bytes)).transpose()?.flatten();
+        plain.map(|plain| plain.to_vec()).ok_or_else(|| {
+            Failure::refused("WRONG_KEY", "the plan in the backup has another key")
+                .next("give it with --recovery-key")
+        })
+    };
+    plan.recreate(copy, decrypt, check)
 }
 
 /// The nodes that belong to a formed cluster. Before a restore has begun, so does one that

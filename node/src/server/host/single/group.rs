@@ -33,6 +33,8 @@ pub struct Group {
     router: Router,
     failures: Failures,
     accounts: Option<Arc<service_accounts::Verifier>>,
+    /// Only a rehearsal sets this. It has no listener, so it may stand in for a cluster.
+    hosting: Option<Hosting>,
 }
 
 struct Member {
@@ -45,6 +47,10 @@ struct Member {
 impl Group {
     pub(super) fn new(accounts: Option<Arc<service_accounts::Verifier>>) -> Self {
         Self { accounts, ..Self::default() }
+    }
+
+    pub(super) fn hosted_as(hosting: Hosting) -> Self {
+        Self { hosting: Some(hosting), ..Self::default() }
     }
 
     /// Adds a node, and returns the queue for its connections from other machines' nodes.
@@ -72,7 +78,7 @@ impl Group {
         once_listening: impl Future<Output = ()>,
         shutdown: impl Future<Output = ()>,
     ) -> Result<(), HostError> {
-        let Self { members, router, mut failures, accounts } = self;
+        let Self { members, router, mut failures, accounts, hosting } = self;
         let running = Running::default();
         let (mut to_clients, mut to_health) = (BTreeMap::new(), BTreeMap::new());
         let mut stops = BTreeMap::new();
@@ -94,7 +100,7 @@ impl Group {
             });
             let additions = Additions {
                 accounts: accounts.clone(),
-                hosting: Hosting::Server,
+                hosting: hosting.unwrap_or(Hosting::Server),
                 ..Default::default()
             };
             let stop = stops.entry(id).or_insert_with(CancellationToken::new).clone();

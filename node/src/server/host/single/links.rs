@@ -15,7 +15,7 @@ use crate::peer::pool::{Dial, Dialing, Stream};
 /// Connections that a node has yet to accept.
 const BACKLOG: usize = 64;
 /// Bytes in flight in each direction between two nodes.
-const BUFFER_BYTES: usize = 256 << 10;
+pub(super) const BUFFER_BYTES: usize = 256 << 10;
 
 /// Takes connections for one listener of one node.
 pub(super) type Queue<S> = mpsc::Sender<Connection<S>>;
