@@ -36,7 +36,12 @@ class Chart(Release):
             for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
                 pod.wait_for(probe)
 
+    def stop(self) -> None:
+        for pod in (self.app, self.bootstrap, self.console, *self.balancers, *self.nodes):
+            pod.stop()
+
     def find_pods(self):
+        # The ninth is the rollout pod, which test_scheduling.py runs.
         self.all = self.pods(9)
         self.nodes, self.balancers, [self.console], [self.bootstrap], [self.app] = (
             [pod for pod in self.all if pod.labels.get("app.kubernetes.io/component") == component]

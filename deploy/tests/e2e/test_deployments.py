@@ -223,7 +223,7 @@ def test_an_upgrade_keeps_secrets_and_pods_and_reloads_the_allow_list(site, char
     create_secrets(site, "-n", "licensing")
     refused = create_secrets(site, "-n", "licensing", "--dir=elsewhere", code=2)
     assert "was not made from elsewhere" in refused.stderr
-    chart.upgrade("--set=serviceAccounts.allow.licensing/*=any,node.resources.limits.memory=2Gi")
+    chart.upgrade("--set=serviceAccounts.allow.licensing/*=any")
     eventually(lambda: chart.rest(token)[0] == 200)
     chart.bootstrap.main.complete()
     chart.upgrade()
@@ -393,8 +393,7 @@ def test_a_release_is_migrated_and_gets_a_new_node(own_chart):
 
 def check_existing_volumes_open_under_new_host_names(site, chart):
     """As in a migration from plain manifests. Replaces the release."""
-    for pod in chart.all:
-        pod.stop()
+    chart.stop()
     site.run("helm", "-n", "licensing", "uninstall", "trine")
     eventually(lambda: not chart.get("pods"))
     chart.name = "new"
