@@ -13,6 +13,7 @@ mod cluster;
 #[path = "../online/findings.rs"]
 mod findings;
 mod load;
+mod mixed;
 mod released;
 mod rolling;
 mod stored;

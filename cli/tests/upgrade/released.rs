@@ -12,7 +12,10 @@ use crate::caller::{Caller, eventually};
 use crate::cluster::{Cluster, prepared_on};
 
 /// Each release's version and highest feature level.
-const RELEASES: [(&str, u16); 3] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3)];
+const RELEASES: [(&str, u16); 4] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4)];
+
+/// The line of `node.toml` that makes the nodes of [`cluster`] take snapshots often.
+pub(crate) const SNAPSHOT_OFTEN: &str = "snapshot_every = 100\n";
 
 static RELEASE: LazyLock<(&str, u16)> = LazyLock::new(|| {
     let output = Command::new(program()).arg("--version").output().expect("the release runs");
@@ -58,8 +61,8 @@ pub(crate) fn cluster() -> Cluster {
     for node in Server::NODES {
         let path = servers.layout().config(node);
         let text = fs::read_to_string(&path).expect("its configuration");
-        let often = "[storage]\nsnapshot_every = 100\nlog_kept = 10\n";
-        fs::write(&path, text.replace("[storage]\n", often)).expect("written back");
+        let often = format!("[storage]\n{SNAPSHOT_OFTEN}log_kept = 10\n");
+        fs::write(&path, text.replace("[storage]\n", &often)).expect("written back");
     }
     servers.use_program(program());
     Cluster::start(servers, Some(dir))

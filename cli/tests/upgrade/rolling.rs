@@ -14,7 +14,7 @@ use crate::load::Load;
 use crate::released;
 
 /// Drains a server and starts it again with another build.
-fn replace_build(cluster: &Cluster, server: Server, program: PathBuf) {
+pub(crate) fn replace_build(cluster: &Cluster, server: Server, program: PathBuf) {
     let mut servers = cluster.servers();
     cluster.block_on(async {
         servers.stop(server).await.expect("it drains");
