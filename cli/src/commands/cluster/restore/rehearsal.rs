@@ -170,7 +170,11 @@ async fn rehearse(
         Isolated::new(containers, opened.charter().act, hosting, server::serve::machine());
     let (nodes, running) = started.map_err(Failure::failed)?;
     let restoring = async {
-        let restored = restore.apply_over(call, &connect(&nodes).await?, opened).await?;
+        // On a busy machine the first election may time out. An operator would run it again.
+        let connection = connect(&nodes).await?;
+        let apply = async || restore.apply_over(call, &connection, opened).await;
+        let waiting = |why: &str| call.console.progress(format_args!("waiting: {why}"));
+        let restored = plan::retry(2 * STALL_MAX, apply, waiting).await?;
         let licenses = settled(&nodes, &opened.backup.ledger, hosting, call).await?;
         Ok(Report {
             would_serve: licenses.iter().any(|it| it.would_serve)
