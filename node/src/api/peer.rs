@@ -148,8 +148,7 @@ impl PeerDoor {
         request: Request<Packed>,
     ) -> Result<(VoteRequest<TypeConfig>, Promises), Status> {
         let (candidacy, promises) = self.message(request, |it: &Candidacy| &it.vote).await?;
-        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await;
-        let own = own.map_err(|stopped| Status::unavailable(stopped.to_string()))?;
+        let own = self.log.vote().unwrap_or_else(|| Vote::new(0, 0));
         Ok((candidacy.into_request(own), promises))
     }
 

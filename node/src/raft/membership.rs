@@ -109,17 +109,12 @@ pub(crate) async fn follow_membership(raft: Raft, peers: Peers) {
     let mut metrics = raft.server_metrics();
     let mut known = None;
     loop {
-        let found = {
-            let metrics = metrics.borrow_watched();
-            let membership = &metrics.membership_config;
-            let nodes = membership.membership().nodes();
-            let nodes: Vec<_> = nodes.map(|(id, found)| (*id, found.peer.clone())).collect();
-            (*membership.log_id(), nodes)
-        };
+        // A follower's metrics change with every message of its leader.
+        let membership = metrics.borrow_watched().membership_config.clone();
         // Without members Raft is not formed, and the configuration stands.
-        if !found.1.is_empty() && known.as_ref() != Some(&found) {
-            peers.know(found.1.clone());
-            known = Some(found);
+        if membership.nodes().next().is_some() && known.as_ref() != Some(&membership) {
+            peers.know(membership.nodes().map(|(id, found)| (*id, found.peer.clone())));
+            known = Some(membership);
         }
         or_never(metrics.changed()).await;
     }

@@ -443,7 +443,7 @@ impl Service {
 
     /// The elections that this node hears of.
     pub(crate) fn elections(&self) -> Elections {
-        Elections(self.inner.raft.server_metrics())
+        Elections { metrics: self.inner.raft.server_metrics(), last: None }
     }
 
     /// The leader, for a node that may speak to it in its own name.
@@ -456,11 +456,25 @@ impl Service {
 }
 
 /// Tells when somebody was elected, or stands.
-pub(crate) struct Elections(WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>);
+pub(crate) struct Elections {
+    metrics: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
+    last: Option<(Vote, ServerState, Option<u64>)>,
+}
 
 impl Elections {
+    /// The first call resolves at once.
     pub(crate) async fn next(&mut self) {
-        or_never(self.0.changed()).await;
+        // A follower's metrics also change with every message of its leader.
+        loop {
+            let now = {
+                let metrics = self.metrics.borrow_watched();
+                (metrics.vote, metrics.state, metrics.current_leader)
+            };
+            if self.last.replace(now) != Some(now) {
+                return;
+            }
+            or_never(self.metrics.changed()).await;
+        }
     }
 }
 

@@ -134,8 +134,8 @@ impl NodeStatus {
         // Requests and share heartbeats travel on connections that the followers open.
         let (is_linked, unlinked) = match role {
             RaftRole::Leader => (
-                metrics.membership_config.voter_ids().any(|node| links.to(node).inbound),
-                "no other node can dial this leader",
+                metrics.membership_config.voter_ids().any(|node| links.to(node).is_two_way()),
+                "no follower has a two-way link to this leader",
             ),
             _ => (
                 metrics.current_leader.is_some_and(|leader| links.to(leader).outbound),

@@ -39,7 +39,7 @@ pub(crate) async fn part_ended(background: &mut JoinSet<Result<(), JoinError>>) 
 }
 
 pub(crate) async fn raft_stopped(raft: &Raft) -> String {
-    // These change seldom, and end with Raft's core.
+    // These end with Raft's core.
     let mut metrics = raft.server_metrics();
     while metrics.changed().await.is_ok() {}
     let metrics = raft.metrics();

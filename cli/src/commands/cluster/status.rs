@@ -218,7 +218,7 @@ impl Status {
                     .next("form a new one with `trine --host NODE cluster init`; or, to restore a backup, `trine --host NODE,NODE,NODE cluster restore FILE` without `init`"));
             }
         };
-        let mut words = Vec::new();
+        let (mut words, mut confirmed) = (Vec::new(), None);
         if status.as_ref().is_err_and(|error| connection.unread(error).exit() == Exit::Unreachable)
         {
             words = in_own_words(&connection, &nodes).await;
@@ -228,6 +228,14 @@ impl Status {
             {
                 call.console.progress("Warning: the nodes answer, but not through the balancers; run `trine cluster doctor`");
                 (connection, status) = (direct, Ok(found));
+            } else {
+                let answering = words.iter().filter(|(_, said)| said.is_ok());
+                let addresses = answering.map(|(address, _)| address.clone()).collect();
+                confirmed = quorum::confirm(&connection, addresses).await;
+                // The first call may have met an election.
+                if confirmed.is_some() {
+                    status = read(&connection).await;
+                }
             }
         }
         match status {
@@ -241,9 +249,6 @@ impl Status {
                 if failure.exit() != Exit::Unreachable {
                     return Err(failure);
                 }
-                let answering = words.iter().filter(|(_, said)| said.is_ok());
-                let addresses = answering.map(|(address, _)| address.clone()).collect();
-                let confirmed = quorum::confirm(&connection, addresses).await;
                 let mut report = Report::pieces(words, &error);
                 if let Some(problem) = confirmed {
                     (report.quorum, report.problem) = (true, Some(problem.message));

@@ -31,7 +31,7 @@ pub async fn gather(
     if let Some(bypass) = &bypass {
         cluster = status(bypass).await;
     }
-    let (mut cluster, validity) = match cluster {
+    let (mut cluster, mut validity) = match cluster {
         Ok((status, validity)) => (Ok(status), validity),
         // A node that names a leader does not prove a quorum.
         Err(problem) if problem.reason == Reason::NotLeader => {
@@ -97,7 +97,12 @@ pub async fn gather(
         let answering = nodes.iter().chain(&doors).filter(|it| it.answer.is_ok());
         let addresses = answering.map(|it| it.address.clone()).collect();
         if let Some(unreachable) = quorum::confirm(connection, addresses).await {
-            *problem = unreachable;
+            // The first call may have met an election or an overload.
+            match status(bypass.as_ref().unwrap_or(connection)).await {
+                Ok(found) => (cluster, validity) = (Ok(found.0), found.1),
+                Err(again) if again.reason == Reason::Overloaded => *problem = again,
+                Err(_) => *problem = unreachable,
+            }
         }
     }
     Observations { cluster, validity, nodes, doors, balancers, revoked }
