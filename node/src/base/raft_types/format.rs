@@ -129,6 +129,8 @@ pub(crate) struct SnapshotMetaFormat {
     membership_since: Option<LogId>,
     #[serde(with = "format")]
     membership: Membership,
+    /// Always empty. Releases write it, because openraft 0.9 had this field.
+    snapshot_id: String,
 }
 
 impl Encoded for SnapshotMeta {
@@ -140,6 +142,7 @@ impl Encoded for SnapshotMeta {
             last: *last_log_id,
             membership_since: *last_membership.log_id(),
             membership: last_membership.membership().clone(),
+            snapshot_id: String::new(),
         }
     }
 
