@@ -28,7 +28,7 @@ FROM ${FILES} AS files
 
 FROM debian:bookworm-slim
 RUN apt-get update \
- && apt-get install -y --no-install-recommends ca-certificates libstdc++6 tzdata \
+ && apt-get install -y --no-install-recommends ca-certificates libstdc++6 openssl tzdata \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --system --uid 65532 --home-dir /var/lib/trine --create-home trine \
  && install -d -o trine -g trine -m 0700 /var/lib/trine/node

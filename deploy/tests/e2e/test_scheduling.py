@@ -190,6 +190,22 @@ class TestRollout:
         after = uids(roll(pool))
         assert [it for it in "123" if before[it] != after[it]] == ["1"]
 
+    def test_a_restarting_node_does_not_get_a_revision_that_fails(self, workers):
+        pool = installed(workers, "abc")
+        before = uids(pool.settle())
+        pool.state = lambda pod: CRASHING if node_id(pod) and image(pod) == "trine:bad" else READY
+        pool.helm("upgrade", "--set=image.tag=bad")
+        with rollout(pool) as log:
+            one_at_a_time(pool, lambda: "ready: trine-node-1\n" in log())
+            pool.state = lambda pod: CRASHING if node_id(pod) in ("1", "2") else READY
+            eventually(lambda: pool.sync() and "ready: trine-node-1 trine-node-2\n" in log(), 60)
+        assert uids(pool.settle())["2"] == before["2"]
+
+    def test_hosted_seats_do_not_remove_a_releases_nodes(self, workers):
+        pool = installed(workers, "abc")
+        with pytest.raises(AssertionError, match="would remove this release's nodes"):
+            pool.helm("upgrade", "--set=external.signInSecret=sign-in")
+
     def test_an_upgrade_repairs_three_crashing_nodes(self, workers):
         pool = workers.add_pool("abc")
         pool.state = lambda pod: CRASHING if node_id(pod) and image(pod) == "trine:bad" else READY

@@ -34,6 +34,16 @@ others_are_ready() { # STATEFULSET
   done
 }
 
+# A node that does not run serves nobody, and the new revision may repair it, unless that
+# revision fails on another node.
+needs_repair() { # STATEFULSET
+  local other
+  for other in "${sets[@]}"; do
+    if is_current "$other" && ! is_running "$other"; then return 1; fi
+  done
+  ! is_running "$1"
+}
+
 evict() { # STATEFULSET
   local answer body
   # The first uid is the pod's own. It keeps a late request from evicting the pod's successor.
@@ -61,8 +71,7 @@ step() {
     [[ $answer == *"$revision"* ]] || { echo "waiting for the update of $set" && return 1; }
   done
   for set in "${sets[@]}"; do
-    # A node that does not run serves nobody, and the new revision may repair it.
-    if ! is_current "$set" && ! is_ending "$set" && { others_are_ready "$set" || ! is_running "$set"; }; then
+    if ! is_current "$set" && ! is_ending "$set" && { others_are_ready "$set" || needs_repair "$set"; }; then
       evict "$set"
       return 1
     fi

@@ -1,3 +1,9 @@
+{{- if and .Values.external.signInSecret (not .Values.external.hosts) }}
+{{- /* Without access to the API server, as in `helm template`, this finds nothing. */}}
+{{- if lookup "v1" "Service" .Release.Namespace (include "trine.name" .) }}
+{{- fail "external.signInSecret would remove this release's nodes: install the applications as a release of their own" }}
+{{- end }}
+{{- end }}
 {{- with .Values.external }}
 {{- if or .hosts .ca }}
 {{- if not .hosts }}{{ fail "external.ca needs external.hosts" }}{{ end }}

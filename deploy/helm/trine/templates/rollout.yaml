@@ -37,6 +37,7 @@ kind: Deployment
 metadata: {{- $metadata | nindent 2 }}
 spec:
   replicas: 1
+  progressDeadlineSeconds: 1800
   strategy: {type: Recreate}
   selector:
     matchLabels: {{- $labels | nindent 6 }}
