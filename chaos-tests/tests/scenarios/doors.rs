@@ -213,20 +213,22 @@ fn a_stale_arp_entry_after_a_split_brain_delays_and_doubles_nothing() {
 }
 
 /// The balancers do not reach the leader, and one follower does not either. Only the
-/// other can hand a request on, and everybody is sent there.
+/// other can hand a request on, and everybody is sent there. Later it leads.
 #[test]
 fn a_follower_that_does_not_hear_its_leader_is_sent_nobody() {
     play(84, async |world| {
         opens(&world, 1).await;
         let leader = world.leader().await;
-        let [deaf, _] = others(leader);
+        let [deaf, linked] = others(leader);
         world.part(leader, deaf);
         world.part_from_balancers(leader);
-        sleep(ms(4_000)).await;
-        assert!(world.leads(leader), "the third node still hears it");
-        for number in 0..6 {
-            let app = world.application_at_the_door(&format!("line-{number}"));
-            app.acquire(PRODUCT).fail_fast().send().await?.release().await?;
+        for (pause, leads) in [(ms(2_000), leader), (ms(3_000), linked)] {
+            sleep(pause).await;
+            for number in 0..6 {
+                let app = world.application_at_the_door(&format!("line-{number}"));
+                app.acquire(PRODUCT).fail_fast().send().await?.release().await?;
+            }
+            assert!(world.leads(leads), "node-{leads} does not lead");
         }
         Ok(())
     });

@@ -150,7 +150,7 @@ fn absent(seen: &Observations, node: &Seen<v1::NodeStatusReply>) -> Option<Findi
             "the other nodes reach it, so it is running: check that {} is its client port and that no firewall blocks this machine",
             node.address
         ),
-        _ => "the other nodes do not reach it either: check that it is running (systemctl status trine-node) and read its log. If it is running, open its client and peer ports. After exit code 6, leave it stopped and follow the instructions in its log; otherwise start it".to_owned(),
+        _ => "the other nodes do not reach it either: check that it is running (systemctl status trine-node) and read its log. After exit code 6, leave it stopped and follow the instructions in its log; otherwise start or restart it. If that does not help, open its client and peer ports".to_owned(),
     };
     Some(Finding::error("NODE_DOWN", about, what, advice))
 }
