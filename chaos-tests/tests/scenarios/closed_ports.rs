@@ -11,6 +11,7 @@ use crate::storm::Holder;
 
 const TTL: Duration = Duration::from_secs(10);
 const RECOVERY_MAX: Duration = Duration::from_secs(5);
+const START_INTERVAL: Duration = Duration::from_millis(100);
 const CLOSURES: [Closure; 2] = [Closure::Drop, Closure::Refuse];
 
 /// The caller and the called node of each link. Node 1 leads at first.
@@ -60,11 +61,24 @@ async fn assert_starts(world: &World, applications: Vec<(String, Client)>) {
     join_all(applications.into_iter().map(start)).await;
 }
 
+/// Starts a program every 100 ms until the service has recovered. A start may wait, but not fail.
+async fn assert_no_start_fails(world: &World, serving: &[u64]) {
+    let applications = applications(world, serving, "meanwhile");
+    let start = async |turn: u32, (name, client): &(String, Client)| {
+        sleep(START_INTERVAL * turn).await;
+        let seat = client.acquire(PRODUCT).send().await;
+        let seat = seat.unwrap_or_else(|it| panic!("start {turn} of {name}: {it}"));
+        seat.release().await.expect("a release");
+    };
+    let turns = (0..).take_while(|turn| START_INTERVAL * *turn < RECOVERY_MAX);
+    join_all(turns.zip(applications.iter().cycle()).map(|(turn, it)| start(turn, it))).await;
+}
+
 /// Closes ports for longer than a TTL, and opens them again.
 fn check(seed: u64, rules: Rules, closure: Closure) {
     println!("{closure:?}: {rules:?}");
     play_coarsely(seed, async move |world| {
-        world.serve_license(20).await;
+        world.serve_license(70).await;
         world.open_doors().await;
         assert!(world.leads(1));
         let serving = serving(&rules);
@@ -75,15 +89,24 @@ fn check(seed: u64, rules: Rules, closure: Closure) {
         }
 
         rules.iter().for_each(|(node, port)| world.close_port(*node, *port, closure));
-        sleep(RECOVERY_MAX).await;
         if serving.is_empty() {
+            // A leader that can dial a follower still serves the clients that reach it.
+            sleep(RECOVERY_MAX).await;
             for node in NODES {
-                assert!(!world.is_ready(node).await, "node-{node} is ready without a pair");
+                let is_ready = world.is_ready(node).await;
+                let client = world.pinned_application(&format!("alone-{node}"), &[node]);
+                let seat = client.acquire(PRODUCT).send().await;
+                assert_eq!(is_ready, seat.is_ok(), "readiness of node-{node}");
             }
         } else {
-            let starts = applications(&world, &serving, "start");
-            let terms = serving.iter().map(|node| world.term(*node)).collect::<Vec<_>>();
-            tokio::join!(assert_starts(&world, starts), sleep(TTL));
+            let recovered = async {
+                sleep(RECOVERY_MAX).await;
+                let terms = serving.iter().map(|node| world.term(*node)).collect::<Vec<_>>();
+                let starts = applications(&world, &serving, "start");
+                tokio::join!(assert_starts(&world, starts), sleep(TTL));
+                terms
+            };
+            let ((), terms) = tokio::join!(assert_no_start_fails(&world, &serving), recovered);
             let stopped = holders.iter().filter(|(_, holder)| holder.was_stopped());
             let stopped: Vec<_> = stopped.map(|(name, _)| name).collect();
             assert!(stopped.is_empty(), "{stopped:?} lost a seat");
@@ -109,6 +132,22 @@ fn a_leader_that_cannot_be_dialed_hands_over() {
     for closure in CLOSURES {
         check(900, rules(&[(2, 1), (3, 1)]), closure);
     }
+}
+
+/// Nobody can take over, because the followers cannot dial each other either.
+#[test]
+fn a_leader_that_nobody_can_dial_serves_its_own_clients() {
+    play_coarsely(902, async move |world| {
+        world.serve_license(20).await;
+        for (node, port) in rules(&[(2, 1), (3, 1), (2, 3), (3, 2)]) {
+            world.close_port(node, port, Closure::Drop);
+        }
+        sleep(TTL).await;
+        assert!(world.is_ready(1).await);
+        assert_starts(&world, vec![("direct".into(), world.pinned_application("direct", &[1]))])
+            .await;
+        Ok(())
+    });
 }
 
 /// Node 3's clients reach no other node, and node 3 cannot forward to node 1.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::command::Command;
 use ledger::time::ClusterTime;
 use license::container::Heartbeat;
 use license::product::{Epoch, NodeId};
@@ -61,7 +60,7 @@ pub(crate) async fn run(
         let signed = shares.container().sign_heartbeat(epoch, heartbeat);
         sent = count;
         // A leader that is gone is not waited for.
-        let logged = service.submit_lazily(Command::Heartbeat(signed));
+        let logged = service.submit_heartbeat(signed);
         match tokio::time::timeout(INTERVAL, logged).await {
             Ok(Ok(reply)) => {
                 let next = Instant::now() + until_next(reply.stamp);

@@ -1,7 +1,7 @@
 //! Which connections between this node and each peer work, by direction.
 //!
-//! A firewall can close one direction alone. Raft needs only the leader's connections, but share
-//! heartbeats and forwarded requests need the followers' too.
+//! A firewall can close one direction alone. Raft needs only the leader's connections, but
+//! forwarded requests need the followers' too.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -14,6 +14,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A direction without a call for this long is closed. One probe may be lost.
 const SILENCE_MAX: Duration = Duration::from_millis(2_500);
+
+/// A follower sends a share heartbeat at least once a second. After this silence, one is missing.
+const RELAY_AFTER: Duration = Duration::from_millis(1_250);
 
 /// The link to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +35,13 @@ impl Link {
 
 /// The last calls to and from each peer.
 #[derive(Default)]
-pub(crate) struct Links(Mutex<BTreeMap<u64, Contact>>);
+pub(crate) struct Links {
+    contacts: Mutex<BTreeMap<u64, Contact>>,
+    /// This node's share heartbeat, until it is logged.
+    unlogged: Mutex<Option<Vec<u8>>>,
+    /// The last share heartbeat that each peer could not send, and whether it was taken.
+    relayed: Mutex<BTreeMap<u64, (Vec<u8>, bool)>>,
+}
 
 #[derive(Clone, Copy, Default)]
 struct Contact {
@@ -72,13 +81,42 @@ impl Links {
         !is_within(self.contact(peer).answered, PROBE_INTERVAL)
     }
 
+    pub(crate) fn set_unlogged(&self, heartbeat: Option<Vec<u8>>) {
+        *lock(&self.unlogged) = heartbeat;
+    }
+
+    pub(crate) fn unlogged(&self) -> Option<Vec<u8>> {
+        lock(&self.unlogged).clone()
+    }
+
+    /// Keeps a heartbeat from an answer of `peer`, unless its own calls arrive.
+    pub(crate) fn offered_by(&self, peer: u64, heartbeat: &[u8]) {
+        let mut relayed = lock(&self.relayed);
+        let is_new = relayed.get(&peer).is_none_or(|(last, _)| last != heartbeat);
+        if is_new && !is_within(self.contact(peer).called, RELAY_AFTER) {
+            relayed.insert(peer, (heartbeat.to_vec(), false));
+        }
+    }
+
+    /// Returns each kept heartbeat once.
+    pub(crate) fn take_relayed(&self) -> Vec<Vec<u8>> {
+        let take = |(heartbeat, is_taken): &mut (Vec<u8>, bool)| {
+            (!std::mem::replace(is_taken, true)).then(|| heartbeat.clone())
+        };
+        lock(&self.relayed).values_mut().filter_map(take).collect()
+    }
+
     fn contact(&self, peer: u64) -> Contact {
         self.contacts().get(&peer).copied().unwrap_or_default()
     }
 
     fn contacts(&self) -> MutexGuard<'_, BTreeMap<u64, Contact>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.contacts)
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn is_within(at: Option<Instant>, span: Duration) -> bool {

@@ -1,15 +1,18 @@
-//! Moves leadership to the node with the most two-way links.
+//! Keeps the service running while a firewall closes peer links.
 //!
-//! Raft keeps a leader whose own connections work, even if no follower can dial it. Such a leader
-//! gets no share heartbeats, and so serves no license. Each follower therefore reports its
-//! two-way links in its answers to heartbeats, and a leader with fewer hands over.
+//! Raft keeps a leader whose own connections work, even if no follower can dial it. Followers
+//! therefore add two things to their answers to that leader:
+//!
+//! - A share heartbeat that is not logged yet, so that the licenses keep serving.
+//! - Their number of two-way links. A leader with fewer hands over, so that all can forward calls.
 
 use std::convert::Infallible;
 use std::time::Duration;
 
+use ledger::command::Command;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{Instant, sleep};
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::leader_transfer::hand_over;
 use super::service::Service;
@@ -17,14 +20,15 @@ use super::{Raft, spawn};
 use crate::peer::links::Links;
 use crate::peer::pool::Peers;
 
-const HEADER: &str = "trine-links";
+const LINKS_HEADER: &str = "trine-links";
+const HEARTBEAT_HEADER: &str = "trine-heartbeat-bin";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long a follower must be better connected. Nodes notice a change at different moments.
 const TRANSFER_DELAY: Duration = Duration::from_millis(1_500);
 
-/// The same for a leader without a two-way link, whose licenses are about to stop.
+/// The same for a leader without a two-way link, to which nobody can forward a call.
 const URGENT_TRANSFER_DELAY: Duration = Duration::from_millis(750);
 
 /// A follower that is better connected than the leader.
@@ -36,7 +40,8 @@ struct Successor {
     needs_index: u64,
 }
 
-/// Probes the peers, and hands over to a better connected follower. Never resolves.
+/// Probes the peers, submits the heartbeats that followers could not send, and hands over to a
+/// better connected follower. Never resolves.
 pub(crate) async fn run(raft: &Raft, service: &Service, peers: &Peers) -> Infallible {
     let mut successor: Option<Successor> = None;
     loop {
@@ -44,6 +49,14 @@ pub(crate) async fn run(raft: &Raft, service: &Service, peers: &Peers) -> Infall
             drop(spawn(peers.clone().probe(peer)));
         }
         sleep(CHECK_INTERVAL).await;
+        for bytes in peers.links().take_relayed() {
+            if let Ok(heartbeat) = postcard::from_bytes(&bytes) {
+                let service = service.clone();
+                drop(spawn(async move {
+                    drop(service.submit_lazily(Command::Heartbeat(heartbeat)).await);
+                }));
+            }
+        }
 
         let Some(node) = better_connected(raft, service, peers.links()) else {
             successor = None;
@@ -93,14 +106,20 @@ fn other_voters(raft: &Raft) -> Vec<u64> {
 }
 
 pub(crate) fn tell_leader(raft: &Raft, links: &Links, answer: &mut MetadataMap) {
-    answer.insert(HEADER, two_way_links(raft, links).into());
+    answer.insert(LINKS_HEADER, two_way_links(raft, links).into());
+    if let Some(heartbeat) = links.unlogged() {
+        answer.insert_bin(HEARTBEAT_HEADER, MetadataValue::from_bytes(&heartbeat));
+    }
 }
 
 pub(super) fn hear_follower(follower: u64, links: &Links, answer: &MetadataMap) {
-    let reported = answer.get(HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    let reported = answer.get(LINKS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
     links.note_two_way(follower, reported.unwrap_or(0));
     if reported.is_none() {
         // Releases before 0.1.4 send no probes, so their silence proves nothing.
         links.called_by(follower);
+    }
+    if let Some(Ok(heartbeat)) = answer.get_bin(HEARTBEAT_HEADER).map(MetadataValue::to_bytes) {
+        links.offered_by(follower, &heartbeat);
     }
 }

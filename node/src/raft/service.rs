@@ -12,6 +12,7 @@ use ledger::Ledger;
 use ledger::command::{Command, LeaseId, LogId, Outcome, Refusal, Reply};
 use ledger::level::Level;
 use ledger::time::ClusterTime;
+use license::container::SignedHeartbeat;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::metrics::RaftServerMetrics;
@@ -189,6 +190,19 @@ impl Service {
             Some(leader) => self.forward(leader, &command, deadline).await,
             None => Err(self.leaderless()),
         }
+    }
+
+    /// Submits this node's share heartbeat. Until it is logged, it also travels in the answers to
+    /// the leader, which may be impossible to dial.
+    pub(crate) async fn submit_heartbeat(
+        &self,
+        heartbeat: SignedHeartbeat,
+    ) -> Result<Reply, NotAnswered> {
+        let links = self.inner.peers.links();
+        links.set_unlogged(postcard::to_allocvec(&heartbeat).ok());
+        self.submit_lazily(Command::Heartbeat(heartbeat))
+            .await
+            .inspect(|_| links.set_unlogged(None))
     }
 
     fn leaderless(&self) -> NotAnswered {

@@ -131,17 +131,9 @@ impl NodeStatus {
             // It may be cut off from the leader alone, which the others still follow.
             _ => (hears_leader, "no contact with the leader"),
         };
-        // Requests and share heartbeats travel on connections that the followers open.
-        let (is_linked, unlinked) = match role {
-            RaftRole::Leader => (
-                metrics.membership_config.voter_ids().any(|node| links.to(node).is_two_way()),
-                "no follower has a two-way link to this leader",
-            ),
-            _ => (
-                metrics.current_leader.is_some_and(|leader| links.to(leader).outbound),
-                "cannot dial the leader",
-            ),
-        };
+        // A follower forwards requests on a connection that it opens.
+        let is_linked = role == RaftRole::Leader
+            || metrics.current_leader.is_some_and(|leader| links.to(leader).outbound);
         let unready = match () {
             () if is_draining => Some("shutting down"),
             () if role == RaftRole::Down => Some("raft has stopped"),
@@ -149,7 +141,7 @@ impl NodeStatus {
             () if !is_formed => Some("the cluster is not formed"),
             () if leader.is_none() => Some("no leader is known"),
             () if !is_confirmed => Some(unconfirmed),
-            () if !is_linked => Some(unlinked),
+            () if !is_linked => Some("cannot dial the leader"),
             () if speeds.are_disks_stuck() => Some("the disks do not finish their syncs"),
             () if role != RaftRole::Leader && speeds.is_to_be_avoided() => Some("short of CPU"),
             () if !catch_up.is_done(applied_index) => Some("catching up with the leader"),
