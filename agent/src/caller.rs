@@ -67,6 +67,11 @@ impl Caller {
     pub(crate) fn scope(&self, this_machine: &str) -> String {
         serde_json::json!([this_machine, self.owner]).to_string()
     }
+
+    /// The same for units. A job may be retried on another machine, and must not pay again.
+    pub(crate) fn scope_of_units(&self) -> String {
+        self.scope("")
+    }
 }
 
 /// Login names by user id, each with the time of its lookup.

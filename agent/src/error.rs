@@ -1,6 +1,7 @@
 //! The agent's own failures, in the form of the cluster's.
 
 use rest::Problem;
+use trine_client::retry::BEHIND_AGENT;
 use trine_client::{CallError, Failure, Outcome, Reason};
 
 pub(crate) fn failure(outcome: Outcome, reason: Reason, message: impl Into<String>) -> Failure {
@@ -17,9 +18,15 @@ pub(crate) fn overall(error: CallError) -> Failure {
 
 /// The same for a call to the cluster, as the agent's caller should read it.
 pub(crate) fn upstream(error: CallError) -> Failure {
-    let mut failure = overall(error);
-    if failure.reason.is_not_allowed() || failure.reason == Reason::Unreachable {
-        failure.message.insert_str(0, "the agent cannot use the cluster: ");
+    behind_agent(overall(error))
+}
+
+/// Says that the agent runs, if the failure could be taken for its own.
+pub(crate) fn behind_agent(mut failure: Failure) -> Failure {
+    let is_silent = matches!(failure.reason, Reason::Unreachable | Reason::NoAnswer);
+    if (is_silent || failure.reason.is_not_allowed()) && !failure.message.starts_with(BEHIND_AGENT)
+    {
+        failure.message.insert_str(0, BEHIND_AGENT);
     }
     failure
 }

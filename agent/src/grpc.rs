@@ -9,7 +9,9 @@ use axum::Router;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tonic::{Request, Response, Status, Streaming};
-use trine_client::{Outcome, Reason};
+use trine_client::retry::BEHIND_AGENT;
+use trine_client::{Client, Outcome, Reason};
+use wire::seats::SeatRequest;
 use wire::v2::session_reply::Answer;
 use wire::v2::session_request::Call;
 use wire::{v1, v2};
@@ -26,10 +28,12 @@ const SESSION_CALLS_MAX: usize = 256;
 type Reply<T> = Result<Response<T>, Status>;
 
 pub(crate) fn router(leases: Arc<Leases>) -> Router {
-    let grpc = Grpc(leases);
+    let servers = leases.client.each_server().into();
+    let grpc = Grpc(leases, servers);
     let old = v1::licensing_server::LicensingServer::new(grpc.clone());
     let new = v2::licensing_server::LicensingServer::new(grpc.clone());
-    let catalog = v2::catalog_server::CatalogServer::new(grpc);
+    let catalog = v2::catalog_server::CatalogServer::new(grpc.clone());
+    let sources = v2::sources_server::SourcesServer::new(grpc);
     Router::new()
         .route_service(
             "/trine.v1.Licensing/{call}",
@@ -43,16 +47,22 @@ pub(crate) fn router(leases: Arc<Leases>) -> Router {
             "/trine.v2.Catalog/{call}",
             catalog.max_decoding_message_size(MESSAGE_BYTES_MAX),
         )
+        .route_service(
+            "/trine.v2.Sources/{call}",
+            sources.max_decoding_message_size(MESSAGE_BYTES_MAX),
+        )
 }
 
+/// With a client of each server, by its name in [`wire::SERVER_HEADER`].
 #[derive(Clone)]
-struct Grpc(Arc<Leases>);
+struct Grpc(Arc<Leases>, Arc<[(String, Client)]>);
 
 /// Relays a unary request as `Call::$call`, and unwraps `Answer::$answer`.
 macro_rules! unary {
     ($grpc:expr, $request:expr, $call:ident => $answer:ident) => {{
+        let server = $grpc.server(&$request)?;
         let (_, extensions, message) = $request.into_parts();
-        match relay(&$grpc.0, Caller::of(&extensions), Call::$call(message)).await {
+        match relay(&$grpc.0, Caller::of(&extensions), server, Call::$call(message)).await {
             Ok(Answer::$answer(reply)) => Ok(Response::new(reply)),
             Ok(_) => Err(status(bad_answer())),
             Err(failure) => Err(status(failure)),
@@ -84,6 +94,7 @@ impl v2::licensing_server::Licensing for Grpc {
         &self,
         request: Request<v2::ContentKeyRequest>,
     ) -> Reply<v2::ContentKeyReply> {
+        let client = self.client(&request)?;
         let (_, extensions, message) = request.into_parts();
         check_renewal(&self.0, Caller::of(&extensions), message.request.as_ref())
             .map_err(status)?;
@@ -91,7 +102,7 @@ impl v2::licensing_server::Licensing for Grpc {
             let why = "the agent passes on no content key for this seat; pin the vendor's root, or use the license without the agent";
             return Err(status(crate::error::failure(Outcome::Refused, Reason::NoContentKey, why)));
         }
-        let reply = self.0.client.relay_content_key(message).await;
+        let reply = client.relay_content_key(message).await;
         reply.map(Response::new).map_err(upstream).map_err(status)
     }
 
@@ -100,17 +111,36 @@ impl v2::licensing_server::Licensing for Grpc {
         request: Request<Streaming<v2::SessionRequest>>,
     ) -> Reply<Self::SessionStream> {
         let (grpc, caller) = (self.clone(), Caller::of(request.extensions()).clone());
-        let calls = request
-            .into_inner()
-            .map(move |request| grpc.clone().answer(caller.clone(), request).boxed());
+        let server = self.server(&request)?.cloned();
+        let calls = request.into_inner().map(move |request| {
+            grpc.clone().answer(caller.clone(), server.clone(), request).boxed()
+        });
         Ok(Response::new(calls.buffer_unordered(SESSION_CALLS_MAX).boxed()))
     }
 }
 
 impl Grpc {
+    /// The server that a call names. A program that verifies proofs chooses it itself.
+    fn server<T>(&self, request: &Request<T>) -> Result<Option<&Client>, Status> {
+        let Some(name) = request.metadata().get(wire::SERVER_HEADER) else { return Ok(None) };
+        // A name changes with the server's addresses, and its position then finds it.
+        let (position, name) =
+            name.to_str().unwrap_or_default().split_once('-').unwrap_or_default();
+        let found = self.1.iter().find(|(known, _)| name == known);
+        let found = found.or_else(|| self.1.get(position.parse::<usize>().ok()?));
+        let why = format!("{BEHIND_AGENT}that server is no longer among the agent's");
+        let gone = || status(crate::error::failure(Outcome::NotDone, Reason::Unreachable, why));
+        found.map(|(_, client)| Some(client)).ok_or_else(gone)
+    }
+
+    fn client<T>(&self, request: &Request<T>) -> Result<&Client, Status> {
+        Ok(self.server(request)?.unwrap_or(&self.0.client))
+    }
+
     async fn answer(
         self,
         caller: Caller,
+        server: Option<Client>,
         request: Result<v2::SessionRequest, Status>,
     ) -> Result<v2::SessionReply, Status> {
         let v2::SessionRequest { number, call } = request?;
@@ -118,7 +148,10 @@ impl Grpc {
             // A task of its own: a stream that is not read is not polled, and a stalled call
             // could block the connection that all users share.
             Some(call) => {
-                let task = tokio::spawn(async move { relay(&self.0, &caller, call).await });
+                let task =
+                    tokio::spawn(
+                        async move { relay(&self.0, &caller, server.as_ref(), call).await },
+                    );
                 let answer = tokio_util::task::AbortOnDropHandle::new(task).await;
                 answer.map_err(|_| Status::unavailable("the agent is stopping"))?.map_err(status)
             }
@@ -133,8 +166,9 @@ impl v1::licensing_server::Licensing for Grpc {
     type SessionStream = BoxStream<'static, Result<v1::SessionReply, Status>>;
 
     async fn clock(&self, request: Request<v1::ClockRequest>) -> Reply<v1::ClockReply> {
+        let client = self.client(&request)?;
         let mut reply = unary!(self, request, Clock => Clock)?;
-        if let delay_ms @ 1.. = self.0.client.delay().as_millis() as u64 {
+        if let delay_ms @ 1.. = client.delay().as_millis() as u64 {
             reply.metadata_mut().insert(wire::DELAY_HEADER, delay_ms.into());
         }
         Ok(reply)
@@ -170,9 +204,10 @@ impl v1::licensing_server::Licensing for Grpc {
 impl v2::catalog_server::Catalog for Grpc {
     async fn products(&self, request: Request<v2::ProductsRequest>) -> Reply<v2::ProductsReply> {
         let whole = |products| v2::ProductsReply { products, next: String::new() };
+        let client = self.client(&request)?;
         let reply = match request.into_inner().page {
-            Some(page) => self.0.client.product_page(page).await,
-            None => self.0.client.products().await.map(whole),
+            Some(page) => client.product_page(page).await,
+            None => client.products().await.map(whole),
         };
         reply.map(Response::new).map_err(upstream).map_err(status)
     }
@@ -180,5 +215,32 @@ impl v2::catalog_server::Catalog for Grpc {
     async fn holders(&self, request: Request<v2::HoldersRequest>) -> Reply<v2::HoldersReply> {
         let (_, extensions, message) = request.into_parts();
         self.0.holders(Caller::of(&extensions), message).await.map(Response::new).map_err(status)
+    }
+}
+
+#[tonic::async_trait]
+impl v2::sources_server::Sources for Grpc {
+    async fn check_acquire(
+        &self,
+        request: Request<v2::AcquireRequest>,
+    ) -> Reply<v2::CheckAcquireReply> {
+        let client = self.client(&request)?;
+        let (_, extensions, message) = request.into_parts();
+        let mut request = SeatRequest::from(message);
+        let machine = self.0.current_machine();
+        request.requester = Caller::of(&extensions).requester(request.requester, &machine);
+        let invalid = |why: trine_client::InvalidRequest| {
+            status(crate::error::failure(Outcome::NotDone, Reason::Invalid, why.to_string()))
+        };
+        let sources = client.acquire_as(request).check().await.map_err(invalid)?;
+        Ok(Response::new(v2::CheckAcquireReply { sources }))
+    }
+
+    async fn list_servers(
+        &self,
+        _: Request<v2::ListServersRequest>,
+    ) -> Reply<v2::ListServersReply> {
+        let names = (0..).zip(&*self.1).map(|(at, (name, _))| format!("{at}-{name}")).collect();
+        Ok(Response::new(v2::ListServersReply { names }))
     }
 }

@@ -2,8 +2,8 @@
 
 mod acquire;
 mod journal;
-mod keeper;
 mod keys;
+mod lifetime;
 mod record;
 mod table;
 mod upstream;
@@ -103,14 +103,14 @@ impl Leases {
         current.unwrap_or_else(|| self.machine.clone())
     }
 
-    /// Starts the keepers of the stored leases.
+    /// Starts the tasks of the stored leases.
     pub(crate) fn resume(self: &Arc<Self>) {
         self.seats.resume();
-        let needs_keeper =
+        let needs_task =
             |(id, record): (&u128, &Record)| record.retention_ms.is_none().then_some(*id);
-        let ids: Vec<u128> = self.table().records().iter().filter_map(needs_keeper).collect();
+        let ids: Vec<u128> = self.table().records().iter().filter_map(needs_task).collect();
         tracing::info!(leases = ids.len(), "loaded the state file");
-        ids.into_iter().for_each(|id| self.start_keeper(id));
+        ids.into_iter().for_each(|id| self.start_task(id));
     }
 
     pub(crate) async fn sweep(self: Arc<Self>) {
@@ -132,7 +132,8 @@ impl Leases {
     ) -> Result<Held, Failure> {
         let rest::Renew { id, nonce, hold_ended } = request;
         let nonce = nonce.map(|nonce| (nonce, format));
-        if self.find(owner, id)?.is_some() {
+        if let Some(lease) = self.find(owner, id)? {
+            lease.seat.upgrade().inspect(|seat| seat.repeat_idle_ms(idle_ms));
             self.table().lease(id.lease)?.idle_ms = idle_ms;
             return self.renew_or_tolerate(id.lease, nonce, hold_ended, may_extend).await;
         }
@@ -177,7 +178,7 @@ impl Leases {
         Ok(())
     }
 
-    /// Has the keeper release a lease whose id never reached its holder.
+    /// Has its task release a lease whose id never reached its holder.
     pub(crate) fn abandon(&self, id: u128) {
         self.end(id, End::Abandoned);
         if let Ok(lease) = self.lease(id) {
@@ -189,7 +190,7 @@ impl Leases {
     pub(crate) fn tolerates_outage(&self) -> bool {
         let (now, table) = (self.uptime.millis(), self.table());
         let mut leases = table.records().values().filter_map(|record| record.lease.as_ref());
-        leases.any(|lease| lease.tolerated_ms(now) > 0)
+        leases.any(|lease| lease.tolerated_ms(now) > 0) || self.seats.tolerates_outage()
     }
 
     pub(crate) fn table(&self) -> MutexGuard<'_, Table> {
@@ -212,9 +213,9 @@ impl Leases {
         self.table().lease(id).cloned()
     }
 
-    /// If the cluster is unavailable or the caller disconnects, the keeper completes this.
+    /// If the cluster is unavailable or the caller disconnects, its task completes this.
     async fn release_unlocked(&self, id: u128, lease: Lease) {
-        let _wake_keeper = lease.released.drop_guard();
+        let _wake_task = lease.released.drop_guard();
         let was_live = lease.ended.is_none();
         self.table().update(id, |lease| lease.ended = Some(End::Released));
         match self.return_seat(id).await {
@@ -256,7 +257,8 @@ impl Leases {
         };
         let lease = self.lease(id)?;
         let grant = lease.live()?.clone();
-        match lease.bridged_ms(began).min(lease.ttl_ms()) {
+        match lease.bridged_ms(began).max(lease.reclaimable_ms(&failure, began)).min(lease.ttl_ms())
+        {
             0 => Err(failure),
             expires_in_ms => {
                 Ok(Held { id, token: lease.token, grant, expires_in_ms, proof: Vec::new() })
@@ -281,38 +283,41 @@ impl Leases {
         let (renewed_id, hold_ended) =
             (grant.id, hold_ended || self.uptime.millis() >= grant.deadline);
         let answer = self.send_renew(grant, nonce, hold_ended, idle_ms, may_extend).await;
+        self.record_renewal(id, renewed_id, answer.as_ref().map(|held| &held.grant));
+        let token = self.table().lease(id)?.token;
+        answer.map(|held| Held { id, token, ..held })
+    }
 
-        let mut table = self.table();
-        let lease = table.lease(id)?;
-        let (token, is_replaceable) = (lease.token, lease.is_replaceable(self.uptime.millis()));
+    /// Records the answer to a renewal of `renewed_id`, unless that lease has been replaced.
+    fn record_renewal(&self, id: u128, renewed_id: u128, answer: Result<&Grant, &Failure>) {
+        let (mut table, now) = (self.table(), self.uptime.millis());
+        let Ok(lease) = table.lease(id) else { return };
+        let is_replaceable = answer.is_err_and(|why| lease.is_replaceable(why, now));
         let (mut end, ttl_ms) = (None, lease.ttl_ms());
-        // The keeper may have replaced the grant meanwhile.
-        if let Some(grant) = lease.grant.as_mut().filter(|grant| grant.id == renewed_id) {
-            let outlasts_outage =
-                |it: &Grant| it.outage_tolerance_ms > 0 || it.length_ms > Some(ttl_ms);
-            let did_outlast = outlasts_outage(grant);
-            match &answer {
-                Ok(held) => {
-                    *grant = held.grant.clone();
-                    self.warn_of_license_end(grant);
-                }
-                Err(failure) if failure.reason.is_outage() => return answer,
-                Err(failure) if failure.reason == Reason::SeatRevoked => end = Some(End::Revoked),
-                Err(failure) if has_expired(failure) => {
-                    end = (!is_replaceable).then_some(End::Expired)
-                }
-                Err(_) => (grant.outage_tolerance_ms, grant.length_ms) = (0, Some(ttl_ms)),
+        let Some(grant) = lease.grant.as_mut().filter(|grant| grant.id == renewed_id) else {
+            return;
+        };
+        let outlasts_outage =
+            |it: &Grant| it.outage_tolerance_ms > 0 || it.length_ms > Some(ttl_ms);
+        let did_outlast = outlasts_outage(grant);
+        match answer {
+            Ok(renewed) => {
+                *grant = renewed.clone();
+                self.warn_of_license_end(grant);
             }
-            // Only an outage needs the stored deadline.
-            if did_outlast || outlasts_outage(grant) {
-                table.save(id);
-            }
+            Err(failure) if failure.reason.is_outage() => return,
+            Err(failure) if failure.reason == Reason::SeatRevoked => end = Some(End::Revoked),
+            Err(failure) if has_expired(failure) => end = (!is_replaceable).then_some(End::Expired),
+            Err(_) => (grant.outage_tolerance_ms, grant.length_ms) = (0, Some(ttl_ms)),
+        }
+        // Only an outage needs the stored deadline.
+        if did_outlast || outlasts_outage(grant) || grant.id != renewed_id {
+            table.save(id);
         }
         drop(table);
         if let Some(end) = end {
             self.end(id, end);
         }
-        answer.map(|held| Held { id, token, ..held })
     }
 
     /// Ends a lease, unless it has ended already.

@@ -151,7 +151,7 @@ impl Agent {
     }
 }
 
-/// The REST API of an agent whose client, clocks and listener are the caller's, as in the
+/// The REST and gRPC APIs of an agent whose client, clocks and listener are the caller's, as in the
 /// simulator. Its leases are kept until the runtime ends.
 ///
 /// # Errors
@@ -167,7 +167,8 @@ pub fn rest_routes(
     leases.resume();
     tokio::spawn(Arc::clone(&leases).sweep());
     let caller = caller::Caller::anonymous(caller::Owner::Loopback);
-    Ok(rest::router(rest_api::RestApi(leases)).layer(axum::Extension(caller)))
+    let routes = grpc::router(Arc::clone(&leases)).merge(rest::router(rest_api::RestApi(leases)));
+    Ok(routes.layer(axum::Extension(caller)))
 }
 
 fn require_cluster(target: &Target) -> Result<(), Failure> {

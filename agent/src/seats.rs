@@ -1,7 +1,7 @@
 //! Seats that may come from a node-locked license or from one of several servers.
 //!
 //! The client library finds and keeps each of them, and this module answers for it as a server
-//! would. Requests with a proof, a lock or a borrow are relayed to the first server instead.
+//! would. Requests with a proof, a lock or a borrow are relayed to one server instead.
 
 mod saved;
 
@@ -14,7 +14,8 @@ use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use trine_client::clock::Moment;
 use trine_client::{
-    AcquireError, Client, Failure, Grant, LeaseId, LogPlace, Loss, Outcome, Reason, Seat, Standing,
+    AcquireError, Client, Failure, Grant, LeaseId, LogPlace, Loss, Outcome, Place, Reason,
+    Recovery, Resumed, Seat, Standing,
 };
 use wire::seats::{NOT_AFTER_AHEAD_MS, SeatGrant, SeatReply, SeatRequest};
 use wire::v2::session_reply::Answer;
@@ -22,13 +23,15 @@ use wire::v2::session_request::Call;
 use wire::{v1, v2};
 
 pub(crate) use self::saved::Saved;
-use crate::error::{failure, id_reused, no_such_lease, upstream};
+use crate::error::{behind_agent, failure, id_reused, no_such_lease, upstream};
 use crate::{Uptime, lock, millis};
 
 /// How long a request that may wait gets before it is reported as queued.
 const FIRST_ANSWER: Duration = Duration::from_millis(500);
 /// How long a queued request lasts without a call, and how long an ended one is remembered.
 const SILENCE_MS: u64 = 30_000;
+/// The pause before a ctrlX application's refused request is repeated.
+const REFUSED_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) struct Seats {
     client: Client,
@@ -57,6 +60,7 @@ enum State {
     /// All leases of a request share its task.
     Waiting {
         _task: Arc<AbortOnDropHandle<()>>,
+        place: Arc<Mutex<Place>>,
     },
     Held(Box<Seat>),
     Ended(Failure),
@@ -73,7 +77,10 @@ impl Seats {
         for (request, token, upstream, is_current) in self.saved.read() {
             let seat = upstream.and_then(|it| {
                 let acquire = self.client.acquire_as(request.clone());
-                acquire.resume(&it.source, LeaseId(it.lease), it.granted()?)
+                let (lease, granted) = (LeaseId(it.lease), it.granted()?);
+                let (source, recovery, is_owed) = (it.source, Recovery::Once, true);
+                let (hold, details) = (None, None);
+                acquire.resume(Resumed { source, lease, granted, hold, details, recovery, is_owed })
             });
             match seat {
                 _ if !is_current => {}
@@ -122,6 +129,32 @@ impl Seats {
         id(lease).is_some_and(|id| lock(&self.entries).contains_key(&id))
     }
 
+    /// Whether a seat is usable although its server is down.
+    pub(crate) fn tolerates_outage(&self) -> bool {
+        let tolerates =
+            |seat: &Seat| !seat.outage_tolerance().is_zero() && seat.standing().is_usable();
+        lock(&self.entries)
+            .values()
+            .any(|it| matches!(&it.state, State::Held(seat) if tolerates(seat)))
+    }
+
+    /// For a holder that cannot be told to stop: no refusal ends the search for its seat.
+    pub(crate) async fn keep_forever(self: &Arc<Self>, id: u128) {
+        self.until_decided(id).await;
+        let (request, token) = match lock(&self.entries).get(&id) {
+            Some(Entry { state: State::Held(seat), .. })
+                if !matches!(seat.standing(), Standing::Lost(Loss::Ended(_))) =>
+            {
+                return seat.set_recovery(Recovery::Forever);
+            }
+            Some(entry) => (SeatRequest::clone(&entry.request), entry.token),
+            None => return,
+        };
+        tracing::warn!(seat = token, "a ctrlX application is running without a seat");
+        sleep(REFUSED_RETRY_INTERVAL).await;
+        self.start(request, token);
+    }
+
     /// `None` leaves the call to the first server.
     pub(crate) async fn answer(self: &Arc<Self>, call: &Call) -> Option<Result<Answer, Failure>> {
         Some(match call {
@@ -146,20 +179,9 @@ impl Seats {
             Call::Cancel(v1::CancelRequest { lease }) if self.has(lease) => self
                 .release(lease, None)
                 .map(|envelope| Answer::Cancel(v1::CancelReply { envelope })),
-            Call::Consume(call) => self.consume(call.clone()).await,
+            Call::Consume(call) => consume(&self.client, call.clone()).await,
             _ => return None,
         })
-    }
-
-    /// The client library also remembers which source has charged an id.
-    async fn consume(&self, call: v2::ConsumeRequest) -> Result<Answer, Failure> {
-        let v2::Requester { user, machine, user_verified } = call.requester.unwrap_or_default();
-        let consume =
-            self.client.consume(&call.product, call.units).machine(machine).project(call.project);
-        let consume = if user_verified { consume.verified_user(user) } else { consume.user(user) };
-        let consumed = consume.id(LeaseId(id(&call.id).ok_or_else(no_such_lease)?)).send().await;
-        let trine_client::Consumed { remaining, at, .. } = consumed.map_err(upstream)?;
-        Ok(Answer::Consume(v2::ConsumeReply { envelope: Some(envelope(at)), remaining }))
     }
 
     async fn acquire(self: &Arc<Self>, mut request: SeatRequest) -> Result<Answer, Failure> {
@@ -180,10 +202,13 @@ impl Seats {
 
         let (mut entries, now, mut grants) = (lock(&self.entries), self.uptime.now(), Vec::new());
         let envelope = entries.get(&ids[0]).ok_or_else(no_such_lease)?.envelope(now);
+        let mut queued = Place { position: 1, length: 1 };
         for id in &ids {
             let entry = entries.get_mut(id).ok_or_else(no_such_lease)?;
             match &entry.state {
-                State::Waiting { .. } => entry.deadline = millis(now.0) + SILENCE_MS,
+                State::Waiting { place, .. } => {
+                    (queued, entry.deadline) = (*lock(place), millis(now.0) + SILENCE_MS);
+                }
                 State::Ended(why) => {
                     let why = why.clone();
                     // The caller's next try must be a new one.
@@ -210,10 +235,11 @@ impl Seats {
         }
         let (wait_until_ms, ask_before_ms) =
             (entries[&ids[0]].request.wait_until_ms, envelope.stamp_ms + SILENCE_MS);
+        let Place { position, length } = queued;
         let reply = match grants.is_empty() {
             true => SeatReply::queued(
                 envelope,
-                v1::Queued { position: 1, length: 1, wait_until_ms, ask_before_ms },
+                v1::Queued { position, length, wait_until_ms, ask_before_ms },
             ),
             false => SeatReply::granted(envelope, grants),
         };
@@ -221,20 +247,23 @@ impl Seats {
     }
 
     /// Starts to look for seats. `token` is 0 unless the holder already has one.
-    fn start(self: &Arc<Self>, request: SeatRequest, token: u64) {
+    pub(crate) fn start(self: &Arc<Self>, request: SeatRequest, token: u64) {
         let (seats, request) = (Arc::clone(self), Arc::new(request));
         let (acquire, ids) = (self.client.acquire_as(SeatRequest::clone(&request)), ids(&request));
         let sent_ms = request.not_after_ms.saturating_sub(NOT_AFTER_AHEAD_MS);
         let wait = Duration::from_millis(request.wait_until_ms.saturating_sub(sent_ms));
         let (mut entries, leases) = (lock(&self.entries), ids.clone());
+        let place = Arc::new(Mutex::new(Place { position: 1, length: 1 }));
+        let heard = Arc::clone(&place);
+        let acquire = acquire.on_place(move |place| *lock(&heard) = place);
         let task = Arc::new(AbortOnDropHandle::new(tokio::spawn(async move {
             let result = acquire.wait(wait).and_all([]).send().await;
             seats.decide(&leases, result);
         })));
         let began = self.uptime.millis();
         for id in ids {
-            let (request, state) =
-                (Arc::clone(&request), State::Waiting { _task: Arc::clone(&task) });
+            let request = Arc::clone(&request);
+            let state = State::Waiting { _task: Arc::clone(&task), place: Arc::clone(&place) };
             entries.insert(
                 id,
                 Entry {
@@ -272,7 +301,7 @@ impl Seats {
                     let message =
                         error.failure().map_or(error.to_string(), |it| it.message.clone());
                     let why = if entry.token == 0 {
-                        failure(outcome, error.reason(), message)
+                        behind_agent(failure(outcome, error.reason(), message))
                     } else {
                         ended(&message)
                     };
@@ -345,6 +374,27 @@ impl Seats {
     }
 }
 
+impl Drop for Seats {
+    /// The agent's next start resumes the seats.
+    fn drop(&mut self) {
+        for entry in std::mem::take(&mut *lock(&self.entries)).into_values() {
+            if let State::Held(seat) = entry.state {
+                let _ = seat.detach();
+            }
+        }
+    }
+}
+
+/// The client library also remembers which source has charged an id.
+pub(crate) async fn consume(client: &Client, call: v2::ConsumeRequest) -> Result<Answer, Failure> {
+    let v2::Requester { user, machine, user_verified } = call.requester.unwrap_or_default();
+    let consume = client.consume(&call.product, call.units).machine(machine).project(call.project);
+    let consume = if user_verified { consume.verified_user(user) } else { consume.user(user) };
+    let consumed = consume.scoped_id(LeaseId(id(&call.id).ok_or_else(no_such_lease)?)).send().await;
+    let trine_client::Consumed { remaining, at, .. } = consumed.map_err(upstream)?;
+    Ok(Answer::Consume(v2::ConsumeReply { envelope: Some(envelope(at)), remaining }))
+}
+
 impl Entry {
     fn envelope(&self, now: Moment) -> v1::Envelope {
         let sent_ms = self.request.not_after_ms.saturating_sub(NOT_AFTER_AHEAD_MS);
@@ -371,9 +421,9 @@ impl Entry {
             Standing::Held { until } | Standing::AtRisk { until, .. } => {
                 Ok(ttl_ms.min(millis(until.since(now))))
             }
-            Standing::Overdue { why } => Err(why.unwrap_or_else(|| {
+            Standing::Overdue { why } => Err(behind_agent(why.unwrap_or_else(|| {
                 failure(Outcome::Unknown, Reason::NoAnswer, "the renewal is late")
-            })),
+            }))),
             Standing::Lost(Loss::Revoked(why)) => Err(why),
             Standing::Lost(loss) => Err(ended(&loss.to_string())),
         }
@@ -410,7 +460,7 @@ fn envelope(LogPlace { epoch, index, position, stamp_ms }: LogPlace) -> v1::Enve
 }
 
 /// The seat has applied the outage tolerance already.
-fn details(seat: &Seat) -> v2::Details {
+pub(crate) fn details(seat: &Seat) -> v2::Details {
     let (grant, details) = (seat.current_grant(), seat.details());
     let since_1970 = |end: std::time::SystemTime| end.duration_since(std::time::UNIX_EPOCH).ok();
     v2::Details {

@@ -85,6 +85,7 @@ pub enum Verb {
     Completions(commands::completions::Completions),
     Man(commands::man::Man),
     Proof(commands::proof::Proof),
+    #[command(flatten)]
     Products(commands::products::Products),
     Borrow(commands::borrow::Borrow),
     Return(commands::borrow::Return),

@@ -36,6 +36,7 @@ pub mod units;
 pub mod up;
 pub mod usage;
 pub mod vendor;
+mod why;
 
 use admin::terminal::Console;
 use admin::world::World;

@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &str, &str); 5] = [
     (
         "Users and developers",
-        "run products local up",
+        "run why products local up",
         "join login logout borrow return acquire renew release units call proof agent",
     ),
     (

@@ -6,14 +6,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use wire::seats::SeatRequest;
 
+use crate::core::Core;
 use crate::error::{AcquireError, CallError, Failure};
-use crate::lease::{Grant, InvalidRequest, LeaseId, Place};
+use crate::lease::{InvalidRequest, LeaseId, Place};
 use crate::request::{self, Item};
-use crate::seat::{Retry, Rules, Search, Seat};
+use crate::seat::{Recovery, Resumed, Retry, Rules, Search, Seat};
 use crate::server::Sending;
 use crate::server::attempt::WAIT_MS_MAX;
-use crate::source::{Ask, Boxed};
+use crate::source::Ask;
 use crate::sources::Sources;
+use crate::task::Boxed;
 use crate::time::millis;
 
 /// The protocol requires a TTL, although a borrow's period sets its deadline.
@@ -31,7 +33,7 @@ pub struct Acquire {
 
 impl Acquire {
     pub(crate) fn new(sources: Arc<Sources>, product: &str) -> Self {
-        let ask = sources.ask(Arc::new(request::one_seat(&sources.core, product)));
+        let ask = sources.ask(Arc::new(one_seat(&sources.core, product)));
         Self { sources, ask, reacquire: false, retry: None }
     }
 
@@ -70,9 +72,10 @@ impl Acquire {
         self
     }
 
-    /// Takes a new lease if this one ends, as it does when the machine sleeps or is offline
-    /// for longer than the TTL. The seat is [overdue](crate::Standing::Overdue) and queues
-    /// without a time limit. It comes back with a new [token](Seat::token).
+    /// Waits for a new lease if this one ends and no seat is free, as after the machine has slept
+    /// or been offline. The seat is [overdue](crate::Standing::Overdue) and queues without a time
+    /// limit. It comes back with a new [token](Seat::token). Without this, it comes back only if
+    /// a seat is free when the server answers again.
     ///
     /// The seat is still lost if it is revoked, or refused for a reason that waiting does not
     /// change, such as an expired license. The seats of several products come back separately.
@@ -148,29 +151,29 @@ impl Acquire {
 
     /// Keeps a lease that an earlier process took for this request, instead of sending it.
     #[doc(hidden)]
-    pub fn resume(
-        self,
-        source_name: &str,
-        lease: LeaseId,
-        granted: wire::v1::Granted,
-    ) -> Option<Seat> {
-        Seat::resume(
-            &self.sources,
-            self.ask.request,
-            source_name,
-            Grant::from_wire(lease, granted)?,
-        )
+    pub fn resume(self, lease: Resumed) -> Option<Seat> {
+        Seat::resume(&self.sources, self.ask.request, lease)
+    }
+
+    /// What each source would answer to the first product, without taking a seat.
+    #[doc(hidden)]
+    pub async fn check(self) -> Result<Vec<wire::v2::SourceAnswer>, InvalidRequest> {
+        self.validate()?;
+        let first = request::only(&self.ask.request, &self.ask.request.items[0]);
+        Ok(self.sources.complete().await.check(first).await)
     }
 
     async fn send_all(self) -> Result<Vec<Seat>, AcquireError> {
         self.validate()?;
         let Self { sources, ask, reacquire, retry } = self;
         let (is_minted, end) = (ask.lease.is_none(), sources.core.now() + ask.wait + ask.patience);
-        let rules = Rules {
-            reacquire,
-            may_move: is_minted && sources.all.len() > 1,
-            may_borrow: is_minted,
+        let recovery = match () {
+            () if reacquire => Recovery::Queue,
+            () if is_minted => Recovery::Once,
+            () => Recovery::WithinTolerance,
         };
+        let rules = Rules { recovery, may_move: is_minted, may_borrow: is_minted };
+        let sources = sources.complete().await;
         let search =
             Search { sources: &sources, ask, limits: Default::default(), may_sync: true, retry };
         // Boxed, so that an application's own futures stay within the compiler's depth limit.
@@ -312,4 +315,14 @@ impl fmt::Debug for Acquire {
             .field("wait", &self.ask.wait)
             .finish_non_exhaustive()
     }
+}
+
+/// One seat of `product` with the client's defaults, as yet without ids or times.
+fn one_seat(core: &Core, product: &str) -> SeatRequest {
+    let mut request = SeatRequest::new(vec![Item::new(product).into()]);
+    request.holder.clone_from(&core.holder);
+    request.requester.clone_from(&core.requester);
+    request.project.clone_from(&core.project);
+    request.ttl_ms = 30_000;
+    request
 }

@@ -8,10 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use sha2::{Digest, Sha256};
 
+use crate::borrow::store as borrow;
 use crate::connect::local::{Local, is_agent};
 use crate::connect::{Connecting, Connector, Misconfigured, Proxy, Tls};
+use crate::endpoints::Endpoint;
+use crate::local;
+use crate::options::{Options, OptionsError};
 use crate::proof::VendorRoot;
-use crate::{Endpoint, Options, OptionsError, borrow, local};
 
 impl Options {
     /// [`from_env`](Self::from_env) with a [pinned root](Self::vendor_root). If the site's policy

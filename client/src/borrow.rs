@@ -5,9 +5,9 @@
 //! When the period ends, a seat that is in use moves to an ordinary lease if it can.
 
 mod error;
-mod lease;
+pub(crate) mod lease;
 mod record;
-mod store;
+pub(crate) mod store;
 
 use std::time::{Duration, SystemTime};
 
@@ -16,7 +16,6 @@ use wire::seats::NOT_AFTER_AHEAD_MS;
 use wire::{v1, v2};
 
 pub use self::error::BorrowError;
-pub(crate) use self::lease::{Borrows, OVER, over};
 use self::record::{Extension, Record, Supplement};
 use self::store::Slot;
 pub use self::store::Store;

@@ -8,8 +8,9 @@ use wire::{v1, v2};
 
 use crate::acquire::Acquire;
 use crate::connection::Lane;
+use crate::connection::origin;
 use crate::consume::Consume;
-use crate::core::{Core, origin};
+use crate::core::Core;
 use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::lease::{LeaseId, Renewal, Ticket};
 use crate::operator::Operator;
@@ -17,9 +18,9 @@ use crate::options::{Options, OptionsError};
 use crate::proof::ReleaseSecret;
 use crate::protocol::{self, Answer, Call};
 use crate::request::validate_product;
-use crate::server::{self, at_any};
-use crate::source::no_server;
-use crate::sources::Sources;
+use crate::server::{self, at_any, owed};
+use crate::source::{label, no_server};
+use crate::sources::{BehindAgent, Sources};
 
 /// A node's limit for a seat call.
 const CALL_BYTES_MAX: usize = 32_768;
@@ -41,13 +42,19 @@ impl Client {
     /// The options cannot be used, or there is no Tokio runtime.
     pub async fn connect(options: Options) -> Result<Self, OptionsError> {
         let (local, borrowed) = (options.local.clone(), options.borrowed.clone());
-        let (mut cores, mut secret) = (Vec::new(), options.release_secret);
+        let (mut cores, mut secret, mut agent) = (Vec::new(), options.release_secret, None);
         for options in options.for_each_cluster()? {
+            let may_be_agent = cores.is_empty() && !options.vendor_roots.is_empty();
+            let first = may_be_agent.then(|| options.clone());
             let core = Core::new(Options { release_secret: secret, ..options })?;
             secret = core.proofs.as_ref().map(|proofs| proofs.secret);
+            agent = agent
+                .or(first.map(|it| BehindAgent::new(Options { release_secret: secret, ..it })));
             cores.push(Arc::new(core));
         }
-        Ok(Self::of(Sources::new(cores.into(), local, borrowed)))
+        let sources = Sources { agent, ..Sources::new(cores.into(), local, borrowed) };
+        sources.deliver_releases();
+        Ok(Self::of(sources))
     }
 
     fn of(sources: Sources) -> Self {
@@ -58,6 +65,19 @@ impl Client {
     pub(crate) fn servers_of(&self, product: &str) -> Vec<Self> {
         let cores = self.sources.cores_of(product).into_iter();
         cores.map(|core| Self::of(Sources::new([core].into(), None, None))).collect()
+    }
+
+    /// A client of each server alone, with a short name that a restart does not change.
+    #[doc(hidden)]
+    pub fn each_server(&self) -> Vec<(String, Self)> {
+        let cores = self.sources.cores.iter().filter(|core| core.has_server);
+        cores.map(|core| (label(&core.name), Self::of(Sources::only(core)))).collect()
+    }
+
+    /// A client of the first server alone.
+    #[doc(hidden)]
+    pub fn first_server(&self) -> Self {
+        Self::of(Sources::new([Arc::clone(&self.core)].into(), None, None))
     }
 
     /// A request for a seat of `product`; nothing is sent before
@@ -175,7 +195,8 @@ impl Client {
     /// Not renewed, or not known to be.
     pub async fn renew(&self, ticket: Ticket) -> Result<Renewal, CallError> {
         let call = &Call::Renew(ticket.to_wire(false).into());
-        let answered = at_any(&self.sources.cores, |core| core.ask(call, core.patiently())).await?;
+        let sources = self.sources.complete().await;
+        let answered = at_any(&sources.cores, |core| core.ask(call, core.patiently())).await?;
         let Answer::Renew(v2::RenewReply {
             reply: Some(v1::RenewReply { envelope: Some(envelope), deadline_ms }),
             ..
@@ -192,7 +213,7 @@ impl Client {
     /// # Errors
     /// Not released, or not known to be.
     pub async fn release(&self, ticket: Ticket) -> Result<(), CallError> {
-        at_any(&self.sources.cores, |core| server::release(core, ticket)).await
+        at_any(&self.sources.complete().await.cores, |core| server::release(core, ticket)).await
     }
 
     /// Withdraws a request whatever became of it: it leaves the queue, gives
@@ -204,7 +225,7 @@ impl Client {
         let call = Call::Cancel(v1::CancelRequest { lease: lease.to_wire() });
         // A cluster also cancels a request that it has not seen, so each is told.
         let mut result = Ok(());
-        for core in self.sources.cores.iter() {
+        for core in self.sources.complete().await.cores.iter() {
             result = result.and(core.ask(&call, core.patiently()).await.map(drop));
         }
         result
@@ -215,11 +236,7 @@ impl Client {
     /// # Errors
     /// No answer within the client's patience.
     pub async fn whoami(&self) -> Result<v1::ClockReply, CallError> {
-        let call = Call::Clock(v1::ClockRequest {});
-        match self.core.ask(&call, self.core.patiently()).await?.reply {
-            Answer::Clock(clock) => Ok(clock),
-            _ => Err(Failure::bad_answer("the reply belongs to another call").into()),
-        }
+        self.core.whoami(self.core.patiently()).await
     }
 
     /// Every licensed product with its seats and terms, sorted by name. While the server is
@@ -234,7 +251,15 @@ impl Client {
     /// Like [`Client::products`], but only the product `name` unless that is empty.
     #[doc(hidden)]
     pub async fn products_named(&self, name: &str) -> Result<Vec<crate::Product>, CallError> {
-        self.sources.products(name).await
+        Ok(self.sources.products(name).await?.0)
+    }
+
+    /// Like [`Client::products`], with the error of a server whose products are missing.
+    #[doc(hidden)]
+    pub async fn products_so_far(
+        &self,
+    ) -> Result<(Vec<crate::Product>, Option<CallError>), CallError> {
+        self.sources.products("").await
     }
 
     /// One page of the products, for the agent to pass on.
@@ -246,7 +271,8 @@ impl Client {
         server::page(&self.core, page, self.core.patiently()).await
     }
 
-    /// Who holds seats of `product` in the cluster: the oldest 1,000 leases, oldest first.
+    /// Who holds seats of `product`: the node-locked ones of this machine, and the oldest 1,000
+    /// leases in the cluster, oldest first.
     ///
     /// # Errors
     /// [`Reason::PolicyDenied`] unless the site policy lets this caller see them. Release 0.1.1
@@ -264,6 +290,23 @@ impl Client {
     ) -> Result<v2::HoldersReply, CallError> {
         let product = product.to_ascii_lowercase();
         validate_product(&product).map_err(Failure::invalid)?;
+        let mut local = None;
+        for source in &self.sources.all {
+            local = local.or(source.holders(&product).await);
+        }
+        let listed = self.holders_at_server(product, requester, local.is_some()).await;
+        let Some(mut holders) = local else { return listed };
+        let (total, listed) = (holders.len() as u64, listed.unwrap_or_default());
+        holders.extend(listed.holders);
+        Ok(v2::HoldersReply { holders, total: total + listed.total })
+    }
+
+    async fn holders_at_server(
+        &self,
+        product: String,
+        requester: Option<v2::Requester>,
+        is_brief: bool,
+    ) -> Result<v2::HoldersReply, CallError> {
         if !self.core.has_server {
             return Err(no_server(&product).into());
         }
@@ -273,7 +316,11 @@ impl Client {
         let ask = |connection| async move {
             CatalogClient::with_origin(connection, origin()).holders(request.clone()).await
         };
-        at_any(&cores, |core| core.call(core.patiently(), ask)).await
+        let patience = self.core.patiently();
+        at_any(&cores, |core| {
+            core.call(if is_brief { patience.once() } else { core.patiently() }, ask)
+        })
+        .await
     }
 
     /// What operators may do.
@@ -286,11 +333,34 @@ impl Client {
     pub async fn settle(&self, limit: Duration) -> bool {
         let deadline = tokio::time::Instant::now().checked_add(limit);
         let mut is_settled = true;
-        for core in self.sources.cores.iter() {
+        for core in self.all_cores() {
             let left = deadline.map_or(limit, |end| end - tokio::time::Instant::now());
             is_settled &= core.settle(left).await;
         }
         is_settled
+    }
+
+    /// Whether a release is noted on this machine, for a later process to deliver.
+    #[doc(hidden)]
+    pub fn owes_releases(&self) -> bool {
+        self.all_cores().any(|core| owed::notes(core).next().is_some())
+    }
+
+    /// Waits until the noted releases are delivered, or no longer needed.
+    #[doc(hidden)]
+    pub async fn deliver_releases(&self) {
+        self.sources.complete().await;
+        let mut tasks = tokio::task::JoinSet::new();
+        for core in self.all_cores() {
+            let core = Arc::clone(core);
+            tasks.spawn(async move { owed::deliver_all(&core).await });
+        }
+        tasks.join_all().await;
+    }
+
+    fn all_cores(&self) -> impl Iterator<Item = &Arc<Core>> {
+        let behind_agent = self.sources.completed().into_iter().flat_map(|it| it.cores.iter());
+        self.sources.cores.iter().chain(behind_agent)
     }
 }
 

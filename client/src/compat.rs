@@ -7,8 +7,8 @@ use wire::v1::licensing_client::LicensingClient;
 use wire::v2::{SessionReply, SessionRequest};
 
 use crate::connection::Connection;
-use crate::core::origin;
-use crate::protocol::{self, Answer, Call};
+use crate::connection::origin;
+use crate::protocol::{Answer, Call};
 
 pub(crate) async fn unary(connection: &Connection, call: Call) -> Result<Answer, Status> {
     let mut server = LicensingClient::with_origin(connection.clone(), origin());
@@ -19,7 +19,7 @@ pub(crate) async fn unary(connection: &Connection, call: Call) -> Result<Answer,
         Call::Renew(call) => {
             Answer::Renew(server.renew(call.request.unwrap_or_default()).await?.into_inner().into())
         }
-        call => protocol::unary(connection, call).await?,
+        call => crate::session::unary(connection, call).await?,
     })
 }
 

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::endpoints::Endpoint;
 use crate::identity::Files;
-use crate::sign_in::Home;
+use crate::sign_in::home::Home;
 
 mod deferred;
 pub(crate) mod local;

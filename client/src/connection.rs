@@ -31,7 +31,7 @@ pub(crate) use self::pool::Connections;
 use crate::admission::{AtTheDoor, TurnedAway, is_about_identity};
 use crate::connect::{Connector, Misconfigured, Progress};
 use crate::endpoints::Endpoint;
-use crate::error::{Failure, Outcome, Reason, describe, find};
+use crate::error::{ConnectionError, Failure, Outcome, Reason, describe, find, turned_away};
 use crate::session::Session;
 
 /// Which of the (at most two) connections to one endpoint a call takes.
@@ -55,48 +55,6 @@ impl Lane {
     }
 }
 
-/// Why a connection did not carry a call.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectionError {
-    /// The connection was closing; the request stayed here.
-    #[error("the connection closed before the request was sent")]
-    NotSent,
-    /// The server did not let us in; it read nothing of the request.
-    #[error("the server sent the alert {0:?}")]
-    TurnedAway(AlertDescription),
-    /// The request was on its way.
-    #[error("the connection broke before the answer came")]
-    Broken(#[source] hyper::Error),
-}
-
-impl ConnectionError {
-    /// What the caller may conclude.
-    pub(crate) fn failure(&self) -> Failure {
-        match self {
-            Self::NotSent => Failure::new(Outcome::NotDone, Reason::Unreachable, self.to_string()),
-            Self::TurnedAway(alert) => turned_away(*alert),
-            Self::Broken(_) => {
-                Failure::new(Outcome::Unknown, Reason::ConnectionLost, describe(self))
-            }
-        }
-    }
-}
-
-/// The server judged this client, and read nothing before.
-fn turned_away(alert: AlertDescription) -> Failure {
-    // The cluster let this client in once, and does no more.
-    if alert == AlertDescription::CertificateRevoked {
-        let message = "the cluster has revoked this client's certificate (TRINE_CERT): ask an \
-                       operator to issue a new one";
-        return Failure::new(Outcome::NotDone, Reason::CertificateRevoked, message);
-    }
-    let message = format!(
-        "the server does not accept this client's certificate (TRINE_CERT): it sent the alert \
-         {alert:?}; check its validity period and that the cluster's CA issued it"
-    );
-    Failure::new(Outcome::NotDone, Reason::CertificateRefused, message)
-}
-
 /// This client judged the server, or what is there speaks otherwise; nothing was
 /// sent or read before.
 fn mistrust(verdict: &str) -> Failure {
@@ -114,6 +72,8 @@ pub(crate) struct Connection {
     sender: http2::SendRequest<Body>,
     authorization: Option<HeaderValue>,
     person: Option<HeaderValue>,
+    /// Which of an agent's servers the calls are for.
+    agents_server: Option<HeaderValue>,
     /// Answers so far: a connection that answers others is slow, not dead.
     answers: Arc<AtomicU64>,
     turned_away: TurnedAway,
@@ -190,6 +150,9 @@ impl tower::Service<http::Request<Body>> for Connection {
         }
         if let Some(person) = &self.person {
             request.headers_mut().insert(wire::PERSON_HEADER, person.clone());
+        }
+        if let Some(server) = &self.agents_server {
+            request.headers_mut().insert(wire::SERVER_HEADER, server.clone());
         }
         let sending = self.sender.try_send_request(request);
         let answers = Arc::clone(&self.answers);
@@ -288,4 +251,9 @@ fn unreachable(endpoint: &Endpoint, why: &str) -> Failure {
          is running)"
     );
     Failure::new(Outcome::NotDone, Reason::Unreachable, message)
+}
+
+/// The authority that every request names, whatever address was dialed.
+pub(crate) fn origin() -> http::Uri {
+    http::Uri::from_static("https://trine")
 }

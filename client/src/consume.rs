@@ -5,7 +5,7 @@ mod journal;
 use std::fmt;
 use std::sync::Arc;
 
-use self::journal::{Entry, key, label};
+use self::journal::{Entry, key};
 use crate::error::CallError::{self, NotDone, Refused, Unknown};
 use crate::error::{Failure, Reason};
 use crate::lease::{Consumed, LeaseId};
@@ -13,7 +13,7 @@ use crate::local::blocking;
 use crate::request::validate_product;
 use crate::requester;
 use crate::seat::order;
-use crate::source::{Charge, Kind, Source, distance, no_server};
+use crate::source::{Charge, Kind, Source, distance, label, no_server};
 use crate::sources::Sources;
 
 /// A request to consume units, not sent yet. Made by [`Client::consume`](crate::Client::consume).
@@ -25,12 +25,14 @@ pub struct Consume {
     requester: wire::v2::Requester,
     project: String,
     id: Option<LeaseId>,
+    is_scoped: bool,
 }
 
 impl Consume {
     pub(crate) fn new(sources: Arc<Sources>, product: &str, units: u64) -> Self {
         let (product, requester) = (product.to_ascii_lowercase(), sources.core.requester.clone());
-        Self { project: sources.core.project.clone(), sources, product, units, requester, id: None }
+        let project = sources.core.project.clone();
+        Self { sources, product, units, requester, project, id: None, is_scoped: false }
     }
 
     /// See [`Acquire::user`](crate::Acquire::user).
@@ -64,6 +66,12 @@ impl Consume {
         self
     }
 
+    /// Like [`id`](Self::id), for an id that clients with other credentials may use too.
+    #[doc(hidden)]
+    pub fn scoped_id(self, id: LeaseId) -> Self {
+        Self { is_scoped: true, ..self.id(id) }
+    }
+
     /// Consumes all of the units or none, from a [node-locked license](crate::local) if one has
     /// enough, or else from a server. A repeated id goes to the source that may have charged it.
     ///
@@ -73,7 +81,20 @@ impl Consume {
         validate_product(&self.product)
             .and_then(|()| requester::validate(&self.requester))
             .map_err(Failure::invalid)?;
-        let Self { sources, product, units, requester, project, id } = self;
+        let complete = self.sources.complete().await;
+        let has_agent = !Arc::ptr_eq(&complete, &self.sources);
+        match self.send_to(&complete).await {
+            // The agent may have a node-locked license that this program cannot use itself.
+            Err(error) if has_agent && error.reason() == Reason::UnknownProduct => {
+                Box::pin(self.send_to(&self.sources)).await
+            }
+            decided => decided,
+        }
+    }
+
+    async fn send_to(&self, sources: &Sources) -> Result<Consumed, CallError> {
+        let Self { units, id, is_scoped, .. } = *self;
+        let (product, requester) = (self.product.clone(), self.requester.clone());
         let (core, all) = (&sources.core, &sources.all);
         let journal = sources.local.as_ref().zip(id).map(|(store, id)| {
             Entry::new(&store.own_dir, store.clock.date_ms(), key(id, &product, &core.roots))
@@ -95,16 +116,25 @@ impl Consume {
                 kind => kind == Kind::Server,
             })
             .collect();
-        asked.sort_by_key(|(source, is_repeat)| (!is_repeat, !source.may_have(&product)));
+        // Without a journal, only a fixed order brings a repeat to the source that charged it.
+        let may_pass_over = asked.iter().any(|(source, _)| source.is_down())
+            && match journal.clone() {
+                Some(journal) => blocking(move || journal.is_writable()).await,
+                None => id.is_none(),
+            };
+        asked.sort_by_cached_key(|(source, is_repeat)| {
+            (!is_repeat, !source.may_have(&product), may_pass_over && source.is_down())
+        });
 
         let (is_chosen, id) = (id.is_some(), id.unwrap_or_else(|| core.mint()));
         let mut charge = Charge {
             product,
             units,
             requester,
-            project,
+            project: self.project.clone(),
             id,
             is_chosen,
+            is_scoped,
             is_repeat: false,
             patience: core.patience,
         };
@@ -116,9 +146,9 @@ impl Consume {
             for (position, &(source, is_repeat)) in asked.iter().enumerate() {
                 let is_brief = !is_alone && !is_repeat && source.kind() == Kind::Server;
                 if !is_first {
-                    let (kind, error): &(_, CallError) = &errors[position];
+                    let (_, error): &(_, CallError) = &errors[position];
                     let is_worth_it = (is_brief && error.reason().is_outage())
-                        || (order::may_need_update(*kind, error.failure())
+                        || (order::may_need_update(source.kind(), error.failure())
                             && source.sync(vec![charge.product.clone()]).await);
                     if !is_worth_it {
                         continue;
@@ -132,10 +162,7 @@ impl Consume {
                 }
                 match source.consume(&charge).await {
                     Err(error) if order::is_uncharged(&error, charge.is_repeat) => {
-                        errors.splice(
-                            position..errors.len().min(position + 1),
-                            [(source.kind(), error)],
-                        );
+                        errors.splice(position..errors.len().min(position + 1), [(source, error)]);
                     }
                     decided => return decided,
                 }
@@ -154,13 +181,16 @@ async fn record(journal: &Option<Entry>, label: Option<String>) {
     }
 }
 
-fn refusal(product: &str, errors: Vec<(Kind, CallError)>) -> CallError {
-    let (servers, local): (Vec<_>, Vec<_>) =
-        errors.into_iter().partition(|it| it.0 == Kind::Server);
-    let closest = servers.into_iter().map(|it| it.1).min_by_key(|it| distance(it.reason()));
-    let mut error = closest.unwrap_or_else(|| no_server(product).into());
+/// The error of the server that was closest to serving, with the answers of the other sources.
+fn refusal(product: &str, errors: Vec<(&dyn Source, CallError)>) -> CallError {
+    let (mut servers, local): (Vec<_>, Vec<_>) =
+        errors.into_iter().partition(|it| it.0.kind() == Kind::Server);
+    servers.sort_by_key(|it| distance(it.1.reason()));
+    let mut servers = servers.into_iter();
+    let mut error = servers.next().map_or_else(|| no_server(product).into(), |it| it.1);
     let causes = local.iter().map(|it| it.1.failure().clone());
     let (Refused(failure) | NotDone(failure) | Unknown(failure)) = &mut error;
+    servers.for_each(|(server, other)| order::mention(failure, &server.name(), other.failure()));
     order::explain(failure, causes.filter(|it| it.reason != Reason::UnknownProduct).collect());
     error
 }

@@ -4,7 +4,8 @@
 mod send;
 
 use std::future::Future;
-use std::sync::atomic::AtomicU64;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -29,8 +30,8 @@ use crate::random::Random;
 use crate::requester;
 use crate::retry::{self, Next};
 use crate::self_renewal::Renewer;
-use crate::sign_in::Home;
-use crate::source::Boxed;
+use crate::sign_in::home::Home;
+use crate::task::{Boxed, Erased};
 use crate::time::ClusterTime;
 
 /// Acquires held open at a time; further ones ask at intervals instead.
@@ -38,15 +39,16 @@ const WAITS_MAX: usize = 100;
 /// Courtesies in the background at a time: releases and cancels that nobody
 /// waits for. Beyond it they are left out, and the seats end by their TTL.
 const COURTESIES_MAX: usize = 4_096;
-/// How long a courtesy is tried at a time, and how long it rests in between.
+/// How long a courtesy is tried at first.
 const COURTESY_PATIENCE: Duration = Duration::from_secs(60);
+/// The pause before each further try.
+const COURTESY_PAUSE: Duration = Duration::from_secs(20);
+/// The least time between two probes of a server that is down.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// An election usually ends within this time.
 const ELECTION: Duration = Duration::from_secs(1);
 /// During an election, how long another host has to accept a connection.
 const ACCEPT_WITHIN: Duration = Duration::from_millis(100);
-
-/// A value of any type. Code that takes it is compiled once, which keeps the C library small.
-pub(crate) type Erased = Box<dyn std::any::Any + Send>;
 
 /// Shared by a client, its seats and its operators.
 pub(crate) struct Core {
@@ -69,7 +71,13 @@ pub(crate) struct Core {
     pub(crate) has_server: bool,
     /// The proxy of the options, which remote functions use too.
     pub(crate) proxy: Option<crate::connect::Proxy>,
-    pub(crate) last_portal: crate::seat::remote::LastPortal,
+    /// The setting that names the server.
+    pub(crate) configured: String,
+    /// Where releases are noted until they are answered.
+    pub(crate) owed_dir: Option<PathBuf>,
+    /// The last try met an outage.
+    is_down: AtomicBool,
+    probe_at: Mutex<Moment>,
     /// How long a seat call waits for the reply to a liveness probe.
     probe_limit: Option<Duration>,
     sessions: bool,
@@ -114,11 +122,18 @@ impl Core {
             is_further: options.is_further,
             name: match &options.home {
                 Some(home) => home.name(),
-                None => options.endpoints.iter().map(|it| format!("{it},")).collect(),
+                None => {
+                    let behind = options.agents_server.iter().flat_map(|it| it.to_str());
+                    let endpoints = options.endpoints.iter().map(|it| format!("{it},"));
+                    endpoints.chain(behind.map(|name| format!("server {name}"))).collect()
+                }
             },
             has_server: options.has_server,
             proxy: options.proxy,
-            last_portal: Default::default(),
+            configured: options.configured,
+            owed_dir: options.local.map(|store| store.own_dir.join("releases")),
+            is_down: AtomicBool::new(false),
+            probe_at: Mutex::new(Moment(Duration::ZERO)),
             clock: options.clock,
             patience: options.patience,
             extension: options.extension,
@@ -134,6 +149,7 @@ impl Core {
             connections: Connections::new(
                 options.connector,
                 options.bearer,
+                options.agents_server,
                 options.connect_within,
             ),
             endpoints: match &options.home {
@@ -152,6 +168,34 @@ impl Core {
 
     pub(crate) fn now(&self) -> Moment {
         self.clock.now()
+    }
+
+    /// The server's name in messages.
+    pub(crate) fn address(&self) -> &str {
+        self.name.trim_end_matches(',')
+    }
+
+    /// Whether the last try met an outage. If so, a probe finds out whether that is over.
+    pub(crate) fn is_down(self: &Arc<Self>) -> bool {
+        let is_down = self.is_down.load(Ordering::Relaxed);
+        if is_down {
+            self.probe();
+        }
+        is_down
+    }
+
+    /// Makes a call in the background, so that [`Self::is_down`] is current.
+    pub(crate) fn probe(self: &Arc<Self>) {
+        let (now, mut probe_at) = (self.now(), crate::lock(&self.probe_at));
+        if now < *probe_at {
+            return;
+        }
+        *probe_at = now + PROBE_INTERVAL;
+        let core = Arc::clone(self);
+        let probe: Boxed<'_, ()> = Box::pin(async move {
+            drop(core.whoami(Patience::until(now + core.answer_within)).await);
+        });
+        drop(self.runtime().spawn(probe));
     }
 
     /// `None` unless a vendor root is pinned.
@@ -293,6 +337,7 @@ impl Core {
             let most = patience.left_at_most(self.now(), self.extension);
             let failure = match once(endpoint.clone(), Limit { usual: within, most }).await {
                 Ok(answer) => {
+                    self.is_down.store(false, Ordering::Relaxed);
                     self.endpoints().answered(&endpoint);
                     self.home.as_deref().into_iter().for_each(Home::answered);
                     if let Some(renewer) =
@@ -307,6 +352,7 @@ impl Core {
                     None => failure,
                 },
             };
+            self.is_down.store(failure.reason.is_outage(), Ordering::Relaxed);
             doubt |= failure.outcome == Outcome::Unknown;
             let next = retry::after(&failure, failures, mistrusts, self.bits());
             mistrusts = if retry::is_mistrust(failure.reason) { mistrusts + 1 } else { 0 };
@@ -358,8 +404,16 @@ impl Core {
         if let Some(known) = known {
             return Ok(known);
         }
+        Ok(self.whoami(patience).await?.cluster_time_ms)
+    }
+
+    /// Cluster time, and whom the server takes this client for.
+    pub(crate) async fn whoami(
+        &self,
+        patience: Patience,
+    ) -> Result<wire::v1::ClockReply, CallError> {
         match self.ask(&Call::Clock(wire::v1::ClockRequest {}), patience).await?.reply {
-            Answer::Clock(clock) => Ok(clock.cluster_time_ms),
+            Answer::Clock(clock) => Ok(clock),
             _ => Err(Failure::bad_answer("the reply belongs to another call").into()),
         }
     }
@@ -372,6 +426,16 @@ impl Core {
     /// Sends a call that nobody waits for, until its answer is definite; `ttl` after now
     /// the seat that it is about has ended by itself.
     pub(crate) fn courtesy(self: &Arc<Self>, call: Call, ttl: Duration) {
+        self.courtesy_then(call, ttl, Box::new(drop));
+    }
+
+    /// The same, and tells `answered` of a definite answer, with the reason of any refusal.
+    pub(crate) fn courtesy_then(
+        self: &Arc<Self>,
+        call: Call,
+        ttl: Duration,
+        answered: Box<dyn FnOnce(Option<Reason>) + Send>,
+    ) {
         let Ok(permit) = Arc::clone(&self.courtesies).try_acquire_owned() else {
             tracing::warn!(
                 "too many releases in the background; the seat will expire after its TTL"
@@ -381,15 +445,18 @@ impl Core {
         let core = Arc::clone(self);
         let ends = self.now() + ttl;
         let task = async move {
-            while let Err(error) =
-                core.ask(&call, Patience::until(core.now() + COURTESY_PATIENCE)).await
-            {
-                let is_heard = matches!(error, CallError::Refused(_));
-                if is_heard || core.now() + COURTESY_PATIENCE >= ends {
-                    tracing::debug!(%error, "release failed; the seat will expire after its TTL");
-                    break;
+            let mut patience = COURTESY_PATIENCE;
+            loop {
+                match core.ask(&call, Patience::until(core.now() + patience)).await {
+                    Ok(_) => break answered(None),
+                    Err(CallError::Refused(refusal)) => break answered(Some(refusal.reason)),
+                    Err(error) if core.now() + COURTESY_PAUSE >= ends => {
+                        tracing::debug!(%error, "release failed; the seat will expire after its TTL");
+                        break;
+                    }
+                    Err(_) => tokio::time::sleep(COURTESY_PAUSE).await,
                 }
-                tokio::time::sleep(COURTESY_PATIENCE).await;
+                patience = 2 * core.answer_within;
             }
             drop(permit);
         };
@@ -451,9 +518,4 @@ fn has_ended(runtime: &Handle) -> bool {
 
 fn no_endpoint() -> Failure {
     Failure::new(Outcome::NotDone, Reason::Unreachable, "no server is configured (see TRINE_HOST)")
-}
-
-/// The authority that every request names, whatever address was dialed.
-pub(crate) fn origin() -> http::Uri {
-    http::Uri::from_static("https://trine")
 }

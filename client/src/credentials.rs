@@ -4,23 +4,45 @@
 //! `*.credentials` in `~/.config/trine/servers` and `/etc/trine/servers`. On Windows, those are
 //! `%APPDATA%\trine\servers` and `%ProgramData%\Trine\servers`.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use crate::endpoints::Endpoint;
 use crate::offline::path_in;
 
 const HOSTS: &str = "Trine-Hosts:";
+const HIDDEN: &str =
+    "(hidden, because it looks like a secret. Save it in a file, and name that file)";
 /// Further files are ignored.
 const FILES_MAX: usize = 32;
 
 /// The files in a list such as `TRINE_CREDENTIALS`. The name of one file may have a separator.
 #[doc(hidden)]
 pub fn split(list: &OsStr) -> Vec<PathBuf> {
+    let list = &*hide_secret(list.into());
     if Path::new(list).exists() {
         return vec![list.into()];
     }
     std::env::split_paths(list).filter(|path| !path.as_os_str().is_empty()).collect()
+}
+
+/// Replaces the value of a variable that should name a file, if it is the file's contents instead.
+/// Messages name the files that cannot be read.
+#[doc(hidden)]
+pub fn hide_secret(value: OsString) -> OsString {
+    // PEM with or without its line breaks, and in base64 as in a Kubernetes secret.
+    const MARKS: [&str; 5] =
+        ["-----BEGIN", "PRIVATE KEY", "LS0tLS1CRUdJTi", "IyBTZXQgVFJJTkV", "\n"];
+    let lossy = value.to_string_lossy();
+    let text = lossy.trim();
+    let is_word = |text: &str| text.chars().all(|it| it.is_ascii_alphanumeric() || it == '_');
+    let is_token =
+        text.strip_prefix("trine_").is_some_and(|rest| rest.len() >= 32 && is_word(rest));
+    // A key without its first line, or a JSON Web Token.
+    let is_encoded =
+        text.len() > 100 && ["MI", "MH", "eyJ"].iter().any(|start| text.starts_with(start));
+    let is_secret = is_token || is_encoded || MARKS.iter().any(|mark| text.contains(mark));
+    if is_secret && !Path::new(&value).exists() { HIDDEN.into() } else { value }
 }
 
 /// `CODEMETER_HOST` may be meant for other software, so a file's hosts follow it.
@@ -48,7 +70,7 @@ pub(crate) fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf
         let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
         let mut files: Vec<_> = paths
             .filter(|it| {
-                crate::join::is_record(it)
+                crate::join::record::is_record(it)
                     || it.extension().is_some_and(|it| it.eq_ignore_ascii_case("credentials"))
             })
             .collect();

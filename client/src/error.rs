@@ -4,13 +4,15 @@
 //! *not done* (it never reached the ledger) and *unknown* (it may or may not
 //! have been done).
 
+mod connection;
+
 use std::fmt;
 
 use common::code::{self, Code as Cause};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use crate::connection::ConnectionError;
+pub(crate) use self::connection::{ConnectionError, turned_away};
 use crate::lease::{InvalidRequest, LeaseId, LogPlace};
 
 /// What is known of a call that did not succeed.

@@ -12,7 +12,7 @@
 
 mod code;
 mod connector;
-mod record;
+pub(crate) mod record;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -175,4 +175,18 @@ async fn connect(
 
 fn to_cas(certificates: Vec<Vec<u8>>) -> Vec<Ca> {
     certificates.into_iter().map(Ca::of_der).collect()
+}
+
+impl Record {
+    /// The CAs that a server names, if it proves that it knows this machine's token. The token
+    /// is not sent. No CA's key takes part, so a stolen one cannot introduce another CA.
+    async fn current_cas(&self, server: &Client) -> Result<Option<Vec<Vec<u8>>>, CallError> {
+        let nonce = server.core.nonce();
+        let named = server.operator().authorities(&self.subject, &nonce).await?;
+        let key = Sha256::digest(&self.token).into();
+        // Each nonce is used once, so the time of this comparison tells nothing.
+        let is_proved =
+            named.tag == pki::joining::authorities_tag(&key, &nonce, &named.certificates);
+        Ok(is_proved.then_some(named.certificates))
+    }
 }

@@ -108,6 +108,7 @@ mod session;
 pub mod sign_in;
 mod source;
 mod sources;
+mod task;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod time;
@@ -122,6 +123,8 @@ pub use operator::{AtNode, Operator};
 pub use options::{Options, OptionsError};
 pub use request::Item;
 pub use seat::{Details, Loss, Seat, Standing};
+#[doc(hidden)]
+pub use seat::{Recovery, Resumed};
 #[doc(hidden)]
 pub use server::attempt;
 pub use wire::v2::{Product, ProductHolder as Holder};

@@ -36,8 +36,8 @@ pub(crate) use self::portal::{failed, proxy_from_env, roots_of, ticket_code};
 pub(crate) use self::source::Licenses;
 pub use self::status::License;
 pub use self::store::Store;
-use crate::core::Erased;
 use crate::error::{Failure, Outcome, Reason};
+use crate::task::Erased;
 
 /// Runs file and TPM access on a thread where it cannot delay the renewal of other seats.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {

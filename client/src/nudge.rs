@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use wire::v1::ClockRequest;
 use wire::v1::licensing_client::LicensingClient;
 
+use crate::connection::origin;
 use crate::connection::{Connection, DELAY_ASKED_EVERY, Load};
-use crate::core::origin;
 use crate::patience::Limit;
 
 /// No answer is missed sooner.

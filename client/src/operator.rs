@@ -34,7 +34,8 @@ use wire::v1::{self, cluster_client::ClusterClient};
 use wire::v2::Page;
 
 use crate::connection::Connection;
-use crate::core::{Core, origin};
+use crate::connection::origin;
+use crate::core::Core;
 use crate::endpoints::Endpoint;
 use crate::error::CallError;
 use crate::paging::{self, Paged, REPLY_BYTES_MAX};

@@ -29,9 +29,10 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::borrow::Store;
+use crate::borrow::store::Store;
 use crate::clock::{BootClock, Clock};
 use crate::connect::{Connector, OnlyNode, Proxy, Tls, local};
+use crate::credentials;
 use crate::endpoints::{Endpoint, InvalidEndpoint};
 use crate::identity::{Bearer, Files, Named};
 use crate::observe::Observer;
@@ -39,7 +40,8 @@ use crate::offline::data_dir;
 use crate::proof::{ReleaseSecret, VendorRoot};
 use crate::random::{Random, Seeded};
 use crate::self_renewal::Renewer;
-use crate::{credentials, sign_in};
+use crate::sign_in::home::Home;
+use crate::sign_in::store as sign_in;
 
 /// How long one try may go unanswered, unless set. A node answers within 1.9 s
 /// whatever happens (L4), be it to say "unknown"; the rest is for the way there
@@ -80,9 +82,13 @@ pub struct Options {
     pub(crate) local: Option<crate::local::Store>,
     /// Until the client connects, and makes a `home` of each.
     pub(crate) sign_ins: Option<(sign_in::Store, Vec<sign_in::Record>)>,
-    pub(crate) home: Option<Arc<sign_in::Home>>,
+    pub(crate) home: Option<Arc<Home>>,
     /// Further servers. Only their addresses and credentials count.
     pub(crate) others: Vec<Self>,
+    /// The setting that names the server.
+    pub(crate) configured: String,
+    /// Which of an agent's servers the calls are for.
+    pub(crate) agents_server: Option<http::HeaderValue>,
     /// The server was found beside the one that is named, and may be any vendor's.
     pub(crate) is_further: bool,
     /// It is asked without a credential, so it comes after the servers that have one.
@@ -181,6 +187,8 @@ impl Options {
             sign_ins: None,
             home: None,
             others: Vec::new(),
+            configured: "the program".to_owned(),
+            agents_server: None,
             is_further: false,
             is_last_resort: false,
             is_unverified: false,
@@ -243,6 +251,12 @@ impl Options {
         self
     }
 
+    /// Says which setting names the first server.
+    #[doc(hidden)]
+    pub fn configured_in(self, setting: impl Into<String>) -> Self {
+        Self { configured: setting.into(), ..self }
+    }
+
     /// Whether there is any server or sign-in.
     #[doc(hidden)]
     pub fn has_servers(&self) -> bool {
@@ -255,8 +269,9 @@ impl Options {
     pub fn with_other_servers(mut self, var: impl Fn(&str) -> Option<String>) -> Self {
         self.others.clear();
         for path in credentials::further_files(&var) {
+            let configured = path.display().to_string();
             let load = move || {
-                if crate::join::is_record(&path) {
+                if crate::join::record::is_record(&path) {
                     return Self::joined(&path);
                 }
                 let path = path.to_string_lossy().into_owned();
@@ -264,12 +279,12 @@ impl Options {
                     (name == "TRINE_CREDENTIALS").then(|| path.clone())
                 })
             };
-            match load() {
-                Ok(other) => self.others.push(other),
-                Err(_) => self.others.push(Self::deferred(move || {
+            let other = load().unwrap_or_else(|_| {
+                Self::deferred(move || {
                     load().map_err(|it| it.to_string().replace("TRINE_CREDENTIALS: ", ""))
-                })),
-            }
+                })
+            });
+            self.others.push(other.configured_in(configured));
         }
         Self { sign_ins: sign_in::Store::find(&var), ..self }
     }
@@ -376,7 +391,10 @@ impl Options {
         var: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, OptionsError> {
         let var = |name: &'static str| {
-            var(name).filter(|value| !value.trim().is_empty()).map(|value| (name, value))
+            let value = var(name).filter(|value| !value.trim().is_empty())?;
+            // A list of hosts may have several lines.
+            let hide = |value: String| credentials::hide_secret(value.into()).display().to_string();
+            Some((name, if name.ends_with("_HOST") { value } else { hide(value) }))
         };
         let named = |(variable, path): (&'static str, String)| Named { variable, path };
         let first = |(variable, list): (_, String)| {
@@ -395,7 +413,7 @@ impl Options {
         let endpoints = Endpoint::parse_list(&hosts)
             .map_err(|source| OptionsError::Host { variable, source })?;
         if local::is_agent(&endpoints, |name| var(name).is_some()) {
-            return Ok(Self::new(endpoints, Arc::new(local::Local)));
+            return Ok(Self::new(endpoints, Arc::new(local::Local)).configured_in(variable));
         }
         let ca = var("TRINE_CA").map(named).or(file.clone()).ok_or(OptionsError::NoCa)?;
         let token = var("TRINE_TOKEN_FILE").map(named);
@@ -412,6 +430,7 @@ impl Options {
         };
         let files = Arc::new(Files::read(ca, pair)?);
         let mut options = Self::new(endpoints, Arc::new(Tls::from_files(Arc::clone(&files))?));
+        options.configured = variable.to_owned();
         options.renewer = Some(Arc::new(Renewer::new(files)));
         if let Some(token) = token {
             options.bearer = Arc::new(Bearer::in_file(&token)?);

@@ -29,12 +29,13 @@ pub(crate) struct Patience {
     extension: Option<Duration>,
     fail_fast: bool,
     repeat: bool,
+    is_once: bool,
 }
 
 impl Patience {
     /// Goes on until then.
     pub(crate) fn until(until: Moment) -> Self {
-        Self { until, extension: None, fail_fast: false, repeat: true }
+        Self { until, extension: None, fail_fast: false, repeat: true, is_once: false }
     }
 
     /// Goes on this much longer while the cluster is busy or its disks are slow.
@@ -63,6 +64,11 @@ impl Patience {
         Self { repeat: false, ..self }
     }
 
+    /// Gives up at the first failure.
+    pub(crate) fn once(self) -> Self {
+        Self { is_once: true, ..self }
+    }
+
     /// What is left of it.
     pub(crate) fn left(self, now: Moment) -> Duration {
         self.until.since(now)
@@ -72,7 +78,7 @@ impl Patience {
     /// some try may have been carried out.
     pub(crate) fn bears(self, failure: &Failure, doubt: bool, next: Moment) -> bool {
         let hopeless = self.fail_fast && failure.reason.grants_nothing();
-        let barred = doubt && !self.repeat;
+        let barred = self.is_once || (doubt && !self.repeat);
         !hopeless && !barred && next < self.until
     }
 }

@@ -39,7 +39,7 @@ pub struct ReleaseSecret(pub u128);
 
 impl ReleaseSecret {
     /// The key of one lease, which its release reveals.
-    fn key(self, lease: &[u8]) -> [u8; 32] {
+    pub(crate) fn key(self, lease: &[u8]) -> [u8; 32] {
         let hash = Sha256::new_with_prefix(b"trine release key v1\0");
         hash.chain_update(self.0.to_be_bytes()).chain_update(lease).finalize().into()
     }

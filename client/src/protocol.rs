@@ -2,29 +2,11 @@
 
 use std::time::Duration;
 
-use tonic::Status;
 pub(crate) use wire::v2::session_reply::Answer;
 pub(crate) use wire::v2::session_request::Call;
 use wire::{v1, v2};
 
-use crate::connection::Connection;
-use crate::core::origin;
 use crate::observe;
-
-/// Makes one unary call.
-pub(crate) async fn unary(connection: &Connection, call: Call) -> Result<Answer, Status> {
-    let old = || v1::licensing_client::LicensingClient::with_origin(connection.clone(), origin());
-    let new = || v2::licensing_client::LicensingClient::with_origin(connection.clone(), origin());
-    Ok(match call {
-        Call::Clock(request) => Answer::Clock(old().clock(request).await?.into_inner()),
-        Call::Acquire(request) => Answer::Acquire(new().acquire(request).await?.into_inner()),
-        Call::Renew(request) => Answer::Renew(new().renew(request).await?.into_inner()),
-        Call::Release(request) => Answer::Release(old().release(request).await?.into_inner()),
-        Call::Cancel(request) => Answer::Cancel(old().cancel(request).await?.into_inner()),
-        Call::Unlock(request) => Answer::Release(new().release(request).await?.into_inner()),
-        Call::Consume(request) => Answer::Consume(new().consume(request).await?.into_inner()),
-    })
-}
 
 /// How long the server may delay its answer, in milliseconds.
 pub(crate) fn hold_open_ms(call: &Call) -> u32 {

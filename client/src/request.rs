@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use wire::seats::{self, SeatRequest, item_lease};
 
-use crate::core::Core;
 use crate::lease::{InvalidRequest, LeaseId};
 use crate::proof::Version;
 use crate::requester;
@@ -63,16 +62,6 @@ impl From<Item> for seats::Item {
     fn from(Item { product, count, version, features }: Item) -> Self {
         Self { product, count, version, features, ..Self::default() }
     }
-}
-
-/// One seat of `product` with the client's defaults, as yet without ids or times.
-pub(crate) fn one_seat(core: &Core, product: &str) -> SeatRequest {
-    let mut request = SeatRequest::new(vec![Item::new(product).into()]);
-    request.holder.clone_from(&core.holder);
-    request.requester.clone_from(&core.requester);
-    request.project.clone_from(&core.project);
-    request.ttl_ms = 30_000;
-    request
 }
 
 /// The products of a request, then its alternatives.

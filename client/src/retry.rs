@@ -103,13 +103,27 @@ pub(crate) fn most_telling(before: Option<Failure>, last: Failure) -> Failure {
     let is_silent =
         matches!(last.reason, Reason::Unreachable | Reason::NoAnswer | Reason::ConnectionLost);
     match before {
-        Some(before)
-            if is_silent && (before.reason.grants_nothing() || is_mistrust(before.reason)) =>
-        {
-            before
-        }
+        Some(before) if is_silent && says_why(&before) && !says_why(&last) => before,
         _ => last,
     }
+}
+
+fn says_why(failure: &Failure) -> bool {
+    failure.reason.grants_nothing()
+        || is_mistrust(failure.reason)
+        || failure.message.starts_with(BEHIND_AGENT)
+}
+
+/// Begins the message of an agent that runs, and cannot use its server.
+#[doc(hidden)]
+pub const BEHIND_AGENT: &str = "the agent cannot use the cluster: ";
+
+/// Whether somebody released or revoked a lease that has ended. Servers and agents of every release
+/// say that only in the message, and a code of its own would change [`Failure::code`].
+#[doc(hidden)]
+pub fn was_ended_on_purpose(why: &Failure) -> bool {
+    let phrases = ["ended (Released)", "ended (Revoked)", "it was released"];
+    why.reason == Reason::LeaseEnded && phrases.iter().any(|it| why.message.contains(it))
 }
 
 /// The refusals that do not settle a request id: an earlier copy may hold a seat, or may

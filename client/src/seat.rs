@@ -20,17 +20,17 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::idle::Activity;
 use self::keeper::Keeper;
-pub(crate) use self::plan::Rules;
 use self::search::Found;
 pub(crate) use self::search::{Retry, Search};
-pub use self::state::Details;
+pub(crate) use self::state::Rules;
 use self::state::State;
+pub use self::state::{Details, Recovery};
 use crate::clock::Moment;
 use crate::error::{AcquireError, CallError, Failure};
 use crate::hold::Hold;
 use crate::lease::{Grant, LeaseId, Ticket};
 use crate::proof::Verified;
-use crate::source::Held;
+use crate::source::{Held, Kind};
 use crate::sources::Sources;
 
 /// The longest sleep of a keeper, and of who waits for news of a seat. A sleep stands still
@@ -57,7 +57,8 @@ pub enum Standing {
     },
     /// Stop using it now: the counted hold ran out. The cluster may still keep
     /// the seat (its clock stands still in an outage), so renewals go on; after
-    /// one succeeds it is [`Held`](Self::Held) again. A seat that is
+    /// one succeeds it is [`Held`](Self::Held) again. If the lease has expired by then, the seat
+    /// takes a new one, with a new [token](Seat::token), or is lost if none is free. A seat that is
     /// [waiting for a new lease](crate::Acquire::reacquire) or
     /// [for its user](Seat::report_activity) is overdue too.
     Overdue {
@@ -78,7 +79,7 @@ impl Standing {
 /// How a seat was lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {
-    /// The ledger says that the lease is over.
+    /// The lease is over, and no source has granted another.
     Ended(Failure),
     /// An operator revoked it, and the notice is over. Stop, then release or drop the seat,
     /// which frees it at once. Otherwise it stays taken until its lease expires.
@@ -94,6 +95,25 @@ impl fmt::Display for Loss {
             Self::Released => f.write_str("the seat was released"),
         }
     }
+}
+
+/// A lease that was taken at a server without this client.
+#[derive(Debug)]
+pub struct Resumed {
+    /// The server's [name](Seat::source_name); empty for the first.
+    pub source: String,
+    /// The lease.
+    pub lease: LeaseId,
+    /// Its grant.
+    pub granted: wire::v1::Granted,
+    /// Without it, the seat is overdue until it has been renewed.
+    pub hold: Option<Hold>,
+    /// As of the last renewal.
+    pub details: Option<wire::v2::Details>,
+    /// What follows its end.
+    pub recovery: Recovery,
+    /// Whether dropping the seat releases it.
+    pub is_owed: bool,
 }
 
 /// A seat that is held. Dropping it gives it back in the background;
@@ -121,18 +141,27 @@ impl Seat {
             .with_borrowed(Self::start(sources, borrowed, rules), count)
     }
 
-    /// `None` if no server has this [name](Self::source_name).
+    /// `None` if there is no such server.
     pub(crate) fn resume(
         sources: &Arc<Sources>,
         request: Arc<wire::seats::SeatRequest>,
-        name: &str,
-        grant: Grant,
+        Resumed { source, lease, granted, hold, details, recovery, is_owed }: Resumed,
     ) -> Option<Self> {
-        let source = sources.all.iter().position(|source| source.name() == name)?;
-        let (kind, held) =
-            (sources.all[source].kind(), sources.all[source].resume(&request, grant)?);
-        let rules = Rules { reacquire: false, may_move: true, may_borrow: true };
-        Some(Self::start(sources, Found { source, kind, request, held }, rules))
+        let name = if source.is_empty() { &sources.core.name } else { &source };
+        let source = sources.all.iter().position(|source| source.name() == *name)?;
+        let hold = hold.unwrap_or(Hold::counted(sources.core.now(), 0, 0));
+        let held = sources.all[source].resume(&request, Grant::from_wire(lease, granted)?, hold)?;
+        let found = Found { source, kind: Kind::Server, request, held: Held { details, ..held } };
+        let rules = Rules { recovery, may_move: recovery != Recovery::Never, may_borrow: true };
+        let mut seat = Self::start(sources, found, rules);
+        seat.owed = is_owed;
+        Some(seat)
+    }
+
+    /// Changes what follows the end of the lease.
+    #[doc(hidden)]
+    pub fn set_recovery(&self, recovery: Recovery) {
+        self.state.send_modify(|state| state.rules.recovery = recovery);
     }
 
     /// Identifies the source of the latest lease, also after a restart.
@@ -142,7 +171,7 @@ impl Seat {
     }
 
     fn start(sources: &Arc<Sources>, found: Found, rules: Rules) -> Self {
-        let (state, sources) = (State::new(found), Arc::clone(sources));
+        let (state, sources) = (State::new(found, rules), Arc::clone(sources));
         let (tell, standing) = watch::channel(Standing::Held { until: state.held.hold.until() });
         let (grant, state) = (Arc::clone(&state.held.grant), watch::Sender::new(state));
         let activity = Arc::<Activity>::default();
@@ -152,7 +181,7 @@ impl Seat {
             tell,
             activity: Arc::clone(&activity),
         };
-        let keeper = Some(sources.core.spawn(keeper.keep(rules)));
+        let keeper = Some(sources.core.spawn(keeper.keep()));
         Self { sources, grant, standing, state, activity, keeper, owed: true, part: None }
     }
 

@@ -16,7 +16,8 @@ use wire::v2::GetRenewalRequest;
 use wire::v2::credentials_client::CredentialsClient;
 
 use crate::clock::Moment;
-use crate::core::{Core, origin};
+use crate::connection::origin;
+use crate::core::Core;
 use crate::endpoints::Endpoint;
 use crate::identity::{FILE_BYTES_MAX, Files};
 

@@ -1,14 +1,17 @@
 //! A site's or a hosted server as a source of seats.
 
 pub mod attempt;
+mod check;
 mod lease;
+pub(crate) mod owed;
 mod sending;
 mod waiting;
 mod withdrawal;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use sha2::{Digest as _, Sha256};
 use wire::seats::{NOT_AFTER_AHEAD_MS, SeatRequest};
 use wire::v2::catalog_client::CatalogClient;
 use wire::v2::{self, Page, Product, ProductsReply, ProductsRequest};
@@ -16,14 +19,16 @@ use wire::v2::{self, Page, Product, ProductsReply, ProductsRequest};
 use self::lease::ServerLease;
 pub(crate) use self::lease::{content_key, key_parts, prove, release};
 pub(crate) use self::sending::Sending;
-use crate::core::{Core, origin};
+use crate::connection::origin;
+use crate::core::Core;
 use crate::error::{AcquireError, CallError, Failure, Reason};
 use crate::hold::Hold;
 use crate::lease::{Consumed, Grant};
 use crate::paging::{self, REPLY_BYTES_MAX};
 use crate::patience::Patience;
 use crate::protocol::{Answer, Call};
-use crate::source::{Ask, Boxed, Charge, Held, Kind, Source, unknown_product};
+use crate::source::{Ask, Charge, Held, Kind, Source, unknown_product};
+use crate::task::Boxed;
 use crate::{lock, retry};
 
 pub(crate) struct Server {
@@ -32,11 +37,13 @@ pub(crate) struct Server {
     is_one_of_many: bool,
     /// Products that this server has from a pinned vendor.
     of_vendor: Mutex<BTreeSet<String>>,
+    /// Whom the server takes this client for.
+    subject: OnceLock<String>,
 }
 
 impl Server {
     pub(crate) fn new(core: Arc<Core>, is_one_of_many: bool) -> Self {
-        Self { core, is_one_of_many, of_vendor: Mutex::default() }
+        Self { core, is_one_of_many, of_vendor: Mutex::default(), subject: OnceLock::new() }
     }
 
     /// A sign-in may be at any vendor unless one is pinned, so its cluster hears only of the
@@ -82,12 +89,29 @@ impl Server {
         Ok(products)
     }
 
+    /// A server refuses an id that another identity has used.
+    async fn id_of(&self, charge: &Charge, patience: Patience) -> Result<Vec<u8>, CallError> {
+        if !charge.is_scoped {
+            return Ok(charge.id.to_wire());
+        }
+        let subject = match self.subject.get() {
+            Some(subject) => subject,
+            None => {
+                let subject = self.core.whoami(patience).await?.subject;
+                self.subject.get_or_init(|| subject)
+            }
+        };
+        let id = Sha256::new().chain_update(charge.id.to_wire()).chain_update(subject);
+        Ok(id.finalize()[..16].to_vec())
+    }
+
     async fn charge(&self, charge: &Charge) -> Result<Consumed, CallError> {
         let patience = Patience::until(self.core.now() + charge.patience);
-        let now_ms = self.core.cluster_time(patience).await;
-        let now_ms = now_ms.map_err(|error| CallError::NotDone(error.failure().clone()))?;
+        let not_done = |error: CallError| CallError::NotDone(error.failure().clone());
+        let id = self.id_of(charge, patience).await.map_err(not_done)?;
+        let now_ms = self.core.cluster_time(patience).await.map_err(not_done)?;
         let call = Call::Consume(v2::ConsumeRequest {
-            id: charge.id.to_wire(),
+            id,
             product: charge.product.clone(),
             units: charge.units,
             not_after_ms: now_ms.saturating_add(NOT_AFTER_AHEAD_MS),
@@ -116,6 +140,18 @@ impl Source for Server {
         self.core.home.as_ref().is_none_or(|home| home.lists(product))
     }
 
+    fn is_down(&self) -> bool {
+        self.core.is_down()
+    }
+
+    fn probe(&self) {
+        self.core.probe();
+    }
+
+    fn check<'a>(&'a self, request: &'a Arc<SeatRequest>) -> Boxed<'a, Vec<v2::SourceAnswer>> {
+        Box::pin(self.answers(request))
+    }
+
     fn take(&self, mut ask: Ask) -> Boxed<'_, Result<Vec<Held>, AcquireError>> {
         Box::pin(async move {
             // With one server, the proof of the grant is the only check.
@@ -139,9 +175,8 @@ impl Source for Server {
         })
     }
 
-    fn resume(&self, request: &Arc<SeatRequest>, grant: Grant) -> Option<Held> {
+    fn resume(&self, request: &Arc<SeatRequest>, grant: Grant, hold: Hold) -> Option<Held> {
         let lease = Arc::new(ServerLease::new(&self.core, Arc::clone(request), &grant, false));
-        let hold = Hold::counted(self.core.now(), 0, 0);
         Some(Held { lease, grant: grant.into(), hold, details: None, proof: None })
     }
 

@@ -11,12 +11,13 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
+use wire::v1;
 use wire::v2::{self, SessionReply, SessionRequest};
 
 use crate::compat;
-use crate::connection::{Connection, ConnectionError};
-use crate::core::origin;
-use crate::protocol::{self, Answer, Call};
+use crate::connection::{Connection, origin};
+use crate::error::ConnectionError;
+use crate::protocol::{Answer, Call};
 
 /// Calls that may be under way in one session. A server reads as many as it allows streams
 /// (256 by default) and leaves the rest in its memory; when too much lies there it breaks the
@@ -94,7 +95,7 @@ impl Session {
     ) -> Result<Answer, Status> {
         let fits_v1 = wire::seats::fits_v1(call);
         if !fits_v1 || self.state().version == Version::V2 {
-            match protocol::unary(connection, call.clone()).await {
+            match unary(connection, call.clone()).await {
                 Err(status) if fits_v1 && status.code() == Code::Unimplemented => {
                     self.state().version = Version::V1;
                 }
@@ -254,4 +255,19 @@ fn from_wire(answer: Option<Answer>) -> Result<Answer, Status> {
         Some(answer) => Ok(answer),
         None => Err(Status::internal("an empty answer")),
     }
+}
+
+/// Makes one unary call.
+pub(crate) async fn unary(connection: &Connection, call: Call) -> Result<Answer, Status> {
+    let old = || v1::licensing_client::LicensingClient::with_origin(connection.clone(), origin());
+    let new = || v2::licensing_client::LicensingClient::with_origin(connection.clone(), origin());
+    Ok(match call {
+        Call::Clock(request) => Answer::Clock(old().clock(request).await?.into_inner()),
+        Call::Acquire(request) => Answer::Acquire(new().acquire(request).await?.into_inner()),
+        Call::Renew(request) => Answer::Renew(new().renew(request).await?.into_inner()),
+        Call::Release(request) => Answer::Release(old().release(request).await?.into_inner()),
+        Call::Cancel(request) => Answer::Cancel(old().cancel(request).await?.into_inner()),
+        Call::Unlock(request) => Answer::Release(new().release(request).await?.into_inner()),
+        Call::Consume(request) => Answer::Consume(new().consume(request).await?.into_inner()),
+    })
 }

@@ -14,8 +14,8 @@
 //! # }
 //! ```
 
-mod home;
-mod store;
+pub(crate) mod home;
+pub(crate) mod store;
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,8 +26,7 @@ use tokio::time::{Instant, sleep};
 use trine_activation::printable;
 use trine_activation::sign_in::{Account, SignInRequest, SignInStatus};
 
-pub(crate) use self::home::Home;
-pub(crate) use self::store::Record;
+use self::store::Record;
 pub use self::store::Store;
 use crate::clock::{BootClock, Clock as _};
 use crate::error::{CallError, Failure, Outcome, Reason};

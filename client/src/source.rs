@@ -2,12 +2,12 @@
 //!
 //! A source knows no other source. `seat::order` and `seat::plan` choose between them.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use license::content::ContentKey;
 use license::terms::Feature;
+use sha2::{Digest as _, Sha256};
 use wire::seats::SeatRequest;
 use wire::v2;
 
@@ -15,8 +15,7 @@ use crate::error::{AcquireError, CallError, Failure, Outcome, Reason};
 use crate::hold::Hold;
 use crate::lease::{Consumed, Grant, LeaseId, Place};
 use crate::proof::{Claim, Terms, Verified};
-
-pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+use crate::task::Boxed;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -35,6 +34,17 @@ pub(crate) trait Source: Send + Sync {
     /// False if it is known, without a call, not to have the product.
     fn may_have(&self, product: &str) -> bool;
 
+    /// Whether its last answer was an outage. It is then asked last.
+    fn is_down(&self) -> bool {
+        false
+    }
+
+    /// Finds out in the background whether it is down, after another source has answered first.
+    fn probe(&self) {}
+
+    /// Whether it would grant a request for one product now, and why not. It takes nothing.
+    fn check<'a>(&'a self, request: &'a Arc<SeatRequest>) -> Boxed<'a, Vec<v2::SourceAnswer>>;
+
     /// What this machine could give now for a request of one product, and why any license
     /// could not. It takes nothing. A server makes no offers and must be asked.
     fn offers(&self, _: &Arc<SeatRequest>) -> Boxed<'_, Vec<Result<Offer, Failure>>> {
@@ -44,8 +54,8 @@ pub(crate) trait Source: Send + Sync {
     /// Takes one lease for each product of the request, or none.
     fn take(&self, ask: Ask) -> Boxed<'_, Result<Vec<Held>, AcquireError>>;
 
-    /// A lease that an earlier process took here. It is overdue until it has been renewed.
-    fn resume(&self, _: &Arc<SeatRequest>, _: Grant) -> Option<Held> {
+    /// A lease that was taken here without this client.
+    fn resume(&self, _: &Arc<SeatRequest>, _: Grant, _: Hold) -> Option<Held> {
         None
     }
 
@@ -62,6 +72,11 @@ pub(crate) trait Source: Send + Sync {
     /// The product `name`, or all if it is empty.
     fn products<'a>(&'a self, _name: &'a str) -> Boxed<'a, Result<Vec<v2::Product>, CallError>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// The holders on this machine. `None` if it has no license of the product.
+    fn holders<'a>(&'a self, _product: &'a str) -> Boxed<'a, Option<Vec<v2::ProductHolder>>> {
+        Box::pin(async { None })
     }
 }
 
@@ -140,6 +155,8 @@ pub(crate) struct Charge {
     pub(crate) id: LeaseId,
     /// The application chose the id, and so may repeat it.
     pub(crate) is_chosen: bool,
+    /// The id is unique only for the identity that a server sees.
+    pub(crate) is_scoped: bool,
     /// This source may have charged it already.
     pub(crate) is_repeat: bool,
     pub(crate) patience: Duration,
@@ -207,12 +224,54 @@ pub(crate) fn distance(reason: Reason) -> u8 {
         _ if reason.is_busy() => 0,
         Reason::UnitsExhausted | Reason::CountTooHigh => 1,
         Reason::VersionTooHigh | Reason::FeatureMissing => 1,
-        _ if reason.is_outage() => 2,
+        _ if reason.is_outage() => 3,
         Reason::ProofRefused | Reason::OtherMachine => 4,
         Reason::LocalDamaged => 5,
         Reason::UnknownProduct => 6,
-        _ => 3,
+        _ => 2,
     }
+}
+
+/// A short form of a source's name.
+pub(crate) fn label(name: &str) -> String {
+    Sha256::digest(name)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// One line of `trine why`, for a source with this name and setting.
+pub(crate) fn answer(
+    kind: &str,
+    (name, configured): (&str, &str),
+    result: Result<(), &Failure>,
+) -> v2::SourceAnswer {
+    let refusal = result.err();
+    v2::SourceAnswer {
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        configured: configured.to_owned(),
+        reason: refusal.map(|it| it.reason.to_string()).unwrap_or_default(),
+        message: refusal.map(|it| it.message.clone()).unwrap_or_default(),
+    }
+}
+
+/// Whether one of a source's offers covers the whole count, or else the closest cause.
+pub(crate) fn covers_count(
+    offers: Vec<Result<Offer, Failure>>,
+    item: &v2::Item,
+    otherwise: &str,
+) -> Result<(), Failure> {
+    if offers.iter().flatten().any(|offer| offer.count >= item.count) {
+        return Ok(());
+    }
+    let cause = |offer: Result<Offer, Failure>| match offer {
+        Ok(Offer { count, .. }) => {
+            let message = format!("it has {count} of the {} seats", item.count);
+            Failure::new(Outcome::Refused, Reason::CountTooHigh, message)
+        }
+        Err(cause) => cause,
+    };
+    let closest = offers.into_iter().map(cause).min_by_key(|it| distance(it.reason));
+    let none = || format!("{otherwise} of {}", item.product);
+    Err(closest.unwrap_or_else(|| Failure::new(Outcome::Refused, Reason::UnknownProduct, none())))
 }
 
 pub(crate) fn unknown_product(product: &str) -> Failure {

@@ -1,16 +1,21 @@
 //! The sources of one client.
 
+mod agent;
+
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
+use tokio_util::task::AbortOnDropHandle;
 use wire::seats::SeatRequest;
-use wire::v2::Product;
+use wire::v2::{Product, SourceAnswer};
 
-use crate::borrow::{self, Borrows};
+pub(crate) use self::agent::BehindAgent;
+use crate::borrow::lease::Borrows;
+use crate::borrow::store as borrow;
 use crate::core::Core;
 use crate::error::CallError;
 use crate::local::{self, Licenses};
-use crate::server::Server;
+use crate::server::{Server, owed};
 use crate::source::{Ask, Kind, Source};
 
 pub(crate) struct Sources {
@@ -20,7 +25,13 @@ pub(crate) struct Sources {
     /// Node-locked licenses, borrowed seats, then the servers in their configured order.
     pub(crate) all: Vec<Box<dyn Source>>,
     pub(crate) local: Option<local::Store>,
+    pub(crate) agent: Option<Box<BehindAgent>>,
+    /// The portal of the last remote function, whose connection the next call reuses.
+    pub(crate) last_portal: Mutex<Option<(PortalChoice, Arc<trine_activation::Portal>)>>,
 }
+
+/// The name of the seat's server, and the portal that the application gave.
+pub(crate) type PortalChoice = (String, Option<local::Portal>);
 
 impl Sources {
     pub(crate) fn new(
@@ -38,7 +49,32 @@ impl Sources {
         for core in cores.iter().filter(|core| core.has_server) {
             all.push(Box::new(Server::new(Arc::clone(core), cores.len() > 1 || core.is_further)));
         }
-        Self { core, cores, all, local }
+        Self { core, cores, all, local, agent: None, last_portal: Mutex::default() }
+    }
+
+    /// One of several servers, alone.
+    pub(crate) fn only(core: &Arc<Core>) -> Self {
+        let all = vec![Box::new(Server::new(Arc::clone(core), true)) as _];
+        Self { all, ..Self::new([Arc::clone(core)].into(), None, None) }
+    }
+
+    /// Sends the releases that earlier processes have left behind.
+    pub(crate) fn deliver_releases(&self) {
+        self.cores.iter().filter(|core| core.has_server).for_each(owed::deliver);
+    }
+
+    /// What each source would answer to a request for one product, in their order.
+    pub(crate) async fn check(self: &Arc<Self>, request: Arc<SeatRequest>) -> Vec<SourceAnswer> {
+        let check = |source: usize| {
+            let (sources, request) = (Arc::clone(self), Arc::clone(&request));
+            let answers = async move { sources.all[source].check(&request).await };
+            AbortOnDropHandle::new(tokio::spawn(answers))
+        };
+        let mut answers = Vec::new();
+        for task in Vec::from_iter((0..self.all.len()).map(check)) {
+            answers.extend(task.await.into_iter().flatten());
+        }
+        answers
     }
 
     /// A request with the client's patience, which does not wait.
@@ -56,16 +92,37 @@ impl Sources {
     }
 
     /// The product `name`, or all if it is empty. Each is shown as the first source that sells it
-    /// has it. A source that fails does not hide another's products.
-    pub(crate) async fn products(&self, name: &str) -> Result<Vec<Product>, CallError> {
+    /// has it. A source that fails does not hide another's products, and its error comes with them.
+    pub(crate) async fn products(
+        self: &Arc<Self>,
+        name: &str,
+    ) -> Result<(Vec<Product>, Option<CallError>), CallError> {
         let rank = |product: &Product| (product.state != "serving", product.trial);
         let (mut products, mut failed) = (BTreeMap::<String, Product>::new(), None);
         let mut has_answer = false;
+        // A whole listing asks all servers at once, so that dead ones do not add up.
+        let list = |source: usize| {
+            let sources = Arc::clone(self);
+            AbortOnDropHandle::new(tokio::spawn(
+                async move { sources.all[source].products("").await },
+            ))
+        };
+        let is_parallel = name.is_empty() && self.cores.len() > 1;
+        let mut tasks =
+            Vec::from_iter((0..self.all.len()).filter(|_| is_parallel).map(list)).into_iter();
         for source in &self.all {
             if !name.is_empty() && products.values().any(|it| rank(it) == (false, false)) {
                 break;
             }
-            match source.products(name).await {
+            let listed = match tasks.next() {
+                Some(task) => task.await.ok(),
+                None => None,
+            };
+            let listed = match listed {
+                Some(listed) => listed,
+                None => source.products(name).await,
+            };
+            match listed {
                 Ok(listed) => {
                     has_answer |= source.kind() == Kind::Server && !listed.is_empty();
                     for product in listed {
@@ -83,8 +140,9 @@ impl Sources {
             Some(error) if !has_answer && products.values().all(|it| rank(it).0) => Err(error),
             _ => {
                 failed
-                    .inspect(|error| tracing::info!(%error, "a server did not list its products"));
-                Ok(products.into_values().collect())
+                    .iter()
+                    .for_each(|error| tracing::info!(%error, "a server did not list its products"));
+                Ok((products.into_values().collect(), failed))
             }
         }
     }

@@ -25,6 +25,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "trine/v2/diagnostics.proto",
         "trine/v2/accounts.proto",
         "trine/v2/joining.proto",
+        "trine/v2/sources.proto",
     ];
     println!("cargo:rerun-if-changed=proto");
     let descriptors = protox::compile(files, ["proto"])?;

@@ -29,6 +29,7 @@ mod rest;
 mod seats;
 mod session;
 mod session_auth;
+mod sources;
 mod validity;
 
 use std::path::PathBuf;
@@ -51,8 +52,10 @@ use wire::v2::cluster_server::ClusterServer as ClusterServerV2;
 use wire::v2::device_admin_server::DeviceAdminServer;
 use wire::v2::devices_server::DevicesServer;
 use wire::v2::entitlements_server::EntitlementsServer;
+use wire::v2::freeze_server::FreezeServer;
 use wire::v2::reports_server::ReportsServer;
 use wire::v2::site_server::SiteServer;
+use wire::v2::sources_server::SourcesServer;
 
 use crate::base::certificates::Certificates;
 use crate::base::config::Limits;
@@ -142,6 +145,7 @@ pub(crate) fn routes(
     let devices = cluster::devices::Devices::new(cluster.clone(), prover);
     let licensing_v2 = wire::v2::licensing_server::LicensingServer::new(seats.clone());
     let routes = discovery::routes(service.clone(), seat_bytes_max)
+        .add_service(SourcesServer::new(catalog.clone()).max_decoding_message_size(seat_bytes_max))
         .add_service(CatalogServer::new(catalog.clone()).max_decoding_message_size(seat_bytes_max))
         .add_service(
             LicensingServer::new(grpc::v1::Licensing::new(seats.clone()))
@@ -166,6 +170,7 @@ pub(crate) fn routes(
         .add_service(DeviceAdminServer::new(devices).max_decoding_message_size(bytes_max))
         .add_service(cluster::policy::service(cluster.clone()))
         .add_service(cluster::recovery::service(cluster.clone()))
+        .add_service(FreezeServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(SiteServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(AccountsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(ReportsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))

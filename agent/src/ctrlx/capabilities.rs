@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use serde::Serialize;
+use trine_client::CallError;
 use wire::v2::Product;
 
 use super::{Manager, Problem, Shared, date, seconds_until};
@@ -93,14 +94,23 @@ impl Manager {
 
     /// The current products, or the last known ones while an outage is tolerated.
     pub(super) async fn products(&self) -> Result<Vec<Product>, Problem> {
-        let answer = self.leases.client.products().await;
+        let answer = self.leases.client.products_so_far().await;
+        let is_tolerated =
+            |error: &CallError| error.reason().is_outage() && self.leases.tolerates_outage();
         let mut known = lock(&self.products);
         match answer {
-            Ok(products) => *known = products,
-            Err(error)
-                if error.reason().is_outage()
-                    && !known.is_empty()
-                    && self.leases.tolerates_outage() => {}
+            Ok((mut products, Some(error))) if is_tolerated(&error) => {
+                // The missing server's products stay, unless another source serves them.
+                let is_served = |old: &Product| {
+                    products.iter().any(|new| new.name == old.name && new.state == "serving")
+                };
+                known.retain(|old| !is_served(old));
+                products.retain(|new| known.iter().all(|old| old.name != new.name));
+                known.append(&mut products);
+                known.sort_by(|a, b| a.name.cmp(&b.name));
+            }
+            Ok((products, _)) => *known = products,
+            Err(error) if !known.is_empty() && is_tolerated(&error) => {}
             Err(error) => return Err(Problem::internal(upstream(error))),
         }
         Ok(known.clone())

@@ -5,14 +5,14 @@ use ring::digest::{SHA256, digest};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, ErrorInfo, StatusExt as _};
 use trine_client::retry::took_nothing;
-use trine_client::{Failure, Outcome, Reason};
+use trine_client::{Client, Failure, Outcome, Reason};
 use wire::seats::SeatRequest;
 use wire::v2::session_reply::Answer;
 use wire::v2::session_request::Call;
 use wire::{v1, v2};
 
 use crate::caller::Caller;
-use crate::error::{failure, outcome_name};
+use crate::error::{failure, outcome_name, upstream};
 use crate::leases::Leases;
 
 const TTL_MS_MAX: u64 = 86_400_000;
@@ -22,13 +22,14 @@ const RETENTION_MARGIN_MS: u64 = 120_000;
 pub(super) async fn relay(
     leases: &Leases,
     caller: &Caller,
+    server: Option<&Client>,
     mut call: Call,
 ) -> Result<Answer, Failure> {
     let mut released = None;
     match &mut call {
         Call::Clock(_) => {}
         Call::Acquire(request) => {
-            return acquire(leases, caller, std::mem::take(request).into()).await;
+            return acquire(leases, caller, server, std::mem::take(request).into()).await;
         }
         Call::Renew(request) => check_renewal(leases, caller, request.request.as_ref())?,
         Call::Release(v1::ReleaseRequest { lease, .. })
@@ -37,7 +38,7 @@ pub(super) async fn relay(
             leases.table().check_relayed(*released.insert(id(lease)?), &caller.owner)?;
         }
         Call::Consume(request) => {
-            let scoped = format!("{}{}", caller.scope(&leases.machine), id(&request.id)?);
+            let scoped = format!("{}{}", caller.scope_of_units(), id(&request.id)?);
             request.id = digest(&SHA256, scoped.as_bytes()).as_ref()[..16].to_vec();
             request.requester = Some(caller.requester(
                 request.requester.take().unwrap_or_default(),
@@ -45,11 +46,20 @@ pub(super) async fn relay(
             ));
         }
     }
-    let answer = leases.relay(call).await?;
+    let answer = send(leases, server, call).await?;
     if let Some(id) = released {
         leases.table().remove(id);
     }
     Ok(answer)
+}
+
+/// `server` is the one that the caller has chosen.
+async fn send(leases: &Leases, server: Option<&Client>, call: Call) -> Result<Answer, Failure> {
+    match (server, call) {
+        (None, call) => leases.relay(call).await,
+        (Some(server), Call::Consume(call)) => crate::seats::consume(server, call).await,
+        (Some(server), call) => Box::pin(server.relay(call)).await.map_err(upstream),
+    }
 }
 
 pub(super) fn check_renewal(
@@ -64,6 +74,7 @@ pub(super) fn check_renewal(
 async fn acquire(
     leases: &Leases,
     caller: &Caller,
+    server: Option<&Client>,
     mut request: SeatRequest,
 ) -> Result<Answer, Failure> {
     request.requester = caller.requester(request.requester, &leases.current_machine());
@@ -84,7 +95,7 @@ async fn acquire(
             new.push(id);
         }
     }
-    let answer = leases.relay(Call::Acquire(request.into())).await;
+    let answer = send(leases, server, Call::Acquire(request.into())).await;
     if answer.as_ref().is_err_and(|failure| {
         took_nothing(failure) || matches!(failure.reason, Reason::Invalid | Reason::IdReused)
     }) {

@@ -33,7 +33,7 @@ impl Leases {
                 Ok(held) => return Ok(held),
                 Err(failure) => failure,
             };
-            // The old id's keepers withdraw it.
+            // The old id's tasks withdraw it.
             let in_doubt = failure.outcome == Outcome::Unknown;
             let pause =
                 attempts.new_id(failure.reason, in_doubt, self.uptime.now(), || self.jitter());
@@ -57,7 +57,7 @@ impl Leases {
             let lease = Lease { unconfirmed: Some(*id), retry, ..Lease::new(request.clone()) };
             self.table().insert(*id, owner, lease);
         }
-        let _keepers = StartKeepers(self, &attempt.ids);
+        let _tasks = StartTasks(self, &attempt.ids);
         let lifetime = order.requests[0].lifetime;
         let answer = tokio::select! {
             biased;
@@ -109,12 +109,12 @@ impl Leases {
     }
 }
 
-/// Starts the keepers however an attempt ends. They withdraw what was not granted.
-struct StartKeepers<'a>(&'a Arc<Leases>, &'a [u128]);
+/// Starts the tasks however an attempt ends. They withdraw what was not granted.
+struct StartTasks<'a>(&'a Arc<Leases>, &'a [u128]);
 
-impl Drop for StartKeepers<'_> {
+impl Drop for StartTasks<'_> {
     fn drop(&mut self) {
-        self.1.iter().for_each(|id| self.0.start_keeper(*id));
+        self.1.iter().for_each(|id| self.0.start_task(*id));
     }
 }
 

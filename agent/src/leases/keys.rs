@@ -8,7 +8,7 @@ use tokio::sync::OwnedMutexGuard;
 use trine_client::{Failure, Reason};
 
 use super::acquire::PATIENCE;
-use super::keeper::RETENTION_MS;
+use super::lifetime::RETENTION_MS;
 use super::record::{Attempt, End, Refusal};
 use super::{Held, Leases, Order};
 use crate::caller::Owner;

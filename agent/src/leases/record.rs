@@ -3,18 +3,21 @@
 //! These types are the state file's format: add only optional fields.
 
 use std::collections::BTreeMap;
+use std::sync::Weak;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use trine_client::attempt::Attempts;
 use trine_client::clock::Moment;
-use trine_client::{Failure, Outcome, Reason};
+use trine_client::hold::Hold;
+use trine_client::{Client, Failure, LeaseId, Outcome, Reason, Recovery, Resumed, Seat};
 use wire::seats::{Item, SeatRequest};
-use wire::v2;
+use wire::{v1, v2};
 
 use crate::caller::Owner;
 use crate::error::failure;
+use crate::millis;
 use crate::process::ProcessId;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -51,9 +54,12 @@ pub(crate) struct Lease {
     /// activity.
     #[serde(skip)]
     pub(super) idle_ms: u64,
-    /// Tells the keeper that the holder has released it.
+    /// Tells its task that the holder has released it.
     #[serde(skip)]
     pub(super) released: CancellationToken,
+    /// The library's seat, while it renews a lease at the first server.
+    #[serde(skip)]
+    pub(super) seat: Weak<Seat>,
 }
 
 /// A request for one product.
@@ -124,6 +130,9 @@ pub(super) struct Refusal {
 pub(crate) struct Grant {
     pub(super) id: u128,
     pub(super) token: u64,
+    /// A restore raises the cluster's epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) epoch: Option<u64>,
     /// Counted from before the request was sent, so never later than the cluster's.
     pub(super) deadline: u64,
     /// How long the latest grant or renewal was for. The site may cap the TTL.
@@ -254,7 +263,54 @@ impl Lease {
             release_delayed: false,
             idle_ms: 0,
             released: CancellationToken::new(),
+            seat: Weak::new(),
         }
+    }
+
+    /// The request for the granted product alone, with the grant's id.
+    pub(super) fn request_for(&self, grant: &Grant) -> SeatRequest {
+        let attempt = Attempt { ids: vec![grant.id], not_after_ms: 0, wait_until_ms: 0 };
+        Request::join(&[self.request.clone().settled_on(grant)], &attempt)
+    }
+
+    /// Hands the lease to the client library, which renews it and never releases it.
+    pub(super) fn resume(&self, client: &Client) -> Option<Seat> {
+        let grant = self.grant.as_ref()?;
+        let request = self.request.clone().settled_on(grant);
+        let length_ms = grant.length_ms.unwrap_or(request.ttl_ms).min(grant.deadline);
+        let start = Moment(Duration::from_millis(grant.deadline - length_ms));
+        let resumed = Resumed {
+            source: String::new(),
+            lease: LeaseId(grant.id),
+            granted: v1::Granted {
+                token: grant.token,
+                product: request.product.to_ascii_lowercase(),
+                granted: Some(v1::Envelope {
+                    epoch: grant.epoch.unwrap_or(0),
+                    ..v1::Envelope::default()
+                }),
+                deadline_ms: length_ms,
+                feature_map: grant.feature_map,
+                feature_text: grant.feature_text.clone(),
+                ..v1::Granted::default()
+            },
+            hold: Some(Hold::counted(start, 0, length_ms)),
+            details: Some(v2::Details {
+                count: request.count,
+                outage_tolerance_ms: grant.outage_tolerance_ms,
+                extendable: grant.is_extendable,
+                ..v2::Details::default()
+            }),
+            recovery: match request.lifetime {
+                // The agent cannot replace a proof.
+                _ if request.release_lock.is_some() => Recovery::Never,
+                Lifetime::Reboot => Recovery::Forever,
+                _ => Recovery::WithinTolerance,
+            },
+            is_owed: false,
+        };
+        let acquire = client.first_server().acquire_as(self.request_for(grant));
+        acquire.resume(resumed).inspect(|seat| seat.repeat_idle_ms(self.idle_ms))
     }
 
     /// The grant, unless the lease has ended.
@@ -293,9 +349,19 @@ impl Lease {
         self.tolerated_ms(now).max(extended.unwrap_or(0))
     }
 
+    /// The safe part of a lease that a restore has lost. The library claims it again.
+    pub(super) fn reclaimable_ms(&self, why: &Failure, now: u64) -> u64 {
+        let is_restored =
+            |grant: &&Grant| why.at.is_some_and(|at| at.epoch > grant.epoch.unwrap_or(0));
+        let is_lost = why.reason == Reason::NoSuchLease && self.request.release_lock.is_none();
+        let grant = self.grant.as_ref().filter(|_| is_lost).filter(is_restored);
+        grant.map_or(0, |it| it.deadline.saturating_sub(it.length_ms.unwrap_or(0) / 10 + now))
+    }
+
     /// Whether the holder still runs after an expiry, and so needs a new lease.
-    pub(super) fn is_replaceable(&self, now_ms: u64) -> bool {
-        self.request.lifetime == Lifetime::Reboot || self.tolerated_ms(now_ms) > 0
+    pub(super) fn is_replaceable(&self, why: &Failure, now: u64) -> bool {
+        self.request.lifetime == Lifetime::Reboot
+            || self.tolerated_ms(now).max(self.reclaimable_ms(why, now)) > 0
     }
 }
 
@@ -307,6 +373,18 @@ impl Request {
 }
 
 impl Grant {
+    /// Takes over the seat's latest lease.
+    pub(super) fn follow(&mut self, seat: &Seat) {
+        let (grant, hold) = (seat.current_grant(), seat.hold());
+        if self.id != grant.lease.0 {
+            (self.id, self.token, self.epoch) = (grant.lease.0, grant.token, Some(grant.at.epoch));
+            self.deadline = 0;
+        }
+        let outage_tolerance_ms = millis(seat.outage_tolerance());
+        let details = v2::Details { outage_tolerance_ms, ..crate::seats::details(seat) };
+        self.update(millis(hold.start().0), millis(hold.length()), Some(details));
+    }
+
     pub(super) fn update(&mut self, sent: u64, length_ms: u64, details: Option<v2::Details>) {
         (self.deadline, self.length_ms) = (self.deadline.max(sent + length_ms), Some(length_ms));
         if let Some(details) = details {

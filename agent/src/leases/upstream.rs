@@ -185,6 +185,7 @@ fn granted(reply: SeatReply, attempt: &Attempt, sent: u64) -> Result<Vec<Held>, 
         let mut grant = Grant {
             id,
             token,
+            epoch: Some(reply.envelope.epoch),
             feature_map,
             feature_text,
             display_name: product.clone(),

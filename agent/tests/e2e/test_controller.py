@@ -102,6 +102,18 @@ def test_a_seat_moves_to_the_server_and_keeps_its_id(cluster, vendor):
     eventually(lambda: not cluster.json("seats", "moved")["seats"])
 
 
+@pytest.mark.failover
+def test_a_held_product_stays_listed_beside_a_local_one_during_an_outage(cluster, vendor):
+    user = User(cluster.home / "listed")
+    cluster.license("SWL-Held", "--seats", 1, "--outage-tolerance", "1h")
+    vendor.license(user, "SWL-Own")
+    device = Device(cluster, "listed", env=cluster.app_env | {"HOME": str(user.home)})
+    license = device.take("SWL-Held")
+    with cluster.frozen("balancer-1", "balancer-2"):
+        assert device.capability("SWL-Held") and device.capability("SWL-Own")
+    device.give_back(license)
+
+
 def test_a_servers_lease_outlasts_a_restart_although_others_wait(cluster, vendor):
     user = User(cluster.home / "kept")
     cluster.license("kept", "--seats", 1)

@@ -449,9 +449,9 @@ pub(super) const MUTANTS: &[Mutant] = &[
         name: "renewals-given-up",
         mistake: "who holds a seat gives up after five renewals that failed",
         changes: &[(
-            "client/src/seat/plan.rs",
+            "client/src/seat/plan/renewals.rs",
             "        self.failures = self.failures.saturating_add(1);",
-            "        self.failures = self.failures.saturating_add(1);\n        if MUTANT && self.failures >= 5 {\n            self.renew_at = Moment::NEVER;\n        }",
+            "        self.failures = self.failures.saturating_add(1);\n        if MUTANT && self.failures >= 5 {\n            self.next = Moment::NEVER;\n        }",
         )],
     },
     Mutant {

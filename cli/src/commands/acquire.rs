@@ -1,5 +1,6 @@
 //! `trine acquire`: seats by hand.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, UNIX_EPOCH};
@@ -15,7 +16,7 @@ use common::files::{self, Access, Existing};
 use license::product::WallTime;
 use serde::Serialize;
 use trine_client::proof::ReleaseSecret;
-use trine_client::{AcquireError, Details, Item, LeaseId, Place, Reason, Seat};
+use trine_client::{AcquireError, Client, Details, Item, LeaseId, Place, Reason, Seat};
 
 use super::Call;
 use super::checkout::{Product, Requester, parse_count, parse_map};
@@ -91,8 +92,9 @@ pub(super) struct Wish {
     #[arg(long, value_name = "DATE", value_parser = parse_date)]
     release_date: Option<WallTime>,
     /// How long the lease lasts without renewal: 1s to 24h, unless the site caps it
-    #[arg(long, default_value = "60s", value_parser = parse_short_duration)]
-    pub(super) ttl: Duration,
+    /// [default: 60s]
+    #[arg(long, value_parser = parse_short_duration)]
+    pub(super) ttl: Option<Duration>,
     /// Wait this long for a free seat or for the cluster to come back: up to a day
     #[arg(long, value_name = "TIME", value_parser = parse_short_duration)]
     pub(super) wait: Option<Duration>,
@@ -107,12 +109,47 @@ pub(super) struct Wish {
     features: u32,
     #[command(flatten)]
     pub(super) pinned: Pinned,
+    /// Further feature bits that a running job needs, by product.
+    #[arg(skip)]
+    pub(super) in_use: BTreeMap<String, u32>,
     /// Which failures the wait outlasts, instead of only outages.
     #[arg(skip)]
     pub(super) may_pass: Option<fn(&Failure) -> bool>,
 }
 
 impl Wish {
+    pub(super) fn ttl(&self) -> Duration {
+        self.ttl.unwrap_or(Duration::from_secs(60))
+    }
+
+    /// The count, version and feature bits that a product needs.
+    fn needs(&self, product: &Product) -> (u32, String, u32) {
+        let in_use = self.in_use.get(&product.name.to_ascii_lowercase()).unwrap_or(&0);
+        let version = product.version.clone().or(self.version.clone());
+        (product.count.unwrap_or(self.count), version.unwrap_or_default(), self.features | in_use)
+    }
+
+    /// The request for one of the products or alternatives.
+    pub(super) fn request_for(&self, client: &Client, product: &Product) -> trine_client::Acquire {
+        let (count, version, features) = self.needs(product);
+        let mut request = client.acquire(&product.name).ttl(self.ttl());
+        request = request.count(count).version(version).features(features);
+        if let Some(project) = &self.project {
+            request = request.project(project);
+        }
+        if let Some(user) = &self.requester.user {
+            request = request.user(user);
+        }
+        if let Some(machine) = &self.requester.machine {
+            request = request.machine(machine);
+        }
+        if let Some(WallTime(millis)) = self.release_date {
+            request = request
+                .release_date(UNIX_EPOCH + Duration::from_millis(millis.try_into().unwrap_or(0)));
+        }
+        request
+    }
+
     /// The same without alternatives, once `product` was granted.
     pub(super) fn settled_on(&self, product: &str) -> Self {
         let granted = self.alternatives.iter().find(|it| it.name.eq_ignore_ascii_case(product));
@@ -151,7 +188,7 @@ struct Acquired {
     /// Its last valid day in UTC, or null.
     valid_through: Option<String>,
     licensee: String,
-    fields: std::collections::BTreeMap<String, String>,
+    fields: BTreeMap<String, String>,
     trial: bool,
     overdraft: bool,
     emergency: bool,
@@ -328,32 +365,16 @@ async fn request(
     holder: &str,
     name: &Name,
 ) -> Result<Vec<Seat>, AcquireError> {
-    let count = |product: &Product| product.count.unwrap_or(wish.count);
-    let version =
-        |product: &Product| product.version.clone().or(wish.version.clone()).unwrap_or_default();
     let item = |it: &Product| {
-        Item::new(&it.name).count(count(it)).version(version(it)).features(wish.features)
+        let (count, version, features) = wish.needs(it);
+        Item::new(&it.name).count(count).version(version).features(features)
     };
     let (first, more) = (&wish.products[0], &wish.products[1..]);
-    let mut request = connection.client.acquire(&first.name).ttl(wish.ttl).holder(holder);
+    let mut request = wish.request_for(&connection.client, first).holder(holder);
     request = request
         .wait(wish.wait.unwrap_or_default())
         .on_place(move |place| show_place(console, place));
-    request = request.count(count(first)).version(version(first)).features(wish.features);
     request = wish.alternatives.iter().map(item).fold(request, trine_client::Acquire::or);
-    if let Some(project) = &wish.project {
-        request = request.project(project);
-    }
-    if let Some(user) = &wish.requester.user {
-        request = request.user(user);
-    }
-    if let Some(machine) = &wish.requester.machine {
-        request = request.machine(machine);
-    }
-    if let Some(WallTime(millis)) = wish.release_date {
-        request = request
-            .release_date(UNIX_EPOCH + Duration::from_millis(millis.try_into().unwrap_or(0)));
-    }
     if let Some(id) = name.id {
         request = request.id(id);
     }

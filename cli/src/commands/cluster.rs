@@ -5,6 +5,7 @@ mod backup_key;
 mod clock_reset;
 mod credentials;
 mod doctor;
+mod end_freeze;
 mod enroll;
 mod form;
 mod grow;
@@ -62,6 +63,7 @@ enum Action {
     SupportBundle(support_bundle::SupportBundle),
     TransferLeader(transfer_leader::TransferLeader),
     Maintenance(maintenance::Maintenance),
+    EndFreeze(end_freeze::EndFreeze),
     Upgrade(upgrade::Upgrade),
     Replace(replace::Replace),
     RotateCa(rotate_ca::RotateCa),
@@ -121,6 +123,7 @@ impl Cluster {
                 Action::Doctor(doctor) => doctor.run(call, target()?).await,
                 Action::SupportBundle(bundle) => bundle.run(call).await,
                 Action::TransferLeader(transfer) => transfer.run(call).await,
+                Action::EndFreeze(end) => end.run(call, target()?).await,
                 Action::Maintenance(window) => window.run(call, target()?).await,
                 Action::Upgrade(upgrade) => upgrade.run(call, target()?).await,
                 Action::Replace(replace) => replace.run(call).await,

@@ -4,7 +4,7 @@ use admin::connection::{self, Connection};
 use admin::context::Purpose;
 use admin::terminal::{Cell, Page};
 use admin::validity::{REVOKED, SUSPENDED};
-use clap::Args;
+use clap::{Args, Subcommand};
 use common::dates::{show_end, show_millis};
 use common::exit::Exit;
 use common::failure::Failure;
@@ -16,6 +16,22 @@ use super::Call;
 use super::proof::Pinned;
 use super::run::connect::connect;
 
+// `Verb` cannot gain a variant, because released programs may match it exhaustively.
+#[derive(Debug, Subcommand)]
+pub enum Products {
+    Products(List),
+    Why(Box<super::why::Why>),
+}
+
+impl Products {
+    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+        match self {
+            Self::Products(list) => list.run(call),
+            Self::Why(why) => why.run(call),
+        }
+    }
+}
+
 /// List the licensed products and their free seats
 ///
 /// Works with an application's credentials. With --json, the result is the same as that
@@ -26,7 +42,7 @@ Examples:
   trine products
   trine products cad-pro --holders
   trine --json products cad-pro | jq '.products[0].free'")]
-pub struct Products {
+pub struct List {
     /// Show only this product
     #[arg(value_parser = super::product_name)]
     product: Option<String>,
@@ -38,8 +54,8 @@ pub struct Products {
     account: Option<AccountName>,
 }
 
-impl Products {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+impl List {
+    fn run(self, call: &Call) -> Result<Exit, Failure> {
         if let Some(product) = self.product.as_ref().filter(|_| self.holders) {
             return holders(call, product);
         }

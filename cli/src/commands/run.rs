@@ -6,6 +6,7 @@
 //! On Windows, the supervisor is a thread.
 
 pub(super) mod connect;
+mod courier;
 mod idle;
 mod lease;
 mod protected;
@@ -33,15 +34,18 @@ use super::Call;
 use super::acquire::{self, Name, Wish};
 
 const GRACE_DEFAULT: Duration = Duration::from_secs(10);
+/// A queued request cannot wait longer.
+const PAUSE_LIMIT_MAX: Duration = Duration::from_hours(24);
 
 /// Hold a seat while a program runs
 ///
 /// Acquires a seat, runs the program, renews the seat, and releases it when the
-/// program ends. If the seat is lost, the program and all its descendants get
-/// SIGTERM, then SIGKILL before the lease expires. They are also killed if
-/// `trine` itself is killed. Several products are granted all or none, and losing
-/// one ends the job. If the license has an outage tolerance, the job goes on for
-/// that long while the cluster is unreachable.
+/// program ends. Several products are granted all or none.
+///
+/// While no server answers, the job goes on for the rest of its lease and the license's
+/// outage tolerance. It is then paused, and continues when it has a seat again. If the seat is
+/// revoked, the license ends or the pause reaches its limit, the program and all its descendants
+/// get SIGTERM, then SIGKILL. They are also killed if `trine` itself is killed.
 ///
 /// The program's environment has TRINE_PRODUCT, TRINE_LICENSE, TRINE_TOKEN (the
 /// seat number, which increases with every grant), TRINE_COUNT, TRINE_FEATURE_MAP,
@@ -63,6 +67,7 @@ Examples:
   trine run cad-pro solver:8 -- ./solve --threads 8
   trine run cad-pro --wait 10m --no-seat-exit-code 75 -- ./nightly-build.sh
   trine run cad-pro --ttl 5m --grace 30s -- ./solver --save-on-term
+  trine run cad-pro --pause-limit 12h -- ./solver
   trine run cad-pro --on-loss suspend -- ./solver
   trine run cad-pro --idle-cpu 2 -- ./editor
   trine run cad-pro --or cad-basic --project bridge -- ./editor
@@ -79,9 +84,13 @@ pub struct Run {
     /// [default: 10s]
     #[arg(long, value_name = "TIME", value_parser = parse_short_duration)]
     grace: Option<Duration>,
-    /// What to do with the job when its seat is lost
-    #[arg(long, value_enum, default_value_t = OnLoss::Terminate, value_name = "ACTION")]
-    on_loss: OnLoss,
+    /// What to do with the job when its seat is lost [default: terminate with --ttl or --grace,
+    /// else TRINE_ON_LOSS, else pause]
+    #[arg(long, value_enum, value_name = "ACTION")]
+    on_loss: Option<OnLoss>,
+    /// End a job that an outage has paused for this long: up to a day
+    #[arg(long, value_name = "TIME", default_value = "2h", value_parser = parse_short_duration)]
+    pause_limit: Duration,
     /// Pause the job while it has no seat, and take a new one: short for --on-loss suspend
     #[arg(long, conflicts_with = "on_loss")]
     reacquire: bool,
@@ -101,6 +110,8 @@ pub struct Run {
     /// The program is a file from `trine vendor protect`: decrypt it in memory and run it
     #[arg(long, conflicts_with = "alternatives")]
     protected: bool,
+    #[arg(long, hide = true)]
+    deliver_releases: bool,
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
@@ -108,6 +119,8 @@ pub struct Run {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum OnLoss {
+    /// Stop the job during an outage, up to --pause-limit; terminate it for any other cause
+    Pause,
     /// Send SIGTERM, then SIGKILL
     Terminate,
     /// Stop the job until it has a seat again; --wait, if given, limits the time
@@ -116,13 +129,22 @@ enum OnLoss {
 
 impl Run {
     pub(super) fn run(mut self, call: &Call) -> Result<Exit, Failure> {
-        if self.reacquire {
-            self.on_loss = OnLoss::Suspend;
+        self.on_loss = self.chosen_on_loss()?;
+        if self.pause_limit > PAUSE_LIMIT_MAX {
+            let why = Failure::usage("--pause-limit is longer than a day");
+            return Err(why.next("--on-loss suspend waits without a limit"));
+        }
+        if self.deliver_releases {
+            trine_os::process::drop_inheritance();
         }
         let runtime = connection::runtime()?;
         let result = runtime.block_on(async {
             let Wish { pinned, products, alternatives, .. } = &self.wish;
             let connection = connect::connect(call, pinned, products, alternatives).await?;
+            if self.deliver_releases {
+                connection.client.deliver_releases().await;
+                return Ok(Exit::Done);
+            }
             let signals = Signals::block()?;
             let result = self.with_seat(&connection, &signals, call.console).await;
             // A shell leaves a loop or script only if its child died by SIGINT.
@@ -148,6 +170,23 @@ impl Run {
         // A background sync may be stuck in a name lookup.
         runtime.shutdown_background();
         result
+    }
+
+    fn chosen_on_loss(&self) -> Result<Option<OnLoss>, Failure> {
+        let parse = |value: OsString| {
+            OnLoss::from_str(&value.to_string_lossy(), true)
+                .map_err(|_| Failure::usage("TRINE_ON_LOSS must be pause, terminate or suspend"))
+        };
+        match self.on_loss {
+            _ if self.reacquire => Ok(Some(OnLoss::Suspend)),
+            Some(chosen) => Ok(Some(chosen)),
+            None if self.wish.ttl.or(self.grace).is_some() => Ok(Some(OnLoss::Terminate)),
+            None => admin::context::environment("TRINE_ON_LOSS").map(parse).transpose(),
+        }
+    }
+
+    fn on_loss(&self) -> OnLoss {
+        self.on_loss.unwrap_or(OnLoss::Pause)
     }
 
     async fn with_seat(
@@ -233,6 +272,9 @@ impl Run {
                         shutting_down = true;
                         control.forward(signal, received.from_terminal);
                         console.note("trine: the job gets the signal once it has a seat; repeat the signal to kill it now");
+                    } else if terminates && pause.end_outage() {
+                        shutting_down = true;
+                        control.forward(signal, received.from_terminal);
                     } else if terminates && control.is_suspended() {
                         // Without a seat the job may not run its signal handlers.
                         cancelled_by = Some(signal);

@@ -97,9 +97,9 @@ fn a_cluster_comes_back_with_one_container_lost() {
     let words = restore(&nodes, &backup, &secret);
     user.refused(3, &words).says(&["node-3", "enroll"]);
     enroll(&cluster, dir.path(), &[3]);
-    // A day without grants is not begun unasked.
+    // A freeze as long as the longest lease is not begun unasked.
     let unasked: Vec<&str> = words.iter().copied().filter(|word| *word != "--yes").collect();
-    user.refused(2, &unasked).says(&["nothing for 24h", "nothing was done", "--yes", "--quiet"]);
+    user.refused(2, &unasked).says(&["no program for 10m", "nothing was done", "--yes", "--quiet"]);
     let wrong = file("wrong.txt");
     user.json(&["cluster", "backup-key", "-o", text(&wrong)]);
     assert_eq!(user.refused(3, &restore(&nodes, &backup, &wrong)).reason, "WRONG_KEY");

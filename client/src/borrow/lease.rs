@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use license::content::ContentKey;
 use wire::seats::SeatRequest;
+use wire::v2;
 
 use super::record::Checked;
 use super::store::Slot;
@@ -17,7 +18,8 @@ use crate::lock;
 use crate::patience::Patience;
 use crate::proof::{Counting, covers};
 use crate::server::{self, at_any};
-use crate::source::{Ask, Boxed, Held, Kind, Lease, Offer, Source};
+use crate::source::{Ask, Held, Kind, Lease, Offer, Source, answer, covers_count};
+use crate::task::Boxed;
 
 pub(crate) const OVER: &str = "the borrowing period is over";
 
@@ -42,11 +44,11 @@ impl Borrows {
     /// The borrow of the request's product, and how much of the count it covers.
     fn open(&self, request: &SeatRequest) -> Result<(Slot, Checked, u32), BorrowError> {
         let slot = self.store.shared(&request.items[0].product)?;
-        let (checked, count) = self.check(&slot, request)?;
+        let (checked, count) = self.verify(&slot, request)?;
         Ok((slot, checked, count))
     }
 
-    fn check(&self, slot: &Slot, request: &SeatRequest) -> Result<(Checked, u32), BorrowError> {
+    fn verify(&self, slot: &Slot, request: &SeatRequest) -> Result<(Checked, u32), BorrowError> {
         let (checked, mut request) = (slot.check(self.cores[0].verifier())?, request.clone());
         let Checked { terms, claim, .. } = &checked;
         // A station is charged only for its largest lease, so its leases do not add up.
@@ -72,6 +74,19 @@ impl Source for Borrows {
 
     fn may_have(&self, product: &str) -> bool {
         self.store.has(product)
+    }
+
+    fn check<'a>(&'a self, request: &'a Arc<SeatRequest>) -> Boxed<'a, Vec<v2::SourceAnswer>> {
+        Box::pin(async move {
+            let item = &request.items[0];
+            let offers = match self.may_have(&item.product) {
+                true => self.offers(request).await,
+                false => Vec::new(),
+            };
+            let result = covers_count(offers, item, "there is no borrowed seat");
+            let place = (&*self.store.dir.to_string_lossy(), "TRINE_BORROW_DIR or its default");
+            vec![answer("borrowed", place, result.as_ref().copied())]
+        })
     }
 
     fn offers(&self, request: &Arc<SeatRequest>) -> Boxed<'_, Vec<Result<Offer, Failure>>> {
@@ -131,7 +146,7 @@ impl Lease for BorrowLease {
             let (slot, until) = in_use.ok_or_else(over)?;
             let remaining = lock(&self.hold).until().since(now);
             slot.has_seen(until - remaining);
-            if let Ok((checked, count)) = self.borrows.check(&slot, &self.request)
+            if let Ok((checked, count)) = self.borrows.verify(&slot, &self.request)
                 && let Checked { borrowed, terms, claim, proof } = checked
                 && borrowed.until > until
                 && count == self.request.items[0].count

@@ -21,7 +21,7 @@ const RECORD_BYTES_MAX: u64 = 128 * 1_024;
 /// Where borrowed seats are saved.
 #[derive(Debug, Clone)]
 pub struct Store {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     pub(crate) clock: StoreClock,
 }
 

@@ -62,6 +62,7 @@ pub(crate) struct Connections {
 struct Dialer {
     connector: Arc<dyn Connector>,
     bearer: Arc<Bearer>,
+    agents_server: Option<http::HeaderValue>,
     connect_within: Duration,
     generations: AtomicU64,
     load: Load,
@@ -100,11 +101,20 @@ impl Connections {
     pub(crate) fn new(
         connector: Arc<dyn Connector>,
         bearer: Arc<Bearer>,
+        agents_server: Option<http::HeaderValue>,
         connect_within: Duration,
     ) -> Self {
         let (load, slots, redialed, generations, recovery, connected) = Default::default();
-        let dialer =
-            Dialer { connector, bearer, connect_within, generations, load, recovery, connected };
+        let dialer = Dialer {
+            connector,
+            bearer,
+            agents_server,
+            connect_within,
+            generations,
+            load,
+            recovery,
+            connected,
+        };
         Self { dialer: Arc::new(dialer), slots, redialed, needs_leader: AtomicBool::new(false) }
     }
 
@@ -367,6 +377,7 @@ impl Dialer {
             sender,
             authorization: self.bearer.refreshed().filter(|_| self.connector.carries_credentials()),
             person: None,
+            agents_server: self.agents_server.clone(),
             answers: Arc::default(),
             turned_away,
             session: Arc::default(),

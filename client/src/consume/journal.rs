@@ -27,11 +27,6 @@ pub(super) struct Entry {
     id: LeaseId,
 }
 
-/// A short form of a source's name.
-pub(super) fn label(name: &str) -> String {
-    Sha256::digest(name)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Programs choose their ids without knowing of each other.
 pub(super) fn key(id: LeaseId, product: &str, roots: &[VendorRoot]) -> LeaseId {
     let hash =
@@ -55,9 +50,14 @@ impl Entry {
         last.filter(|label| label != NOWHERE)
     }
 
+    pub(super) fn is_writable(&self) -> bool {
+        let open = |()| File::options().append(true).create(true).open(self.path(self.day));
+        trine_os::fs::create_client_dir(&self.dir).and_then(open).is_ok()
+    }
+
     pub(super) fn write(&self, label: Option<&str>) -> io::Result<()> {
         let path = self.path(self.day);
-        let is_new = !path.exists();
+        let is_new = !path.metadata().is_ok_and(|it| it.len() > 0);
         if is_new {
             trine_os::fs::create_client_dir(&self.dir)?;
             self.remove_old();

@@ -6,7 +6,7 @@ use std::fmt;
 use common::code::Code as Cause;
 use sha2::{Digest, Sha256};
 
-use crate::Endpoint;
+use crate::endpoints::Endpoint;
 use crate::error::{Failure, Reason};
 use crate::local::refused;
 

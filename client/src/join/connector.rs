@@ -8,8 +8,10 @@ use pki::Trust;
 
 use super::Record;
 use crate::connect::{Connecting, Connector, Progress, Proxy, Tls};
+use crate::endpoints::Endpoint;
 use crate::identity::Bearer;
-use crate::{Endpoint, Options, OptionsError, lock, self_renewal};
+use crate::options::{Options, OptionsError};
+use crate::{lock, self_renewal};
 
 #[derive(Clone)]
 struct Following {

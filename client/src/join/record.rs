@@ -7,9 +7,8 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use trine_os::fs::{create_private, create_readable, set_mode};
 
-use crate::error::CallError;
 use crate::identity::FILE_BYTES_MAX;
-use crate::{Client, offline};
+use crate::offline;
 
 const SUFFIX: &str = ".joined.json";
 
@@ -72,21 +71,6 @@ impl Record {
 
     pub(super) fn trusted(&self) -> Vec<pki::Ca> {
         super::to_cas(self.cas.iter().filter_map(|it| hex::decode(it).ok()).collect())
-    }
-
-    /// The CAs that a server names, if it proves that it knows this machine's token. The token
-    /// is not sent. No CA's key takes part, so a stolen one cannot introduce another CA.
-    pub(super) async fn current_cas(
-        &self,
-        server: &Client,
-    ) -> Result<Option<Vec<Vec<u8>>>, CallError> {
-        let nonce = server.core.nonce();
-        let named = server.operator().authorities(&self.subject, &nonce).await?;
-        let key = Sha256::digest(&self.token).into();
-        // Each nonce is used once, so the time of this comparison tells nothing.
-        let is_proved =
-            named.tag == pki::joining::authorities_tag(&key, &nonce, &named.certificates);
-        Ok(is_proved.then_some(named.certificates))
     }
 }
 

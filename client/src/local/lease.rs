@@ -21,7 +21,8 @@ use crate::hold::Hold;
 use crate::lease::LeaseId;
 use crate::lock;
 use crate::proof::{Checkout, Claim, ProofError, Terms, Verified, covers, exchange};
-use crate::source::{Boxed, Held, Lease};
+use crate::source::{Held, Lease};
+use crate::task::Boxed;
 use crate::time::millis;
 
 /// The longest time that a seat outlasts its license, whatever the TTL.

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use license::local::Keys;
 use license::product::{FirmCode, LicenseId};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use wire::seats::SeatRequest;
-use wire::v2::Product;
+use wire::v2::{Product, ProductHolder, SourceAnswer};
 
 use super::installation::State;
 use super::instances::{Instances, shortage};
@@ -22,9 +23,10 @@ use crate::error::{AcquireError, CallError, Failure};
 use crate::lease::{Consumed, LogPlace};
 use crate::lock;
 use crate::proof::Terms;
-use crate::source::{Ask, Boxed, Charge, Held, Kind, Offer, Source};
+use crate::source::{Ask, Charge, Held, Kind, Offer, Source, answer, covers_count, label};
+use crate::task::Boxed;
 
-/// Keeps a sync from competing with the start of the program.
+/// Keeps a repeated sync from competing with the start of the program.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The longest pause after a sync that did not help.
 const SYNC_PAUSE_MAX: Duration = Duration::from_secs(15 * 60);
@@ -37,6 +39,8 @@ pub(crate) struct Licenses {
     pub(super) core: Arc<Core>,
     /// The last background sync of each file.
     syncs: Arc<Mutex<BTreeMap<PathBuf, StartedSync>>>,
+    /// Canceled when a sync ends that the next caller waits for.
+    awaited: Arc<Mutex<Vec<CancellationToken>>>,
 }
 
 /// A license that covers a request, if it has enough seats free.
@@ -66,7 +70,7 @@ impl Stock {
 impl Licenses {
     pub(crate) fn new(store: Store, core: Arc<Core>) -> Self {
         let store = core.roots.iter().cloned().fold(store, Store::vendor_root);
-        Self { store, core, syncs: Arc::default() }
+        Self { store, core, syncs: Arc::default(), awaited: Arc::default() }
     }
 
     /// The licenses that cover the request, the preferred first, and why the others do not.
@@ -147,11 +151,65 @@ impl Licenses {
             return;
         }
         let (store, file) = (self.store.clone(), path.to_owned());
+        let is_first = self.note_attempt(path, now_ms, interval);
+        let ended =
+            is_first.then(|| lock(&self.awaited).push_mut(CancellationToken::new()).clone());
+        let ended = ended.map(CancellationToken::drop_guard);
         let sync = self.core.spawn(async move {
-            tokio::time::sleep(SYNC_DELAY).await;
+            if ended.is_none() {
+                tokio::time::sleep(SYNC_DELAY).await;
+            }
             check_in(&store, &file, &portal).await;
         });
         syncs.insert(path.to_owned(), (now, sync));
+    }
+
+    /// Whether this is the user's first attempt to sync the file in this interval. A program may
+    /// exit before a sync in the background ends, so that attempt is waited for.
+    fn note_attempt(&self, path: &Path, now_ms: u64, interval: Duration) -> bool {
+        let dir = self.store.own_dir.join("syncs");
+        let note = dir.join(label(&path.to_string_lossy()));
+        let last_ms = input::read_text(&note, 32).ok().and_then(|text| text.parse().ok());
+        let is_recent = |last_ms: u64| Duration::from_millis(now_ms.abs_diff(last_ms)) < interval;
+        let write = || {
+            trine_os::fs::create_client_dir(&dir)?;
+            std::fs::write(&note, now_ms.to_string())
+        };
+        !last_ms.is_some_and(is_recent) && write().is_ok()
+    }
+
+    /// Gives the first attempts a moment. True if there was one.
+    async fn await_syncs(&self) -> bool {
+        let awaited = std::mem::take(&mut *lock(&self.awaited));
+        let all = async {
+            for ended in &awaited {
+                ended.cancelled().await;
+            }
+        };
+        // Less than an agent's caller waits for its answer.
+        let _ = tokio::time::timeout(self.core.answer_within * 4 / 5, all).await;
+        !awaited.is_empty()
+    }
+
+    fn list_holders(&self, product: &str) -> Option<Vec<ProductHolder>> {
+        let running = |state: &mut State, keys: &Keys, path: &Path| {
+            let licenses = state.candidates(product).into_iter().map(|(_, terms)| terms.license);
+            let counted = licenses.flat_map(|license| Instances::of(path, state, keys, license));
+            Ok(Vec::from_iter(counted.map(|it| (it.prefix.clone(), it.running()))))
+        };
+        let files = self.store.files_with(product).flatten();
+        let files = files.flat_map(|path| {
+            self.store.edit(&path, Save::IfPossible, |state, keys| running(state, keys, &path))
+        });
+        let licenses: BTreeMap<_, _> = files.flatten().collect();
+        let machine = &self.core.requester.machine;
+        let holder = |(count, user)| ProductHolder {
+            user,
+            machine: machine.clone(),
+            count,
+            ..ProductHolder::default()
+        };
+        (!licenses.is_empty()).then(|| licenses.into_values().flatten().map(holder).collect())
     }
 
     /// `None` if the licenses came from a file, or the application has turned syncing off.
@@ -214,7 +272,26 @@ impl Source for Licenses {
 
     fn offers(&self, request: &Arc<SeatRequest>) -> Boxed<'_, Vec<Result<Offer, Failure>>> {
         let request = Arc::clone(request);
-        self.run(move |licenses| licenses.list_offers(&request))
+        let list = move |licenses: &Self| licenses.list_offers(&request);
+        Box::pin(async move {
+            let offers = self.run(list.clone()).await;
+            if self.await_syncs().await { self.run(list).await } else { offers }
+        })
+    }
+
+    fn check<'a>(&'a self, request: &'a Arc<SeatRequest>) -> Boxed<'a, Vec<SourceAnswer>> {
+        Box::pin(async move {
+            let offers = self.offers(request).await;
+            let result = covers_count(offers, &request.items[0], "there is no node-locked license");
+            let dirs = Vec::from_iter(self.store.dirs.iter().map(|dir| dir.to_string_lossy()));
+            let place = (&*dirs.join(", "), "TRINE_LOCAL_DIR or its default");
+            vec![answer("node-locked", place, result.as_ref().copied())]
+        })
+    }
+
+    fn holders<'a>(&'a self, product: &'a str) -> Boxed<'a, Option<Vec<ProductHolder>>> {
+        let product = product.to_owned();
+        self.run(move |licenses| licenses.list_holders(&product))
     }
 
     fn take(&self, Ask { request, offer, .. }: Ask) -> Boxed<'_, Result<Vec<Held>, AcquireError>> {
@@ -249,9 +326,21 @@ impl Source for Licenses {
 
     fn consume<'a>(&'a self, charge: &'a Charge) -> Boxed<'a, Result<Consumed, CallError>> {
         let charge = charge.clone();
-        self.run(move |Self { store, core, .. }| {
+        let consumed = self.run(move |licenses| {
+            let Self { store, core, .. } = licenses;
             let at = LogPlace { epoch: 0, index: 0, position: 0, stamp_ms: store.clock.date_ms() };
-            Ok(Consumed { remaining: store.consume(core, &charge)?, at })
+            let mut charged = Vec::new();
+            let remaining = store.consume(core, &charge, |path, state| {
+                charged.push((path.to_owned(), state.clone()));
+            })?;
+            // After the charge is saved, so that the sync reports it.
+            charged.iter().for_each(|(path, state)| licenses.sync_if_due(path, state));
+            Ok(Consumed { remaining, at })
+        });
+        Box::pin(async move {
+            let consumed = consumed.await;
+            self.await_syncs().await;
+            consumed
         })
     }
 

@@ -32,7 +32,7 @@ const DRIVES_AGE_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Store {
     /// New licenses go into the first that the user can write.
-    dirs: Vec<PathBuf>,
+    pub(super) dirs: Vec<PathBuf>,
     /// For what the user must save and cannot write to a shared file.
     pub(crate) own_dir: PathBuf,
     /// The permissions of a new directory, if it is not only the user's.

@@ -28,7 +28,13 @@ pub(super) struct Charge {
 
 impl Store {
     /// Consumes all of the units or none, and returns how many are left.
-    pub(super) fn consume(&self, core: &Core, request: &source::Charge) -> Result<u64, Failure> {
+    /// `charged` sees the file that has paid.
+    pub(super) fn consume(
+        &self,
+        core: &Core,
+        request: &source::Charge,
+        mut charged: impl FnMut(&std::path::Path, &State),
+    ) -> Result<u64, Failure> {
         let (product, now_ms) = (&request.product, self.clock.date_ms());
         let (paths, mut causes): (Vec<_>, Vec<_>) =
             self.files_with(product).partition(Result::is_ok);
@@ -50,16 +56,17 @@ impl Store {
         }
         for path in paths.iter().flatten() {
             // Changes are saved even after a refusal, because they include the clock's reading.
-            let charged = self.update(path, |state, keys| {
+            let result = self.update(path, |state, keys| {
                 // Another process may have been faster.
                 let earlier = state.earlier(request, now_ms).map(|it| it.map_err(|why| vec![why]));
                 Ok(earlier.unwrap_or_else(|| {
                     let remaining = state.charge(core, keys, (product, request.units), now_ms)?;
                     state.remember(request, remaining, now_ms);
+                    charged(path, state);
                     Ok(remaining)
                 }))
             });
-            match charged.unwrap_or_else(|failure| Err(vec![failure])) {
+            match result.unwrap_or_else(|failure| Err(vec![failure])) {
                 Ok(remaining) => return Ok(remaining),
                 Err(refusals) => causes.extend(refusals.into_iter().map(Err)),
             }

@@ -4,7 +4,7 @@ use wire::v2::{self, AccountToken, Page, accounts_client::AccountsClient};
 
 use super::{Operator, REPLY_BYTES_MAX};
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::CallError;
 use crate::paging;
 

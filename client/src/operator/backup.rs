@@ -4,7 +4,7 @@ use wire::v2::{self, backups_client::BackupsClient};
 
 use super::{AtNode, Operator};
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::CallError;
 
 impl Operator {

@@ -4,7 +4,7 @@ use wire::v2::{self, callers_client::CallersClient, credentials_client::Credenti
 
 use super::{AtNode, Operator};
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::CallError;
 
 impl AtNode {

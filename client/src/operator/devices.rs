@@ -8,7 +8,7 @@ use wire::v2::{self, device_admin_client::DeviceAdminClient, devices_client::Dev
 
 use super::{Operator, REPLY_BYTES_MAX};
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::{CallError, Failure, Outcome, Reason};
 
 impl Operator {

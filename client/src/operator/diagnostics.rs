@@ -4,7 +4,7 @@ use wire::v2::{self, diagnostics_client::DiagnosticsClient};
 
 use super::AtNode;
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::CallError;
 
 impl AtNode {

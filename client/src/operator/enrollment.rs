@@ -4,7 +4,7 @@ use wire::v2::{self, enrollment_client::EnrollmentClient};
 
 use super::AtNode;
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::CallError;
 
 impl AtNode {

@@ -5,7 +5,7 @@ use wire::v2::{self, joining_client::JoiningClient};
 
 use super::Operator;
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::endpoints::Endpoint;
 use crate::error::CallError;
 use crate::join::Code;

@@ -4,7 +4,7 @@ use wire::v2::{self, site_policy_client::SitePolicyClient};
 
 use super::{Operator, REPLY_BYTES_MAX};
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::CallError;
 
 impl Operator {

@@ -6,7 +6,7 @@ use wire::v2::{self, reports_client::ReportsClient};
 
 use super::Operator;
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::CallError;
 
 /// Nodes record no more of a name.

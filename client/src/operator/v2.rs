@@ -1,11 +1,12 @@
 //! The calls of `trine.v2.Cluster` and `Site`. Release 0.1.0 answers them with `UNKNOWN_CALL`.
 
 use wire::v1;
+use wire::v2::freeze_client::FreezeClient;
 use wire::v2::{self, cluster_client::ClusterClient, site_client::SiteClient};
 
 use super::{Operator, cluster as v1_cluster};
 use crate::connection::Connection;
-use crate::core::origin;
+use crate::connection::origin;
 use crate::error::{CallError, Reason};
 
 impl Operator {
@@ -97,6 +98,12 @@ impl Operator {
         call!(self, site.set_maintenance(v2::SetMaintenanceRequest { length_ms }))
     }
 
+    /// Ends the grant freeze of a restore. Needs feature level 5.
+    #[doc(hidden)]
+    pub async fn end_freeze(&self) -> Result<v2::EndFreezeReply, CallError> {
+        call!(self, freeze.end_freeze(v2::EndFreezeRequest {}))
+    }
+
     /// The maintenance window, and the holders that would not outlast it.
     #[doc(hidden)]
     pub async fn maintenance(&self) -> Result<v2::Maintenance, CallError> {
@@ -106,6 +113,10 @@ impl Operator {
 
 fn cluster(connection: Connection) -> ClusterClient<Connection> {
     ClusterClient::with_origin(connection, origin())
+}
+
+fn freeze(connection: Connection) -> FreezeClient<Connection> {
+    FreezeClient::with_origin(connection, origin())
 }
 
 fn site(connection: Connection) -> SiteClient<Connection> {

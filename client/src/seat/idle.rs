@@ -13,6 +13,8 @@ use crate::clock::Moment;
 pub(super) struct Activity {
     /// Microseconds on the client's clock; 0 before the first report.
     last: AtomicU64,
+    /// The idle time of a seat that reports no activity.
+    repeated_ms: AtomicU64,
     reported: Notify,
 }
 
@@ -30,7 +32,8 @@ impl Activity {
 
     /// Zero for an application that never reports.
     pub(super) fn idle(&self, now: Moment) -> Duration {
-        self.last().map_or(Duration::ZERO, |last| now.since(last))
+        let repeated = Duration::from_millis(self.repeated_ms.load(Ordering::Relaxed));
+        self.last().map_or(repeated, |last| now.since(last))
     }
 
     /// The time that a user spent waiting for a new lease is not idle time.
@@ -48,6 +51,12 @@ impl Activity {
 }
 
 impl Seat {
+    /// Has each renewal report this idle time, for a holder that reports to the server itself.
+    #[doc(hidden)]
+    pub fn repeat_idle_ms(&self, idle_ms: u64) {
+        self.activity.repeated_ms.store(idle_ms, Ordering::Relaxed);
+    }
+
     /// Says that the user is working. It reads the clock and stores it, so call it for every
     /// input event, and once after the grant.
     ///

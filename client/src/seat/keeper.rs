@@ -8,13 +8,13 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::idle::Activity;
-use super::plan::{Action, Event, Plan, Rules, Wanted};
+use super::plan::{Action, Event, Plan, Wanted};
 use super::search::Search;
 use super::state::State;
 use super::{NAP_MAX, Standing};
 use crate::clock::Moment;
-use crate::source::Boxed;
 use crate::sources::Sources;
+use crate::task::Boxed;
 
 pub(super) struct Keeper {
     pub(super) sources: Arc<Sources>,
@@ -24,9 +24,9 @@ pub(super) struct Keeper {
 }
 
 impl Keeper {
-    pub(super) async fn keep(self, rules: Rules) {
+    pub(super) async fn keep(self) {
         let core = &self.sources.core;
-        let mut plan = Plan::new(rules, &self.state.borrow(), core.now(), core.bits());
+        let mut plan = Plan::new(&self.state.borrow(), core.now(), core.bits());
         let (mut renewal, mut search, mut event) = (None, None, Event::Tick);
         loop {
             self.note(&event);

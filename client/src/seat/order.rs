@@ -23,27 +23,42 @@ use crate::source::{Held, Kind, Offer, distance};
 pub(super) const HANDOVER: Duration = Duration::from_secs(10);
 /// The first pause before a source is asked again. It doubles up to the maximum.
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// What a running program may move to. The default restricts nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// The whole count must come from one lease, and not from a borrow that is ending.
-    pub(super) is_move: bool,
-    /// The source that is failing.
-    pub(super) without: Option<usize>,
+    /// The source of the program's lease. With it, the whole count must come from one lease, and
+    /// not from a borrow that is ending.
+    pub(super) present: Option<(usize, Present)>,
     /// The features that the program has read and still relies on.
     pub(super) feature: Option<Feature>,
-    /// The source that may change them, as it can in a renewal.
-    pub(super) may_change: Option<usize>,
     pub(super) without_trials: bool,
     /// Another part of the seat uses the borrow.
     pub(super) without_borrows: bool,
 }
 
+/// How a search treats the source of the program's lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Present {
+    Skipped,
+    /// Like any other source.
+    Asked,
+    /// If no source serves, its answer is the result.
+    Decides,
+    /// The same, and it may change the features, as it can in a renewal.
+    Replaces,
+    /// The request says that a restore has lost the lease.
+    Reclaims,
+}
+
 impl Limits {
+    pub(super) fn treats(&self, source: usize, present: Present) -> bool {
+        self.present == Some((source, present))
+    }
+
     pub(super) fn feature_at(&self, source: usize) -> Option<&Feature> {
-        self.feature.as_ref().filter(|_| self.may_change != Some(source))
+        self.feature.as_ref().filter(|_| !self.treats(source, Present::Replaces))
     }
 
     fn admits(&self, source: usize, (map, text): (u32, &str), is_trial: bool) -> bool {
@@ -55,7 +70,7 @@ impl Limits {
     pub(super) fn admits_offer(&self, source: usize, offer: &Offer, count: u32) -> bool {
         let is_ending = offer.remaining.is_some_and(|remaining| remaining <= HANDOVER);
         self.admits(source, (offer.feature.map, &offer.feature.text), offer.is_trial)
-            && !(self.is_move && (is_ending || offer.count < count))
+            && !(self.present.is_some() && (is_ending || offer.count < count))
     }
 
     pub(super) fn admits_grant(&self, source: usize, held: &Held) -> bool {
@@ -244,6 +259,14 @@ pub(crate) fn explain(server: &mut Failure, causes: Vec<Failure>) {
     } else {
         let cause = common::code::untag(&cause.message);
         server.message = format!("{} (on this machine: {cause})", server.message);
+    }
+}
+
+/// Adds what another server has answered, unless it does not have the product.
+pub(crate) fn mention(closest: &mut Failure, server: &str, other: &Failure) {
+    if other.reason != Reason::UnknownProduct {
+        let (server, cause) = (server.trim_end_matches(','), common::code::untag(&other.message));
+        closest.message = format!("{} (at {server}: {cause})", closest.message);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Remote functions, which run at the vendor's portal for whoever proves a seat.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use trine_activation::{
     FUNCTION_BYTES_MAX, File, FunctionCall, FunctionName, FunctionResult, printable,
@@ -12,10 +12,6 @@ use crate::local::{Portal, failed, invalid};
 use crate::source::Held;
 
 const NAME_BYTES_MAX: usize = 256;
-
-/// The portal of a client's last call, whose connection the next call reuses.
-#[derive(Default)]
-pub(crate) struct LastPortal(Mutex<Option<(Option<Portal>, Arc<trine_activation::Portal>)>>);
 
 impl Seat {
     /// Runs a function of this product's module at the vendor's portal, and returns its output.
@@ -63,8 +59,9 @@ impl Seat {
     fn portal(&self, given: Option<&Portal>) -> Result<Arc<trine_activation::Portal>, Failure> {
         let cores = self.sources.cores_of(&self.grant.product);
         let core = cores.iter().find(|core| core.home.is_some()).unwrap_or(&cores[0]);
-        let mut last = core.last_portal.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, client)) = last.as_ref().filter(|it| it.0.as_ref() == given) {
+        let (mut last, choice) =
+            (crate::lock(&self.sources.last_portal), (core.name.clone(), given.cloned()));
+        if let Some((_, client)) = last.as_ref().filter(|it| it.0 == choice) {
             return Ok(client.clone());
         }
         let client = match core.home.as_ref().and_then(|home| home.portal(given)) {
@@ -73,7 +70,7 @@ impl Seat {
             None => Portal { proxy: self.sources.core.proxy.clone(), ..completed_from_env(given)? },
         }
         .client()?;
-        Ok(last.insert((given.cloned(), client.into())).1.clone())
+        Ok(last.insert((choice, client.into())).1.clone())
     }
 
     /// Renews the lease with this nonce, and returns the proof. The portal verifies it.

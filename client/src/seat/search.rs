@@ -9,13 +9,14 @@ use std::time::Duration;
 use tokio::time::sleep;
 use wire::seats::SeatRequest;
 
-use super::order::{self, Attempt, Limits, Race, Turn};
+use super::order::{self, Attempt, Limits, Present, Race, Turn};
 use crate::clock::Moment;
 use crate::error::{AcquireError, Failure, Outcome, Reason};
 use crate::request;
 use crate::server::attempt::WAIT_MS_MAX;
-use crate::source::{Ask, Boxed, Held, Kind, Offer, distance, no_server};
+use crate::source::{Ask, Held, Kind, Offer, distance, no_server};
 use crate::sources::Sources;
+use crate::task::Boxed;
 
 /// How often this machine's licenses are checked while a request is under way.
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -114,7 +115,7 @@ impl Search<'_> {
     fn allowed(&self) -> impl Iterator<Item = (usize, Kind)> + Send {
         let kinds = self.sources.all.iter().map(|source| source.kind()).enumerate();
         kinds.filter(|(source, kind)| match kind {
-            _ if self.limits.without == Some(*source) => false,
+            _ if self.limits.treats(*source, Present::Skipped) => false,
             Kind::Server => true,
             Kind::Borrowed if self.limits.without_borrows => false,
             // A chosen id names a lease at a server.
@@ -202,6 +203,9 @@ impl Search<'_> {
         if let (Some(feature), Kind::Server) = (self.limits.feature_at(source), kind) {
             Arc::make_mut(&mut ask.request).items[0].features |= feature.map;
         }
+        if self.limits.treats(source, Present::Reclaims) {
+            Arc::make_mut(&mut ask.request).reclaim = true;
+        }
         let leases = self.sources.all[source].take(ask).await?;
         if !leases.iter().all(|held| self.limits.admits_grant(source, held)) {
             // A lease with a chosen id may be in use by an earlier copy of the request.
@@ -272,7 +276,9 @@ impl Search<'_> {
         }
         let servers = self.allowed().filter(|(_, kind)| *kind == Kind::Server);
         let mut servers: Vec<_> = servers.map(|(source, _)| source).collect();
-        servers.sort_by_key(|source| !all[*source].may_have(&first.product));
+        // A repeat of a chosen id must meet the servers in the same order.
+        let is_down = |source: usize| ask.lease.is_none() && all[source].is_down();
+        servers.sort_by_cached_key(|it| (!all[*it].may_have(&first.product), is_down(*it)));
         let together =
             self.race(&servers, Ask { request: Arc::clone(rest), ..ask.clone() }, end).await;
         let is_scattered = servers.len() > 1 && rest.items.len() > 1 && ask.lease.is_none();
@@ -340,17 +346,36 @@ impl Search<'_> {
                 decided => break Some(decided),
             }
         };
+        running.iter().for_each(|(server, _)| self.sources.all[servers[*server]].probe());
         drop(running);
         if !trials.is_empty() {
             self.give_back(trials.into_iter().flatten().map(|it| it.held).collect()).await;
         }
         decided.unwrap_or_else(|| {
-            // A running program goes on looking while any server may still serve.
-            let rank = |reason| (self.limits.is_move && !order::may_pass(reason), distance(reason));
-            let closest = errors.into_iter().flatten().min_by_key(|it| rank(it.reason()));
-            Err(closest
-                .unwrap_or_else(|| AcquireError::Refused(no_server(&ask.request.items[0].product))))
+            let errors = servers.iter().zip(errors).filter_map(|(it, error)| Some((*it, error?)));
+            let none = || AcquireError::Refused(no_server(&ask.request.items[0].product));
+            Err(self.closest(errors.collect(), end).unwrap_or_else(none))
         })
+    }
+
+    /// The error of the server that was closest to serving, with the answers of the others.
+    fn closest(&self, mut errors: Vec<(usize, AcquireError)>, end: Moment) -> Option<AcquireError> {
+        // A running or waiting program goes on looking while any server may still serve.
+        let goes_on = self.limits.present.is_some() || end > self.sources.core.now();
+        errors.sort_by_key(|(source, error)| {
+            let decides =
+                [Present::Decides, Present::Replaces].map(|it| self.limits.treats(*source, it));
+            let reason = error.reason();
+            (!decides.contains(&true), goes_on && !order::may_pass(reason), distance(reason))
+        });
+        let mut errors = errors.into_iter();
+        let (_, mut closest) = errors.next()?;
+        for (source, other) in errors {
+            if let Some((closest, other)) = closest.failure_mut().zip(other.failure()) {
+                order::mention(closest, &self.sources.all[source].name(), other);
+            }
+        }
+        Some(closest)
     }
 }
 

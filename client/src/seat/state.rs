@@ -8,7 +8,7 @@ use wire::seats::SeatRequest;
 
 use super::search::Found;
 use super::{Loss, Standing};
-use crate::borrow::{OVER, over};
+use crate::borrow::lease::{OVER, over};
 use crate::clock::Moment;
 use crate::error::{Failure, Outcome, Reason};
 use crate::hold::Hold;
@@ -53,8 +53,42 @@ impl Details {
     }
 }
 
+/// When a seat takes a new lease at its server, after the last one has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Recovery {
+    /// For a lease whose proofs go to somebody else.
+    Never,
+    /// Only while the program may still run.
+    WithinTolerance,
+    /// If the lease has expired, and a seat is free when the server answers again.
+    Once,
+    /// It queues without a time limit, unless waiting cannot help.
+    Queue,
+    /// Whatever the refusal, for a program that cannot be told to stop.
+    Forever,
+}
+
+/// What the application asked for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rules {
+    pub(crate) recovery: Recovery,
+    /// The application did not choose the lease's id.
+    pub(crate) may_move: bool,
+    pub(crate) may_borrow: bool,
+}
+
+impl Rules {
+    pub(super) fn queues(self) -> bool {
+        matches!(self.recovery, Recovery::Queue | Recovery::Forever)
+    }
+}
+
 #[derive(Clone)]
 pub(super) struct State {
+    pub(super) rules: Rules,
+    /// When the hold ends, without a borrow's bridge.
+    pub(super) ends_at: Moment,
     /// The source's position among the client's.
     pub(super) source: usize,
     pub(super) kind: Kind,
@@ -81,9 +115,11 @@ impl State {
     /// How long past its end a borrowed seat stays usable if it is next in line for itself.
     pub(super) const BRIDGE: Duration = Duration::from_secs(5);
 
-    pub(super) fn new(Found { source, kind, request, held }: Found) -> Self {
+    pub(super) fn new(Found { source, kind, request, held }: Found, rules: Rules) -> Self {
         let (count, display_name) = (request.items[0].count, held.grant.product.clone());
         let mut state = Self {
+            rules,
+            ends_at: held.hold.until(),
             source,
             kind,
             request,
@@ -103,6 +139,7 @@ impl State {
 
     pub(super) fn renewed(&mut self, held: Held) {
         let told = held.details.clone();
+        self.ends_at = held.hold.until();
         (self.held, self.why, self.refused) = (held, None, false);
         (self.stop_at, self.is_bridged) = (Moment::NEVER, false);
         let idle_timeout = told.as_ref().map_or(self.details.idle_timeout, |told| {
@@ -143,6 +180,10 @@ impl State {
 
     pub(super) fn why(&self) -> Option<Failure> {
         self.why.clone()
+    }
+
+    pub(super) fn is_refused_by_ledger(&self) -> bool {
+        self.why.as_ref().is_some_and(|why| why.at.is_some() && !why.reason.is_outage())
     }
 
     /// The lease is over, and the application must pause until there is another.

@@ -1,7 +1,7 @@
 //! The calls on a lease at a server.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use license::content::{ContentKey, Recipient};
@@ -10,15 +10,19 @@ use wire::seats::SeatRequest;
 use wire::v2;
 use wire::v2::licensing_client::LicensingClient;
 
+use super::owed;
 use crate::clock::Moment;
-use crate::core::{Core, origin};
+use crate::connection::origin;
+use crate::core::Core;
 use crate::error::{CallError, Failure, Reason};
 use crate::hold::Hold;
 use crate::lease::{Grant, Ticket};
+use crate::lock;
 use crate::patience::Patience;
 use crate::proof::{covers, exchange};
 use crate::protocol::{Answer, Call};
-use crate::source::{Boxed, Held, Lease};
+use crate::source::{Held, Lease};
+use crate::task::Boxed;
 use crate::time::millis;
 
 /// How much longer a renewal waits for a server that is busy or has slow disks.
@@ -31,7 +35,8 @@ pub(super) struct ServerLease {
     /// For this lease's product alone.
     request: Arc<SeatRequest>,
     ticket: Ticket,
-    ttl: Duration,
+    /// Of the grant or the latest renewal.
+    length: Mutex<Duration>,
     /// The application chose the id, so an earlier copy of its request may be using the seat.
     is_chosen: bool,
     has_ended: AtomicBool,
@@ -44,8 +49,8 @@ impl ServerLease {
         grant: &Grant,
         is_chosen: bool,
     ) -> Self {
-        let (core, ticket, ttl) = (Arc::clone(core), grant.ticket(), grant.ttl());
-        Self { core, request, ticket, ttl, is_chosen, has_ended: false.into() }
+        let (core, ticket, length) = (Arc::clone(core), grant.ticket(), grant.ttl().into());
+        Self { core, request, ticket, length, is_chosen, has_ended: false.into() }
     }
 }
 
@@ -67,7 +72,8 @@ impl Lease for ServerLease {
             let patience = Patience::until(tries.min(end)).extensible(extension).fail_fast(true);
             let renewal = Call::Renew(v2::RenewRequest {
                 idle_ms: millis(idle),
-                may_extend: true,
+                // A proxy cannot release a lease under its caller's lock.
+                may_extend: self.request.items[0].release_lock.is_empty(),
                 background: held.hold.until().since(now) >= BACKGROUND_HOLD_MIN,
                 ..self.ticket.to_wire(hold_ended).into()
             });
@@ -83,21 +89,28 @@ impl Lease for ServerLease {
             let stamp_ms = reply.envelope.map_or(reply.deadline_ms, |envelope| envelope.stamp_ms);
             let hold =
                 held.hold.or_later(Hold::counted(answered.sent, stamp_ms, reply.deadline_ms));
+            *lock(&self.length) = hold.length();
             Ok(Some(Held { hold, details, proof, ..held }))
         })
     }
 
     fn end(&self, is_owed: bool) {
         if !self.has_ended.swap(true, Ordering::Relaxed) && is_owed {
-            self.core.courtesy(Call::Release(self.ticket.to_release()), self.ttl);
+            let length = *lock(&self.length);
+            let note = owed::note(&self.core, self.ticket, length);
+            let release = Call::Release(self.ticket.to_release());
+            self.core.courtesy_then(release, owed::span(length), Box::new(|_| owed::forget(note)));
         }
     }
 
     fn release(&self) -> Boxed<'_, Result<(), CallError>> {
         Box::pin(async {
+            let note = owed::note(&self.core, self.ticket, *lock(&self.length));
             let outcome = release(&self.core, self.ticket).await;
             // Any decision of the ledger settles it.
-            self.end(!matches!(outcome, Ok(()) | Err(CallError::Refused(_))));
+            let is_settled = matches!(outcome, Ok(()) | Err(CallError::Refused(_)));
+            owed::forget(note.filter(|_| is_settled));
+            self.end(!is_settled);
             outcome
         })
     }

@@ -57,7 +57,8 @@ impl Options {
         let (sign_ins, others) = (self.sign_ins.take(), std::mem::take(&mut self.others));
         let mut all = Vec::from_iter(self.has_server.then(|| self.clone()));
         all.extend(others.into_iter().map(
-            |Self { endpoints, connector, bearer, renewer, .. }| Self {
+            |Self { endpoints, connector, bearer, renewer, configured, .. }| Self {
+                configured,
                 endpoints,
                 connector,
                 bearer,
@@ -98,7 +99,9 @@ impl Options {
         });
         let connector = Arc::new(Tls::to_home(Arc::clone(&home))?);
         let (home, renewer, has_server) = (Some(home), None, true);
-        Ok(Self { endpoints, bearer, connector, home, renewer, has_server, ..self.clone() })
+        let options =
+            Self { endpoints, bearer, connector, home, renewer, has_server, ..self.clone() };
+        Ok(options.configured_in("a sign-in"))
     }
 }
 

@@ -197,6 +197,9 @@ impl Connection {
         }
         let asked: Vec<String> = self.target.hosts.iter().map(ToString::to_string).collect();
         match reason {
+            _ if failure.message().contains(trine_client::retry::BEHIND_AGENT) => {
+                failure.next("the agent runs; `trine why PRODUCT` shows what its sources answer")
+            }
             Reason::Unreachable => match &self.target.development {
                 Some(dir) => failure.next(format!(
                     "is the development cluster up? start it with `trine up --dir {}`",

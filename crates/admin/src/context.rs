@@ -90,9 +90,20 @@ pub struct Target {
 /// Looks a variable up; an empty one counts as absent.
 type Environment<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
+/// The variables that name a file, into which its contents may have been pasted.
+const FILES: [&str; 6] = [
+    "TRINE_CREDENTIALS",
+    "TRINE_CONTEXT",
+    "TRINE_CA",
+    "TRINE_CERT",
+    "TRINE_KEY",
+    "TRINE_TOKEN_FILE",
+];
+
 /// The process's own environment.
 pub fn environment(name: &str) -> Option<OsString> {
-    std::env::var_os(name).filter(|value| !value.is_empty())
+    let value = std::env::var_os(name).filter(|value| !value.is_empty())?;
+    Some(if FILES.contains(&name) { credentials::hide_secret(value) } else { value })
 }
 
 impl Target {
@@ -108,7 +119,8 @@ impl Target {
     }
 
     /// Where the user named the servers.
-    pub(crate) fn hosts_origin(&self) -> &'static str {
+    #[doc(hidden)]
+    pub fn hosts_origin(&self) -> &'static str {
         let Some((name, list)) =
             SERVERS.into_iter().find_map(|name| Some((name, environment(name)?)))
         else {

@@ -207,7 +207,6 @@ impl Model {
     /// Whether a renewal that reports this idle time is refused.
     pub(super) fn reclaims(&self, ask: &Ask, seat: &Seat, idle: u64) -> bool {
         let idle = idle.min(self.clock - seat.at);
-        let least = self.terms(self.current(seat.parts[0].0)).idle_min;
         let is_awaited = || {
             let others =
                 self.leases(ask.product).filter(|(it, seat)| it.id != ask.id && seat.reclaiming);
@@ -220,11 +219,23 @@ impl Model {
                 && (self.line(ask.product).len() + refused.count()) as u64
                     > self.free(ask.product, &Vec::new()) + others.count() as u64
         };
-        self.matching(ask).any(|rule| match rule.effect {
+        self.idle_timeouts(ask, seat)
+            .any(|(timeout, if_waiting)| idle >= timeout && (!if_waiting || is_awaited()))
+    }
+
+    /// Each timeout of a lease, and whether it needs a waiter. From level 5, that kind is at least
+    /// the linger time.
+    pub(super) fn idle_timeouts(&self, ask: &Ask, seat: &Seat) -> std::vec::IntoIter<(u64, bool)> {
+        let edition = self.current(seat.parts[0].0);
+        let terms = self.terms(edition);
+        let lingers = self.level >= 5 && self.lapse(edition).is_none();
+        let timeouts = self.matching(ask).filter_map(|rule| match rule.effect {
             Effect::Idle { timeout, if_waiting } => {
-                idle >= timeout.max(least) && (!if_waiting || is_awaited())
+                let linger = if if_waiting && lingers { terms.linger } else { 0 };
+                Some((timeout.max(terms.idle_min).max(linger), if_waiting))
             }
-            _ => false,
-        })
+            _ => None,
+        });
+        Vec::from_iter(timeouts).into_iter()
     }
 }

@@ -254,7 +254,11 @@ impl Model {
         let (seat, is_borrowed) = (self.seat_mut(id).clone(), self.extras(id).borrow.is_some());
         let edition = self.current(seat.parts[0].0);
         let linger = self.terms(edition).linger;
-        let is_exempt = is_borrowed || seat.surplus || seat.lingering.is_some();
+        let timeouts =
+            self.get(id).and_then(|it| it.ask.as_ref()).map(|it| self.idle_timeouts(it, &seat));
+        let shortest = timeouts.into_iter().flatten().map(|(timeout, _)| timeout).min();
+        let has_lingered = self.level >= 5 && seat.reclaiming && shortest >= Some(linger);
+        let is_exempt = has_lingered || is_borrowed || seat.surplus || seat.lingering.is_some();
         if linger == 0 || is_exempt || self.lapse(edition).is_some() {
             return self.end(id, how);
         }

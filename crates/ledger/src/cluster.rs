@@ -1,6 +1,7 @@
 //! The cluster itself: members, node replacement, backup and restore.
 
 pub mod backup;
+mod freeze;
 pub(crate) mod member;
 pub mod membership;
 pub(crate) mod replacement;

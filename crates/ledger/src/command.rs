@@ -192,7 +192,7 @@ pub enum Command {
     /// A renewal whose holder accepts a lease beyond its TTL.
     #[doc(hidden)]
     RenewLonger(RenewIdle),
-    /// Changes who may call.
+    /// Changes who may call, or who may start after a restore.
     #[doc(hidden)]
     Access(Box<AccessChange>),
     /// Uses up units for a project.

@@ -16,13 +16,13 @@ use std::cmp::Ordering;
 pub use license::build::Level;
 use license::product::NodeId;
 
-use crate::command::{Batch, Command, RaiseLevel, Refusal};
+use crate::command::{AccessChange, Batch, Command, RaiseLevel, Refusal};
 use crate::ledger::{Entry, Ledger};
 use crate::policy::PolicyRefusal;
 use crate::usage::Fact;
 
 /// The highest level this build knows.
-pub const HIGHEST: Level = Level::FOUR;
+pub const HIGHEST: Level = Level::FIVE;
 
 /// What each level brings, in the words an operator reads before raising it.
 pub const CHANGES: &[(Level, &str)] = &[
@@ -38,6 +38,10 @@ pub const CHANGES: &[(Level, &str)] = &[
     (
         Level::FOUR,
         "licenses chosen by the features that a request needs, bought licenses before trials, free seats for the leases of an ended license, automatic syncing with a portal, usage reports by license, maintenance windows, a minimum TTL, join codes, callers without a credential, required projects, revoking certificates by name, a corrected idle rule, token pools, and undoing a short jump of the date",
+    ),
+    (
+        Level::FIVE,
+        "a grant freeze that fits the site's leases and can be ended, seats for running programs during that freeze, maintenance windows that notice a restart, and idle time that counts as linger time",
     ),
 ];
 
@@ -83,6 +87,7 @@ impl Command {
             | Self::SignNodeTerm(_)
             | Self::RenewIdle(_)
             | Self::Account(_) => Level::THREE,
+            Self::Access(change) if matches!(**change, AccessChange::EndFreeze) => Level::FIVE,
             Self::RecordPortal(_)
             | Self::SetMaintenance(_)
             | Self::RenewLonger(_)

@@ -27,6 +27,9 @@ impl Level {
     /// Level 4.
     pub const FOUR: Self = Self(NonZeroU16::MIN.saturating_add(3));
 
+    /// Level 5.
+    pub const FIVE: Self = Self(NonZeroU16::MIN.saturating_add(4));
+
     /// Above every real level: selects all the rules this build knows.
     pub(crate) const ANY: Self = Self(NonZeroU16::MAX);
 

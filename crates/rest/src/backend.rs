@@ -22,6 +22,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Whether this is the local agent, which needs no credentials and accepts `pid`.
     const IS_AGENT: bool = false;
 
+    /// Whether a maintenance window is open, so that a new holder should renew soon.
+    #[doc(hidden)]
+    fn extends_leases(&self) -> bool {
+        false
+    }
+
     /// Grants one lease for each item, in order, or none.
     #[doc(hidden)]
     fn acquire_seats(

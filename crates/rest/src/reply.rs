@@ -85,6 +85,12 @@ pub(crate) struct Lease {
     proof: Option<String>,
 }
 
+impl Lease {
+    pub(crate) fn due_soon(self) -> Self {
+        Self { renew_in: Seconds(self.renew_in.0.min(std::time::Duration::from_secs(1))), ..self }
+    }
+}
+
 impl From<(backend::Lease, backend::Labels)> for Lease {
     fn from((lease, (licensee, fields)): (backend::Lease, backend::Labels)) -> Self {
         Self {

@@ -65,7 +65,9 @@ async fn acquire<B: Backend>(
         return Err(Problem::invalid("pid", "only `trine agent` can tie a seat to a process"));
     }
     let leases = backend.acquire_seats(&head.extensions, request).await;
-    let mut leases = leases.map_err(Problem::for_acquire)?.into_iter().map(Lease::from);
+    let leases = leases.map_err(Problem::for_acquire)?.into_iter().map(Lease::from);
+    let is_due = backend.extends_leases();
+    let mut leases = leases.map(|lease| if is_due { lease.due_soon() } else { lease });
     let first = leases.next().expect("a backend grants one lease for each item");
     let location = [(LOCATION, format!("/v1/leases/{}", first.id))];
     let grant = Grant { first, also: leases.collect() };

@@ -52,6 +52,10 @@ pub const PERSON_HEADER: &str = "trine-person-bin";
 #[doc(hidden)]
 pub const DELAY_HEADER: &str = "trine-delay-ms";
 
+/// The gRPC metadata that selects one of an agent's servers.
+#[doc(hidden)]
+pub const SERVER_HEADER: &str = "trine-server";
+
 /// How long a node may delay a renewal that is marked as `background`.
 #[doc(hidden)]
 pub const BACKGROUND_DELAY_MAX: std::time::Duration = std::time::Duration::from_millis(500);

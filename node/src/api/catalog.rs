@@ -76,7 +76,7 @@ impl Catalog {
     }
 
     /// Listings read this node's ledger, because plain clients do not follow a redirect.
-    fn require_ready(&self) -> Result<(), Status> {
+    pub(super) fn require_ready(&self) -> Result<(), Status> {
         let why = match self.service.node_status().unready {
             None => return Ok(()),
             Some(_) if self.service.is_draining() => NotAnswered::Draining,

@@ -27,6 +27,7 @@ const CHANGES: &[(&str, &str, &[&str])] = &[
     ("Init", "form-cluster", &[]),
     ("Upgrade", "raise-level", &["level"]),
     ("FinishRestore", "restore", &[]),
+    ("EndFreeze", "end-freeze", &["leftMs"]),
     ("TransferLeader", "request-leader-transfer", &["to"]),
     ("SetMaintenance", "set-maintenance", &["lengthMs"]),
     ("ReplaceNode", "replace-node", &["oldNode", "newNode", "undo"]),

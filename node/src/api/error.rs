@@ -198,6 +198,11 @@ pub(super) fn refused_here(refusal: &Refusal) -> No {
     No::new(verdict(refusal), refusal.to_string(), NOT_DONE, [])
 }
 
+/// The answer to a check of a request.
+pub(super) fn would_refuse(refusal: &Refusal, message: String) -> No {
+    No::new(verdict(refusal), message, REFUSED, [])
+}
+
 /// No rule lets the caller see who holds a product.
 pub(super) fn holders_hidden(product: &ProductName) -> No {
     let message = format!(

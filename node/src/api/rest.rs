@@ -35,6 +35,10 @@ struct Rest {
 }
 
 impl Backend for Rest {
+    fn extends_leases(&self) -> bool {
+        self.service().peek(|ledger| ledger.maintenance_ms() > 0)
+    }
+
     async fn acquire_seats(
         &self,
         context: &Extensions,

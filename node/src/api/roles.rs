@@ -36,6 +36,8 @@ const POLICY: &str = "trine.v2.SitePolicy";
 const CATALOG: &str = "trine.v2.Catalog";
 const ACCOUNTS: &str = "trine.v2.Accounts";
 const SITE: &str = "trine.v2.Site";
+const SOURCES: &str = "trine.v2.Sources";
+const FREEZE: &str = "trine.v2.Freeze";
 const CALLERS: &str = "trine.v2.Callers";
 const JOINING: &str = "trine.v2.Joining";
 const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
@@ -70,6 +72,8 @@ pub const CALLS: &[Call] = &[
     call(LICENSING_V2, "ContentKey", ANYONE),
     call(CATALOG, "Products", ANYONE),
     call(CATALOG, "Holders", ANYONE),
+    call(SOURCES, "CheckAcquire", ANYONE),
+    call(SOURCES, "ListServers", ANYONE),
     call(ENROLLMENT, "GetEnrollment", OPERATORS),
     call(ENROLLMENT, "InstallEnrollment", OPERATORS),
     call(CREDENTIALS, "GetRenewal", ANYONE),
@@ -129,6 +133,7 @@ pub const CALLS: &[Call] = &[
     call(SITE, "RecordPortal", OPERATORS),
     call(SITE, "SetMaintenance", OPERATORS),
     call(SITE, "GetMaintenance", OPERATORS),
+    call(FREEZE, "EndFreeze", OPERATORS),
     call(DIAGNOSTICS, "ListBalancers", OPERATORS),
     call(DIAGNOSTICS, "GetLog", OPERATORS),
     call(BACKUPS, "GetRecovery", OPERATORS),
@@ -218,6 +223,7 @@ const ACCOUNT_CALLS: &[(&str, &[&str])] = &[
     (LICENSING, &["Clock", "Acquire", "Renew", "Release", "Cancel", "Session"]),
     (LICENSING_V2, &["Acquire", "Renew", "Release", "Consume", "Session", "ContentKey"]),
     (CATALOG, &["Products", "Holders"]),
+    (SOURCES, &["CheckAcquire", "ListServers"]),
     (REST, &["Acquire", "Renew", "Release", "Products", "Holders", "Consume"]),
     (HEALTH, &["Watch"]),
     (REFLECTION, &["ServerReflectionInfo"]),
@@ -258,7 +264,7 @@ impl Call {
     pub(crate) fn request_bytes(&self, most: u32) -> u32 {
         if matches!(
             self.service,
-            LICENSING | LICENSING_V2 | CATALOG | CREDENTIALS | CALLERS | JOINING
+            LICENSING | LICENSING_V2 | CATALOG | CREDENTIALS | CALLERS | JOINING | SOURCES
         ) || STANDARD_CALLS.contains(self)
         {
             most.min(SEAT_REQUEST_BYTES)
@@ -288,7 +294,10 @@ impl Call {
     }
 
     pub(super) fn is_open_to_anonymous(&self) -> bool {
-        matches!((self.service, self.name), (LICENSING | LICENSING_V2, _) | (CATALOG, "Products"))
+        matches!(
+            (self.service, self.name),
+            (LICENSING | LICENSING_V2 | SOURCES, _) | (CATALOG, "Products")
+        )
     }
 
     fn is_among(&self, calls: &[(&str, &[&str])]) -> bool {

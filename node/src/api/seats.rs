@@ -2,8 +2,8 @@
 //! `rest` decode a call, pass it to [`Seats`] and encode the answer.
 
 mod acquire;
-mod holders;
-mod request;
+pub(super) mod holders;
+pub(super) mod request;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -191,6 +191,11 @@ def probes(caller, target, not_after):
         | rest("DELETE", "/v1/leases/{id}", None, path)
         | unary("v1.Licensing/Acquire", wanted, wanted | {"product": pool})
         | unary("v2.Licensing/Acquire", {"request": wanted, "more": [{"product": pool}]})
+        | unary(
+            "v2.Sources/CheckAcquire",
+            *({"request": wanted | {"product": it}} for it in (product, pool)),
+        )
+        | unary("v2.Sources/ListServers", {})
         | unary("v1.Licensing/Cancel", {"lease": lease["lease"]})
         | unary("v2.Licensing/Consume", consume | {"product": product}, consume | {"product": pool})
         | unary("v2.Catalog/Products", {}, *({"page": page} for page in pages))
@@ -213,7 +218,7 @@ WITHOUT_DATA = {
 }
 FORBIDDEN = re.compile(
     r"POST /v1/reports/|trine\.v[12]\.(Accounts|Backups|Cluster|Credentials|DeviceAdmin|Devices"
-    r"|Diagnostics|Enrollment|Entitlements|Reports|SitePolicy|Site|Callers|Joining)/"
+    r"|Diagnostics|Enrollment|Entitlements|Freeze|Reports|SitePolicy|Site|Callers|Joining)/"
 )
 
 

@@ -105,8 +105,9 @@ fn every_call_has_one_row() {
 async fn each_role_makes_its_calls_and_no_others() {
     for (service, name) in guarded() {
         let path = format!("/{service}/{name}");
-        let is_licensing =
-            [".Licensing", ".Catalog", ".Devices"].iter().any(|it| service.ends_with(it));
+        let is_licensing = [".Licensing", ".Catalog", ".Devices", ".Sources"]
+            .iter()
+            .any(|it| service.ends_with(it));
 
         let operator = ask(Some("trine://operator/ana"), None, &path).await;
         assert_eq!(operator.code(), Code::Ok, "operator {name}");

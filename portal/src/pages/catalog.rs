@@ -18,6 +18,8 @@ pub(super) const COLUMNS: Labels = &[
 ];
 
 const GRACE_DAYS: u32 = 14;
+/// What the form proposes for a new product. The API has no default.
+const OUTAGE_TOLERANCE: &str = "15m";
 
 pub(super) async fn products(visit: Visit) -> Reply {
     let (mut tx, admin) = (visit.begin().await?, visit.actor.is_admin());
@@ -41,6 +43,8 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
             let amount = money::show(royalty.into(), &currency);
             editor.initial["royalty"] = amount.replace(',', "").split(' ').next().into();
         }
+    } else {
+        editor.initial = json!({"defaults": {"outage_tolerance": OUTAGE_TOLERANCE}});
     }
     editor.fixed = json!({"unrestricted": false, "public_trial": false});
     editor.explanation = "The terms here are the defaults of a new ticket. A seller may change \
@@ -86,6 +90,17 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
     if visit.id.is_none() && input["defaults"]["renew_on_payment"] == true {
         let grace = &mut input["defaults"]["grace_days"];
         *grace = if grace.is_null() { GRACE_DAYS.into() } else { grace.take() };
+    }
+    // A license on a machine or drive has no server to lose.
+    let hostings = format!("{} {}", input["defaults"]["hosting"], input["allowed"]["hosting"]);
+    let is_local = ["machine", "drive", "any"].iter().any(|it| hostings.contains(it));
+    let defaults = &mut input["defaults"];
+    if is_local && defaults["places"].is_null() && defaults["outage_tolerance"] == OUTAGE_TOLERANCE
+    {
+        defaults.as_object_mut().map(|terms| terms.remove("outage_tolerance"));
+    }
+    if input["defaults"].is_null() {
+        input.as_object_mut().map(|product| product.remove("defaults"));
     }
     let input = editor.check(in_minor_units(input).and_then(parse))?;
     editor.check(tx.save_product(visit.id, input).await)?;

@@ -11,13 +11,19 @@ use crate::domain::{Binding, Hosted, Hosting, PeriodEnd, Place, Product, SeatCou
 type Term = (&'static str, Kind, &'static str, &'static str);
 
 /// How many of [`TERMS`] a form always shows.
-pub(super) const USUAL: usize = 13;
+pub(super) const USUAL: usize = 14;
 pub(super) const TERMS: &[Term] = &[
     ("seats", Number, "Seats", ""),
     ("counting", Text, "Counting", "What takes a seat; by default each instance"),
     ("hosting", Text, "Runs on", "By default a cluster"),
     ("hosted", Text, "Hosted", "On your own cluster; users only sign in"),
     ("machines", Number, "Machines", "For a machine or drive; by default 1"),
+    (
+        "outage_tolerance",
+        Text,
+        "Outage tolerance",
+        "How long programs keep running without their server. A customer who blocks the server can use a seat twice for that long",
+    ),
     ("trial_days", Number, "Trial days", "Counted from the first use"),
     ("expiration", LastDay, "Valid through", "YYYY-MM-DD in UTC, without a subscription"),
     ("subscription", Text, "Subscription", "When each period ends"),
@@ -52,7 +58,6 @@ pub(super) const TERMS: &[Term] = &[
     ("usage_period", Text, "Usage period", "From the first use, such as 90d"),
     ("linger", Text, "Linger time", "Such as 5m"),
     ("min_idle_timeout", Text, "Minimum idle timeout", "Such as 30m"),
-    ("outage_tolerance", Text, "Outage tolerance", "Such as 1h"),
     ("named_users", Number, "Named users", ""),
     ("devices_per_user", Number, "Machines per user", ""),
     ("overdraft", Number, "Overdraft", "Seats beyond the limit"),

@@ -126,6 +126,17 @@ def test_a_second_ticket_starts_no_second_trial(api, laptop):
     user.uses(product["name"])
 
 
+@pytest.mark.parametrize("use", [("run", "{}", "--", "true"), ("units", "consume", "{}", "1")])
+def test_short_runs_and_units_sync_when_it_is_due(api, laptop, use):
+    ticket = api.ticket(terms={"hosting": "machine", "units": 100})
+    user, command = laptop("a"), [word.format(ticket["product"]) for word in use]
+    user.run(*activate(api, ticket))
+    api.post(f"tickets/{ticket['id']}/suspend")
+    user.run(*command)
+    user.run(*command, via=at("+2d"), code=None)
+    assert [it["code"] for it in user.status(via=at("+2d"))] == ["LICENSE_SUSPENDED"]
+
+
 def test_renewal_and_suspension_reach_every_product_of_a_suite(api, laptop):
     solver, user = api.product(), laptop("a")
     terms = {"hosting": "machine", "subscription": "monthly", "renew_on_payment": True}

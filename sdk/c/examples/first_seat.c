@@ -10,6 +10,7 @@ int main(void) {
     fprintf(stderr, "%s\n", trine_error_message());
     return 1;
   }
-  puts("licensed");
+  // Before each unit of work; waits during an outage.
+  if (trine_seat_wait_usable(seat, UINT64_MAX) == TRINE_OK) puts("licensed");
   return trine_release(seat) != TRINE_OK;
 }

@@ -519,14 +519,17 @@ def test_an_idle_seat_is_freed_and_comes_back_with_its_user(cluster, everyone):
         app("release")
 
 
-def test_unix_a_sleep_loses_a_seat_unless_it_is_acquired_again(cluster, start, everyone):
+def test_unix_a_seat_comes_back_after_a_sleep_unless_others_have_taken_all(
+    cluster, start, everyone
+):
     others = [start(language) for language in PROGRAMS]
-    each(everyone, "acquire", "cad-pro", ttl=3000, reacquire=1)
+    each(everyone, "acquire", "cad-pro", ttl=3000)
     each(others, "acquire", "demo", ttl=3000)
     tokens = [app.token() for app in everyone]
     for app in everyone + others:
         app.process.send_signal(signal.SIGSTOP)
     eventually(lambda: not sdk.held(cluster))
+    taken = cluster.json("acquire", "demo:50", "--ttl", "5m")
     for app in everyone + others:
         app.process.send_signal(signal.SIGCONT)
     for app, other, token in zip(everyone, others, tokens, strict=True):
@@ -540,6 +543,21 @@ def test_unix_a_sleep_loses_a_seat_unless_it_is_acquired_again(cluster, start, e
         with refused("LEASE_ENDED", "NO_SUCH_LEASE"):
             other("wait-usable")
     each(everyone + others, "release")
+    cluster.run("release", taken["lease"], "--token", taken["token"])
+
+
+@pytest.mark.parametrize("language", PROGRAMS)
+def test_unix_a_seat_that_reacquires_queues_after_a_sleep(cluster, start, language):
+    app = start(language)
+    app("acquire", "demo", ttl=1000, reacquire=1)
+    app.process.send_signal(signal.SIGSTOP)
+    taken = cluster.json("acquire", "demo:50", "--wait", "1m")
+    app.process.send_signal(signal.SIGCONT)
+    app.event("lost")
+    eventually(lambda: cluster.json("seats", "demo")["waiting"])
+    cluster.run("release", taken["lease"], "--token", taken["token"])
+    app("wait-usable")
+    app("release")
 
 
 def test_garbage_collection_keeps_a_seat_and_exit_frees_it(cluster, everyone):

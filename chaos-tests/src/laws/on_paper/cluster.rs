@@ -120,7 +120,8 @@ impl Cluster {
                 AcquireOption::Alternatives(others) if asked.wait_until.is_none() => {
                     options.alternatives = items(others, names);
                 }
-                AcquireOption::Project(_) => {}
+                // It differs from a new request only during a grant freeze, which no run has.
+                AcquireOption::Project(_) | AcquireOption::Reclaim => {}
                 other => return Err(format!("the model has no option {other:?}")),
             }
         }

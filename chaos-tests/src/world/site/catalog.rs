@@ -123,5 +123,5 @@ idle = [{{ products = 'render', timeout = '3s' }}, {{ products = 'render', timeo
     );
     let of_level_4 =
         format!("min_ttl = [{{ users = ['user-{second}', 'user-{third}'], ttl = '6s' }}]");
-    [of_level_2, of_level_3, of_level_4][..usize::from(level) - 1].concat()
+    [of_level_2, of_level_3, of_level_4][..usize::from(level.min(4)) - 1].concat()
 }

@@ -119,11 +119,13 @@ impl Window {
         }
         if self.safe {
             let safe = page.tone(Tone::Good, "It is safe to stop every server");
-            return page.line(format_args!("{safe}. Start them within {}", seconds(self.left_ms)));
+            page.line(format_args!("{safe}. Start them within {}", seconds(self.left_ms)));
+            return page
+                .line("A program that starts from now on is covered if it accepts a longer lease");
         }
         let unsafe_to_stop = page.tone(Tone::Bad, "It is not safe to stop every server");
         page.line(format_args!(
-            "{unsafe_to_stop}. Leases that end before the window does: {}",
+            "{unsafe_to_stop}. Holders that would stop during the window: {}",
             self.unextended
         ));
         let row = |it: &Holder| {
@@ -135,7 +137,8 @@ impl Window {
         page.table(&heading, self.holders.iter().map(row));
         page.line(format_args!(
             "The window stays open for {}. A holder follows within a minute, unless it is \
-             offline, its license ends first, or its library is older than 0.1.3",
+             offline, its license ends first, it renews without may_extend, or its library is older \
+             than 0.1.3",
             seconds(self.left_ms)
         ));
     }

@@ -18,7 +18,7 @@ use common::exit::Exit;
 use common::failure::Failure;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ledger::backup::{Backup, Front, HEADER_BYTES_MAX, Header};
+use ledger::backup::{Backup, Front, HEADER_BYTES_MAX};
 use ledger::charter::Charter;
 use ledger::level::Level;
 use ledger::time::Ttl;
@@ -51,10 +51,9 @@ const PARTS_AT_ONCE: usize = 8;
 ///
 /// The cluster keeps its identity and starts a new epoch. Licenses, holders, queues and
 /// bearer tokens return to their state in the backup. Seats granted after the backup
-/// may still be in use, so grants are frozen for the maximum TTL, 24h. Leases in the
-/// backup can be renewed meanwhile. To shorten the freeze, set --quiet to the longest
-/// lease in use, including a minimum TTL or a recent maintenance window. Too short a value
-/// can grant a seat twice. Without --quiet, you are asked to confirm.
+/// may still be in use, so grants are frozen for as long as the site's longest recent lease,
+/// or 24h if the backup does not record that. Programs that are running keep their seats.
+/// Without --quiet, you are asked to confirm. `trine cluster end-freeze` ends the freeze.
 ///
 /// Never restore a single node of a running cluster; use `trine cluster replace`.
 #[derive(Debug, Args)]
@@ -103,11 +102,11 @@ pub(crate) struct Restore {
     /// file. It exits with 3 if a license would be lost, or none would serve.
     #[arg(long)]
     pub(crate) rehearse: bool,
-    /// Freeze grants for this long; use the longest TTL that any application requests [default:
-    /// 24h]
+    /// Freeze grants for this long; less than the longest lease in use can grant a seat twice
+    /// [default: the longest recent lease]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     quiet: Option<Duration>,
-    /// Accept the default 24h grant freeze without confirmation
+    /// Accept the default grant freeze without confirmation
     #[arg(long)]
     yes: bool,
     /// New restore epoch, for when the nodes' clocks are wrong; must be far above all earlier
@@ -188,7 +187,7 @@ impl Restore {
         let backup = &opened.backup;
         let history = opened.history.as_ref().filter(|_| backup.ledger.level() >= Level::THREE);
         check_containers(connection, opened.charter()).await?;
-        let request = self.request(&backup.header);
+        let request = self.request(backup);
         let already = match begin(connection, request).await {
             Ok(begun) => {
                 hand_over(connection, call, backup, &begun).await?;
@@ -220,14 +219,13 @@ impl Restore {
         Ok(Restored { already, history: history.is_some(), ..restored })
     }
 
-    fn request(&self, header: &Header) -> v1::BeginRestoreRequest {
-        v1::BeginRestoreRequest {
-            front: header.encode(),
-            quiet_ms: self.quiet.filter(|_| !self.rehearse).map_or(Ttl::MILLIS_MAX, |quiet| {
-                u64::try_from(quiet.as_millis()).unwrap_or(u64::MAX)
-            }),
-            epoch: self.epoch,
-        }
+    fn request(&self, backup: &Backup) -> v1::BeginRestoreRequest {
+        let quiet_ms = match self.quiet {
+            _ if self.rehearse => Ttl::MILLIS_MAX,
+            Some(quiet) => u64::try_from(quiet.as_millis()).unwrap_or(u64::MAX),
+            None => backup.ledger.default_freeze_ms(),
+        };
+        v1::BeginRestoreRequest { front: backup.header.encode(), quiet_ms, epoch: self.epoch }
     }
 
     async fn restored(
@@ -270,11 +268,12 @@ impl Restore {
     }
 }
 
-/// A day without grants surprises who did not ask for it, and is not taken back.
+/// The freeze can last a day, which must not come as a surprise.
 fn confirm(call: &Call, backup: &Backup) -> Result<(), Failure> {
     let question = format!(
-        "the cluster will be restored as of {} and will grant nothing for 24h of cluster time, because seats granted after the backup may still be in use (releases and renewals of unexpired leases work).\nContinue?",
-        show_date(backup.header.taken)
+        "the cluster will be restored as of {} and will start no program for {} of cluster time, because seats granted after the backup may still be in use (releases and renewals of unexpired leases work).\nContinue?",
+        show_date(backup.header.taken),
+        show_millis(backup.ledger.default_freeze_ms())
     );
     call.console.confirm(
         &question,

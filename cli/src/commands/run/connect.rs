@@ -61,7 +61,10 @@ pub(in crate::commands) async fn connect_with(
     let named = |name: &str| global.host.clone().filter(|_| name == "TRINE_HOST").or(var(name));
     let anonymous = Options::anonymous(&roots, named).filter(|_| !has_credential);
     let options = match anonymous.map_or_else(|| connection::options(&target.clone()?), Ok) {
-        Ok(first) => with_others(first),
+        Ok(first) => with_others(match &target {
+            Ok(target) if !target.is_sign_in() => first.configured_in(target.hosts_origin()),
+            _ => first,
+        }),
         Err(failure) => {
             let (others, fallback) = (with_others(Options::without_server()), fallback());
             let is_named =

@@ -68,12 +68,15 @@ impl Meter {
     }
 }
 
-/// The time from stopping an idle job until it has seats again.
+/// The time from stopping a job until it has seats again.
 #[derive(Default)]
 pub(super) struct Pause {
     /// Whether a terminating signal should wait for the job to continue.
     defers_signal: Cell<bool>,
     signalled: Notify,
+    /// An outage has paused the job, and no terminating signal has come yet.
+    is_for_outage: Cell<bool>,
+    terminated: Notify,
 }
 
 impl Pause {
@@ -85,6 +88,23 @@ impl Pause {
     pub(super) fn defer_termination(&self) -> bool {
         self.signal();
         self.defers_signal.take()
+    }
+
+    pub(super) fn set_outage(&self, is_paused: bool) {
+        self.is_for_outage.set(is_paused);
+    }
+
+    /// True for the first terminating signal while an outage pauses the job.
+    pub(super) fn end_outage(&self) -> bool {
+        let is_first = self.is_for_outage.take();
+        if is_first {
+            self.terminated.notify_one();
+        }
+        is_first
+    }
+
+    pub(super) async fn until_terminated(&self) {
+        self.terminated.notified().await;
     }
 
     /// A signal is waiting for the job.

@@ -14,11 +14,12 @@ use supervisor::job::Control;
 use tokio::time::{sleep, timeout};
 use trine_client::clock::{BootClock, Clock, Moment};
 use trine_client::hold::Hold;
-use trine_client::{Loss, Reason, Seat, Standing};
+use trine_client::retry::was_ended_on_purpose;
+use trine_client::{Grant, Loss, Reason, Seat, Standing};
 
 use super::acquire::{self, Name, SETTLE_MAX, Wish};
 use super::idle::{Meter, Pause};
-use super::{OnLoss, Run};
+use super::{OnLoss, Run, courier};
 
 /// The grace period is at most this fraction of a lease. Renewal starts at a third, and
 /// needs the time in between to outlast a failover.
@@ -43,6 +44,8 @@ pub(super) struct Lease<'a> {
     meter: Option<Meter>,
     /// Watched from the idle notice on, so that input just after the stop is not missed.
     input: Option<Input>,
+    /// A release was not confirmed.
+    is_release_open: bool,
 }
 
 /// When a job whose lease is not renewed gets SIGTERM and SIGKILL.
@@ -80,19 +83,27 @@ impl<'a> Lease<'a> {
             wish,
             meter: run.idle_cpu.map(Meter::new),
             input: None,
+            is_release_open: false,
         }
     }
 
     /// Lets the job run only while it has a seat. Returns after ordering its termination.
     pub(super) async fn enforce(&mut self, job: &Control, pause: &Pause) -> Failure {
         loop {
-            if let Err(failure) = self.until_suspended(job).await {
-                return failure;
-            }
+            let outage = match self.until_suspended(job).await {
+                Ok(outage) => outage,
+                Err(failure) => return failure,
+            };
             let regained = if self.seats.iter().any(is_idle) || self.is_still_idle() {
                 self.sit_out(job, pause).await
+            } else if let Some(outage) = outage {
+                if let Err(failure) = self.wait_out(job, pause, outage).await {
+                    return failure;
+                }
+                Ok(())
             } else {
-                self.regain(job).await
+                let limit = self.run.wish.wait.map_or(Moment::NEVER, |wait| BootClock.now() + wait);
+                self.regain(job, limit, false).await
             };
             if let Err(failure) = regained {
                 job.terminate(BootClock.now());
@@ -103,7 +114,8 @@ impl<'a> Lease<'a> {
     }
 
     /// Extends the job's time with each renewal. Then suspends it, or terminates it and fails.
-    async fn until_suspended(&mut self, job: &Control) -> Result<(), Failure> {
+    /// Returns the outage that would have ended a job without [`OnLoss::Pause`].
+    async fn until_suspended(&mut self, job: &Control) -> Result<Option<Failure>, Failure> {
         let mut changes: Vec<_> = self.seats.iter().map(Seat::watch).collect();
         let (mut checked, mut resumed) = (self.first_to_end().hold().start(), None);
         let mut warned = vec![false; self.seats.len()];
@@ -114,7 +126,7 @@ impl<'a> Lease<'a> {
                 self.input = Some(job.observer.input());
                 job.suspend();
                 self.console.note("trine: the job is still idle; stopping it again");
-                return Ok(());
+                return Ok(None);
             }
             let seat = self.first_to_end();
             let (now, hold, standing) = (BootClock.now(), seat.hold(), seat.standing());
@@ -133,13 +145,18 @@ impl<'a> Lease<'a> {
                     hold.start() + hold.length() / 3 < resumed
                 }
             });
-            let suspends = self.run.on_loss == OnLoss::Suspend
+            let suspends = self.run.on_loss() == OnLoss::Suspend
                 || was_paused
                 || reason(&standing) == Some(Reason::SeatIdle);
+            let pauses =
+                self.run.on_loss() == OnLoss::Pause && !is_borrowed && may_return(&standing);
             let deadlines = Deadlines::of(hold, tolerance, self.grace());
             // No renewal extends a borrowed seat, so its grace period follows its end.
-            let stop_at =
-                if suspends || is_borrowed { usable_until(seat) } else { deadlines.terminate };
+            let stop_at = if suspends || pauses || is_borrowed {
+                usable_until(seat)
+            } else {
+                deadlines.terminate
+            };
             // A revoked job ends at once, because that frees its seat.
             let is_revoked = reason(&standing) == Some(Reason::SeatRevoked);
             if now >= stop_at || !standing.is_usable() || is_revoked {
@@ -150,7 +167,15 @@ impl<'a> Lease<'a> {
                         Some(Reason::SeatIdle) => "trine: the idle job is stopped and its seat is freed; use it to continue".into(),
                         _ => format!("trine: {failure}; the job is suspended until it has a seat"),
                     });
-                    return Ok(());
+                    return Ok(None);
+                } else if pauses {
+                    job.suspend();
+                    self.console.note(format_args!(
+                        "trine: {}; the job is paused until it has a seat, for {} at most",
+                        failure.message(),
+                        format_duration(self.run.pause_limit)
+                    ));
+                    return Ok(Some(failure));
                 }
                 // A refusal after an outage comes without notice; the job still gets its grace.
                 let kill_at = kill_in_outage.unwrap_or(deadlines.kill).min(now + self.run.grace());
@@ -188,7 +213,7 @@ impl<'a> Lease<'a> {
         self.run.grace().min(if is_borrowed {
             Duration::MAX
         } else {
-            self.run.wish.ttl / GRACE_DIVISOR
+            self.run.wish.ttl() / GRACE_DIVISOR
         })
     }
 
@@ -237,9 +262,55 @@ impl<'a> Lease<'a> {
         taken
     }
 
-    /// Waits for a usable seat, for at most `--wait` if that is given.
-    async fn regain(&mut self, job: &Control) -> Result<(), Failure> {
-        let limit = self.run.wish.wait.map_or(Moment::NEVER, |wait| BootClock.now() + wait);
+    /// Waits for a seat after an outage has paused the job. Otherwise ends the job as the outage
+    /// would have, so it has its time to save although it has no seat.
+    async fn wait_out(
+        &mut self,
+        job: &Control,
+        pause: &Pause,
+        outage: Failure,
+    ) -> Result<(), Failure> {
+        let (Self { run, console, .. }, grace) = (&*self, self.run.grace());
+        let (console, limit) = (*console, BootClock.now() + run.pause_limit);
+        let signalled = async {
+            pause.until_terminated().await;
+            job.run_until(BootClock.now() + grace);
+            sleep(grace).await;
+        };
+        pause.set_outage(true);
+        let regained = tokio::select! {
+            regained = self.regain(job, limit, true) => Some(regained),
+            () = signalled => None,
+        };
+        pause.set_outage(false);
+        let why = match regained {
+            Some(Ok(())) => return Ok(()),
+            Some(Err(why)) => why,
+            None => {
+                job.terminate(BootClock.now());
+                console.note("trine: the grace period is over; killing the job");
+                return Err(outage);
+            }
+        };
+        let kill_at = BootClock.now() + grace;
+        job.terminate(kill_at);
+        job.run_until(kill_at);
+        console.note(format_args!(
+            "trine: the pause is over: {}; sending {} to the job",
+            why.message(),
+            supervisor::TERMINATION
+        ));
+        let is_taken_away = [Reason::SeatRevoked, Reason::LeaseEnded].map(Reason::as_str);
+        Err(if is_taken_away.contains(&why.reason()) { why } else { outage })
+    }
+
+    /// Waits for a usable seat until `limit`.
+    async fn regain(
+        &mut self,
+        job: &Control,
+        limit: Moment,
+        is_outage: bool,
+    ) -> Result<(), Failure> {
         // Even without time to wait, one renewal must tell whether the lease has ended.
         let renewal_limit = limit.max(BootClock.now() + RETRY_INTERVAL);
         // Cluster time stops during an outage, so the old lease may still be renewed.
@@ -254,13 +325,37 @@ impl<'a> Lease<'a> {
                 _ => sleep(Duration::from_millis(50)).await,
             }
         }
+        let is_taken_away = |seat: &&Seat| is_revoked(seat) || is_ended_on_purpose(seat);
+        if let Some(seat) = self.seats.iter().find(is_taken_away).filter(|_| is_outage) {
+            return Err(lost(&seat.grant().product, &seat.standing()));
+        }
         let was_revoked = self.seats.iter().any(is_revoked);
+        // After an outage, the program goes on with the features that it has read.
+        let read =
+            Vec::from_iter(self.seats.iter().filter(|_| is_outage).map(|it| it.grant().clone()));
+        self.wish.in_use = read.iter().map(|it| (it.product.clone(), it.feature_map)).collect();
         self.give_up(until_stopped(job).await).await;
         if was_revoked {
             // The operator meant the seat for somebody else.
             sleep(RETRY_INTERVAL).await;
         }
-        self.take(limit, self.run.on_loss).await
+        loop {
+            self.take(limit, self.run.on_loss()).await?;
+            let is_kept = |(old, new): (&Grant, &Seat)| {
+                old.feature_text.is_empty() || old.feature_text == new.grant().feature_text
+            };
+            if read.iter().zip(&self.seats).all(is_kept) {
+                return Ok(());
+            }
+            self.give_up(true).await;
+            if BootClock.now() >= limit {
+                return Err(Failure::refused(
+                    "FEATURE_MISSING",
+                    "no free seat has the job's features",
+                ));
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
     }
 
     /// Releases the seats of a suspended job: holding some while waiting could deadlock two jobs.
@@ -282,7 +377,7 @@ impl<'a> Lease<'a> {
             OnLoss::Suspend => {
                 |failure| matches!(failure.exit(), Exit::Refused | Exit::Unreachable)
             }
-            OnLoss::Terminate => super::is_temporary,
+            OnLoss::Pause | OnLoss::Terminate => super::is_temporary,
         });
         self.seats = acquire::take(connection, console, &wish, &holder, &name, pending()).await?;
         Ok(())
@@ -302,18 +397,27 @@ impl<'a> Lease<'a> {
             tokio::task::yield_now().await;
             self.connection.client.settle(SETTLE_MAX).await;
         }
+        if self.is_release_open
+            && self.connection.client.owes_releases()
+            && courier::start().is_ok()
+        {
+            self.console.note("trine: a background process releases it when the server is back");
+        }
     }
 
-    async fn release_all(&self, seats: Vec<Seat>) {
+    async fn release_all(&mut self, seats: Vec<Seat>) {
         let release = async |seat: Seat| {
             let token = seat.token();
-            if !matches!(timeout(SETTLE_MAX, seat.release()).await, Ok(Ok(()))) {
+            let is_open = !matches!(timeout(SETTLE_MAX, seat.release()).await, Ok(Ok(())));
+            if is_open {
                 self.console.note(format_args!(
                     "trine: the release of seat {token} was not confirmed; it expires with its TTL"
                 ));
             }
+            is_open
         };
-        join_all(seats.into_iter().map(release)).await;
+        let open = join_all(seats.into_iter().map(release)).await;
+        self.is_release_open |= open.contains(&true);
     }
 }
 
@@ -333,6 +437,24 @@ fn is_lost(seat: &Seat) -> bool {
 
 fn is_revoked(seat: &Seat) -> bool {
     reason(&seat.standing()) == Some(Reason::SeatRevoked)
+}
+
+fn is_ended_on_purpose(seat: &Seat) -> bool {
+    matches!(seat.standing(), Standing::Lost(Loss::Ended(why)) if was_ended_on_purpose(&why))
+}
+
+/// Whether nothing but an outage, or a lease that has expired in one, is in the seat's way.
+fn may_return(standing: &Standing) -> bool {
+    match standing {
+        Standing::Held { .. } | Standing::Overdue { why: None } => true,
+        Standing::AtRisk { why, .. }
+        | Standing::Overdue { why: Some(why) }
+        | Standing::Lost(Loss::Ended(why)) => {
+            let has_ended = matches!(why.reason, Reason::LeaseEnded | Reason::NoSuchLease);
+            why.reason.is_outage() || (has_ended && !was_ended_on_purpose(why))
+        }
+        Standing::Lost(_) => false,
+    }
 }
 
 fn is_idle(seat: &Seat) -> bool {
@@ -364,10 +486,11 @@ pub(super) fn warn_of_short_ttl(run: &Run, seats: &[Seat], console: Console) {
         Duration::from_millis(seat.grant().deadline_ms.saturating_sub(seat.grant().at.stamp_ms))
     };
     let floating = seats.iter().filter(|seat| seat.grant().at.index > 0);
-    let ttl = floating.map(granted).fold(run.wish.ttl, Duration::min);
+    let ttl = floating.map(granted).fold(run.wish.ttl(), Duration::min);
     let grace_max = ttl / GRACE_DIVISOR;
-    let remedy = if ttl < run.wish.ttl { "the site caps the TTL" } else { "raise --ttl for more" };
-    if run.on_loss == OnLoss::Terminate && run.grace.is_some_and(|grace| grace > grace_max) {
+    let remedy =
+        if ttl < run.wish.ttl() { "the site caps the TTL" } else { "raise --ttl for more" };
+    if run.on_loss() != OnLoss::Suspend && run.grace.is_some_and(|grace| grace > grace_max) {
         console.note(format_args!(
             "trine: --grace is limited to {}, a quarter of the TTL; {remedy}",
             format_duration(grace_max)

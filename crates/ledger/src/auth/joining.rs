@@ -45,6 +45,8 @@ pub enum AccessChange {
     },
     /// Revokes the certificates of a subject that were issued before this date.
     RevokeName(Subject, WallTime),
+    /// Ends the grant freeze of a restore (level 5).
+    EndFreeze,
 }
 
 /// What a join code allows.
@@ -118,6 +120,7 @@ impl Ledger {
     ) -> Result<(), Refusal> {
         match change {
             AccessChange::AddCode(digest, code) => self.add_code(*digest, code)?,
+            AccessChange::EndFreeze => self.end_freeze(entry),
             AccessChange::EndCodes(name) => self.remove_codes(|code| code.name == *name),
             AccessChange::Join { code, subject, machine } => self.join(code, subject, machine)?,
             AccessChange::RemoveMachines { subjects, by } => {

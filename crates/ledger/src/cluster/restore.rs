@@ -225,20 +225,6 @@ impl Ledger {
         self.state.scalars.restoring = None;
         self.state.parts = Default::default();
     }
-
-    /// Until when nothing is granted, while that is so.
-    pub fn quiet_until(&self) -> Option<ClusterTime> {
-        let until = self.state.scalars.restored.as_ref()?.quiet_until;
-        (self.clock() < until).then_some(until)
-    }
-
-    /// The refusal of every grant while it is quiet.
-    pub(crate) fn check_not_quiet(&self) -> Result<(), Refusal> {
-        match self.quiet_until() {
-            Some(until) => Err(Refusal::Restored { until, now: self.clock() }),
-            None => Ok(()),
-        }
-    }
 }
 
 /// A node whose container is the same may not send an old sign of life again;

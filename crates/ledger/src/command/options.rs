@@ -49,6 +49,10 @@ pub enum AcquireOption {
     /// The bits that a license's feature map must have: one mask for each product, in request
     /// order (level 4). A retry may differ in it; the first attempt counts.
     Features(Vec<u32>),
+    /// The caller runs on a lease that a restore has lost, so the grant freeze and the queue do
+    /// not apply to it (level 5). A retry may differ in it.
+    #[doc(hidden)]
+    Reclaim,
 }
 
 /// The user and machine behind a request, as the node that received it determined them.
@@ -99,6 +103,7 @@ impl AcquireOption {
             Self::Project(_) => (6, Level::THREE),
             Self::Alternatives(_) => (7, Level::THREE),
             Self::Features(_) => (8, Level::FOUR),
+            Self::Reclaim => (9, Level::FIVE),
         }
     }
 }
@@ -126,6 +131,9 @@ impl AcquireWith {
                         && !self.options.iter().any(|it| matches!(it, AcquireOption::More(_)))
                 }
                 AcquireOption::Features(masks) => masks.len() == 1 + self.items().count(),
+                AcquireOption::Reclaim => {
+                    !self.options.iter().any(|it| matches!(it, AcquireOption::Borrow(_)))
+                }
                 _ => true,
             })
     }

@@ -239,6 +239,7 @@ impl Ledger {
             }
             let cost = placement.cost;
             let lease = self.new_lease(subject, wanted, placement, log_id);
+            self.note_hold(&lease);
             self.mark_seated(&lease, subject, entry);
             let fact =
                 Fact::Granted { seat: lease.held(subject), ttl: lease.wanted.ttl(), waited_ms };

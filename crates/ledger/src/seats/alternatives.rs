@@ -25,10 +25,11 @@ impl Ledger {
         &mut self,
         subject: &Subject,
         lines: &mut Vec<Line>,
+        reclaims: bool,
     ) -> Result<Vec<Admitted>, Blocked> {
         let (id, mut refused) = (lines[0].id, Vec::new());
         for line in std::mem::take(lines) {
-            match self.admit_newcomer(subject, slice::from_ref(&line)) {
+            match self.admit_newcomer(subject, slice::from_ref(&line), reclaims) {
                 Ok(admitted) => {
                     lines.push(Line { id, ..line });
                     return Ok(admitted);

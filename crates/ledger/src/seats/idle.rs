@@ -88,6 +88,10 @@ impl Ledger {
     pub(crate) fn idle_timeout_ms(&self, lease: &Lease, someone_waits: bool) -> Option<u64> {
         let ruling = lease.wanted.ruling();
         let if_waiting = ruling.idle_waiting_ms.filter(|_| someone_waits);
+        // A waiter gets nothing from a seat that lingers, so from level 5 the holder keeps it for
+        // that time instead.
+        let linger_ms = if self.level() >= Level::FIVE { self.linger_ms(lease) } else { None };
+        let if_waiting = if_waiting.map(|timeout| timeout.max(linger_ms.unwrap_or(0)));
         let timeout = ruling.idle_ms.into_iter().chain(if_waiting).min()?;
         let minimums =
             lease.parts().filter_map(|(id, _)| Some(self.rules(id)?.model.idle_timeout_min_ms));
@@ -124,6 +128,13 @@ impl Ledger {
                 barred.fold(free, |free, id| free.saturating_sub(self.room_on(pool, *id).free()));
             ahead + reserved > free.saturating_add(reclaimed)
         })
+    }
+
+    /// Whether a reclaimed lease has been idle for its linger time already.
+    pub(crate) fn has_lingered(&self, lease: &Lease) -> bool {
+        self.level() >= Level::FIVE
+            && lease.reclaiming_seats() > 0
+            && self.idle_timeout_ms(lease, true) >= self.linger_ms(lease)
     }
 
     /// Records why a lease is about to end, if it was reclaimed.

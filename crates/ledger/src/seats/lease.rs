@@ -48,11 +48,12 @@ impl Ledger {
             not_after: body.not_after,
             state: RequestState::Open,
         };
+        let reclaims = self.quiet_until().is_some() && options.contains(&AcquireOption::Reclaim);
         let admitted = self.check_subject_room(&body.subject, &lines).and_then(|()| {
-            if lines.len() > 1 && lines[0].wanted.checkout().group.is_empty() {
-                self.admit_first(&body.subject, &mut lines)
+            if are_alternatives(&lines) {
+                self.admit_first(&body.subject, &mut lines, reclaims)
             } else {
-                self.admit_newcomer(&body.subject, &lines)
+                self.admit_newcomer(&body.subject, &lines, reclaims)
             }
         });
         let mut blocked = match admitted {
@@ -104,8 +105,8 @@ impl Ledger {
             RequestState::Waiting(_) => Ok(Some(self.ask_again(body.lease))),
             // Who asks has not used the seat yet. After a restore it may be in
             // use by somebody who got it when this lease had expired unheard.
-            RequestState::Live(_) => {
-                self.check_not_quiet()?;
+            RequestState::Live(lease) => {
+                self.check_not_from_backup(lease)?;
                 Ok(Some(told(body.lease, known)))
             }
             RequestState::Ended { .. } => Ok(Some(told(body.lease, known))),
@@ -153,10 +154,39 @@ impl Ledger {
         &mut self,
         subject: &Subject,
         lines: &[Line],
+        reclaims: bool,
     ) -> Result<Vec<Admitted>, Blocked> {
+        if reclaims {
+            return self.admit(subject, lines, Turn::FIRST);
+        }
         match self.admit(subject, lines, Turn::of(&lines[0].wanted, u64::MAX)) {
             Err(blocked) if !blocked.may_wait => Err(blocked),
             admitted => self.check_not_quiet().map_err(Blocked::for_now).and(admitted),
+        }
+    }
+
+    /// Why a new request would be refused now. Products that share a token pool are checked
+    /// one by one, and the caller's lingering seats count only if they cover it.
+    #[doc(hidden)]
+    pub fn would_grant(&self, body: &Acquire, options: &[AcquireOption]) -> Result<(), Refusal> {
+        let lines = self.lines(body, options);
+        self.check_subject_room(&body.subject, &lines).map_err(|blocked| blocked.refusal)?;
+        let mut refusals = Vec::new();
+        for Line { wanted, .. } in &lines {
+            let demand = wanted.by(&body.subject);
+            match self.admit_line(demand, Turn::of(wanted, u64::MAX), false) {
+                Err(blocked) if !(blocked.may_wait && self.lingering_for(demand).covers) => {
+                    refusals.push(blocked);
+                }
+                _ if are_alternatives(&lines) => return self.check_not_quiet(),
+                _ => {}
+            }
+        }
+        // One alternative that is only taken is enough to wait for, and one missing product is not.
+        let first = refusals.into_iter().min_by_key(|it| it.may_wait != are_alternatives(&lines));
+        match first {
+            Some(blocked) if !blocked.may_wait => Err(blocked.refusal),
+            first => self.check_not_quiet().and(first.map_or(Ok(()), |it| Err(it.refusal))),
         }
     }
 
@@ -189,7 +219,7 @@ impl Ledger {
         // After a restore: a lease whose holder still counts on it was live when
         // all was lost, so its seat is nobody else's. Of others nobody knows.
         if body.hold_ended {
-            self.check_not_quiet()?;
+            self.check_not_from_backup(lease)?;
         }
         // A borrowed lease neither moves nor lasts longer.
         if lease.is_borrowed() {
@@ -438,8 +468,15 @@ impl Ledger {
         if request.features().is_some() {
             self.state.tagged.needed_features.remove(&id);
         }
+        if self.state.tagged.extended.len() > 0 {
+            self.state.tagged.extended.remove(&id);
+        }
         Some(request)
     }
+}
+
+fn are_alternatives(lines: &[Line]) -> bool {
+    lines.len() > 1 && lines[0].wanted.checkout().group.is_empty()
 }
 
 /// The answer to the subject of a granted request: the grant, and how it stands.

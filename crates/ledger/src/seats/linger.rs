@@ -72,14 +72,7 @@ impl Ledger {
     pub(crate) fn end_or_linger(&mut self, id: LeaseId, ending: Ending, entry: &mut Entry) {
         let Some((lease, subject)) = self.state.lease(id) else { return };
         self.note_reclaimed(lease, subject, entry);
-        let linger_of = |(license, _)| {
-            let linger_ms = self.rules(license)?.model.linger_ms;
-            let applies = linger_ms > 0
-                && self.is_current(license)
-                && self.seats_of(license).capacity.is_some();
-            applies.then_some(linger_ms)
-        };
-        let linger_ms = lease.parts().filter_map(linger_of).max().filter(|_| !lease.is_borrowed());
+        let linger_ms = self.linger_ms(lease).filter(|_| !self.has_lingered(lease));
         let own = linger_ms.map(|millis| Linger {
             seats: lease.wanted.checkout().count,
             until: self.clock().plus_millis(millis),
@@ -107,6 +100,18 @@ impl Ledger {
         });
         self.end_borrow(id);
         self.reduce(id, seats, entry);
+    }
+
+    /// How long the lease's licenses keep its seats after their use.
+    pub(crate) fn linger_ms(&self, lease: &Lease) -> Option<u64> {
+        let linger_of = |(license, _)| {
+            let linger_ms = self.rules(license)?.model.linger_ms;
+            let applies = linger_ms > 0
+                && self.is_current(license)
+                && self.seats_of(license).capacity.is_some();
+            applies.then_some(linger_ms)
+        };
+        lease.parts().filter_map(linger_of).max().filter(|_| !lease.is_borrowed())
     }
 
     /// A borrowed lease that begins to linger is no longer borrowed.

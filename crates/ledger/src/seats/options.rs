@@ -13,8 +13,8 @@ use crate::seats::admission::Line;
 use crate::seats::checkout::{Checkout, PLAIN};
 use crate::seats::requests::{BodyDigest, Wanted};
 
-/// The digest of all that a retry must repeat, which leaves out the requester, the release date
-/// and the features. Lower levels do not log them, and the level may rise between two attempts.
+/// The digest of all that a retry must repeat, which leaves out the requester, the release date,
+/// the features and a reclaim. Lower levels do not log them, and the level may rise between two attempts.
 pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
     let is_compared = |option: &&AcquireOption| {
         !matches!(
@@ -23,6 +23,7 @@ pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
                 | AcquireOption::ReleaseDate(_)
                 | AcquireOption::Count(1)
                 | AcquireOption::Features(_)
+                | AcquireOption::Reclaim
         )
     };
     let compared: Vec<_> = options.iter().filter(is_compared).collect();
@@ -61,6 +62,7 @@ impl Ledger {
                 AcquireOption::Project(name) => project = Some(name),
                 AcquireOption::Alternatives(items) => more = items.as_slice(),
                 AcquireOption::Features(masks) => features = masks.as_slice(),
+                AcquireOption::Reclaim => {}
             }
         }
         let is_group = !first.group.is_empty();

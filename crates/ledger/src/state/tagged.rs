@@ -156,6 +156,10 @@ tables! {
     58, Level::FOUR, before_jump: () => (Calendar, ClusterTime);
     /// What each live or queued request in a token pool asked for.
     59, Level::FOUR, priced: LeaseId => Arc<Priced>;
+    /// The longest lease of each of the last days with a grant, by the day of cluster time.
+    60, Level::FIVE, longest_holds: u64 => u64;
+    /// The term of each lease's last extension in the latest maintenance window.
+    61, Level::FIVE, extended: LeaseId => u64;
 }
 
 #[cfg(test)]

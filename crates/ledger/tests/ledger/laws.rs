@@ -580,4 +580,9 @@ proptest! {
     fn level_4_matches_the_model(steps in prop::collection::vec(step(op_of_level_4()), 1..40)) {
         compare(Level::FOUR, &steps);
     }
+
+    #[test]
+    fn level_5_matches_the_model(steps in prop::collection::vec(step(op_of_level_4()), 1..40)) {
+        compare(Level::FIVE, &steps);
+    }
 }

@@ -2,6 +2,7 @@
 
 mod access;
 mod jumps;
+mod outages;
 mod reclaim;
 mod tokens;
 

@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::sys::signal::{SIGKILL, killpg};
+use nix::sys::signal::{SIGKILL, SigSet, killpg};
 use nix::unistd::Pid;
 use procfs::process::{LimitValue, Process};
 use tokio::process::{Child, Command};
@@ -67,6 +67,23 @@ impl Drop for Group {
             let _ = killpg(Pid::from_raw(leader.cast_signed()), SIGKILL);
         }
     }
+}
+
+/// Keeps the signals of this process's terminal from a child.
+#[doc(hidden)]
+pub fn detach(command: &mut std::process::Command) -> &mut std::process::Command {
+    std::os::unix::process::CommandExt::process_group(command, 0)
+}
+
+/// Unblocks all signals, and closes all files but the standard streams. For the start of a process
+/// that outlives its parent, whose locks and pipes it must not keep.
+#[doc(hidden)]
+pub fn drop_inheritance() {
+    let _ = SigSet::empty().thread_set_mask();
+    let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open: Vec<i32> = open.filter_map(|it| it.file_name().to_str()?.parse().ok()).collect();
+    // The listing's own descriptor is closed already.
+    open.into_iter().filter(|fd| *fd > 2).for_each(|fd| _ = nix::unistd::close(fd));
 }
 
 /// Splits a command line at spaces outside quotes. `None` if a quote is not closed.

@@ -10,7 +10,7 @@ use tokio::signal::windows::{CtrlBreak, CtrlC, CtrlClose, ctrl_break, ctrl_c, ct
 use windows_sys::Win32::Foundation::FILETIME;
 use windows_sys::Win32::System::ProcessStatus::{K32GetProcessMemoryInfo, PROCESS_MEMORY_COUNTERS};
 use windows_sys::Win32::System::Threading::{
-    GetCurrentProcess, GetProcessHandleCount, GetProcessTimes,
+    DETACHED_PROCESS, GetCurrentProcess, GetProcessHandleCount, GetProcessTimes,
 };
 
 use super::check;
@@ -51,6 +51,15 @@ impl Signals {
         }
     }
 }
+
+#[doc(hidden)]
+pub fn detach(command: &mut std::process::Command) -> &mut std::process::Command {
+    std::os::windows::process::CommandExt::creation_flags(command, DETACHED_PROCESS)
+}
+
+/// A detached process has no console, and no signal mask.
+#[doc(hidden)]
+pub fn drop_inheritance() {}
 
 pub struct Group {
     pub child: Child,

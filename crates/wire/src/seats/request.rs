@@ -37,6 +37,8 @@ pub struct SeatRequest {
     /// Products to take instead of the only item, in order of preference. They use its lease
     /// id and release lock.
     pub alternatives: Vec<Item>,
+    /// The caller still runs on a lease that a restore has lost.
+    pub reclaim: bool,
 }
 
 impl SeatRequest {
@@ -93,6 +95,7 @@ impl From<SeatRequest> for v2::AcquireRequest {
             proof_format,
             project,
             alternatives,
+            reclaim,
         } = request;
         let mut items = items.into_iter();
         let Item { product, count, version, lease, release_lock, features } =
@@ -123,6 +126,7 @@ impl From<SeatRequest> for v2::AcquireRequest {
             alternatives,
             product: moved,
             features,
+            reclaim,
         }
     }
 }
@@ -143,6 +147,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             alternatives,
             product: moved,
             features,
+            reclaim,
         } = message;
         let v1::AcquireRequest {
             lease,
@@ -170,6 +175,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             proof_format,
             project,
             alternatives,
+            reclaim,
         }
     }
 }
@@ -183,6 +189,7 @@ pub(super) fn fits_v1(message: &v2::AcquireRequest) -> bool {
         release_date_ms: _,
         proof_format: _,
         features: _,
+        reclaim: _,
         release_lock,
         nonce,
         count,

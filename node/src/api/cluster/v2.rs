@@ -1,15 +1,18 @@
 //! `trine.v2.Cluster`: the paged status, license dates and removal, and the roots of firms.
-//! `trine.v2.Site`: their portals, and the maintenance window.
+//! `trine.v2.Site`: their portals, and the maintenance window. `trine.v2.Freeze`: ending the
+//! grant freeze.
 
 use std::collections::BTreeMap;
 
 use ledger::Ledger;
-use ledger::command::{Command, RecordPortal, RemoveLicense, RotateRoot, SetMaintenance};
+use ledger::command::{
+    AccessChange, Command, RecordPortal, RemoveLicense, RotateRoot, SetMaintenance,
+};
 use ledger::limits::MAINTENANCE_MILLIS_MAX;
 use license::key::fingerprint;
 use license::product::{FirmCode, LicenseId};
 use tonic::{Request, Response, Status};
-use wire::v2::{self, cluster_server, site_server};
+use wire::v2::{self, cluster_server, freeze_server, site_server};
 
 use super::trust::unhex;
 use super::{Cluster, envelope};
@@ -130,6 +133,21 @@ impl site_server::Site for Cluster {
         self.operator(&request)?;
         let (as_of, window) = self.read(maintenance).await?;
         Ok(Response::new(v2::Maintenance { as_of, ..window }))
+    }
+}
+
+#[tonic::async_trait]
+impl freeze_server::Freeze for Cluster {
+    async fn end_freeze(
+        &self,
+        request: Request<v2::EndFreezeRequest>,
+    ) -> Result<Response<v2::EndFreezeReply>, Status> {
+        let by = self.operator(&request)?;
+        let until = self.service.peek(Ledger::quiet_until);
+        let reply = self.command(Command::Access(AccessChange::EndFreeze.into())).await?;
+        let left_ms = until.map_or(0, |until| until.millis_since(reply.stamp));
+        tracing::warn!(%by, left_ms, "grant freeze ended");
+        Ok(Response::new(v2::EndFreezeReply { envelope: envelope(&reply), left_ms }))
     }
 }
 

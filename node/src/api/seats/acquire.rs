@@ -108,6 +108,7 @@ impl Seats {
         let level = self.service.peek(Ledger::level);
         // Below level 4, as with an older release, the caller checks the features of its grant.
         options.retain(|it| level >= Level::FOUR || !matches!(it, AcquireOption::Features(_)));
+        options.retain(|it| level >= Level::FIVE || *it != AcquireOption::Reclaim);
         let is_plain = options.iter().all(request::is_ignored_at_level_one);
         let command = if is_plain && level < Level::TWO {
             Command::Acquire(acquire)

@@ -46,7 +46,7 @@ pub(in crate::api) fn visible_holders(
 }
 
 /// The product whose seats were too few, if that is the reason of the refusal.
-pub(super) fn short_of(refusal: &Refusal) -> Option<&ProductName> {
+pub(in crate::api) fn short_of(refusal: &Refusal) -> Option<&ProductName> {
     match refusal {
         Refusal::NoSeatFree { product, .. } | Refusal::WaitedInVain { product } => Some(product),
         Refusal::Rule(rule) => match &**rule {
@@ -66,7 +66,7 @@ pub(super) fn short_of(refusal: &Refusal) -> Option<&ProductName> {
 }
 
 /// The end of a refusal's message, such as `; held by ann on ws-1 (borrowed), and 3 more`.
-pub(super) fn held_by(
+pub(in crate::api) fn held_by(
     ledger: &Ledger,
     asker: (&Caller, &Requester),
     product: &ProductName,

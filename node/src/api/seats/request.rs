@@ -16,12 +16,12 @@ use crate::api::error::{No, invalid};
 use crate::api::origin::{self, Origin};
 use crate::licensing::prover::Challenge;
 
-pub(super) struct Parsed {
-    pub(super) acquire: Acquire,
-    pub(super) options: Vec<AcquireOption>,
+pub(in crate::api) struct Parsed {
+    pub(in crate::api) acquire: Acquire,
+    pub(in crate::api) options: Vec<AcquireOption>,
     pub(super) hold_open: Duration,
     pub(super) nonce: Option<Challenge>,
-    pub(super) requester: Requester,
+    pub(in crate::api) requester: Requester,
     pub(super) count: u32,
     /// The count of each alternative.
     pub(super) alternatives: Vec<(ProductName, u32)>,
@@ -39,7 +39,7 @@ pub(super) struct Ids {
     pub(super) named: LeaseId,
 }
 
-pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, No> {
+pub(in crate::api) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, No> {
     let (first, more) = request.items.split_first().ok_or_else(|| invalid("name a product"))?;
     let nonce = challenge(&request.nonce, request.proof_format)?;
     // Without a credential, only the lock keeps others from ending the lease.
@@ -93,6 +93,7 @@ pub(super) fn acquire(origin: &Origin, request: SeatRequest) -> Result<Parsed, N
         origin::name("project", &request.project)?.map(AcquireOption::Project),
         (!choices.is_empty()).then_some(AcquireOption::Alternatives(choices)),
         features.iter().any(|mask| *mask != 0).then_some(AcquireOption::Features(features)),
+        (request.reclaim && request.borrow_ms == 0).then_some(AcquireOption::Reclaim),
     ];
     let options = options.into_iter().flatten().collect();
     let hold_open = Duration::from_millis(request.hold_open_ms.into());

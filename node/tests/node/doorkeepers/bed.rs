@@ -48,7 +48,6 @@ pub(crate) struct Doors {
     pub(crate) peers: Knocker,
     pub(crate) metrics: Arc<Metrics>,
     /// Ends the node.
-    #[allow(dead_code, reason = "the portal's model test restores servers")]
     pub(crate) stop: Arc<Notify>,
 }
 
@@ -66,7 +65,7 @@ impl Incoming for Door {
     }
 }
 
-struct SinceStart(Instant);
+pub(crate) struct SinceStart(pub(crate) Instant);
 
 impl Clock for SinceStart {
     fn boot(&self) -> Duration {
@@ -146,7 +145,7 @@ pub(crate) fn limits() -> Limits {
     Config::parse(example, "node.toml".as_ref()).expect("the example holds").limits
 }
 
-fn validity() -> Validity {
+pub(crate) fn validity() -> Validity {
     let from = UnixTime::since_unix_epoch(Duration::from_secs(STARTED - 60));
     Validity::starting(from, Duration::from_secs(20 * 365 * 24 * 3_600))
 }

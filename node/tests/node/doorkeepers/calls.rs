@@ -89,7 +89,7 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
         }
         "trine.peer.v1.Peer" | "trine.peer.v2.Witness" => Listener::Peers,
         "trine.peer.v2.Reporter" | "trine.peer.v2.Forwarder" => Listener::Peers,
-        "trine.v2.Diagnostics" => Listener::Clients,
+        "trine.v2.Diagnostics" | "trine.v2.Freeze" | "trine.v2.Sources" => Listener::Clients,
         "trine.v2.Backups" | "trine.v2.Accounts" => Listener::Clients,
         "trine.v2.Credentials" | "trine.v2.Callers" | "trine.v2.Site" | "trine.v2.Joining" => {
             Listener::Clients
@@ -109,7 +109,8 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
         (_, Certificate(Peer) | Stranger) => Heard::NotYours,
         (_, Certificate(Operator)) => Heard::LetIn,
         (
-            "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v2.Catalog" | "trine.v2.Devices",
+            "trine.v1.Licensing" | "trine.v2.Licensing" | "trine.v2.Catalog" | "trine.v2.Devices"
+            | "trine.v2.Sources",
             Certificate(Application) | Token,
         ) => Heard::LetIn,
         (_, Certificate(Application) | Token) if name == "GetRenewal" => Heard::LetIn,

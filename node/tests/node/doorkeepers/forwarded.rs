@@ -20,7 +20,7 @@ use wire::peer_v2::forwarder_client::ForwarderClient;
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 10] = [
+const EVERY_COMMAND: [&[u8]; 11] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
@@ -31,6 +31,7 @@ const EVERY_COMMAND: [&[u8]; 10] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-portal.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-maintenance.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-access.bin"),
+    include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-5.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.

@@ -1,6 +1,7 @@
 //! The client on every source of seats: node-locked licenses, borrows and real clusters, in this
 //! process and on a paused clock.
 
+mod access;
 mod model;
 mod moves;
 mod portal;

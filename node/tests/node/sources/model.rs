@@ -1,351 +1,348 @@
-//! Sources appear, fill, end and fail at random. After each step, the stores and clusters are
-//! asked what is free and what was charged, and three promises are checked:
+//! Sources appear, fill, end, fail and are restored at random. After each step, the stores and
+//! clusters are asked what is free and what was charged, and `checks` tests these promises:
 //!
 //! - P1: no program is refused, waits or stops while a source in reach could serve it.
 //! - P3: a request for units is charged once.
 //! - P5: nothing of another vendor is listed, taken or charged.
+//! - C1: if a new start of the same request succeeds, the program runs.
+//! - C2: through the agent, a program gets what it gets directly.
 //!
-//! `TRINE_SOURCE_SEEDS=100..200` plays other seeds.
+//! `TRINE_SOURCE_SEEDS=100..200` plays other seeds. A failing script is shortened.
 
-use std::collections::BTreeSet;
+mod checks;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use license::addendum::Addendum;
+use license::product::ProductName;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-use trine_client::{AcquireError, CallError, Client, LeaseId, Seat};
+use trine_client::clock::Moment;
+use trine_client::{AcquireError, Client, Seat};
 
-use super::site::{OTHER, OURS, PRODUCT, Place, Sale, Site, TTL, request};
+use self::checks::Exemption;
+use super::site::{OTHER, OURS, PRODUCT, Place, Site, TTL};
 
 const SERVERS: usize = 2;
-const STEPS: usize = 24;
-/// Further steps, among which are upgrades, syncing and emergency mode.
-const LATER_STEPS: usize = 12;
+const STEPS: usize = 36;
 const CONTACT: Duration = Duration::from_secs(12);
 const HOUR: Duration = Duration::from_secs(3_600);
 /// Longer than a move, an expiry or the pause between two searches.
 const SETTLE: Duration = Duration::from_secs(7);
+const WINDOW: Duration = Duration::from_secs(20);
+/// The tokens that a seat takes from a pool.
+const PRICE: u32 = 2;
 
-#[derive(Debug)]
+/// What stays the same during a run.
+#[derive(Debug, Clone, Copy)]
+struct Setting {
+    is_pinned: bool,
+    /// The last server is reached through a sign-in.
+    is_signed_in: bool,
+    /// A server has the product of one vendor.
+    last_vendor: usize,
+}
+
+/// Positions wrap around, so that any step can be left out of a script.
+#[derive(Debug, Clone, Copy)]
 enum Step {
-    Sell { vendor: usize, place: Place, seats: u32, map: u32, is_trial: bool },
+    Sell {
+        vendor: usize,
+        place: Place,
+        seats: u32,
+        map: u32,
+        is_trial: bool,
+        is_pool: bool,
+    },
     Revoke(usize),
     AddSeat(usize),
     GoOnline(usize),
     Emergency(usize),
-    Connect(usize, bool),
+    Toggle(usize),
+    Maintenance(usize),
+    Restore(usize),
     Borrow,
-    Start { need: Need, waits: bool },
+    Start {
+        need: Need,
+        waits: bool,
+        reacquires: bool,
+    },
     Stop(usize),
-    Consume { id: u128, is_cut_off: bool },
+    /// The user leaves a program, or returns to it for good.
+    Idle(usize),
+    Consume {
+        id: u128,
+        via_agent: bool,
+        is_cut_off: bool,
+    },
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Need {
     count: u32,
     features: u32,
+    via_agent: bool,
 }
 
-enum Job {
+struct Job {
+    need: Need,
+    reacquires: bool,
+    /// `None` until its user has left it.
+    is_idle: Option<bool>,
+    state: State,
+}
+
+enum State {
     Waiting(JoinHandle<Result<Seat, AcquireError>>),
-    Running(Seat),
+    Started(Seat),
 }
 
 struct Run {
+    setting: Setting,
     site: Site,
-    client: Client,
-    jobs: Vec<(Need, Job)>,
-    has_borrowed: bool,
+    /// The direct client, and the one behind the agent.
+    clients: [Client; 2],
+    jobs: Vec<Job>,
     in_emergency: BTreeSet<usize>,
+    /// The servers whose leases may have been extended.
+    had_window: BTreeSet<usize>,
     /// The ids that were charged for certain, and those that may have been.
     charged: BTreeSet<u128>,
     in_doubt: BTreeSet<u128>,
+    exempted: BTreeMap<Exemption, u32>,
 }
 
 #[test]
 fn whoever_has_paid_can_work_and_is_charged_once() {
     let seeds = std::env::var("TRINE_SOURCE_SEEDS").unwrap_or("0..4".into());
     let (first, end) = seeds.split_once("..").expect("FIRST..END");
-    let play = |seed| {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        runtime.enable_all().start_paused(true).build().unwrap().block_on(play(seed)).err()
+    let failure = |seed| {
+        let (setting, mut script) = choose(seed);
+        let (played, mut broken) = play(setting, &script).err()?;
+        script.truncate(played);
+        // Shortening takes minutes.
+        println!("seed {seed}: {setting:?} {script:?}: {broken}");
+        for index in (0..played - 1).rev() {
+            let shorter = [&script[..index], &script[index + 1..]].concat();
+            if let Err((_, other)) = play(setting, &shorter)
+                && other[..2] == broken[..2]
+            {
+                (script, broken) = (shorter, other);
+            }
+        }
+        let steps: String = script.iter().map(|step| format!("\n  {step:?}")).collect();
+        Some(format!("seed {seed}: {setting:?}{steps}\n  {broken}"))
     };
     let failures: Vec<_> =
-        (first.parse().unwrap()..end.parse().unwrap()).filter_map(play).collect();
+        (first.parse().unwrap()..end.parse().unwrap()).filter_map(failure).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }
 
-async fn play(seed: u64) -> Result<(), String> {
-    let site = Site::new(SERVERS).await;
-    let (client, rng) = (site.client().await, &mut StdRng::seed_from_u64(seed));
-    let (jobs, in_emergency, charged, in_doubt) = Default::default();
-    let mut run = Run { site, client, jobs, has_borrowed: false, in_emergency, charged, in_doubt };
-    // A server has the product of one vendor.
-    let last_vendor = if rng.random_bool(0.3) { OTHER } else { OURS };
-    let mut script = format!("seed {seed}:");
-    for index in 0..STEPS + LATER_STEPS {
-        let change = (index >= STEPS).then(|| run.choose_change(rng)).flatten();
-        let step = change.unwrap_or_else(|| run.choose(rng, last_vendor));
-        script += &format!("\n  {step:?}");
-        let checked = async {
-            run.apply(step).await?;
-            run.check().await
-        };
-        checked.await.map_err(|broken| format!("{script}\n  {broken}"))?;
-    }
-    Ok(())
+fn choose(seed: u64) -> (Setting, Vec<Step>) {
+    let rng = &mut StdRng::seed_from_u64(seed);
+    // Only a pinned program can tell vendors apart.
+    let (is_pinned, is_signed_in) = (seed.is_multiple_of(2), rng.random_bool(0.4));
+    let last_vendor = if is_pinned && rng.random_bool(0.3) { OTHER } else { OURS };
+    let setting = Setting { is_pinned, is_signed_in, last_vendor };
+    (setting, (0..STEPS).map(|index| choose_step(rng, setting, index)).collect())
 }
 
-fn require(holds: bool, promise: &str) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(promise.to_owned()) }
+fn choose_step(rng: &mut StdRng, setting: Setting, index: usize) -> Step {
+    let (any, server) = (rng.random_range(0..60), rng.random_range(0..SERVERS));
+    let via_agent = rng.random_bool(0.5);
+    match rng.random_range(0..if index < 2 { 4 } else { 32 }) {
+        0..4 => {
+            let place =
+                *[Place::Local, Place::Server(server), Place::Server(server)].choose(rng).unwrap();
+            let vendor = match place {
+                Place::Local if setting.is_pinned && rng.random_bool(0.2) => OTHER,
+                Place::Server(1) => setting.last_vendor,
+                _ => OURS,
+            };
+            let (seats, map) = (rng.random_range(1..=2), *[1, 1, 3].choose(rng).unwrap());
+            let is_pool = place != Place::Local && rng.random_bool(0.3);
+            let is_trial = !is_pool && rng.random_bool(0.2);
+            Step::Sell { vendor, place, seats, map, is_trial, is_pool }
+        }
+        4 | 5 => Step::Revoke(any),
+        6 => Step::AddSeat(any),
+        7 => Step::GoOnline(any),
+        8 if index > STEPS / 2 => Step::Emergency(any),
+        8..14 => Step::Toggle(server),
+        14 => Step::Maintenance(server),
+        15 => Step::Restore(server),
+        16 => Step::Borrow,
+        17 | 18 => Step::Idle(any),
+        19 | 20 => Step::Stop(any),
+        21..29 => {
+            let (count, features) =
+                (*[1, 1, 2].choose(rng).unwrap(), *[0, 0, 2].choose(rng).unwrap());
+            let (waits, reacquires) = (rng.random_bool(0.3), rng.random_bool(0.4));
+            Step::Start { need: Need { count, features, via_agent }, waits, reacquires }
+        }
+        _ => Step::Consume { id: any as u128 % 4, via_agent, is_cut_off: rng.random_bool(0.3) },
+    }
+}
+
+/// The error has the number of steps played, and the broken promise.
+fn play(setting: Setting, script: &[Step]) -> Result<(), (usize, String)> {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_all().start_paused(true).build().unwrap().block_on(async {
+        let mut run = Run::new(setting).await;
+        for (played, step) in (1..).zip(script) {
+            run.apply(*step).await.map_err(|broken| (played, broken))?;
+            run.check().await.map_err(|broken| (played, broken))?;
+        }
+        println!("exemptions: {:?}", run.exempted);
+        Ok(())
+    })
 }
 
 impl Run {
-    fn choose(&self, rng: &mut StdRng, last_vendor: usize) -> Step {
-        let (sales, server) = (self.site.sales.len(), rng.random_range(0..SERVERS));
-        match rng.random_range(0..if sales < 2 { 4 } else { 20 }) {
-            0..4 => {
-                let place = *[Place::Local, Place::Server(server)].choose(rng).unwrap();
-                let vendor = match place {
-                    Place::Local if rng.random_bool(0.2) => OTHER,
-                    Place::Server(1) => last_vendor,
-                    _ => OURS,
-                };
-                let (seats, map) = (rng.random_range(1..=2), *[1, 1, 3].choose(rng).unwrap());
-                Step::Sell { vendor, place, seats, map, is_trial: rng.random_bool(0.2) }
-            }
-            4 | 5 => Step::Revoke(rng.random_range(0..sales)),
-            6..9 => Step::Connect(server, !self.site.reaches(Place::Server(server))),
-            9 => Step::Borrow,
-            10..12 if !self.jobs.is_empty() => Step::Stop(rng.random_range(0..self.jobs.len())),
-            10..16 => {
-                let (count, features) =
-                    (*[1, 1, 2].choose(rng).unwrap(), *[0, 0, 2].choose(rng).unwrap());
-                Step::Start { need: Need { count, features }, waits: rng.random_bool(0.4) }
-            }
-            _ => Step::Consume { id: rng.random_range(0..4), is_cut_off: rng.random_bool(0.3) },
+    async fn new(setting: Setting) -> Self {
+        let mut site = Site::new(SERVERS).await;
+        for server in 0..SERVERS {
+            site.operator(server).apply_policy("[[idle]]\ntimeout = \"2s\"", 0).await.unwrap();
+            site.back_up(server).await;
         }
-    }
-
-    fn choose_change(&self, rng: &mut StdRng) -> Option<Step> {
-        let serving: Vec<_> = self.serving().collect();
-        let (index, sale) = *serving.choose(rng)?;
-        match rng.random_range(0..8) {
-            0 => Some(Step::AddSeat(index)),
-            _ if sale.place != Place::Local => None,
-            1 => Some(Step::Emergency(index)),
-            2..6 if !sale.is_online => Some(Step::GoOnline(index)),
-            2 => Some(Step::AddSeat(index)),
-            _ => None,
+        if setting.is_signed_in {
+            site.sign_in(setting.last_vendor).await;
         }
+        let behind_agent = site.agent().await;
+        let [direct, behind_agent] = match setting.is_pinned {
+            // The agent passes on no proof of a node-locked license.
+            true => [site.options(), behind_agent.local_licenses(Some(site.local.clone()))]
+                .map(|options| options.vendor_root(site.root(OURS))),
+            false => [site.options(), behind_agent],
+        };
+        let clients = [Client::connect(direct).await, Client::connect(behind_agent).await];
+        let (jobs, in_emergency, had_window, charged, in_doubt, exempted) = Default::default();
+        let clients = clients.map(Result::unwrap);
+        Self { setting, site, clients, jobs, in_emergency, had_window, charged, in_doubt, exempted }
     }
 
     async fn apply(&mut self, step: Step) -> Result<(), String> {
-        let mut settle = TTL / 3;
+        let (sales, jobs) = (self.site.sales.len().max(1), self.jobs.len().max(1));
+        let local: Vec<_> = self.serving().filter(|(_, it)| it.place == Place::Local).collect();
+        let local = |any: usize| local.get(any % local.len().max(1)).map(|(sale, _)| *sale);
+        let mut settle = SETTLE;
         match step {
-            Step::Sell { vendor, place, seats, map, is_trial } => {
+            Step::Sell { vendor, place, seats, map, is_trial, is_pool } => {
                 let sold = self.site.sell(vendor, place, |terms, model| {
                     (terms.seats, terms.feature.map) = (seats, map);
+                    model.emergencies = (place == Place::Local).into();
+                    if is_pool {
+                        let mut prices = Addendum::default();
+                        prices.prices.insert(PRODUCT.into(), PRICE);
+                        terms.set_addendum(&prices);
+                        (terms.name, terms.seats) =
+                            (ProductName::parse("pool").unwrap(), seats * PRICE);
+                        return;
+                    }
                     (model.units, model.trial) = (Some(2), is_trial);
                     model.usage_period_ms = is_trial.then_some(3_600_000);
                     model.borrow_max_ms = (place != Place::Local).then_some(3_600_000);
-                    model.emergencies = (place == Place::Local).into();
                 });
                 sold.await;
-                settle = SETTLE;
             }
-            Step::Revoke(sale) | Step::AddSeat(sale) => {
+            Step::Revoke(_) | Step::AddSeat(_) if self.site.sales.is_empty() => {}
+            Step::Revoke(any) | Step::AddSeat(any) => {
+                let (sale, price) = (any % sales, self.site.sales[any % sales].price());
                 let updated = self.site.update(sale, |terms, _| match step {
-                    Step::Revoke(_) => terms.revoke(),
-                    _ => terms.seats += 1,
+                    Step::AddSeat(_) if !terms.is_revocation() => terms.seats += price,
+                    _ => terms.revoke(),
                 });
                 updated.await;
                 if self.site.sales[sale].is_online {
                     sleep(CONTACT).await;
                 }
-                settle = SETTLE;
             }
-            Step::GoOnline(sale) => {
+            Step::GoOnline(any) => {
+                let Some(sale) = local(any) else { return Ok(()) };
                 self.site.go_online(sale, CONTACT).await;
-                sleep(CONTACT).await;
             }
-            Step::Emergency(sale) => {
+            Step::Emergency(any) => {
+                let is_unused = |sale: &usize| !self.in_emergency.contains(sale);
+                let Some(sale) = local(any).filter(is_unused) else { return Ok(()) };
                 let license = self.site.sales[sale].terms.license.to_string();
                 self.site.local.start_emergency(&license).map_err(|it| format!("P1: {it}"))?;
                 self.in_emergency.insert(sale);
-                settle = SETTLE;
             }
-            Step::Connect(server, is_up) => {
+            Step::Toggle(server) => {
+                let is_up = !self.site.reaches(Place::Server(server));
                 self.site.connect(server, is_up);
-                settle = SETTLE;
+                if is_up && self.had_window.contains(&server) {
+                    // Releases that failed are repeated at this interval.
+                    settle += Duration::from_secs(20);
+                }
             }
-            Step::Borrow => self.has_borrowed |= self.site.borrow(PRODUCT, HOUR / 2).await,
-            Step::Start { need, waits } => return self.start(need, waits).await,
-            Step::Stop(job) => {
-                if let (_, Job::Waiting(waiter)) = self.jobs.remove(job) {
+            Step::Maintenance(server) => {
+                self.site
+                    .operator(server)
+                    .set_maintenance(WINDOW.as_millis() as u64)
+                    .await
+                    .unwrap();
+                self.had_window.insert(server);
+            }
+            Step::Restore(server) => {
+                self.site.restore(server, TTL).await;
+                settle += TTL;
+                if self.had_window.contains(&server) {
+                    // The backup may have long leases of programs that have ended since.
+                    settle += 2 * WINDOW;
+                }
+            }
+            Step::Borrow => {
+                let is_borrowed = self.site.borrow(PRODUCT, HOUR / 2).await;
+                if !is_borrowed {
+                    return Ok(());
+                }
+            }
+            Step::Start { need, waits, reacquires } => {
+                return self.start(need, waits, reacquires).await;
+            }
+            Step::Stop(_) | Step::Idle(_) if self.jobs.is_empty() => return Ok(()),
+            Step::Stop(any) => {
+                if let State::Waiting(waiter) = self.jobs.remove(any % jobs).state {
                     waiter.abort();
                 }
             }
-            Step::Consume { id, is_cut_off } => return self.consume(id, is_cut_off).await,
-        }
-        let is_watched = !self.jobs.is_empty() || settle < SETTLE;
-        sleep(if is_watched { settle } else { TTL / 3 }).await;
-        Ok(())
-    }
-
-    async fn start(&mut self, need: Need, waits: bool) -> Result<(), String> {
-        let offers = self.offers(need).await;
-        let request = request(&self.client).count(need.count).features(need.features);
-        if waits && offers.is_empty() {
-            self.jobs.push((need, Job::Waiting(tokio::spawn(request.wait(HOUR).send()))));
-            sleep(TTL).await;
-            return Ok(());
-        }
-        let seat = match request.send().await {
-            Ok(seat) => seat,
-            Err(error) => return require(offers.is_empty(), &format!("P1: refused: {error}")),
-        };
-        let map = seat.grant().feature_map;
-        require(map & need.features == need.features, "P1: a needed feature is missing")?;
-        let bought = offers.iter().filter(|(.., is_trial)| !is_trial);
-        // A start waits for a sync only if nothing else serves.
-        let is_current = self.serving().all(|(_, sale)| !sale.is_online);
-        if bought.clone().count() > 0 && !self.has_borrowed && is_current {
-            require(!seat.details().trial, "P1: a trial, although a bought seat is free")?;
-            let is_better =
-                |(place, other, _): &(Place, u32, bool)| *place == Place::Local && *other > map;
-            require(!bought.clone().any(is_better), "P1: fewer features than were bought")?;
-        }
-        self.jobs.push((need, Job::Running(seat)));
-        // Seats that were taken meanwhile and are not needed are given back.
-        sleep(TTL / 10).await;
-        Ok(())
-    }
-
-    /// With `is_cut_off`, the servers become unreachable while the request is under way.
-    async fn consume(&mut self, id: u128, is_cut_off: bool) -> Result<(), String> {
-        let used = self.site.used().await;
-        let has_units = self.serving().any(|(sale, _)| used[sale].1 < 2);
-        let up: Vec<_> = (0..SERVERS).filter(|it| self.site.reaches(Place::Server(*it))).collect();
-        let connect = |is_up| up.iter().for_each(|server| self.site.connect(*server, is_up));
-        let is_cut_off = is_cut_off && self.jobs.is_empty();
-        let cut = async {
-            if is_cut_off {
-                sleep(Duration::from_millis(1)).await;
-                connect(false);
+            Step::Idle(any) => {
+                let job = &mut self.jobs[any % jobs];
+                let State::Started(seat) = &job.state else { return Ok(()) };
+                match job.is_idle.replace(job.is_idle.is_none()) {
+                    None => seat.report_activity(),
+                    Some(_) => seat.report_activity_at(Moment(24 * HOUR)),
+                }
             }
-        };
-        let (sent, ()) = tokio::join!(self.client.consume(PRODUCT, 1).id(LeaseId(id)).send(), cut);
-        connect(true);
-        let is_new = !self.charged.contains(&id) && !self.in_doubt.contains(&id);
-        match sent {
-            Ok(_) => _ = self.charged.insert(id),
-            Err(CallError::Unknown(_)) => _ = self.in_doubt.insert(id),
-            Err(error) if is_new && has_units && !is_cut_off => return Err(format!("P1: {error}")),
-            Err(_) => {}
+            Step::Consume { id, via_agent, is_cut_off } => {
+                self.consume(id, via_agent, is_cut_off).await?;
+                settle = Duration::ZERO;
+            }
         }
-        Ok(())
-    }
-
-    /// Our vendor's licenses that are in force and in reach.
-    fn serving(&self) -> impl Iterator<Item = (usize, &Sale)> + Clone {
-        self.site.sales.iter().enumerate().filter(|(_, sale)| {
-            sale.vendor == OURS && !sale.terms.is_revocation() && self.site.reaches(sale.place)
+        sleep(if self.jobs.is_empty() {
+            settle.min(TTL / 3) + settle.saturating_sub(SETTLE)
+        } else {
+            settle
         })
-    }
-
-    /// The place and feature map of each set of free seats that meets a need, and whether it
-    /// takes a trial.
-    async fn offers(&self, need: Need) -> Vec<(Place, u32, bool)> {
-        let used = self.site.used().await;
-        let mut offers = Vec::new();
-        for (_, Sale { place, terms, .. }) in self.serving() {
-            let (map, is_trial) = (terms.feature.map, terms.model().trial);
-            let joins = |sale: &Sale| {
-                (sale.place, sale.terms.feature.map) == (*place, map)
-                    && (is_trial || !sale.terms.model().trial)
-            };
-            let free = |(index, sale): (usize, &Sale)| {
-                let is_lifted = self.in_emergency.contains(&index);
-                u64::from(if is_lifted { u32::MAX } else { sale.terms.seats })
-                    .saturating_sub(used[index].0)
-            };
-            let free: u64 = self.serving().filter(|(_, sale)| joins(sale)).map(free).sum();
-            // In a cluster, leases of a revoked license count against the others.
-            let sales = self.site.sales.iter().zip(&used);
-            let left_over =
-                sales.filter(|(sale, _)| sale.place == *place && sale.terms.is_revocation());
-            let left_over: u64 = left_over.map(|(_, used)| used.0).sum();
-            if free >= u64::from(need.count) + left_over && map & need.features == need.features {
-                offers.push((*place, map, is_trial));
+        .await;
+        // A restore loses leases, but no sales and no charges.
+        if matches!(
+            step,
+            Step::Sell { .. }
+                | Step::Revoke(_)
+                | Step::AddSeat(_)
+                | Step::Borrow
+                | Step::Consume { .. }
+        ) {
+            for server in 0..SERVERS {
+                self.site.back_up(server).await;
             }
         }
-        offers
-    }
-
-    async fn check(&mut self) -> Result<(), String> {
-        let mut stopped = Vec::new();
-        for (mut need, job) in std::mem::take(&mut self.jobs) {
-            let job = match job {
-                Job::Waiting(waiter) if waiter.is_finished() => {
-                    waiter.await.unwrap().map(Job::Running)
-                }
-                job => Ok(job),
-            };
-            let state = match job {
-                Ok(Job::Running(seat)) if seat.standing().is_usable() => {
-                    let (grant, proof) = (seat.current_grant(), seat.proof().unwrap());
-                    require(grant.feature_map == proof.terms().feature.map, "P1: stale features")?;
-                    self.jobs.push((need, Job::Running(seat)));
-                    continue;
-                }
-                Ok(Job::Running(seat)) => {
-                    need.features = seat.current_grant().feature_map;
-                    format!("{:?}", stopped.push_mut(seat).standing())
-                }
-                Ok(waiting) => {
-                    self.jobs.push((need, waiting));
-                    "waiting".to_owned()
-                }
-                Err(error) => error.to_string(),
-            };
-            // A cluster holds free seats back for its queue, which is fair.
-            let has_queue = self.jobs.iter().any(|(_, job)| matches!(job, Job::Waiting(_)));
-            let mut offers = self.offers(need).await;
-            offers.retain(|(place, ..)| {
-                *place == Place::Local
-                    || !has_queue
-                    || need.count == 1
-                        && self
-                            .jobs
-                            .iter()
-                            .all(|(it, job)| it.count == 1 || matches!(job, Job::Running(_)))
-            });
-            require(offers.is_empty(), &format!("P1: {need:?} is {state}, beside {offers:?}"))?;
-        }
-        if !stopped.is_empty() {
-            drop(stopped);
-            sleep(SETTLE).await;
-            return Box::pin(self.check()).await;
-        }
-
-        let (used, sales) = (self.site.used().await, self.site.sales.iter());
-        let of_other = sales.clone().zip(&used).filter(|(sale, _)| sale.vendor == OTHER);
-        require(of_other.clone().all(|(_, used)| *used == (0, 0)), "P5: another vendor served")?;
-        if sales.clone().all(|sale| sale.vendor == OTHER) {
-            let listed = self.client.products().await.unwrap_or_default();
-            require(listed.is_empty(), "P5: another vendor's product is listed")?;
-        }
-        let units: u64 = used.iter().map(|used| used.1).sum();
-        let allowed = self.charged.len() as u64..=self.charged.union(&self.in_doubt).count() as u64;
-        require(allowed.contains(&units), &format!("P3: {units} units for {allowed:?} requests"))?;
-        let running = self.jobs.iter().filter(|(_, job)| matches!(job, Job::Running(_)));
-        let running: u64 = running.map(|(need, _)| u64::from(need.count)).sum();
-        let in_reach = sales.zip(&used).filter(|(sale, _)| self.site.reaches(sale.place));
-        let taken: u64 = in_reach.map(|(_, used)| used.0).sum();
-        let is_exact = taken == running || self.has_borrowed;
-        require(is_exact, &format!("P1: {taken} seats are taken for {running} in use"))
+        Ok(())
     }
 }

@@ -2,21 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use ledger::cluster::backup::Backup;
+use license::container::Container;
 use license::hosting::{Hosting, Placement};
 use license::local::{Answer, Confirmation};
 use license::model::Model;
 use license::product::{
-    FirmCode, LicenseId, LicenseSerial, ProductCode, ProductName, TmrId, WallTime,
+    ActId, FirmCode, LicenseId, LicenseSerial, ProductCode, ProductName, TmrId, WallTime,
 };
 use license::rand_core::UnwrapErr;
 use license::request::ClusterRequest;
 use license::terms::{Counting, Feature, Terms};
 use license::trust::VendorRoot;
 use license::vendor::{RootKey, Vendor};
+use pki::Authority;
 use rand::rngs::SysRng;
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -25,7 +29,9 @@ use trine_client::borrow::Borrow;
 use trine_client::clock::{Clock, Moment};
 use trine_client::connect::{Connecting, Connector, Stream};
 use trine_client::{Acquire, Client, Endpoint, Operator, Options, borrow, local};
+use wire::{v1, v2};
 
+use super::access;
 use super::portal::Portal;
 use crate::doorkeepers::bed::{self, Doors};
 
@@ -61,7 +67,7 @@ impl Clock for MachineClock {
 
 /// The network between one identity and one cluster.
 struct Link {
-    nodes: Vec<Doors>,
+    nodes: Arc<Mutex<Vec<Doors>>>,
     identity: &'static str,
     is_up: watch::Sender<bool>,
 }
@@ -74,7 +80,8 @@ impl Connector for Link {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             let node: usize = endpoint.host().trim_start_matches("node-").parse().unwrap();
-            let mut server = bed::knock(&self.nodes[node - 1].clients, Some(self.identity)).await?;
+            let door = self.nodes.lock().unwrap()[node - 1].clients.clone();
+            let mut server = bed::knock(&door, Some(self.identity)).await?;
             let (near, mut far) = tokio::io::duplex(1 << 16);
             tokio::spawn(async move {
                 tokio::select! {
@@ -91,7 +98,32 @@ struct Server {
     link: Arc<Link>,
     /// Reaches the cluster while the machine does not.
     operator: Operator,
+    operator_link: Arc<Link>,
     request: ClusterRequest,
+    keys: Keys,
+    backup: Option<Backup>,
+}
+
+/// What a cluster keeps when it loses its data.
+struct Keys {
+    authority: Authority,
+    containers: [Vec<u8>; 3],
+    starts: u64,
+}
+
+impl Keys {
+    fn new() -> Self {
+        let container = |()| Container::create(ActId(7), &mut UnwrapErr(SysRng)).encode().to_vec();
+        let authority = Authority::create("works", bed::validity()).unwrap();
+        Self { authority, containers: [(); 3].map(container), starts: 0 }
+    }
+
+    fn start_nodes(&mut self, clock: &MachineClock) -> Vec<Doors> {
+        let containers = self.containers.each_ref().map(|it| Container::decode(it).unwrap());
+        let world = (Arc::new(bed::SinceStart(clock.started)) as _, self.starts << 8);
+        self.starts += 1;
+        bed::nodes_of(bed::limits(), &self.authority, containers, world)
+    }
 }
 
 /// A license as it was last issued.
@@ -102,10 +134,24 @@ pub(super) struct Sale {
     pub(super) terms: Terms,
     /// It is node-locked, and its revisions wait at the portal until the machine syncs.
     pub(super) is_online: bool,
+    price: u32,
+}
+
+impl Sale {
+    pub(super) fn is_pool(&self) -> bool {
+        self.terms.name.as_str() != PRODUCT
+    }
+
+    /// The seats of this license that one seat of the product takes.
+    pub(super) fn price(&self) -> u32 {
+        self.price
+    }
 }
 
 pub(super) struct Site {
-    _dir: TempDir,
+    dir: TempDir,
+    /// Holds the sign-in of the last server, if it is reached that way.
+    sign_ins: Option<PathBuf>,
     pub(super) clock: Arc<MachineClock>,
     pub(super) local: local::Store,
     pub(super) borrowed: borrow::Store,
@@ -118,7 +164,6 @@ pub(super) struct Site {
 impl Site {
     pub(super) async fn new(servers: usize) -> Self {
         let clock = Arc::new(MachineClock { started: Instant::now(), offset_ms: 0.into() });
-        let clusters: Vec<_> = (0..servers).map(|_| bed::nodes()).collect();
         let vendor = |number: usize| {
             let root = RootKey::create("root", &mut UnwrapErr(SysRng)).unwrap();
             let vendor = Vendor::create(&root, firm(number), "vendor", &mut UnwrapErr(SysRng));
@@ -132,22 +177,35 @@ impl Site {
             portal: None,
             servers: Vec::new(),
             sales: Vec::new(),
-            _dir: dir,
+            dir,
+            sign_ins: None,
             clock,
         };
-        for nodes in clusters {
+        for _ in 0..servers {
+            let mut keys = Keys::new();
+            let nodes = keys.start_nodes(&site.clock);
             bed::form(&nodes).await;
+            let nodes = Arc::new(Mutex::new(nodes));
             let link = |identity| {
                 Arc::new(Link { nodes: nodes.clone(), identity, is_up: watch::Sender::new(true) })
             };
-            let options = site.reaching(link(bed::OPERATOR), 0);
+            let operator_link = link(bed::OPERATOR);
+            let options = site.reaching(operator_link.clone(), 0);
             let operator = Client::connect(options).await.unwrap().operator();
             for vendor in &site.vendors {
                 operator.add_trust(vendor.0.root_file()).await.unwrap();
             }
             let request = operator.request_license().await.unwrap().request;
             let request = ClusterRequest::decode(&request).unwrap();
-            site.servers.push(Server { link: link("trine://application/cad"), operator, request });
+            let link = link("trine://application/cad");
+            site.servers.push(Server {
+                link,
+                operator,
+                operator_link,
+                request,
+                keys,
+                backup: None,
+            });
         }
         site
     }
@@ -159,16 +217,84 @@ impl Site {
 
     /// The options of an application that pins no root.
     pub(super) fn options(&self) -> Options {
-        let servers = self.servers.iter().enumerate();
+        let named = self.servers.len() - usize::from(self.sign_ins.is_some());
+        let servers = self.servers[..named].iter().enumerate();
         let mut servers = servers.map(|(index, it)| self.reaching(it.link.clone(), index));
-        let first = servers.next().unwrap_or_else(Options::without_server);
-        servers
-            .fold(first, Options::or_server)
-            .clock(self.clock.clone())
-            .answer_within(TTL / 5)
-            .patience(TTL / 2)
-            .local_licenses(Some(self.local.clone()))
-            .borrowed_seats(Some(self.borrowed.clone()))
+        let mut first = servers.next().unwrap_or_else(Options::without_server);
+        if let Some(dir) = &self.sign_ins {
+            let var = |name: &str| (name == "TRINE_SIGN_IN_DIR").then(|| dir.display().to_string());
+            first = first.with_other_servers(var);
+        }
+        let options = servers.fold(first, Options::or_server);
+        self.with_settings(options).local_licenses(Some(self.local.clone()))
+    }
+
+    fn with_settings(&self, options: Options) -> Options {
+        let options = options.clock(self.clock.clone()).answer_within(TTL / 5).patience(TTL / 2);
+        options.borrowed_seats(Some(self.borrowed.clone()))
+    }
+
+    /// Starts the machine's agent, and returns the options of an application behind it.
+    pub(super) async fn agent(&self) -> Options {
+        let options = self.options().borrowed_seats(None).answer_within(TTL / 10).patience(TTL / 6);
+        let client = Client::connect(options).await.unwrap();
+        self.with_settings(access::agent(client, &self.clock, &self.dir.path().join("agent")))
+    }
+
+    /// Reaches the last server through a sign-in with this vendor from now on.
+    pub(super) async fn sign_in(&mut self, vendor: usize) {
+        let (dir, root) = (self.dir.path().join("sign-ins"), self.vendors[vendor].0.root_file());
+        let link = self.servers.last().unwrap().link.clone();
+        access::sign_in(link, Endpoint::new("node-1", 2), root, &dir).await;
+        self.sign_ins = Some(dir);
+    }
+
+    pub(super) fn operator(&self, server: usize) -> &Operator {
+        &self.servers[server].operator
+    }
+
+    pub(super) async fn back_up(&mut self, server: usize) {
+        let (mut chunks, mut file) = (self.operator(server).backup().await.unwrap(), Vec::new());
+        while let Some(chunk) = chunks.message().await.unwrap() {
+            file.extend(chunk.bytes);
+        }
+        self.servers[server].backup = Some(Backup::decode(file).unwrap());
+    }
+
+    /// Replaces a server's nodes by empty ones, and restores its last backup.
+    pub(super) async fn restore(&mut self, server: usize, freeze: Duration) {
+        let Server { link, operator, operator_link, keys, backup, .. } = &mut self.servers[server];
+        let old =
+            std::mem::replace(&mut *link.nodes.lock().unwrap(), keys.start_nodes(&self.clock));
+        old.iter().for_each(|node| node.stop.notify_one());
+        let were_up = [&*link, &*operator_link].map(|it| (it, it.is_up.send_replace(false)));
+        sleep(TTL / 3).await;
+        were_up.into_iter().for_each(|(link, was_up)| _ = link.is_up.send_replace(was_up));
+        let Backup { header, snapshot, .. } = backup.as_ref().unwrap();
+        let (front, quiet_ms) = (header.encode(), freeze.as_millis() as u64);
+        let request = v1::BeginRestoreRequest { front, quiet_ms, epoch: None };
+        let begun = operator.at(Endpoint::new("node-1", 2)).begin_restore(request).await.unwrap();
+        for (number, bytes) in (0..).zip(snapshot.chunks(begun.part_bytes as usize)) {
+            let (backup, bytes) = (header.digest.to_vec(), bytes.to_vec());
+            operator.restore_part(v1::RestorePartRequest { backup, number, bytes }).await.unwrap();
+        }
+        operator.finish_restore(header.digest).await.unwrap();
+    }
+
+    pub(super) async fn has_waiter_for_several(&self, server: usize) -> bool {
+        let listed = self.operator(server).list_waiters(&v2::ListSeatsRequest::default()).await;
+        listed.unwrap().waiters.into_iter().filter_map(|it| it.checkout).any(|it| it.count > 1)
+    }
+
+    /// The borrowed seats of a license.
+    pub(super) async fn lent(&self, sale: &Sale) -> u64 {
+        let Place::Server(server) = sale.place else { return 0 };
+        let request = v2::ListSeatsRequest { borrowed_only: true, ..Default::default() };
+        let seats = self.operator(server).list_holders(&request).await.unwrap().holders.into_iter();
+        seats
+            .filter_map(|it| it.seat)
+            .filter(|it| it.license == sale.terms.license.to_string())
+            .count() as u64
     }
 
     /// A client of our vendor's application.
@@ -221,13 +347,13 @@ impl Site {
             placement.hosting = Hosting::Machine;
             terms.set_placement(&placement);
         }
-        self.sales.push(Sale { vendor, place, terms, is_online: false });
+        self.sales.push(Sale { vendor, place, terms, is_online: false, price: 1 });
         self.update(sale, edit).await;
         sale
     }
 
     pub(super) async fn update(&mut self, sale: usize, edit: impl FnOnce(&mut Terms, &mut Model)) {
-        let Sale { vendor, place, mut terms, is_online } = self.sales[sale].clone();
+        let Sale { vendor, place, mut terms, is_online, .. } = self.sales[sale].clone();
         let mut model = terms.model();
         (terms.serial.0, terms.issued) = (terms.serial.0 + 1, self.date(Duration::ZERO));
         edit(&mut terms, &mut model);
@@ -269,6 +395,8 @@ impl Site {
                 }
             }
         }
+        let price = terms.addendum().prices.get(PRODUCT).copied();
+        self.sales[sale].price = price.unwrap_or(self.sales[sale].price);
         self.sales[sale].terms = terms;
     }
 

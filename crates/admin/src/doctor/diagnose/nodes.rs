@@ -124,7 +124,7 @@ fn quiet(seen: &Observations) -> Option<Finding> {
             "it was restored from a backup, and nothing is granted for another {} of cluster time: new requests get RESTORED, as do holders whose lease had already lapsed locally; other renewals and releases work",
             show_millis(left)
         ),
-        "no action is needed: the freeze ends automatically, and queued requests are then served",
+        "the freeze ends automatically, and queued requests are then served; if no program from after the backup can still be running, `trine cluster end-freeze` ends it now",
     ))
 }
 

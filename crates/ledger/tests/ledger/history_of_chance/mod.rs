@@ -282,7 +282,7 @@ pub(crate) struct Archive {
 }
 
 pub(crate) fn archive(level: Level) -> &'static Archive {
-    static ARCHIVES: [OnceLock<Archive>; 4] = [const { OnceLock::new() }; 4];
+    static ARCHIVES: [OnceLock<Archive>; 5] = [const { OnceLock::new() }; 5];
     ARCHIVES[usize::from(level.number() - 1)].get_or_init(|| {
         let mut world = World::new(2);
         let issue = |edition: usize| {

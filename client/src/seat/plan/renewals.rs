@@ -1,0 +1,86 @@
+//! When a live lease is renewed, and from when its seat looks for another.
+
+use std::time::Duration;
+
+use crate::clock::Moment;
+use crate::hold::Hold;
+use crate::retry;
+use crate::seat::order::{HANDOVER, PAUSE};
+use crate::seat::state::State;
+use crate::source::Kind;
+use crate::time::millis;
+
+/// The longest time between checks of a license or a borrow on this machine.
+const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// The longest time between renewals at a server, whatever the TTL. They tell of a revocation
+/// or a maintenance window.
+const RENEW_INTERVAL_MAX: Duration = Duration::from_secs(45);
+/// The longest time between the renewals of a seat that reports activity.
+const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Renewals {
+    /// When the last renewal began.
+    pub(super) began: Moment,
+    /// The activity that it reported.
+    pub(super) reported: Option<Moment>,
+    pub(super) next: Moment,
+    /// When the hold needs a renewal. Before that, an outage puts nothing at risk.
+    needed_at: Moment,
+    failures: u32,
+    pub(super) move_at: Moment,
+}
+
+impl Renewals {
+    /// After a grant or a renewal.
+    pub(super) fn new(state: &State, now: Moment, jitter: u64) -> Self {
+        let (hold, usual) = (state.held.hold, state.held.hold.last(state.ttl()));
+        let period = hold.until().since(hold.start());
+        let needed_at = usual.renew_at(jitter);
+        let check_at = Hold::counted(now, 0, 3 * millis(RENEW_INTERVAL_MAX)).renew_at(jitter);
+        let move_at = match state.kind {
+            Kind::Local => Moment::NEVER,
+            Kind::Borrowed => hold.start() + (period - HANDOVER.min(period / 2)),
+            // Later than a failover takes, and before `trine run` stops its job.
+            Kind::Server => usual.start() + usual.length() / 2,
+        };
+        let next = needed_at.min(check_at);
+        let mut renewals =
+            Self { began: now, reported: None, next, needed_at, failures: 0, move_at };
+        renewals.check_again(state, now);
+        renewals
+    }
+
+    /// Schedules the next check of a license or a borrow on this machine.
+    pub(super) fn check_again(&mut self, state: &State, now: Moment) {
+        self.next = match state.kind {
+            Kind::Local => now + CHECK_INTERVAL_MAX.min(state.ttl() / 3),
+            Kind::Borrowed if now < self.move_at => self.move_at.min(now + CHECK_INTERVAL_MAX),
+            Kind::Borrowed => state.ends_at.min(now + PAUSE),
+            Kind::Server => self.next,
+        };
+    }
+
+    /// A renewal reports the idle time, whatever the TTL.
+    pub(super) fn due(&self, state: &State, reports_activity: bool) -> Moment {
+        if state.kind != Kind::Server || !reports_activity {
+            return self.next;
+        }
+        self.next.min(self.began + state.idle_timeout().min(REPORT_INTERVAL_MAX))
+    }
+
+    pub(super) fn failed(&mut self, now: Moment, jitter: u64) {
+        self.next = now + retry::pause(self.failures, jitter).min(PAUSE);
+        self.failures = self.failures.saturating_add(1);
+    }
+
+    /// Backs off during an outage. False if the hold needs a renewal now.
+    pub(super) fn postpone(&mut self, now: Moment, jitter: u64) -> bool {
+        if now >= self.needed_at {
+            return false;
+        }
+        let pause = PAUSE.saturating_mul(1 << self.failures.min(6)).min(RENEW_INTERVAL_MAX);
+        self.next = self.needed_at.min(now + pause.mul_f64(0.25 + (jitter % 1_000) as f64 / 4e3));
+        true
+    }
+}

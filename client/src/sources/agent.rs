@@ -1,0 +1,87 @@
+//! The servers behind an agent, for a program that pins its vendor.
+//!
+//! Such a program verifies each grant itself, so the agent cannot choose a server for it. The
+//! program treats each of the agent's servers as a source of its own.
+
+use std::sync::{Arc, OnceLock};
+
+use wire::v2::ListServersRequest;
+use wire::v2::sources_client::SourcesClient;
+
+use super::Sources;
+use crate::connection::origin;
+use crate::core::Core;
+use crate::options::Options;
+use crate::patience::Patience;
+
+/// Further servers of an agent are ignored.
+const SERVERS_MAX: usize = 64;
+
+pub(crate) struct BehindAgent {
+    /// The options of the first server, which may be an agent.
+    options: Options,
+    /// Holds `None` if that is no agent, or an agent of one server.
+    sources: OnceLock<Option<Arc<Sources>>>,
+}
+
+impl BehindAgent {
+    pub(crate) fn new(options: Options) -> Box<Self> {
+        Box::new(Self { options, sources: OnceLock::new() })
+    }
+
+    fn core_of(&self, server: &str) -> Option<Arc<Core>> {
+        let agents_server = Some(server.parse().ok()?);
+        let options = Options { agents_server, is_further: true, ..self.options.clone() };
+        Core::new(options).ok().map(Arc::new)
+    }
+}
+
+impl Sources {
+    /// These sources, with an agent replaced by its servers. An agent is asked once it answers.
+    pub(crate) async fn complete(self: &Arc<Self>) -> Arc<Self> {
+        let is_unknown = |agent: &&BehindAgent| {
+            agent.sources.get().is_none() && !agent.options.connector.carries_credentials()
+        };
+        if let Some(agent) = self.agent.as_deref().filter(is_unknown)
+            && let Some(servers) = self.list_servers().await
+        {
+            agent.sources.get_or_init(|| self.with_servers(agent, &servers));
+        }
+        Arc::clone(self.completed().unwrap_or(self))
+    }
+
+    /// What [`complete`](Self::complete) has found, if it differs from `self`.
+    pub(crate) fn completed(&self) -> Option<&Arc<Self>> {
+        self.agent.as_ref()?.sources.get()?.as_ref()
+    }
+
+    /// `None` if there is no answer.
+    async fn list_servers(&self) -> Option<Vec<String>> {
+        let core = &self.core;
+        if !core.has_server {
+            return Some(Vec::new());
+        }
+        let ask = |connection| async move {
+            let mut client = SourcesClient::with_origin(connection, origin());
+            client.list_servers(ListServersRequest {}).await
+        };
+        let patience = Patience::until(core.now() + core.patience.min(core.answer_within));
+        match core.call(patience.once(), ask).await {
+            Ok(reply) => Some(reply.names),
+            Err(error) if error.reason().is_outage() => None,
+            Err(_) => Some(Vec::new()),
+        }
+    }
+
+    fn with_servers(&self, agent: &BehindAgent, servers: &[String]) -> Option<Arc<Self>> {
+        if servers.len() < 2 {
+            return None;
+        }
+        let behind = servers.iter().take(SERVERS_MAX).map(|name| agent.core_of(name));
+        let cores = behind.chain(self.cores[1..].iter().cloned().map(Some));
+        let cores = cores.collect::<Option<_>>()?;
+        let sources = Self::new(cores, self.local.clone(), agent.options.borrowed.clone());
+        sources.deliver_releases();
+        Some(Arc::new(sources))
+    }
+}

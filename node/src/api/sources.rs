@@ -1,0 +1,47 @@
+//! `trine.v2.Sources`: whether a request would be granted.
+
+use ledger::Ledger;
+use tonic::{Request, Response, Status};
+use wire::seats::SeatRequest;
+use wire::v2;
+
+use super::catalog::Catalog;
+use super::error;
+use super::seats::{holders, request};
+
+#[tonic::async_trait]
+impl v2::sources_server::Sources for Catalog {
+    async fn check_acquire(
+        &self,
+        call: Request<v2::AcquireRequest>,
+    ) -> Result<Response<v2::CheckAcquireReply>, Status> {
+        let origin = self.answers.origin(call.extensions())?;
+        self.require_ready()?;
+        let mut asked = SeatRequest::from(call.into_inner());
+        // Parsing needs an id and a lock for each product.
+        asked.set_leases(1..);
+        asked.items.iter_mut().for_each(|item| item.release_lock = vec![0; 32]);
+        let parsed = request::acquire(&origin, asked).map_err(|no| self.answers.tell(no))?;
+        let check = |ledger: &Ledger| {
+            ledger.would_grant(&parsed.acquire, &parsed.options).map_err(|refusal| {
+                let asker = (&origin.caller, &parsed.requester);
+                let held_by = holders::short_of(&refusal)
+                    .and_then(|product| holders::held_by(ledger, asker, product));
+                (refusal, held_by.unwrap_or_default())
+            })
+        };
+        let Err((refusal, held_by)) = self.service.peek(check) else {
+            return Ok(Response::new(v2::CheckAcquireReply::default()));
+        };
+        let cause = error::cause(&self.service, &refusal, None);
+        // A check is not counted among the refused calls.
+        Err(error::would_refuse(&refusal, cause.unwrap_or(format!("{refusal}{held_by}"))).status)
+    }
+
+    async fn list_servers(
+        &self,
+        _: Request<v2::ListServersRequest>,
+    ) -> Result<Response<v2::ListServersReply>, Status> {
+        Ok(Response::new(v2::ListServersReply::default()))
+    }
+}

@@ -1,0 +1,281 @@
+//! The promises, tested against the stores, the clusters and new starts.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use trine_client::{Acquire, CallError, Client, LeaseId, Options, Seat, Standing};
+
+use super::{HOUR, Job, Need, Run, SERVERS, SETTLE, State};
+use crate::sources::site::{OTHER, OURS, PRODUCT, Place, Sale, TTL, request};
+
+/// All exemptions. Each covers one assertion for one program, and a run prints their counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Exemption {
+    /// A server keeps its free seats for an earlier request that needs more of them.
+    EarlierWaiter,
+    /// The site has reclaimed the seat, and the user is still away.
+    Idle,
+}
+
+/// A set of free seats that meets a need.
+#[derive(Debug)]
+struct Offer {
+    place: Place,
+    map: u32,
+    is_trial: bool,
+}
+
+fn require(holds: bool, promise: &str) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(promise.to_owned()) }
+}
+
+impl Job {
+    fn seat(&self) -> Option<&Seat> {
+        match &self.state {
+            State::Started(seat) => Some(seat),
+            State::Waiting(_) => None,
+        }
+    }
+
+    fn runs(&self) -> bool {
+        self.seat().is_some_and(|seat| seat.standing().is_usable())
+    }
+}
+
+impl Run {
+    fn request(&self, need: Need) -> Acquire {
+        let client = &self.clients[usize::from(need.via_agent)];
+        request(client).count(need.count).features(need.features)
+    }
+
+    /// Starts and ends a program. Returns the code of its refusal.
+    async fn try_start(&self, need: Need) -> Result<(), String> {
+        let seat = self.request(need).send().await;
+        let result = seat.map(drop).map_err(|error| format!("{}: {error}", error.code()));
+        sleep(TTL / 10).await;
+        result
+    }
+
+    pub(super) async fn start(
+        &mut self,
+        need: Need,
+        waits: bool,
+        reacquires: bool,
+    ) -> Result<(), String> {
+        let direct = self.try_start(Need { via_agent: false, ..need }).await;
+        let relayed = self.try_start(Need { via_agent: true, ..need }).await;
+        let code = |it: &Result<(), String>| {
+            it.clone().map_err(|it| it.split(':').next().map(String::from))
+        };
+        require(
+            code(&direct) == code(&relayed),
+            &format!("C2: {direct:?} directly, but {relayed:?}"),
+        )?;
+
+        let offers = self.offers(need).await;
+        let request = self.request(need);
+        let request = if reacquires { request.reacquire() } else { request };
+        let state = match direct {
+            Err(error) if !offers.is_empty() => {
+                return Err(format!("P1: {error}, beside {offers:?}"));
+            }
+            Err(_) if waits => State::Waiting(tokio::spawn(request.wait(HOUR).send())),
+            Err(_) => return Ok(()),
+            Ok(()) => {
+                let seat = request
+                    .send()
+                    .await
+                    .map_err(|error| format!("P1: at the third start: {error}"))?;
+                let map = seat.grant().feature_map;
+                require(map & need.features == need.features, "P1: a needed feature is missing")?;
+                let mut bought = offers.iter().filter(|offer| !offer.is_trial).peekable();
+                let is_needless = seat.details().trial && bought.peek().is_some();
+                require(!is_needless, "P1: a trial, although a bought seat is free")?;
+                let is_better = |offer: &Offer| offer.place == Place::Local && offer.map > map;
+                require(!bought.any(is_better), "P1: fewer features than were bought")?;
+                State::Started(seat)
+            }
+        };
+        // Seats that were taken meanwhile and are not needed are given back.
+        sleep(if matches!(state, State::Waiting(_)) { TTL } else { TTL / 10 }).await;
+        self.jobs.push(Job { need, reacquires, is_idle: None, state });
+        Ok(())
+    }
+
+    /// With `is_cut_off`, the servers become unreachable while the request is under way.
+    pub(super) async fn consume(
+        &mut self,
+        id: u128,
+        via_agent: bool,
+        is_cut_off: bool,
+    ) -> Result<(), String> {
+        // The agent is another identity, with ids of its own.
+        let (id, client) = (2 * id + u128::from(via_agent), &self.clients[usize::from(via_agent)]);
+        let used = self.site.used().await;
+        let has_units = self.serving().any(|(index, sale)| !sale.is_pool() && used[index].1 < 2);
+        let up: Vec<_> = (0..SERVERS).filter(|it| self.site.reaches(Place::Server(*it))).collect();
+        let connect = |is_up| up.iter().for_each(|server| self.site.connect(*server, is_up));
+        let is_cut_off = is_cut_off && self.jobs.is_empty();
+        let cut = async {
+            if is_cut_off {
+                sleep(Duration::from_millis(1)).await;
+                connect(false);
+            }
+        };
+        let (sent, ()) = tokio::join!(client.consume(PRODUCT, 1).id(LeaseId(id)).send(), cut);
+        connect(true);
+        let is_new = !self.charged.contains(&id) && !self.in_doubt.contains(&id);
+        match sent {
+            Ok(_) => _ = self.charged.insert(id),
+            Err(CallError::Unknown(_)) => _ = self.in_doubt.insert(id),
+            Err(error) if is_new && has_units && !is_cut_off => return Err(format!("P1: {error}")),
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Our vendor's licenses that are in force and in reach.
+    pub(super) fn serving(&self) -> impl Iterator<Item = (usize, &Sale)> + Clone {
+        self.site.sales.iter().enumerate().filter(|(_, sale)| {
+            sale.vendor == OURS && !sale.terms.is_revocation() && self.site.reaches(sale.place)
+        })
+    }
+
+    async fn offers(&mut self, need: Need) -> Vec<Offer> {
+        let used = self.site.used().await;
+        let mut offers = Vec::new();
+        for (_, first @ Sale { place, terms, .. }) in self.serving() {
+            let (map, is_trial) = (terms.feature.map, terms.model().trial);
+            let is_beside = |sale: &Sale| (sale.place, sale.is_pool()) == (*place, first.is_pool());
+            let joins = |sale: &Sale| {
+                is_beside(sale)
+                    && sale.terms.feature.map == map
+                    && (is_trial || !sale.terms.model().trial)
+            };
+            let free = |(index, sale): (usize, &Sale)| {
+                let is_lifted = self.in_emergency.contains(&index);
+                u64::from(if is_lifted { u32::MAX } else { sale.terms.seats })
+                    .saturating_sub(used[index].0)
+            };
+            let free: u64 = self.serving().filter(|(_, sale)| joins(sale)).map(free).sum();
+            // In a cluster, leases of a revoked license count against the others.
+            let sales = self.site.sales.iter().zip(&used);
+            let left_over = sales.filter(|(sale, _)| is_beside(sale) && sale.terms.is_revocation());
+            let left_over: u64 = left_over.map(|(_, used)| used.0).sum();
+            let needed = u64::from(need.count * first.price()) + left_over;
+            if free >= needed && map & need.features == need.features {
+                offers.push(Offer { place: *place, map, is_trial });
+            }
+        }
+        let mut open = Vec::new();
+        for offer in offers {
+            match offer.place {
+                Place::Server(server) if self.site.has_waiter_for_several(server).await => {
+                    *self.exempted.entry(Exemption::EarlierWaiter).or_default() += 1;
+                }
+                _ => open.push(offer),
+            }
+        }
+        open
+    }
+
+    pub(super) async fn check(&mut self) -> Result<(), String> {
+        while self.check_jobs().await? {
+            sleep(SETTLE).await;
+        }
+        self.check_listings().await?;
+        self.check_counts().await
+    }
+
+    /// Ends the programs that have lost their seats. True if there were any.
+    async fn check_jobs(&mut self) -> Result<bool, String> {
+        let mut ended = Vec::new();
+        for mut job in std::mem::take(&mut self.jobs) {
+            let mut need = job.need;
+            let (state, has_ended) = match &mut job.state {
+                State::Waiting(waiter) if !waiter.is_finished() => ("waiting".to_owned(), false),
+                State::Waiting(waiter) => match waiter.await.unwrap() {
+                    Ok(seat) => {
+                        self.jobs.push(Job { state: State::Started(seat), ..job });
+                        continue;
+                    }
+                    Err(error) => (error.to_string(), true),
+                },
+                State::Started(seat) => {
+                    let (map, standing) = (seat.current_grant().feature_map, seat.standing());
+                    if let Some(proof) = seat.proof() {
+                        require(map == proof.terms().feature.map, "P1: stale features")?;
+                    }
+                    // A program that has not asked to reacquire does not read its features again.
+                    need.features = if job.reacquires { need.features } else { map };
+                    (format!("{standing:?}"), matches!(standing, Standing::Lost(_)))
+                }
+            };
+            if !job.runs() && job.is_idle == Some(true) {
+                *self.exempted.entry(Exemption::Idle).or_default() += 1;
+            } else if !job.runs() {
+                let offers = self.offers(need).await;
+                require(offers.is_empty(), &format!("P1: {need:?} is {state}, beside {offers:?}"))?;
+                let started = self.try_start(need).await;
+                require(
+                    started.is_err(),
+                    &format!("C1: {need:?} is {state}, but a new start succeeds"),
+                )?;
+            }
+            if has_ended { &mut ended } else { &mut self.jobs }.push(job);
+        }
+        Ok(!ended.is_empty())
+    }
+
+    async fn check_listings(&self) -> Result<(), String> {
+        let mut listings = Vec::new();
+        for client in &self.clients {
+            let products = client.products().await.unwrap_or_default().into_iter();
+            listings
+                .push(Vec::from_iter(products.map(|it| (it.name, it.state, it.total, it.used))));
+        }
+        require(listings[0] == listings[1], &format!("C2: the listings differ: {listings:?}"))?;
+        let has_ours = self.site.sales.iter().any(|sale| sale.vendor == OURS);
+        require(has_ours || listings[0].is_empty(), "P5: another vendor's product is listed")
+    }
+
+    async fn check_counts(&self) -> Result<(), String> {
+        let (used, sales) = (self.site.used().await, self.site.sales.iter());
+        let mut of_other = sales.clone().zip(&used).filter(|(sale, _)| sale.vendor == OTHER);
+        require(of_other.all(|(_, used)| *used == (0, 0)), "P5: another vendor served")?;
+        let units: u64 = used.iter().map(|used| used.1).sum();
+        let allowed = self.charged.len() as u64..=self.charged.union(&self.in_doubt).count() as u64;
+        require(allowed.contains(&units), &format!("P3: {units} units for {allowed:?} requests"))?;
+
+        // Each seat that is taken in reach is in use, unless it is borrowed.
+        let (mut taken, mut in_use) = (0, 0);
+        let borrow_in_use = self.borrow_in_use().await;
+        for (sale, used) in sales.zip(&used).filter(|(sale, _)| self.site.reaches(sale.place)) {
+            taken += used.0 / u64::from(sale.price()) - self.site.lent(sale).await;
+        }
+        for job in self.jobs.iter().filter(|job| job.runs()) {
+            let seat = job.seat().expect("it runs");
+            let license = seat.current_grant().license;
+            let sale = self.site.sales.iter().find(|it| it.terms.license.to_string() == license);
+            let is_borrowed = seat.source_name() == "borrowed";
+            if is_borrowed || self.site.reaches(sale.expect("a sale").place) {
+                in_use += u64::from(job.need.count);
+            }
+        }
+        let setting = self.setting;
+        let message = format!(
+            "P1: {taken} seats and {borrow_in_use} borrowed are taken for {in_use}: {setting:?}"
+        );
+        require(taken + borrow_in_use == in_use, &message)
+    }
+
+    async fn borrow_in_use(&self) -> u64 {
+        if self.site.borrowed.status(PRODUCT).is_err() {
+            return 0;
+        }
+        let options = Options::without_server().clock(self.site.clock.clone());
+        let client =
+            Client::connect(options.borrowed_seats(Some(self.site.borrowed.clone()))).await;
+        request(&client.unwrap()).send().await.is_err().into()
+    }
+}
