@@ -14,7 +14,8 @@ from test_servers import credentials
 
 from conftest import Cluster, free_port
 
-ROUNDS = 300
+# Each listing waits half a second for the dead server.
+ROUNDS = {"pair": 300, "consume": 300, "products": 15}
 
 
 def test_calls(cluster: Cluster, tmp_path: Path) -> None:
@@ -38,7 +39,7 @@ def test_calls(cluster: Cluster, tmp_path: Path) -> None:
         ]
         for name, call in calls.items():
             times: list[list[float]] = [[] for _ in agents]
-            for _ in range(ROUNDS):
+            for _ in range(ROUNDS[name]):
                 for agent, taken in zip(agents, times, strict=True):
                     time.sleep(0.01)
                     began = time.perf_counter()

@@ -251,7 +251,7 @@ impl Client {
     /// Like [`Client::products`], but only the product `name` unless that is empty.
     #[doc(hidden)]
     pub async fn products_named(&self, name: &str) -> Result<Vec<crate::Product>, CallError> {
-        Ok(self.sources.products(name).await?.0)
+        self.sources.complete_products(name).await
     }
 
     /// Like [`Client::products`], with the error of a server whose products are missing.

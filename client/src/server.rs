@@ -9,6 +9,7 @@ mod waiting;
 mod withdrawal;
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use sha2::{Digest as _, Sha256};
@@ -39,11 +40,19 @@ pub(crate) struct Server {
     of_vendor: Mutex<BTreeSet<String>>,
     /// Whom the server takes this client for.
     subject: OnceLock<String>,
+    /// The last listing waited for this server in vain.
+    has_missed_listing: AtomicBool,
 }
 
 impl Server {
     pub(crate) fn new(core: Arc<Core>, is_one_of_many: bool) -> Self {
-        Self { core, is_one_of_many, of_vendor: Mutex::default(), subject: OnceLock::new() }
+        Self {
+            core,
+            is_one_of_many,
+            of_vendor: Mutex::default(),
+            subject: OnceLock::new(),
+            has_missed_listing: AtomicBool::new(false),
+        }
     }
 
     /// A sign-in may be at any vendor unless one is pinned, so its cluster hears only of the
@@ -205,7 +214,14 @@ impl Source for Server {
             if !name.is_empty() && !self.may_hear_of(name).await {
                 return Ok(Vec::new());
             }
-            self.list(name, self.core.patiently()).await
+            let missed = &self.has_missed_listing;
+            // A dead server is still asked, so that its products are listed once it is back.
+            let is_dead = self.is_one_of_many && missed.load(Ordering::Relaxed) && self.is_down();
+            let patience = if is_dead { self.core.answer_within / 4 } else { self.core.patience };
+            let listed = self.list(name, Patience::until(self.core.now() + patience)).await;
+            let is_outage = listed.as_ref().is_err_and(|error| error.reason().is_outage());
+            missed.store(is_outage, Ordering::Relaxed);
+            listed
         })
     }
 }

@@ -65,8 +65,10 @@ impl Sources {
 
     /// What each source would answer to a request for one product, in their order.
     pub(crate) async fn check(self: &Arc<Self>, request: Arc<SeatRequest>) -> Vec<SourceAnswer> {
+        let rest = self.beyond_borrow(&request).await;
         let check = |source: usize| {
-            let (sources, request) = (Arc::clone(self), Arc::clone(&request));
+            let request = if self.all[source].kind() == Kind::Server { &rest } else { &request };
+            let (sources, request) = (Arc::clone(self), Arc::clone(request));
             let answers = async move { sources.all[source].check(&request).await };
             AbortOnDropHandle::new(tokio::spawn(answers))
         };
@@ -75,6 +77,20 @@ impl Sources {
             answers.extend(task.await.into_iter().flatten());
         }
         answers
+    }
+
+    /// What a start asks of the servers when a borrow has only some of its seats.
+    async fn beyond_borrow(&self, request: &Arc<SeatRequest>) -> Arc<SeatRequest> {
+        let item = &request.items[0];
+        let mut rest = Arc::clone(request);
+        if let Some(borrows) = self.all.iter().find(|source| source.kind() == Kind::Borrowed)
+            && borrows.may_have(&item.product)
+            && let Some(Ok(offer)) = borrows.offers(request).await.pop()
+            && offer.count < item.count
+        {
+            Arc::make_mut(&mut rest).items[0].count -= offer.count;
+        }
+        rest
     }
 
     /// A request with the client's patience, which does not wait.

@@ -37,6 +37,14 @@ impl Seat {
         self
     }
 
+    /// How much of the count comes from a borrow.
+    #[doc(hidden)]
+    pub fn borrowed_count(&self) -> u32 {
+        let of_part = self.part.as_ref().map_or(0, |part| part.seat.borrowed_count());
+        let state = self.state.borrow();
+        of_part + if state.details.borrowed { state.request.items[0].count } else { 0 }
+    }
+
     /// The part whose hold and tolerance limit the seat.
     pub(super) fn first_to_end(&self) -> &Self {
         let end = |seat: &Self| seat.state.borrow().usable_until();

@@ -379,8 +379,8 @@ impl Search<'_> {
     }
 }
 
-/// Puts the leases of each product together. A seat has one feature set, so this rejects a
-/// borrowed part that has another, and gives the rest back.
+/// Puts the leases of each product together. A seat has the features of its server's part, so this
+/// rejects a borrowed part that lacks some, and gives the rest back.
 async fn join(
     attempt: &Attempt,
     picks: Vec<(usize, Found)>,
@@ -390,7 +390,7 @@ async fn join(
     let mut all: Vec<_> = attempt.lines.iter().copied().zip(leases).collect();
     let other_features = attempt.picks.iter().find(|(line, _, Offer { feature, .. })| {
         let mut grants = all.iter().filter(|it| it.0 == *line).map(|it| &it.1.held.grant);
-        grants.any(|it| (it.feature_map, &it.feature_text) != (feature.map, &feature.text))
+        grants.any(|it| it.feature_map & !feature.map != 0 || it.feature_text != feature.text)
     });
     if let Some((line, source, offer)) = other_features.cloned() {
         rejected.push((line, source, offer, None));

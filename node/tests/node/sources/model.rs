@@ -4,6 +4,7 @@
 //! - P1: no program is refused, waits or stops while a source in reach could serve it.
 //! - P3: a request for units is charged once.
 //! - P5: nothing of another vendor is listed, taken or charged.
+//! - P6: `trine why` says whether a start would succeed.
 //! - C1: if a new start of the same request succeeds, the program runs.
 //! - C2: through the agent, a program gets what it gets directly.
 //!
@@ -65,6 +66,10 @@ enum Step {
     Toggle(usize),
     Maintenance(usize),
     Restore(usize),
+    /// A restore with the default freeze, which the operator ends.
+    EndFreeze(usize),
+    /// A program ends without a network, and the next one delivers its release.
+    EndOffline,
     Borrow,
     Start {
         need: Need,
@@ -148,7 +153,11 @@ fn choose(seed: u64) -> (Setting, Vec<Step>) {
     let (is_pinned, is_signed_in) = (seed.is_multiple_of(2), rng.random_bool(0.4));
     let last_vendor = if is_pinned && rng.random_bool(0.3) { OTHER } else { OURS };
     let setting = Setting { is_pinned, is_signed_in, last_vendor };
-    (setting, (0..STEPS).map(|index| choose_step(rng, setting, index)).collect())
+    let mut script = Vec::from_iter((0..STEPS).map(|index| choose_step(rng, setting, index)));
+    for step in [Step::EndFreeze(rng.random_range(0..SERVERS)), Step::EndOffline] {
+        script.insert(rng.random_range(2..script.len()), step);
+    }
+    (setting, script)
 }
 
 fn choose_step(rng: &mut StdRng, setting: Setting, index: usize) -> Step {
@@ -288,8 +297,15 @@ impl Run {
                     .unwrap();
                 self.had_window.insert(server);
             }
-            Step::Restore(server) => {
-                self.site.restore(server, TTL).await;
+            Step::EndOffline if !self.site.reaches(Place::Server(0)) => return Ok(()),
+            Step::EndOffline => self.site.end_offline(self.setting.is_pinned).await,
+            Step::Restore(server) | Step::EndFreeze(server) => {
+                let freeze = matches!(step, Step::Restore(_)).then_some(TTL);
+                self.site.restore(server, freeze).await;
+                if freeze.is_none() {
+                    sleep(TTL).await;
+                    self.site.operator(server).end_freeze().await.unwrap();
+                }
                 settle += TTL;
                 if self.had_window.contains(&server) {
                     // The backup may have long leases of programs that have ended since.

@@ -192,6 +192,65 @@ async fn a_repeated_request_for_units_goes_to_the_source_that_has_charged_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_the_first_listing_waits_long_for_a_dead_server() {
+    let mut site = Site::new(2).await;
+    site.sell(OURS, FIRST, |terms, _| terms.name = ProductName::parse("mesh").unwrap()).await;
+    site.sell(OURS, SECOND, |_, _| {}).await;
+    let client = site.client().await;
+    let names =
+        async || Vec::from_iter(client.products().await.unwrap().into_iter().map(|it| it.name));
+    site.connect(0, false);
+    assert_eq!(names().await, [PRODUCT]);
+    assert_eq!(tokio::time::timeout(TTL / 10, names()).await.unwrap(), [PRODUCT]);
+    site.connect(0, true);
+    sleep(TTL / 3).await;
+    assert_eq!(names().await, [PRODUCT, "mesh"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_explanation_adds_a_borrowed_seat_to_the_free_ones() {
+    let mut site = Site::new(1).await;
+    site.sell(OURS, FIRST, |terms, model| {
+        (terms.seats, model.borrow_max_ms) = (2, Some(3_600_000))
+    })
+    .await;
+    assert!(site.borrow(PRODUCT, HOUR).await);
+    let client = site.client().await;
+    for (count, starts) in [(3, false), (2, true)] {
+        let answers = request(&client).count(count).check().await.unwrap();
+        assert_eq!(answers.iter().any(|it| it.reason.is_empty()), starts, "{answers:?}");
+        assert_eq!(request(&client).count(count).send().await.is_ok(), starts);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn behind_the_agent_another_vendor_does_not_hide_a_pinned_programs_product() {
+    let mut site = Site::new(2).await;
+    site.sell(OTHER, FIRST, |_, _| {}).await;
+    site.sell(OURS, SECOND, |terms, _| terms.seats = 7).await;
+    site.sell(OURS, LOCAL, |terms, _| terms.name = ProductName::parse("mesh").unwrap()).await;
+    let client = Client::connect(site.agent().await.vendor_root(site.root(OURS))).await.unwrap();
+    let products = client.products().await.unwrap();
+    let listed = Vec::from_iter(products.iter().map(|it| (&*it.name, it.total)));
+    assert_eq!(listed, [(PRODUCT, Some(7)), ("mesh", Some(1))]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_borrowed_seat_adds_to_a_seat_whose_features_it_has() {
+    for (borrowed, free, expected) in [(3, 1, Some(1)), (1, 3, None)] {
+        let mut site = Site::new(1).await;
+        site.sell(OURS, FIRST, |terms, model| {
+            (terms.feature.map, model.borrow_max_ms) = (borrowed, Some(3_600_000))
+        })
+        .await;
+        assert!(site.borrow(PRODUCT, HOUR).await);
+        site.sell(OURS, FIRST, |terms, _| terms.feature.map = free).await;
+        let seat = request(&site.client().await).count(2).send().await;
+        assert_eq!(seat.ok().map(|seat| seat.grant().feature_map), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pinned_program_leaves_another_vendors_licenses_and_borrows_alone() {
     let mut site = Site::new(1).await;
     site.sell(OTHER, LOCAL, |_, _| {}).await;

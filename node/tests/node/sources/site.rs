@@ -261,8 +261,9 @@ impl Site {
         self.servers[server].backup = Some(Backup::decode(file).unwrap());
     }
 
-    /// Replaces a server's nodes by empty ones, and restores its last backup.
-    pub(super) async fn restore(&mut self, server: usize, freeze: Duration) {
+    /// Replaces a server's nodes by empty ones, and restores its last backup. Without `freeze`,
+    /// the backup decides how long grants are frozen.
+    pub(super) async fn restore(&mut self, server: usize, freeze: Option<Duration>) {
         let Server { link, operator, operator_link, keys, backup, .. } = &mut self.servers[server];
         let old =
             std::mem::replace(&mut *link.nodes.lock().unwrap(), keys.start_nodes(&self.clock));
@@ -270,15 +271,32 @@ impl Site {
         let were_up = [&*link, &*operator_link].map(|it| (it, it.is_up.send_replace(false)));
         sleep(TTL / 3).await;
         were_up.into_iter().for_each(|(link, was_up)| _ = link.is_up.send_replace(was_up));
-        let Backup { header, snapshot, .. } = backup.as_ref().unwrap();
-        let (front, quiet_ms) = (header.encode(), freeze.as_millis() as u64);
-        let request = v1::BeginRestoreRequest { front, quiet_ms, epoch: None };
+        let Backup { header, snapshot, ledger, .. } = backup.as_ref().unwrap();
+        let quiet_ms = freeze.map_or(ledger.default_freeze_ms(), |it| it.as_millis() as u64);
+        let request = v1::BeginRestoreRequest { front: header.encode(), quiet_ms, epoch: None };
         let begun = operator.at(Endpoint::new("node-1", 2)).begin_restore(request).await.unwrap();
         for (number, bytes) in (0..).zip(snapshot.chunks(begun.part_bytes as usize)) {
             let (backup, bytes) = (header.digest.to_vec(), bytes.to_vec());
             operator.restore_part(v1::RestorePartRequest { backup, number, bytes }).await.unwrap();
         }
         operator.finish_restore(header.digest).await.unwrap();
+    }
+
+    /// A program takes a long lease at the first server, and ends while it has no network.
+    /// Then the user starts another one.
+    pub(super) async fn end_offline(&self, is_pinned: bool) {
+        let Link { nodes, identity, .. } = &*self.servers[0].link;
+        let link =
+            Arc::new(Link { nodes: nodes.clone(), identity, is_up: watch::Sender::new(true) });
+        let options = self.reaching(link.clone(), 0).local_licenses(Some(self.local.clone()));
+        let options = if is_pinned { options.vendor_root(self.root(OURS)) } else { options };
+        let client = Client::connect(options).await.unwrap();
+        let seat = client.acquire(PRODUCT).ttl(Duration::from_hours(1)).send().await;
+        link.is_up.send_replace(false);
+        sleep(TTL / 10).await;
+        drop(seat);
+        sleep(TTL / 10).await;
+        self.client().await.settle(TTL).await;
     }
 
     pub(super) async fn has_waiter_for_several(&self, server: usize) -> bool {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_client::{Acquire, CallError, Client, LeaseId, Options, Seat, Standing};
+use trine_client::{Acquire, CallError, LeaseId, Seat, Standing};
 
 use super::{HOUR, Job, Need, Run, SERVERS, SETTLE, State};
 use crate::sources::site::{OTHER, OURS, PRODUCT, Place, Sale, TTL, request};
@@ -70,6 +70,12 @@ impl Run {
         require(
             code(&direct) == code(&relayed),
             &format!("C2: {direct:?} directly, but {relayed:?}"),
+        )?;
+
+        let answers = self.request(need).check().await.unwrap();
+        require(
+            answers.iter().any(|answer| answer.reason.is_empty()) == direct.is_ok(),
+            &format!("P6: a start is {direct:?}, but the sources answer {answers:?}"),
         )?;
 
         let offers = self.offers(need).await;
@@ -247,9 +253,8 @@ impl Run {
         let allowed = self.charged.len() as u64..=self.charged.union(&self.in_doubt).count() as u64;
         require(allowed.contains(&units), &format!("P3: {units} units for {allowed:?} requests"))?;
 
-        // Each seat that is taken in reach is in use, unless it is borrowed.
+        // Each seat that is taken in reach is in use. A machine's programs share its borrow.
         let (mut taken, mut in_use) = (0, 0);
-        let borrow_in_use = self.borrow_in_use().await;
         for (sale, used) in sales.zip(&used).filter(|(sale, _)| self.site.reaches(sale.place)) {
             taken += used.0 / u64::from(sale.price()) - self.site.lent(sale).await;
         }
@@ -257,25 +262,12 @@ impl Run {
             let seat = job.seat().expect("it runs");
             let license = seat.current_grant().license;
             let sale = self.site.sales.iter().find(|it| it.terms.license.to_string() == license);
-            let is_borrowed = seat.source_name() == "borrowed";
-            if is_borrowed || self.site.reaches(sale.expect("a sale").place) {
-                in_use += u64::from(job.need.count);
+            if self.site.reaches(sale.expect("a sale").place) {
+                in_use += u64::from(job.need.count - seat.borrowed_count());
             }
+            let borrowed = self.site.borrowed.status(PRODUCT).map_or(0, |it| it.count);
+            require(seat.borrowed_count() <= borrowed, "P2: more seats than were borrowed")?;
         }
-        let setting = self.setting;
-        let message = format!(
-            "P1: {taken} seats and {borrow_in_use} borrowed are taken for {in_use}: {setting:?}"
-        );
-        require(taken + borrow_in_use == in_use, &message)
-    }
-
-    async fn borrow_in_use(&self) -> u64 {
-        if self.site.borrowed.status(PRODUCT).is_err() {
-            return 0;
-        }
-        let options = Options::without_server().clock(self.site.clock.clone());
-        let client =
-            Client::connect(options.borrowed_seats(Some(self.site.borrowed.clone()))).await;
-        request(&client.unwrap()).send().await.is_err().into()
+        require(taken == in_use, &format!("P1: {taken} seats are taken for {in_use}"))
     }
 }
