@@ -150,6 +150,12 @@ fn a_leader_that_nobody_can_dial_serves_its_own_clients() {
     });
 }
 
+/// Only node 3 can win the election, and the others cannot send it their term signatures.
+#[test]
+fn a_new_leader_that_nobody_can_dial_is_ready_only_if_it_serves() {
+    check(1_028, rules(&[(1, 2), (1, 3), (2, 3)]), Closure::Drop);
+}
+
 /// Node 3's clients reach no other node, and node 3 cannot forward to node 1.
 #[test]
 fn the_node_that_is_linked_to_both_others_leads() {

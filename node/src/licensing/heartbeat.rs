@@ -60,7 +60,7 @@ pub(crate) async fn run(
         let signed = shares.container().sign_heartbeat(epoch, heartbeat);
         sent = count;
         // A leader that is gone is not waited for.
-        let logged = service.submit_heartbeat(signed);
+        let logged = service.submit_heartbeat(signed, shares.missing_term());
         match tokio::time::timeout(INTERVAL, logged).await {
             Ok(Ok(reply)) => {
                 let next = Instant::now() + until_next(reply.stamp);

@@ -3,7 +3,7 @@
 //! Raft keeps a leader whose own connections work, even if no follower can dial it. Followers
 //! therefore add two things to their answers to that leader:
 //!
-//! - A share heartbeat that is not logged yet, so that the licenses keep serving.
+//! - A share heartbeat and a term signature that are not logged yet, so that the licenses serve.
 //! - Their number of two-way links. A leader with fewer hands over, so that all can forward calls.
 
 use std::convert::Infallible;
@@ -50,10 +50,13 @@ pub(crate) async fn run(raft: &Raft, service: &Service, peers: &Peers) -> Infall
         }
         sleep(CHECK_INTERVAL).await;
         for bytes in peers.links().take_relayed() {
-            if let Ok(heartbeat) = postcard::from_bytes(&bytes) {
+            if let Ok((heartbeat, missing_term)) = postcard::from_bytes(&bytes) {
                 let service = service.clone();
                 drop(spawn(async move {
                     drop(service.submit_lazily(Command::Heartbeat(heartbeat)).await);
+                    if let Some(term) = missing_term {
+                        drop(service.submit_here(Command::SignNodeTerm(term)).await);
+                    }
                 }));
             }
         }

@@ -12,7 +12,7 @@ use ledger::Ledger;
 use ledger::command::{Command, LeaseId, LogId, Outcome, Refusal, Reply};
 use ledger::level::Level;
 use ledger::time::ClusterTime;
-use license::container::SignedHeartbeat;
+use license::container::{NodeTerm, SignedHeartbeat};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::metrics::RaftServerMetrics;
@@ -193,13 +193,14 @@ impl Service {
     }
 
     /// Submits this node's share heartbeat. Until it is logged, it also travels in the answers to
-    /// the leader, which may be impossible to dial.
+    /// the leader, which may be impossible to dial. So does a term signature that the log lacks.
     pub(crate) async fn submit_heartbeat(
         &self,
         heartbeat: SignedHeartbeat,
+        missing_term: Option<NodeTerm>,
     ) -> Result<Reply, NotAnswered> {
         let links = self.inner.peers.links();
-        links.set_unlogged(postcard::to_allocvec(&heartbeat).ok());
+        links.set_unlogged(postcard::to_allocvec(&(&heartbeat, missing_term)).ok());
         self.submit_lazily(Command::Heartbeat(heartbeat))
             .await
             .inspect(|_| links.set_unlogged(None))
