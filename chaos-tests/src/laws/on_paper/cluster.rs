@@ -109,6 +109,7 @@ impl Cluster {
                 AcquireOption::Borrow(millis) => extras.borrow = Some(*millis),
                 AcquireOption::ReleaseLock(lock) => options.lock = Some(*lock),
                 AcquireOption::ReleaseDate(date) => options.released = Some(date.0),
+                AcquireOption::Features(masks) if masks.len() == 1 => options.features = masks[0],
                 AcquireOption::Requester(it) => {
                     options.user = it.user.as_ref().map(|name| names.number("user", name));
                     options.machine = it.machine.as_ref().map(|name| names.number("host", name));
