@@ -21,7 +21,7 @@ ROUNDS = {"pair": 300, "consume": 300, "products": 15}
 def test_calls(cluster: Cluster, tmp_path: Path) -> None:
     def start(name: str, *dead: int) -> Agent:
         hosts = [*(f"127.0.0.1:{port}" for port in dead), *cluster.hosts[:2]]
-        files = [credentials(cluster, tmp_path / f"{name}-{it}", it) for it in hosts]
+        files = [credentials(cluster, tmp_path / f"{name}-{at}", it) for at, it in enumerate(hosts)]
         env = cluster.bare_env | {"TRINE_CREDENTIALS": ":".join(map(str, files))}
         return Agent(cluster, name, env=env)
 
