@@ -1,6 +1,8 @@
 //! Generates the stubs from `proto/`, without protoc, and keeps what they were
 //! generated from.
 
+use std::path::Path;
+
 use prost::Message as _;
 use tonic_prost_build::Builder;
 
@@ -32,7 +34,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
     // Prost leaves these traits out of messages that hold a map. The released ones have them.
-    let hashed = ["Details", "ItemGrant", "LeaseLicense", "LicenseTerms", "RenewReply"];
+    let hashed = ["Details", "ItemGrant", "LeaseLicense", "LicenseTerms", "Product", "RenewReply"];
     let derive = |builder: Builder, name| {
         builder.message_attribute(format!(".trine.v2.{name}"), "#[derive(Eq, Hash)]")
     };
@@ -44,5 +46,18 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".trine.v2.Product")
         .codec_path("crate::codec::Codec")
         .compile_fds(descriptors)?;
-    Ok(())
+    // Servers written for release 0.1.1 lack these methods.
+    make_optional(&out.join("trine.v2.rs"), "holders")?;
+    make_optional(&out.join("trine.v2.rs"), "status")?;
+    make_optional(&out.join("trine.peer.v2.rs"), "vouch")
+}
+
+/// Gives a method of a server trait a default body. Tonic's own option for that would also remove
+/// the traits' stream types.
+fn make_optional(file: &Path, method: &str) -> Result<(), Box<dyn std::error::Error>> {
+    let mut code = std::fs::read_to_string(file)?;
+    let start = code.find(&format!("  async fn {method}(")).ok_or(format!("no method {method}"))?;
+    let end = start + code[start..].find(';').ok_or("the method has no end")?;
+    code.replace_range(end..=end, r#" { Err(tonic::Status::unimplemented("unknown call")) }"#);
+    Ok(std::fs::write(file, code)?)
 }

@@ -146,6 +146,21 @@ impl Seat {
         Ok(self.losses()?.next()?.map(|loss| loss.unwrap_or_else(released)))
     }
 
+    /// Waits until the seat's usability equals `usable`, or the seat is lost or released.
+    pub fn until_usable_is(&self, usable: bool) -> Result<Task<Status>> {
+        let shared = Arc::clone(self.shared.get()?);
+        Ok(Task::new(async move { Ok(shared.until(|status| status.is_usable() == usable).await) }))
+    }
+
+    /// Calls `on_lost` each time the seat stops being usable. Blocks until it is lost or released.
+    pub fn watch(&self, on_lost: impl Fn(Error)) -> Result<()> {
+        let losses = self.losses()?;
+        while let Some(why) = losses.next()?.wait()? {
+            on_lost(why);
+        }
+        Ok(())
+    }
+
     /// Starts to record each time the seat stops being usable, including now if it already has.
     pub fn losses(&self) -> Result<Losses> {
         let shared = Arc::clone(self.shared.get()?);
