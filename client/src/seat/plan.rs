@@ -400,8 +400,16 @@ impl Plan {
             Phase::Ended(_, then) => (Some(*then), None),
             _ => return None,
         };
+        // An application that asked to reacquire reads its features again after a pause.
+        let pauses = match then {
+            _ if state.kind == Kind::Borrowed => state.rules.queues(),
+            None => is_server && state.rules.queues() && now >= state.usable_until(),
+            Some(then) => then == Then::Again,
+        };
         let present = match then {
             _ if !is_server => Present::Asked,
+            // The agent moves this lease only to the same features, but a new one to any.
+            None if pauses && state.is_kept_by_agent() => Present::Asked,
             // Another of its licenses may serve, such as a token pool.
             None if state.is_refused_by_ledger() => Present::Asked,
             // In an outage, the renewals find out when it is back.
@@ -411,9 +419,6 @@ impl Plan {
             Some(Then::Recover { is_tolerated: true }) => Present::Replaces,
             Some(Then::Reclaim) => Present::Reclaims,
         };
-        // An application that asked to reacquire reads its features again after a pause.
-        let pauses =
-            then == Some(Then::Again) || (state.kind == Kind::Borrowed && state.rules.queues());
         let grant = &state.held.grant;
         let feature = Feature { map: grant.feature_map, text: grant.feature_text.clone() };
         let limits = Limits {

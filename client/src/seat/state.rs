@@ -186,6 +186,11 @@ impl State {
         self.why.as_ref().is_some_and(|why| why.at.is_some() && !why.reason.is_outage())
     }
 
+    /// An agent with several sources answers for a lease itself, with no position in a log.
+    pub(super) fn is_kept_by_agent(&self) -> bool {
+        self.kind == Kind::Server && self.held.grant.at.index == 0
+    }
+
     /// The lease is over, and the application must pause until there is another.
     pub(super) fn vacate(&mut self, why: Failure) {
         self.is_vacant = true;

@@ -134,6 +134,23 @@ fn a_refusal_of_the_new_lease_is_final_unless_the_application_queues() {
 }
 
 #[test]
+fn a_paused_application_that_reacquires_accepts_other_features_during_an_outage() {
+    let cases = [
+        (Recovery::Once, 1, 54, (Present::Skipped, true)),
+        (Recovery::Queue, 1, 53, (Present::Skipped, true)),
+        (Recovery::Queue, 1, 54, (Present::Skipped, false)),
+        (Recovery::Queue, 0, 54, (Present::Asked, false)),
+    ];
+    for (recovery, log_index, second, expected) in cases {
+        let mut seat = Story::new(recovery);
+        Arc::make_mut(&mut seat.state.held.grant).at.index = log_index;
+        seat.renewal_fails(30, unreachable());
+        let limits = seat.plan.wanted(&seat.state, at(second)).unwrap().limits;
+        assert_eq!((limits.present.unwrap().1, limits.feature.is_some()), expected);
+    }
+}
+
+#[test]
 fn a_lease_that_somebody_ended_is_not_taken_again() {
     for ending in ["Revoked", "Released"] {
         let why = refusal(Reason::LeaseEnded, &EXPIRED.replace("Expired", ending), 0);

@@ -99,6 +99,22 @@ async fn a_move_keeps_the_features_and_the_vendor() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn during_an_outage_a_program_that_reacquires_continues_with_fewer_features() {
+    for via_agent in [false, true] {
+        let mut site = Site::new(2).await;
+        site.sell(OURS, FIRST, |terms, _| terms.feature.map = 3).await;
+        let options = if via_agent { site.agent().await } else { site.options() };
+        let client = Client::connect(options).await.unwrap();
+        let seat = request(&client).reacquire().send().await.unwrap();
+        let basic = site.sell(OURS, LOCAL, |_, _| {}).await;
+        site.connect(0, false);
+        seat.must_stop().await;
+        tokio::time::timeout(TTL, seat.until_usable()).await.unwrap().unwrap();
+        assert_eq!(sale_of(&site, &seat), basic);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn bought_seats_come_first_the_richest_before_the_others_and_trials_last() {
     let mut site = Site::new(2).await;
     let trial = |_: &mut _, model: &mut license::model::Model| {
