@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
@@ -218,7 +218,8 @@ pub struct InUse {
 
 #[derive(Default)]
 struct Used {
-    seats: Vec<(u64, watch::Receiver<Standing>)>,
+    /// A seat's token changes when it takes a new lease.
+    seats: Vec<(Weak<Seat>, watch::Receiver<Standing>)>,
     /// The machine is suspended.
     sleeps: bool,
     woke: Option<Moment>,
@@ -253,7 +254,7 @@ impl InUse {
             Standing::Overdue { .. } | Standing::Lost(_) => true,
         };
         let seats = used.seats.iter().filter(|(_, told)| !(drowsy && is_over(&told.borrow())));
-        seats.map(|(token, _)| *token).collect()
+        seats.filter_map(|(seat, _)| Some(seat.upgrade()?.token())).collect()
     }
 
     /// The machine is suspended, and nobody uses anything, or it goes on.
@@ -269,12 +270,11 @@ impl InUse {
         self.inner().seats.clear();
     }
 
-    fn begin(&self, seat: &Seat) {
-        self.inner().seats.push((seat.token(), seat.watch()));
-    }
-
-    fn end(&self, token: u64) {
-        self.inner().seats.retain(|(used, _)| *used != token);
+    /// The seat is in use until its `Arc` is dropped or unwrapped.
+    fn begin(&self, seat: &Arc<Seat>) {
+        let seats = &mut self.inner().seats;
+        seats.retain(|(seat, _)| seat.strong_count() > 0);
+        seats.push((Arc::downgrade(seat), seat.watch()));
     }
 }
 
@@ -545,14 +545,14 @@ impl Application {
     async fn hold(&mut self, seat: Seat) {
         let long = self.random.random_bool(self.habits.long_holds);
         let time = self.up_to(if long { self.habits.long_hold } else { self.habits.short_hold });
-        let (in_use, token) = (self.habits.in_use.clone(), seat.token());
-        in_use.iter().for_each(|in_use| in_use.begin(&seat));
+        let seat = Arc::new(seat);
+        self.habits.in_use.iter().for_each(|in_use| in_use.begin(&seat));
         tokio::select! {
             () = tokio::time::sleep(time) => {}
             _ = seat.must_stop() => {}
             () = self.stop.cancelled() => {}
         }
-        in_use.iter().for_each(|in_use| in_use.end(token));
+        let seat = Arc::into_inner(seat).expect("the inspector runs between two steps");
         if self.random.random_bool(0.7) {
             // Failing that the library goes on in the background.
             let _ = seat.release().await;
