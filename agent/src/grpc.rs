@@ -238,9 +238,14 @@ impl v2::sources_server::Sources for Grpc {
 
     async fn list_servers(
         &self,
-        _: Request<v2::ListServersRequest>,
+        request: Request<v2::ListServersRequest>,
     ) -> Reply<v2::ListServersReply> {
-        let names = (0..).zip(&*self.1).map(|(at, (name, _))| format!("{at}-{name}")).collect();
+        let (roots, has_several) = (request.into_inner().vendor_roots, self.1.len() > 1);
+        let names = (0..)
+            .zip(&*self.1)
+            .filter(|(_, (_, server))| has_several && server.may_be_of_vendor(&roots))
+            .map(|(at, (name, _))| format!("{at}-{name}"))
+            .collect();
         Ok(Response::new(v2::ListServersReply { names }))
     }
 }

@@ -74,6 +74,12 @@ impl Client {
         cores.map(|core| (label(&core.name), Self::of(Sources::only(core)))).collect()
     }
 
+    /// False if the first server is a sign-in at a vendor whose root has none of these digests.
+    #[doc(hidden)]
+    pub fn may_be_of_vendor(&self, roots: &[Vec<u8>]) -> bool {
+        self.core.home.as_ref().is_none_or(|home| home.has_root(roots))
+    }
+
     /// A client of the first server alone.
     #[doc(hidden)]
     pub fn first_server(&self) -> Self {

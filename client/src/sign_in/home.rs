@@ -118,6 +118,11 @@ impl Home {
         given.is_none_or(is_own).then(|| self.store.portal(record))
     }
 
+    pub(crate) fn has_root(&self, digests: &[Vec<u8>]) -> bool {
+        let root = proof::vendor_root(&self.state().record.account.vendor_root.0);
+        root.is_ok_and(|root| digests.contains(&root.key.digest().to_vec()))
+    }
+
     pub(crate) fn lists(&self, product: &str) -> bool {
         self.state().record.account.products.iter().any(|it| it.eq_ignore_ascii_case(product))
     }

@@ -86,7 +86,8 @@ impl Sources {
         }
         let ask = |connection| async move {
             let mut client = SourcesClient::with_origin(connection, origin());
-            client.list_servers(ListServersRequest {}).await
+            let vendor_roots = core.roots.iter().map(|it| it.key.digest().to_vec()).collect();
+            client.list_servers(ListServersRequest { vendor_roots }).await
         };
         let patience = Patience::until(core.now() + core.patience.min(core.answer_within));
         match core.call(patience.once(), ask).await {
@@ -97,7 +98,7 @@ impl Sources {
     }
 
     fn with_servers(&self, agent: &BehindAgent, servers: &[String]) -> Option<Arc<Self>> {
-        if servers.len() < 2 {
+        if servers.is_empty() {
             return None;
         }
         let behind = servers.iter().take(SERVERS_MAX).map(|name| agent.core_of(name));

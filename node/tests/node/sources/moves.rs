@@ -252,6 +252,15 @@ async fn behind_the_agent_another_vendor_does_not_hide_a_pinned_programs_product
 }
 
 #[tokio::test(start_paused = true)]
+async fn behind_the_agent_a_pinned_program_does_not_ask_another_vendors_hosted_seats() {
+    let mut site = Site::new(2).await;
+    site.sign_in(OTHER).await;
+    let client = Client::connect(site.agent().await.vendor_root(site.root(OURS))).await.unwrap();
+    site.connect(1, false);
+    assert_eq!(request(&client).send().await.unwrap_err().reason(), Reason::UnknownProduct);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_borrowed_seat_adds_to_a_seat_whose_features_it_has() {
     for (borrowed, free, expected) in [(3, 1, Some(1)), (1, 3, None)] {
         let mut site = Site::new(1).await;
