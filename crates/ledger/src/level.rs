@@ -262,6 +262,11 @@ impl Ledger {
             self.rule_all();
             self.hand_on_again(entry);
         }
+        if level >= Level::FOUR {
+            // The compiled policy and its counters record the level.
+            self.index.policy = self.state.compile_policy();
+            self.index.recount(&self.state);
+        }
         Ok(())
     }
 

@@ -19,7 +19,10 @@ const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
 
 fn site(license: Terms) -> Cluster {
-    let mut cluster = selling([license]);
+    raised(selling([license]))
+}
+
+fn raised(mut cluster: Cluster) -> Cluster {
     (1..=3).for_each(|node| cluster.world.upgrade(node, Level::FIVE));
     cluster.pass(1);
     cluster.raise_to(Level::FIVE);
@@ -192,4 +195,12 @@ fn a_check_gives_the_answer_of_an_acquire_and_takes_nothing() {
             cluster.release(3);
         }
     }
+}
+
+#[test]
+fn a_policy_stays_in_force_during_the_raise_to_level_5() {
+    let mut cluster = selling([super::license(1, 1, 2, super::BASIC)]);
+    cluster.set_rules([for_everyone(Effect::Maximum(1, ledger::policy::Per::User))]);
+    cluster.expect(ask(1, "ann"), "ok");
+    raised(cluster).expect(ask(2, "ann"), "policy_maximum");
 }
