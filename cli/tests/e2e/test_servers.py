@@ -15,6 +15,8 @@ def other():
     with new_cluster() as other:
         other.license("cam", "--seats", 1, "--text", "cam", "--units", 10)
         other.license("demo", "--seats", 1, "--text", "other")
+        other.license("frames", "--seats", 1, "--units", 10)
+        other.license("old", "--seats", 1, "--expiration", "2020-01-01")
         yield other
 
 
@@ -44,7 +46,8 @@ def test_a_list_is_asked_in_its_order_until_a_server_has_a_seat(cluster, other, 
     user = User(tmp_path)
     files = [credentials(other, tmp_path / "1"), credentials(cluster, tmp_path / "2")]
     user.env["TRINE_CREDENTIALS"] = ":".join(map(str, files))
-    assert {it["name"] for it in user.json("products")["products"]} == {"cam", "demo"}
+    listed = {it["name"] for it in user.json("products")["products"]}
+    assert listed == {"cam", "demo", "frames", "old"}
     with user.job("demo"):
         assert len(other.json("seats", "demo")["seats"]) == 1
         assert user.uses("demo") == ""
@@ -95,14 +98,12 @@ def test_a_pinned_program_behind_the_agent_has_every_server(cluster, other, tmp_
 
 
 def test_units_that_are_retried_through_a_new_agent_are_charged_once(other, tmp_path):
-    other.license("frames", "--seats", 1, "--units", 10)
     for pod in ("pod-1", "pod-2"):
         user = behind(Agent(other, pod, env=other.app_env | {"TRINE_MACHINE": pod}), tmp_path)
         assert user.json("units", "consume", "frames", 1, "--id", "frame-17")["remaining"] == 9
 
 
 def test_why_lists_each_answer_and_a_dead_server_hides_no_refusal(cluster, other, tmp_path):
-    other.license("old", "--seats", 1, "--expiration", "2020-01-01")
     dead = f"127.0.0.1:{free_port()}"
     direct = listing(tmp_path, (cluster, dead), (other, None))
     for user in (direct, behind(Agent(cluster, "why", env=direct.env), tmp_path)):

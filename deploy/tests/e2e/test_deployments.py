@@ -233,7 +233,7 @@ def test_an_upgrade_keeps_secrets_and_pods_and_reloads_the_allow_list(site, char
 
 def test_removing_an_account_ends_its_open_session(chart):
     def run():
-        return chart.app.main.exec("trine", "run", "cad", "--", "true", code=None)
+        return chart.app.main.exec("trine", "run", "cad", "--ttl=10s", "--", "true", code=None)
 
     assert run().returncode == 0
     file = "service-accounts.toml"
@@ -247,6 +247,8 @@ def test_removing_an_account_ends_its_open_session(chart):
     # Each node reloads the file on a timer of its own.
     token = chart.token("cad", "--audience=trine")
     eventually(lambda: all(chart.rest(token, node=node)[0] == 200 for node in (1, 2, 3)))
+    # A job that started just before the removal could not release its seat, which expires.
+    eventually(lambda: len(seats(chart, chart.app)) == 1)
 
 
 def test_a_bad_accounts_file_fails_the_check_and_changes_no_running_node(chart):
