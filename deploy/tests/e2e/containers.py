@@ -161,9 +161,9 @@ class Container:
         return {line.split()[0] for line in found.stdout.splitlines()}
 
 
-def healthy(operator):
-    """Whether the doctor reaches all nodes and finds no fault beyond a busy test machine."""
+def healthy(operator, *expected):
+    """Whether the doctor reaches all nodes and finds these codes, beyond a busy test machine."""
     report = operator.trine("cluster", "doctor", code=None)
     print(report)
-    faults = [it for it in report.get("findings", []) if "DISK" not in it["code"]]
-    return report.get("nodes_answering") == 3 and not faults
+    found = {it["code"] for it in report.get("findings", []) if "DISK" not in it["code"]}
+    return report.get("nodes_answering") == 3 and found == set(expected)

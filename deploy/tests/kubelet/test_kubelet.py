@@ -89,15 +89,15 @@ class Installed(Release):
     def nodes(self):
         return self.get("pods", "--selector=app.kubernetes.io/component=node")
 
-    def assert_undisturbed(self):
+    def assert_undisturbed(self, *findings):
         """The cluster is healthy, and the application has had the same seat all along."""
-        eventually(lambda: healthy(self), 180)
+        eventually(lambda: healthy(self, *findings), 180)
         assert self.seats() == self.first_seat
         for pod in self.get("pods", "--selector=app.kubernetes.io/name=trine"):
             assert not any(it["restartCount"] for it in pod["status"]["containerStatuses"]), pod
 
     @contextmanager
-    def rolling(self):
+    def rolling(self, *findings):
         """The block must replace every node, one at a time, and keep the volumes and the seat."""
 
         def state():
@@ -112,7 +112,7 @@ class Installed(Release):
         for first, second in zip(nodes, nodes[1:], strict=False):
             started = first["status"]["containerStatuses"][0]["state"]["running"]["startedAt"]
             assert started < second["metadata"]["creationTimestamp"]
-        self.assert_undisturbed()
+        self.assert_undisturbed(*findings)
         assert state() == before
 
 
@@ -229,13 +229,13 @@ def old_release(kubernetes):
 class TestEarlierRelease:
     def test_the_seat_survives_helm_upgrade(self, old_release):
         release = old_release
-        with release.rolling():
+        with release.rolling("LEVEL_CAN_RISE"):
             old = release.version
             release.upgrade(f"--set=agent.imageTag={old},applications.cad.image=trine:{old}")
         images = {it["spec"]["containers"][0]["image"] for it in release.nodes()}
         assert images == {f"trine:{version(release.site, TRINE)}"}
         release.trine("cluster", "upgrade")
-        assert release.trine("cluster", "status")["cluster"]["level"] >= 4
+        assert release.trine("cluster", "status")["cluster"]["level"] >= 5
         release.assert_undisturbed()
 
     def test_a_scheduled_backup_restores_on_new_volumes(self, old_release):
