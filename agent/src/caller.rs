@@ -55,11 +55,12 @@ impl Caller {
 
     /// What the cluster is told. Only peer credentials verify a user.
     pub(crate) fn requester(&self, claimed: Requester, this_machine: &str) -> Requester {
-        let Requester { user, machine, .. } = claimed;
+        let Requester { user, machine, fingerprint, .. } = claimed;
         Requester {
             user: self.user.clone().unwrap_or(user),
             machine: if machine.is_empty() { this_machine.to_owned() } else { machine },
             user_verified: matches!(self.owner, Owner::Uid(_)) && self.user.is_some(),
+            fingerprint,
         }
     }
 

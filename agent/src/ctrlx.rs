@@ -8,6 +8,7 @@ mod login;
 mod logouts;
 mod modes;
 mod problem;
+mod unlicensed;
 mod upload;
 
 use std::sync::{Arc, Mutex};
@@ -31,6 +32,7 @@ use self::device::Device;
 use self::login::Logins;
 use self::logouts::Logouts;
 use self::problem::Problem;
+use self::unlicensed::Unlicensed;
 use crate::Config;
 use crate::caller::{Caller, Owner};
 use crate::leases::Leases;
@@ -48,6 +50,8 @@ pub(crate) struct Manager {
     leases: Arc<Leases>,
     store: Option<Store>,
     logins: Logins,
+    /// Present if the device's maker has enabled it.
+    unlicensed: Option<Arc<Unlicensed>>,
     /// The cluster's last answer, for outages.
     products: Mutex<Vec<Product>>,
 }
@@ -71,7 +75,14 @@ impl Manager {
         };
         let device = Device::open(config)?;
         let logins = Logins::new(accounts, &device.token_secret, Logouts::open(&config.state_dir)?);
-        Ok(Self { device, leases, store, logins, products: Mutex::default() })
+        let open = || Unlicensed::open(&config.state_dir, Arc::clone(&leases));
+        let unlicensed = config.unlicensed_emergency.then(open).transpose()?;
+        Ok(Self { device, leases, store, logins, unlicensed, products: Mutex::default() })
+    }
+
+    /// When the emergency mode without a license ends, while it is on.
+    fn unlicensed_end_ms(&self) -> Option<i64> {
+        self.unlicensed.as_ref()?.end_ms()
     }
 
     /// Changes the node-locked licenses, which may block.

@@ -246,6 +246,6 @@ impl v2::sources_server::Sources for Grpc {
             .filter(|(_, (_, server))| has_several && server.may_be_of_vendor(&roots))
             .map(|(at, (name, _))| format!("{at}-{name}"))
             .collect();
-        Ok(Response::new(v2::ListServersReply { names }))
+        Ok(Response::new(v2::ListServersReply { names, local_dirs: self.0.client.local_dirs() }))
     }
 }

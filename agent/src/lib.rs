@@ -60,6 +60,8 @@ pub struct Config {
     pub device: Option<Pair>,
     /// The HTTPS certificate; the device certificate by default.
     pub tls: Option<Pair>,
+    /// Whether an operator may start the ctrlX emergency mode without a license, once.
+    pub unlicensed_emergency: bool,
 }
 
 /// Where a running agent is.

@@ -109,7 +109,7 @@ impl RestApi {
     ) -> v2::Requester {
         let [user, machine] = [user, machine].map(Option::unwrap_or_default);
         caller.requester(
-            v2::Requester { user, machine, user_verified: false },
+            v2::Requester { user, machine, ..v2::Requester::default() },
             &self.0.current_machine(),
         )
     }

@@ -64,6 +64,12 @@ impl Options {
         Ok(roots.into_iter().fold(options, Self::vendor_root))
     }
 
+    /// Asks a server without a credential only after those that have one, also on loopback.
+    #[doc(hidden)]
+    pub fn last_resort(self) -> Self {
+        Self { is_last_resort: true, ..self }
+    }
+
     /// The server that the variables name without a credential, if there are `roots` to pin.
     #[doc(hidden)]
     pub fn anonymous(roots: &[VendorRoot], var: impl Fn(&str) -> Option<String>) -> Option<Self> {

@@ -145,6 +145,7 @@ impl Client {
         // Saved first, so that a crash cannot lose the only key that frees the seats.
         let mut record =
             Record::new(self.mint(), self.core.nonce(), clock.subject, store.clock.date_ms());
+        slot.write(&record.origin())?;
         slot.write(&record)?;
         let taken = async {
             record.proof = self.take(request, &record, clock.cluster_time_ms).await?;
@@ -223,7 +224,10 @@ impl Client {
         let mut record = slot.read()?;
         let client = self.lender(product, &record).await?;
         // Offline, this fails while the seats are still usable.
-        client.require_borrower(product, &record).await?;
+        match client.require_borrower(product, &record).await {
+            Err(BorrowError::Request { .. }) if client.takes_back(&record).await? => {}
+            checked => checked?,
+        }
         if let Err(error @ BorrowError::Invalid { .. }) =
             record.check(product, None, None, store.clock.date_ms())
         {
@@ -244,7 +248,9 @@ impl Client {
         for (index, server) in servers.iter().enumerate() {
             let Some((_, claim)) = &lease else { break };
             match server.relay(Call::Renew(renewal(claim).into())).await {
-                Err(error) if error.reason() == Reason::NoSuchLease => {}
+                Err(error)
+                    if error.reason() == Reason::NoSuchLease
+                        && !server.takes_back(record).await? => {}
                 Err(error @ (CallError::NotDone(_) | CallError::Unknown(_))) => {
                     unreachable = Some(error)
                 }
@@ -260,6 +266,23 @@ impl Client {
         }
         let why = format!("{product} was borrowed as {}; use that credential", record.subject);
         Err(BorrowError::Request { why })
+    }
+
+    /// Whether the server lent these seats, and takes them back under this client's credential.
+    /// From feature level 5 it does so for any credential of the same account.
+    async fn takes_back(&self, record: &Record) -> Result<bool, CallError> {
+        fn account(subject: &str) -> Option<&str> {
+            subject.strip_prefix("acct:")?.split('/').next()
+        }
+        let subject = self.whoami().await?.subject;
+        let lender =
+            read_unverified(&record.proof).ok().map(|(terms, _)| terms.cluster.to_string());
+        // A return that was interrupted has erased the proof.
+        let is_lender = self
+            .core
+            .cluster()
+            .is_some_and(|(own, level)| level >= 5 && lender.is_none_or(|lender| lender == own));
+        Ok(is_lender && account(&subject) == account(&record.subject))
     }
 
     /// The parts of the content key, if the license lets a borrow keep them.

@@ -74,6 +74,13 @@ impl Client {
         cores.map(|core| (label(&core.name), Self::of(Sources::only(core)))).collect()
     }
 
+    /// The directories of its node-locked licenses.
+    #[doc(hidden)]
+    pub fn local_dirs(&self) -> Vec<String> {
+        let dirs = self.sources.local.iter().flat_map(crate::local::Store::dirs);
+        dirs.filter_map(|dir| Some(dir.to_str()?.to_owned())).collect()
+    }
+
     /// False if the first server is a sign-in at a vendor whose root has none of these digests.
     #[doc(hidden)]
     pub fn may_be_of_vendor(&self, roots: &[Vec<u8>]) -> bool {

@@ -10,8 +10,8 @@ mod recovery;
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -74,6 +74,8 @@ pub(crate) struct Connection {
     person: Option<HeaderValue>,
     /// Which of an agent's servers the calls are for.
     agents_server: Option<HeaderValue>,
+    /// The cluster that the server last named, shared by all connections of a client.
+    cluster: Arc<Mutex<Option<HeaderValue>>>,
     /// Answers so far: a connection that answers others is slow, not dead.
     answers: Arc<AtomicU64>,
     turned_away: TurnedAway,
@@ -155,7 +157,7 @@ impl tower::Service<http::Request<Body>> for Connection {
             request.headers_mut().insert(wire::SERVER_HEADER, server.clone());
         }
         let sending = self.sender.try_send_request(request);
-        let answers = Arc::clone(&self.answers);
+        let (answers, cluster) = (Arc::clone(&self.answers), Arc::clone(&self.cluster));
         let turned_away = self.turned_away.clone();
         Box::pin(async move {
             let response = sending.await.map_err(|mut error| match error.take_message() {
@@ -166,6 +168,9 @@ impl tower::Service<http::Request<Body>> for Connection {
                 },
             })?;
             answers.fetch_add(1, Ordering::Relaxed);
+            if let Some(named) = response.headers().get(wire::CLUSTER_HEADER) {
+                *crate::lock(&cluster) = Some(named.clone());
+            }
             Ok(response)
         })
     }

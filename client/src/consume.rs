@@ -53,6 +53,12 @@ impl Consume {
         self
     }
 
+    /// For the requester that a proxy has received.
+    #[doc(hidden)]
+    pub fn requester(self, requester: wire::v2::Requester) -> Self {
+        Self { requester, ..self }
+    }
+
     /// See [`Acquire::project`](crate::Acquire::project).
     pub fn project(mut self, project: impl Into<String>) -> Self {
         self.project = project.into();

@@ -1,6 +1,7 @@
 //! What every call goes through: a connection, a deadline, an observer, and
 //! asking again until the answer is definite or patience ends.
 
+mod machine;
 mod send;
 
 use std::future::Future;
@@ -59,6 +60,8 @@ pub(crate) struct Core {
     pub(crate) holder: String,
     pub(crate) project: String,
     pub(crate) requester: wire::v2::Requester,
+    /// The options name the machine, so it is counted by that name and not by its traits.
+    is_machine_named: bool,
     pub(crate) waits: Semaphore,
     pub(crate) proofs: Option<Proofs>,
     pub(crate) roots: Vec<crate::proof::VendorRoot>,
@@ -140,6 +143,7 @@ impl Core {
             answer_within: options.answer_within,
             holder: options.holder,
             project: options.project,
+            is_machine_named: options.machine.is_some(),
             requester: requester::or_local(options.user, options.machine),
             waits: Semaphore::new(WAITS_MAX),
             sessions: options.sessions,

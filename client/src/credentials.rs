@@ -89,6 +89,19 @@ pub(crate) fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf
     all.filter(is_new).skip(first).take(FILES_MAX).collect()
 }
 
+/// The servers in `TRINE_HOST`, if this machine has joined and the variable comes without a CA or a
+/// credential. They may then be a joined server's new addresses.
+#[doc(hidden)]
+pub fn hosts_for_joined(var: impl Fn(&str) -> Option<String>) -> Vec<Endpoint> {
+    let var = |name: &str| var(name).filter(|value| !value.trim().is_empty());
+    let others = ["TRINE_CREDENTIALS", "TRINE_CA", "TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"];
+    let hosts = var("TRINE_HOST").filter(|_| others.into_iter().all(|name| var(name).is_none()));
+    let mut hosts = hosts.and_then(|list| Endpoint::parse_list(&list).ok()).unwrap_or_default();
+    hosts.retain(|host| host.socket().is_none());
+    let has_joined = || further_files(var).iter().any(|it| crate::join::record::is_record(it));
+    if !hosts.is_empty() && has_joined() { hosts } else { Vec::new() }
+}
+
 /// The parts of a credentials file, in the order in which it holds them.
 #[derive(Clone, Default)]
 pub struct CredentialsFile {

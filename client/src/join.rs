@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use common::code::Code as Cause;
+use license::traits::TraitKind;
 use pki::{Ca, Trust};
 use sha2::{Digest, Sha256};
 use wire::v2;
@@ -39,6 +40,8 @@ pub struct Store {
     is_shared: bool,
     machine: Option<String>,
     proxy: Option<Proxy>,
+    /// Where a server may have moved since its code was made.
+    named: Vec<Endpoint>,
 }
 
 /// This machine's credential for one server or cluster.
@@ -51,8 +54,11 @@ pub struct Joined {
     pub subject: String,
     /// Where it is saved. Delete the file to leave.
     pub file: PathBuf,
-    /// False if the machine had joined with this code before.
+    /// False if the machine keeps the credential that it had.
     pub is_new: bool,
+    /// The code has another name than that credential, which stays because it holds seats. Join
+    /// again when they are returned.
+    pub is_postponed: bool,
 }
 
 impl Store {
@@ -80,29 +86,34 @@ impl Store {
         let dir = dir.ok_or_else(|| {
             invalid("there is no directory for credentials; set TRINE_SERVERS_DIR")
         })?;
-        Ok(Self { dir, is_shared, machine: var("TRINE_MACHINE"), proxy: proxy_from_env()? })
+        let (machine, named) = (var("TRINE_MACHINE"), credentials::hosts_for_joined(var));
+        Ok(Self { dir, is_shared, machine, proxy: proxy_from_env()?, named })
     }
 
-    /// Gets a credential and saves it. If the server knows the one that this code gave before, this
-    /// only updates its CA, so a login script can repeat it.
+    /// Gets a credential and saves it. The machine keeps one that a code of the same name gave
+    /// before, so a login script can repeat this.
     ///
     /// # Errors
     /// [`Reason::JoinRefused`], the server cannot be reached, or the store cannot be written.
     pub async fn join(&self, code: &str) -> Result<Joined, CallError> {
         let code = Code::parse(code)?;
-        let connect = |cas| connect(code.endpoints.clone(), cas, self.proxy.clone());
+        let named = self.named.iter().filter(|it| !code.endpoints.contains(it));
+        let endpoints: Vec<_> = code.endpoints.iter().chain(named).cloned().collect();
+        let connect = |cas| connect(endpoints.clone(), cas, self.proxy.clone());
         let offered = connect(None).await?.operator().authorities("", &[]).await?;
         let cas: Vec<_> = offered.certificates.into_iter().filter(|ca| code.pins(ca)).collect();
         let file = record::path(&self.dir, &offered.cluster, &code.hosts(), &cas);
         let unwritable = |error| self.unwritable(&error);
-        let joined = |Record { hosts, subject, .. }, is_new| Joined {
+        let joined = |Record { hosts, subject, .. }, is_new, is_postponed| Joined {
             hosts,
             subject,
             file: file.clone(),
             is_new,
+            is_postponed,
         };
         let digest = hex::encode(Sha256::digest(code.to_string()));
-        if let Some(mut saved) = Record::read(&file).filter(|it| it.code == digest)
+        let (mut previous, pinned) = (None, &cas);
+        if let Some(mut saved) = Record::read(&file)
             && let Some(cas) = saved.current_cas(&connect(None).await?).await?
         {
             let before = saved.clone();
@@ -110,7 +121,11 @@ impl Store {
             if saved != before {
                 saved.save(&file, self.is_shared).map_err(unwritable)?;
             }
-            return Ok(joined(saved, false));
+            if saved.code == digest {
+                return Ok(joined(saved, false, false));
+            }
+            // The token stays with its own CAs, whatever a code with the same address says.
+            previous = Some(saved).filter(|_| pinned.iter().all(|ca| cas.contains(ca)));
         }
 
         if cas.is_empty() {
@@ -123,19 +138,47 @@ impl Store {
         record::check_writable(&self.dir, self.is_shared).map_err(unwritable)?;
         let client = connect(Some(cas.clone())).await?;
         let token = format!("{}{}", wire::JOINED_PREFIX, hex::encode(client.core.nonce()));
-        let who = requester::or_local(self.is_shared.then(String::new), self.machine.clone());
         let request = v2::JoinRequest {
             secret: code.secret.to_vec(),
             token_digest: Sha256::digest(&token).to_vec(),
-            machine: Some(who.machine).filter(|it| !it.is_empty()).unwrap_or("unnamed".into()),
-            user: who.user,
+            previous_digest: previous.iter().flat_map(|it| Sha256::digest(&it.token)).collect(),
+            ..self.describe(&offered.cluster)
         };
-        let subject = trine_activation::printable(&client.operator().join(request).await?);
+        let reply = client.operator().join(request).await?;
+        let subject = trine_activation::printable(&reply.subject);
+        let kept = previous.filter(|previous| previous.subject == subject);
+        let is_new = kept.is_none();
+        let (token, digest) = match kept {
+            Some(kept) => (kept.token, if reply.postponed { kept.code } else { digest }),
+            None => (token, digest),
+        };
         let mut record =
             Record { hosts: code.hosts(), subject, token, code: digest, cas: Vec::new() };
         record.set_cas(&cas);
         record.save(&file, self.is_shared).map_err(unwritable)?;
-        Ok(joined(record, true))
+        Ok(joined(record, is_new, reply.postponed))
+    }
+
+    /// What a cluster is told about this machine.
+    fn describe(&self, cluster: &str) -> v2::JoinRequest {
+        let who = requester::or_local(self.is_shared.then(String::new), self.machine.clone());
+        let claim = trine_host::claim().for_cluster(cluster.as_bytes());
+        // A place outlasts a new machine id. Without a board id or an address, it cannot.
+        let mut unique =
+            [TraitKind::Board, TraitKind::Network].map(|it| claim.id.hashes_of(it)).into_iter();
+        let (name, traits) = match unique.find(|hashes| !hashes.is_empty()) {
+            Some(traits) => (self.machine.as_ref(), traits),
+            None => (Some(&who.machine), claim.id.trait_hashes().collect()),
+        };
+        let place =
+            serde_json::json!([cluster, self.dir.to_string_lossy(), who.user, name, traits]);
+        v2::JoinRequest {
+            place: Sha256::digest(place.to_string()).to_vec(),
+            fingerprint: if self.machine.is_none() { claim.encode() } else { Vec::new() },
+            machine: Some(who.machine).filter(|it| !it.is_empty()).unwrap_or("unnamed".into()),
+            user: who.user,
+            ..v2::JoinRequest::default()
+        }
     }
 
     fn unwritable(&self, error: &std::io::Error) -> Failure {

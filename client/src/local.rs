@@ -18,6 +18,7 @@
 //! Functions that are not `async` block on the disk and the TPM.
 
 mod activation;
+mod calendar;
 mod emergency;
 mod entry;
 mod installation;

@@ -268,11 +268,15 @@ impl Options {
     #[doc(hidden)]
     pub fn with_other_servers(mut self, var: impl Fn(&str) -> Option<String>) -> Self {
         self.others.clear();
+        let named = credentials::hosts_for_joined(&var);
         for path in credentials::further_files(&var) {
-            let configured = path.display().to_string();
+            let (mut configured, named) = (path.display().to_string(), named.clone());
+            if !named.is_empty() && crate::join::record::is_record(&path) {
+                configured += ", with TRINE_HOST as a further address";
+            }
             let load = move || {
                 if crate::join::record::is_record(&path) {
-                    return Self::joined(&path);
+                    return Self::joined(&path, named.clone());
                 }
                 let path = path.to_string_lossy().into_owned();
                 Self::connection_from_vars(|name| {
@@ -333,6 +337,7 @@ impl Options {
         let has_more =
             || rest.has_servers() || local.as_ref().is_some_and(crate::local::Store::has_licenses);
         let options = match load() {
+            Err(OptionsError::NoCa) if !credentials::hosts_for_joined(&var).is_empty() => rest,
             Err(error) if (!is_named || matches!(error, OptionsError::NoHost)) && has_more() => {
                 rest
             }

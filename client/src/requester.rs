@@ -8,10 +8,16 @@ use crate::lease::InvalidRequest;
 pub(crate) fn or_local(user: Option<String>, machine: Option<String>) -> Requester {
     let usable = |name: Option<String>| name.filter(|name| is_valid(name)).unwrap_or_default();
     Requester {
-        user: user.unwrap_or_else(|| usable(whoami::username().ok())),
+        user: user.unwrap_or_else(|| usable(login_name())),
         machine: machine.unwrap_or_else(|| usable(whoami::hostname().ok())),
-        user_verified: false,
+        ..Requester::default()
     }
+}
+
+/// A user without an account, as is common in containers, has the name that the agent gives it.
+fn login_name() -> Option<String> {
+    let by_number = || Some(format!("uid-{}", trine_os::user::User::current()?.uid));
+    whoami::username().ok().or_else(by_number)
 }
 
 pub(crate) fn validate(requester: &Requester) -> Result<(), InvalidRequest> {

@@ -56,6 +56,7 @@ pub(crate) fn routes() -> Router<Arc<App>> {
         .route("/machines/invite", post(machines::invite))
         .route("/machines/withdraw", get(machines::confirm_withdrawal).post(machines::withdraw))
         .route("/machines/remove", get(machines::confirm_removal).post(machines::remove))
+        .route("/machines/allow", post(machines::allow))
         .route("/refusals", get(refusals::show))
         .route("/maintenance", get(maintenance::show).post(maintenance::set))
         .route("/notifications", get(notifications::show))

@@ -46,7 +46,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".trine.v2.Product")
         .codec_path("crate::codec::Codec")
         .compile_fds(descriptors)?;
-    // Servers written for release 0.1.1 lack these methods.
+    // Servers written for earlier releases lack these methods.
+    make_optional(&out.join("trine.v2.rs"), "allow_machines")?;
+    make_optional(&out.join("trine.v2.rs"), "get_admission")?;
     make_optional(&out.join("trine.v2.rs"), "holders")?;
     make_optional(&out.join("trine.v2.rs"), "status")?;
     make_optional(&out.join("trine.peer.v2.rs"), "vouch")

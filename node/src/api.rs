@@ -180,6 +180,7 @@ pub(crate) fn routes(
             (service.clone(), limits.request_bytes),
             changes::pass,
         ))
+        .layer(middleware::from_fn_with_state(service.clone(), name_cluster))
         .merge(reporting::routes(service.clone(), reporter))
         .merge(rest::routes(seats, catalog, entropy));
     let calls = Arc::new(Calls::new(limits.request_bytes));
@@ -198,6 +199,25 @@ pub(crate) fn routes(
         .admitting(accounts)
         .guard(routes)
         .layer(middleware::from_fn_with_state(calls, json::pass))
+}
+
+/// Adds [`wire::CLUSTER_HEADER`] to the answers that a client gets first.
+async fn name_cluster(
+    axum::extract::State(service): axum::extract::State<Service>,
+    request: axum::extract::Request,
+    next: middleware::Next,
+) -> axum::response::Response {
+    let is_first = ["/Clock", "/Session"].iter().any(|call| request.uri().path().ends_with(call));
+    let name = |ledger: &ledger::Ledger| {
+        let (cluster, level) = (ledger.charter()?.cluster, ledger.level().number());
+        format!("{cluster} {level}").parse::<http::HeaderValue>().ok()
+    };
+    let cluster = is_first.then(|| service.peek(name)).flatten();
+    let mut response = next.run(request).await;
+    if let Some(cluster) = cluster {
+        response.headers_mut().insert(wire::CLUSTER_HEADER, cluster);
+    }
+    response
 }
 
 /// How answers that are not a success are told and counted.

@@ -73,7 +73,12 @@ impl Capability {
             final_expiration_date: date(end),
             starts_in_seconds: seconds_until(product.starts_ms, now_ms),
             expires_in_seconds: seconds_until(end, now_ms),
-            origin: if product.trial { "trial" } else { "server" },
+            origin: match &*product.node_locked {
+                _ if product.trial => "trial",
+                "" => "server",
+                "drive" => "dongle",
+                _ => "device",
+            },
         }
     }
 }
@@ -111,6 +116,8 @@ impl Manager {
             }
             Ok((products, _)) => *known = products,
             Err(error) if !known.is_empty() && is_tolerated(&error) => {}
+            // The mode can be the remedy for a server that is down.
+            Err(_) if self.unlicensed_end_ms().is_some() => {}
             Err(error) => return Err(Problem::internal(upstream(error))),
         }
         Ok(known.clone())

@@ -13,7 +13,7 @@ use license::product::Version;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Problem, Shared, date, flag, parse};
+use super::{Manager, Problem, Shared, date, flag, parse};
 use crate::caller::Caller;
 use crate::leases::{Lifetime, Order, Request};
 use crate::listen::Undo;
@@ -76,7 +76,25 @@ pub(super) async fn acquire(
             // For the dates. Nothing may wait after the grant, or its id could be lost.
             manager.refresh(&product).await;
             let order = Order { requests: vec![request], ..Order::default() };
-            leases.acquire(&caller.owner, &order).await.map_err(Problem::not_acquired)?.remove(0)
+            match leases.acquire(&caller.owner, &order).await {
+                Ok(mut held) => held.remove(0),
+                Err(_)
+                    if let Some((mode, end)) =
+                        manager.unlicensed.clone().zip(manager.unlicensed_end_ms()) =>
+                {
+                    let license = License {
+                        id: Uuid::from_u128(mode.grant().await).to_string(),
+                        name,
+                        version,
+                        is_permanent: false,
+                        tampered: true,
+                        start_date: date(Some(0)),
+                        end_date: date(Some(end)),
+                    };
+                    return respond(&manager, &license, sign);
+                }
+                Err(why) => return Err(Problem::not_acquired(why)),
+            }
         }
     };
     let (start, emergency_end) = lock(&manager.products)
@@ -96,11 +114,16 @@ pub(super) async fn acquire(
         start_date: date(start.or(Some(0))),
         end_date: date(end),
     };
-    let body = serde_json::to_vec(&license).map_err(Problem::internal)?;
+    let response = respond(&manager, &license, sign)?;
+    let undo = Undo(Arc::new(move || manager.leases.abandon(held.id)));
+    Ok((Extension(undo), response).into_response())
+}
+
+fn respond(manager: &Manager, license: &License, sign: bool) -> Result<Response, Problem> {
+    let body = serde_json::to_vec(license).map_err(Problem::internal)?;
     let signature = sign.then(|| manager.device.sign(&body)).transpose()?;
     let signature = signature.map(|signature| [("payload-signature", signature)]);
-    let undo = Undo(Arc::new(move || manager.leases.abandon(held.id)));
-    Ok((signature, Extension(undo), [(CONTENT_TYPE, "application/json")], body).into_response())
+    Ok((signature, [(CONTENT_TYPE, "application/json")], body).into_response())
 }
 
 pub(super) async fn release(
@@ -111,6 +134,11 @@ pub(super) async fn release(
     let id = uri.path().rsplit('/').next().and_then(|id| Uuid::try_parse(id).ok());
     if let Some(id) = id
         && manager.leases.release_once(&caller.owner, id.as_u128()).await.is_ok()
+    {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    if let Some((id, mode)) = id.zip(manager.unlicensed.clone())
+        && mode.release(id.as_u128()).await
     {
         return Ok(StatusCode::NO_CONTENT);
     }

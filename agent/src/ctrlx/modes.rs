@@ -11,7 +11,7 @@ use trine_client::{CallError, Reason};
 use wire::v2::Product;
 
 use super::capabilities::end_ms;
-use super::{Operator, Problem, Shared, parse, seconds_until};
+use super::{Manager, Operator, Problem, Shared, parse, seconds_until};
 
 const ENGINEERING_PRODUCT: &str = "swl_xcr_engineering_4h";
 
@@ -41,7 +41,7 @@ pub(super) async fn information(State(manager): Shared) -> Result<Json<Value>, P
         product.name == ENGINEERING_PRODUCT
             && !matches!(&*product.state, "expired" | "not-yet-active")
     });
-    let (mode, end) = match (emergency_end(&products), engineering) {
+    let (mode, end) = match (emergency_end(&manager, &products), engineering) {
         (Some(end), _) => ("TEMPORARY_USAGE_MODE", Some(end)),
         (None, Some(product)) => ("4H_ENGINEERING_LICENSE", end_ms(product, now)),
         (None, None) => ("NORMAL_OPERATION", None),
@@ -51,11 +51,13 @@ pub(super) async fn information(State(manager): Shared) -> Result<Json<Value>, P
 
 pub(super) async fn settings(State(manager): Shared) -> Result<Json<Value>, Problem> {
     let products = manager.products().await?;
-    let end = emergency_end(&products);
+    let end = emergency_end(&manager, &products);
+    let is_used = manager.unlicensed.as_ref().is_some_and(|it| it.is_used())
+        || products.iter().any(|product| product.emergency_used);
     Ok(Json(json!({
         "temporaryUsageMode": {
             "activated": end.is_some(),
-            "expired": end.is_none() && products.iter().any(|product| product.emergency_used),
+            "expired": end.is_none() && is_used,
             "remainingTime": seconds_until(end, manager.leases.date_ms()),
         }
     })))
@@ -77,7 +79,8 @@ pub(super) async fn change_settings(
         Some(_) => manager.change_store(|store| Ok(store.status())).await?,
         None => Vec::new(),
     };
-    let has_local = local.iter().any(|it| it.emergencies_left > 0 || it.emergency_end.is_some());
+    let has_local = manager.unlicensed.is_some()
+        || local.iter().any(|it| it.emergencies_left > 0 || it.emergency_end.is_some());
     let (operator, mut served) = (cluster.map(|it| it.operator()), Vec::new());
     if let Some(operator) = &operator {
         match operator.list_terms().await {
@@ -88,7 +91,8 @@ pub(super) async fn change_settings(
         }
     }
     let mut is_active = served.iter().any(|license| license.emergency_end_ms.is_some())
-        || local.iter().any(|license| license.emergency_end.is_some());
+        || local.iter().any(|license| license.emergency_end.is_some())
+        || manager.unlicensed_end_ms().is_some();
     let refuse = |why| Err(Problem::invalid(why).during("temporaryUsageMode.activated"));
     if !settings.temporary_usage_mode.activated {
         return if is_active {
@@ -97,7 +101,12 @@ pub(super) async fn change_settings(
             Ok(StatusCode::NO_CONTENT)
         };
     }
-    let mut why = "no license has an emergency start left; ask the vendor for one";
+    let mut why = match manager.unlicensed {
+        Some(_) => {
+            "this device has used its emergency mode, and no license has a start left; install a license"
+        }
+        None => "no license has an emergency start left; ask the vendor for one",
+    };
     let mut note = |name: &str, started: Result<(), CallError>| {
         match started {
             Ok(()) => is_active = true,
@@ -121,9 +130,17 @@ pub(super) async fn change_settings(
             )?;
         }
     }
+    if let Some(unlicensed) = manager.unlicensed.clone().filter(|it| !is_active && !it.is_used()) {
+        return unlicensed
+            .start()
+            .await
+            .map(|()| StatusCode::NO_CONTENT)
+            .map_err(Problem::internal);
+    }
     if is_active { Ok(StatusCode::NO_CONTENT) } else { refuse(why) }
 }
 
-fn emergency_end(products: &[Product]) -> Option<i64> {
-    products.iter().filter_map(|product| product.emergency_ends_ms).max()
+fn emergency_end(manager: &Manager, products: &[Product]) -> Option<i64> {
+    let licensed = products.iter().filter_map(|product| product.emergency_ends_ms);
+    licensed.chain(manager.unlicensed_end_ms()).max()
 }

@@ -94,6 +94,8 @@ struct Requester {
     user: String,
     machine: String,
     user_verified: bool,
+    #[serde(skip)]
+    fingerprint: Vec<u8>,
 }
 
 /// What ends a lease that its holder does not release.

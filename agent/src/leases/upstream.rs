@@ -67,7 +67,7 @@ impl Leases {
     }
 
     /// A version 4 UUID, which is what ctrlX clients expect.
-    pub(super) fn new_id(&self) -> u128 {
+    pub(crate) fn new_id(&self) -> u128 {
         uuid::Builder::from_random_bytes(self.client.mint().0.to_be_bytes()).into_uuid().as_u128()
     }
 

@@ -1,11 +1,12 @@
 """The agent on a machine that has node-locked licenses and no server."""
 
+import json
 import subprocess
 
 import pytest
 from agent_support import tokens
 from local_support import User, Vendor, echoes
-from test_ctrlx import APP, OPERATOR, Device
+from test_ctrlx import APP, DAY, OPERATOR, Device
 
 from conftest import eventually
 
@@ -47,6 +48,7 @@ def test_an_uploaded_license_serves_across_a_restart(cluster, vendor, plant, dev
     license = device.take("SWL-Motion")
     assert license["name"] == "SWL-Motion" and license["isPermanent"]
     eventually(lambda: device.capability("SWL-Motion")["availableCount"] == 0)
+    assert device.capability("SWL-Motion")["origin"] == "device"
     with device.killed():
         pass
     device.take("SWL-Motion", 403)
@@ -71,6 +73,50 @@ def test_emergency_mode_lifts_the_seat_limit(vendor, plant, device):
     grant = device.take("SWL-Line")
     assert grant["tampered"] and not grant["isPermanent"]
     eventually(lambda: device.local(200, "GET", "/information")["mode"] == "TEMPORARY_USAGE_MODE")
+
+
+def test_a_spare_without_a_license_has_one_emergency_mode_if_its_maker_allows(cluster, device):
+    def activate(status):
+        body = {"temporaryUsageMode": {"activated": True}}
+        spare.https(status, "PUT", "/settings", OPERATOR, json=body)
+
+    def mode():
+        return spare.local(200, "GET", "/settings")["temporaryUsageMode"]
+
+    def restart(saved_ms):
+        with spare.killed():
+            file = spare.state / "emergency.json"
+            saved = json.loads(file.read_text())
+            file.write_text(json.dumps(saved | {"date_ms": saved_ms(saved["date_ms"])}))
+
+    env = User(cluster.home / "spare").env
+    spare = Device(cluster, "spare", *device.flags, "--unlicensed-emergency", env=env)
+    spare.take("SWL-Any", 403)
+    activate(204)
+    grant = spare.take("SWL-Any")
+    assert (grant["name"], grant["tampered"], grant["isPermanent"]) == ("SWL-Any", True, False)
+    assert spare.local(200, "GET", "/information")["mode"] == "TEMPORARY_USAGE_MODE"
+    assert spare.call(None, "POST", "/v1/leases", {"product": "swl-any"}).get("id") is None
+
+    # It was off for nine days. Then its clock was in 1990 until it restarted.
+    restart(lambda saved: saved - 9 * DAY * 1_000)
+    spare.give_back(grant)
+    spare.give_back(grant, 404)
+    restart(lambda _: 631_152_000_000)
+    activate(204)
+    assert DAY - 600 < mode()["remainingTime"] <= DAY
+    restart(lambda saved: saved - DAY * 1_000)
+    spare.take("SWL-Any", 403)
+    activate(400)
+    assert mode() == {"activated": False, "expired": True, "remainingTime": 0}
+
+
+def test_a_pinned_program_gets_the_agents_node_locked_seats(vendor, plant, device, tmp_path):
+    upload(device, vendor.answer(plant, "SWL-Pinned"))
+    program = User(tmp_path)
+    program.env["TRINE_HOST"] = f"unix:{device.socket}"
+    with program.job("SWL-Pinned", *vendor.pin):
+        device.take("SWL-Pinned", 403)
 
 
 def test_rest_and_grpc_share_the_seats_and_units(cluster, vendor, plant, device):

@@ -60,6 +60,9 @@ pub struct Agent {
     /// P-256 key of --device-cert
     #[arg(long, value_name = "FILE", requires = "device_cert", help_heading = "ctrlX")]
     device_key: Option<PathBuf>,
+    /// Let an operator start emergency mode once without a license: ten days, for every ctrlX app
+    #[arg(long, requires = "accounts", help_heading = "ctrlX")]
+    unlicensed_emergency: bool,
 }
 
 impl Agent {
@@ -74,7 +77,9 @@ impl Agent {
             let store = Store::from_env().ok();
             // An operator can upload the first license.
             let is_local = |store: &Store| {
-                store.has_licenses() || (config.accounts.is_some() && store.has_request())
+                config.unlicensed_emergency
+                    || store.has_licenses()
+                    || (config.accounts.is_some() && store.has_request())
             };
             let fallback = || store.as_ref().is_some_and(is_local).then_some(Fallback::Local);
             let configure = |options: Options| {
@@ -118,6 +123,7 @@ impl Agent {
         config.idle_timeout = self.idle_timeout;
         config.machine = environment("TRINE_MACHINE").and_then(|name| name.into_string().ok());
         config.accounts = self.accounts;
+        config.unlicensed_emergency = self.unlicensed_emergency;
         config.tls = self.tls_cert.zip(self.tls_key).map(pair);
         config.device = self.device_cert.zip(self.device_key).map(pair);
         Ok(config)

@@ -15,8 +15,8 @@ use super::local::failed;
 /// Join a license server with a code from its administrator
 ///
 /// Saves a credential in ~/.config/trine/servers, where commands and applications find it. It
-/// renews itself and follows a change of the server's CA. Joining again does not use the code
-/// again. To leave, delete the file.
+/// renews itself and follows a change of the server's CA. Joining again with a code of the same
+/// name keeps the credential. To leave, delete the file.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -43,14 +43,19 @@ impl Join {
         };
         let store = if self.all_users { Store::for_all_users() } else { Store::for_user() };
         let joined = admin::connection::runtime()?.block_on(store.map_err(failed)?.join(&code));
-        let Joined { hosts, subject, file, is_new, .. } = joined.map_err(failed)?;
+        let Joined { hosts, subject, file, is_new, is_postponed, .. } = joined.map_err(failed)?;
         let file = file.display().to_string();
-        let result = json!({"hosts": hosts, "subject": subject, "file": file, "changed": is_new});
+        let result = json!({"hosts": hosts, "subject": subject, "file": file, "changed": is_new, "postponed": is_postponed});
         call.console.result(&result, |page| {
             let when = if is_new { "has" } else { "had already" };
             let whom = if self.all_users { "all its users" } else { "you" };
             page.line(format_args!("This machine {when} joined {hosts} for {whom}."));
             page.facts(&[("credential", subject), ("file", file)]);
+            if is_postponed {
+                page.line(
+                    "The code has another name. Join again when this machine holds no seats.",
+                );
+            }
         })?;
         Ok(Exit::Done)
     }

@@ -20,7 +20,9 @@ Examples:
   trine machine codes
   trine machine withdraw desktops
   trine machine list ws-17
-  trine machine remove ws-17";
+  trine machine remove ws-17
+  trine machine allow ws-17
+  trine machine refused";
 
 /// Make join codes, and list and remove the machines that have joined
 #[derive(Debug, Args)]
@@ -48,7 +50,7 @@ enum Action {
         /// Only those with this text in their name, user or credential
         search: Option<String>,
     },
-    /// End the credentials of a machine; its programs lose their seats
+    /// End the credentials of a machine and keep it from joining; its programs lose their seats
     #[command(after_help = EXAMPLES)]
     Remove {
         /// A machine's name, a credential, or joined/NAME for all that used the codes of that name
@@ -57,6 +59,15 @@ enum Action {
         #[arg(long)]
         yes: bool,
     },
+    /// Let a removed machine join again
+    #[command(after_help = EXAMPLES)]
+    Allow {
+        /// A machine's name, its former credential, or joined/NAME for all that had such a one
+        which: String,
+    },
+    /// List the latest refused joins, and the machines that were removed
+    #[command(after_help = EXAMPLES)]
+    Refused,
 }
 
 /// Make a code for `trine join`
@@ -107,6 +118,8 @@ impl Machine {
                     show_machines(call, "machine", &machines.map_err(failed)?)
                 }
                 Action::Remove { which, yes } => remove(call, &connection, &which, yes).await,
+                Action::Allow { which } => allow(call, &connection, &which).await,
+                Action::Refused => show_refused(call, &operator.admission().await.map_err(failed)?),
             }
         })?;
         Ok(Exit::Done)
@@ -139,13 +152,7 @@ async fn remove(
 ) -> Result<(), Failure> {
     let (operator, failed) = (connection.operator(), |error| connection.failed(&error));
     let mut machines = operator.machines(which).await.map_err(failed)?;
-    let credential = policy::subject(which);
-    machines.retain(|it| {
-        let group = it.subject.rsplit_once('/').map(|parts| parts.0);
-        it.name.eq_ignore_ascii_case(which)
-            || it.subject == credential
-            || group == Some(&credential)
-    });
+    machines.retain(|it| is_meant(which, &it.name, &it.subject));
     if machines.is_empty() {
         let message = format!("no joined machine is named {which:?}");
         return Err(Failure::refused("UNKNOWN_TOKEN", message).next("see `trine machine list`"));
@@ -156,8 +163,94 @@ async fn remove(
             .confirm(&question, "add --yes, or name one credential from `trine machine list`")?;
     }
     let subjects: Vec<_> = machines.iter().map(|it| it.subject.clone()).collect();
+    let mut copies = operator.machines("#").await.map_err(failed)?;
+    copies.retain(|copy| {
+        let original = copy.subject.split_once('#').map(|parts| parts.0.to_owned());
+        original.is_some_and(|it| subjects.contains(&it)) && !subjects.contains(&copy.subject)
+    });
+    if !copies.is_empty() && !yes {
+        let question = format!(
+            "{} other machines share this credential, and must join again. Remove it?",
+            copies.len()
+        );
+        call.console
+            .confirm(&question, "other machines share this credential; add --yes to end it")?;
+    }
     operator.remove_machines(&subjects).await.map_err(failed)?;
     show_machines(call, "removed", &machines)
+}
+
+fn is_meant(which: &str, name: &str, subject: &str) -> bool {
+    let (credential, group) =
+        (policy::subject(which), subject.rsplit_once('/').map(|parts| parts.0));
+    name.eq_ignore_ascii_case(which) || subject == credential || group == Some(&credential)
+}
+
+async fn allow(call: &Call, connection: &Connection, which: &str) -> Result<(), Failure> {
+    let (operator, failed) = (connection.operator(), |error| connection.failed(&error));
+    let mut removed = operator.admission().await.map_err(failed)?.removed;
+    removed.retain(|it| is_meant(which, &it.name, &it.subject));
+    if removed.is_empty() {
+        let message = format!("no removed machine is named {which:?}");
+        return Err(Failure::refused("UNKNOWN_TOKEN", message).next("see `trine machine refused`"));
+    }
+    let ids: Vec<_> = removed.iter().map(|it| it.id.clone()).collect();
+    operator.allow_machines(&ids).await.map_err(failed)?;
+    call.console.result(
+        &json!({"machines": Value::from_iter(removed.iter().map(removed_json))}),
+        |page| {
+            page.table(
+                &["may join again", "removed", "former credential"],
+                removed.iter().map(removed_row),
+            )
+        },
+    )
+}
+
+fn removed_json(it: &v2::RemovedMachine) -> Value {
+    json!({"name": it.name, "removed": date(it.removed_ms), "subject": it.subject})
+}
+
+fn removed_row(it: &v2::RemovedMachine) -> Vec<String> {
+    vec![it.name.clone(), date(it.removed_ms), it.subject.clone()]
+}
+
+fn show_refused(
+    call: &Call,
+    v2::Admission { refused, removed, .. }: &v2::Admission,
+) -> Result<(), Failure> {
+    let fields = |it: &v2::RefusedJoin| {
+        json!({
+            "time": date(it.at_ms), "machine": it.machine, "user": it.user, "address": it.address,
+            "code": it.code, "cause": it.cause,
+        })
+    };
+    let row = |it: &v2::RefusedJoin| {
+        vec![
+            it.machine.clone(),
+            date(it.at_ms),
+            it.address.clone(),
+            it.code.clone(),
+            it.cause.clone(),
+        ]
+    };
+    let result = json!({
+        "refused": Value::from_iter(refused.iter().map(fields)),
+        "removed": Value::from_iter(removed.iter().map(removed_json)),
+    });
+    call.console.result(&result, |page| {
+        match &refused[..] {
+            [] => page.line("The leader has refused no join since it started."),
+            _ => page.table(&["refused", "time", "from", "code", "cause"], refused.iter().map(row)),
+        }
+        if !removed.is_empty() {
+            page.line("");
+            page.table(
+                &["may not join", "removed", "former credential"],
+                removed.iter().map(removed_row),
+            );
+        }
+    })
 }
 
 fn date(millis: i64) -> String {

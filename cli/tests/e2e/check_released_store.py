@@ -1,8 +1,12 @@
-"""This build and the release that TRINE_RELEASED names, on one node-locked store."""
+"""This build and the release that TRINE_RELEASED names, on one machine."""
 
 import os
 
+import test_serve
+from hosts import Machine
 from local_support import User, Vendor, at
+
+site, vendor_keys = test_serve.site, test_serve.vendor_keys
 
 
 def test_both_read_what_the_other_wrote(tmp_path):
@@ -26,3 +30,41 @@ def test_both_read_what_the_other_wrote(tmp_path):
     assert {it["product"] for it in old.status(**later)} == {"cad", "line", "tried"}
     error = new.error("local", "emergency", "line", "--yes", **later)
     assert error["reason"] == "EMERGENCY_REFUSED"
+
+
+def on_one_machine(tmp_path):
+    machine = Machine(tmp_path, "pc")
+    new, old = User(tmp_path / "home", machine), User(tmp_path / "home", machine)
+    old.trine = os.environ["TRINE_RELEASED"]
+    return new, old
+
+
+def test_a_boards_license_gains_its_processor_id_and_serves_both(tmp_path):
+    vendor, (new, old) = Vendor(tmp_path / "vendor"), on_one_machine(tmp_path)
+    new.machine.make_board("240f31d4e1fdfca7")
+    vendor.license(old, "cad", "--expiration", "2099-01-01")
+    for image in ("the next image", "the last image"):
+        for user in (new, old):
+            user.uses("cad")
+        new.machine.set_id(image)
+    for offset in ("+30d", "+0d"):
+        new.uses("cad", via=at(offset))
+    old.uses("cad", via=at("+31d"))
+    new.machine.make_board("240f31d4e1fdfca8")
+    assert new.refusal("cad") == "OTHER_MACHINE"
+
+
+def test_both_are_one_station_and_share_a_borrow(site, tmp_path):
+    site.set_up()
+    terms = ("--seats", 1, "--counting", "per-machine", "--borrow", "7d", "--hosting", "server")
+    site.license("cam", *terms)
+    new, old = on_one_machine(tmp_path)
+    new.env = old.env = site.as_user() | {"HOME": str(new.home)}
+    with old.job("cam"), new.job("cam"):
+        new.machine.rename("renamed")
+        new.uses("cam")
+        old.uses("cam")
+    for borrower, other in [(old, new), (new, old)]:
+        borrower.run("borrow", "cam", "--for", "1d")
+        other.uses("cam")
+        other.run("return", "cam")

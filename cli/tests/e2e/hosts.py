@@ -31,6 +31,7 @@ class Machine:
         words = [
             *("bwrap", "--die-with-parent", "--dev-bind", "/", "/", "--dev", "/dev", *tpm),
             *("--ro-bind", self.dir / "machine-id", "/etc/machine-id"),
+            *("--tmpfs", "/var/lib/dbus") * os.path.isdir("/var/lib/dbus"),
             *("--ro-bind", self.sys, "/sys", *self.mounts),
         ]
         return [str(word) for word in words]
@@ -58,6 +59,27 @@ class Machine:
         files = {"device/vendor": "0x8086", "address": address}
         files |= {"../idVendor": "0bda"} if usb else {}
         self.device(f"class/net/{name}", f"{name}-port/{name}", files)
+
+    def rename(self, name):
+        self.mounts = ["--unshare-uts", "--hostname", name]
+
+    def set_id(self, text):
+        """An empty text leaves it without a machine id, like most containers."""
+        (self.dir / "machine-id").write_text(
+            text and hashlib.sha256(text.encode()).hexdigest()[:32]
+        )
+
+    def make_board(self, processor, in_device_tree=False):
+        """Replaces its disk and adapter with a processor id."""
+        self.remove("block/nvme0n1")
+        self.remove("class/net/eth0")
+        file = (
+            "firmware/devicetree/base/serial-number"
+            if in_device_tree
+            else "devices/soc0/serial_number"
+        )
+        (self.sys / file).parent.mkdir(parents=True, exist_ok=True)
+        (self.sys / file).write_text(processor + ("\0" if in_device_tree else "\n"))
 
     def plug(self, directory, serial=None, uuid=None):
         """Makes `directory` the mount point of a USB drive, instead of the previous one."""

@@ -264,3 +264,17 @@ def test_a_nodes_container_is_bound_to_its_tpm_until_a_key_file_is_named(site, c
             assert not start('key_file = "key"')
         host = Machine(site.home, "new")
         assert not start('key_file = "key"')
+
+
+@pytest.mark.parametrize("binding, in_device_tree", [("tight", False), ("medium", True)])
+def test_boards_from_one_image_are_told_apart_and_outlast_an_update(site, binding, in_device_tree):
+    other = Machine(site.home, "other")
+    for board, processor in [(site.laptop, "240f31d4e1fdfca7"), (other, "240f31d4e1fdfca8")]:
+        board.set_id("one image")
+        board.make_board(processor, in_device_tree)
+    site.activate("--binding", binding)
+    assert "processor id" in site.refusal(on=other)
+    site.laptop.set_id("the next image")
+    site.serves()
+    assert not site.activate("--binding", binding, on=other).get("reinstall")
+    site.serves()

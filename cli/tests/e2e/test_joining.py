@@ -67,6 +67,11 @@ def test_a_machine_joins_works_is_removed_and_joins_again(site):
     site.run("machine", "remove", "PC")
     assert holder.wait(60) != 0 and machines(site) == []
     assert "join again" in work(site, pc, code=5).stderr
+    assert "trine machine allow" in site.error("join", code, env=pc)["message"]
+    refused = site.json("machine", "refused")
+    assert [it["cause"] for it in refused["refused"]] == ["the machine was removed"]
+    assert [it["name"] for it in refused["removed"]] == ["pc"]
+    site.run("machine", "allow", "pc")
     assert site.json("join", code, env=pc)["changed"]
     work(site, pc)
 

@@ -184,7 +184,8 @@ def test_dates_and_a_clock_that_is_set_back_or_forward(vendor, user):
     assert user.refusal("dated") == "NOT_YET_ACTIVE"
     user.uses("dated", via=at("+72h"))
     user.uses("dated", via=at("+49h"))
-    assert user.refusal("dated", via=at("+47h")) == "CLOCK_SET_BACK"
+    user.uses("dated", via=at("+47h"))
+    assert user.refusal("dated", via=at("-2d")) == "CLOCK_SET_BACK"
 
     assert user.refusal("dated", via=at("+20y")) == "LICENSE_EXPIRED"
     user.uses("forever", via=at("+20y"))
@@ -193,6 +194,52 @@ def test_dates_and_a_clock_that_is_set_back_or_forward(vendor, user):
     assert user.refusal("dated", via=at("+3d")) == "CLOCK_SET_BACK"
     vendor.license(user, "dated")
     user.uses("dated", via=at("+3d"))
+
+
+@pytest.mark.parametrize("is_read_only", [False, True])
+def test_a_corrected_clock_stops_nothing_and_gains_no_time(vendor, user, is_read_only):
+    vendor.license(user, "year", "--expiration", day(365))
+    mounts = ["bwrap", "--dev-bind", "/", "/", "--ro-bind", user.store, user.store]
+
+    def on(offset):
+        return {"via": [*mounts * is_read_only, *at(offset)]}
+
+    for offset in ("+30d", "+0d", "+1d", "+360d", "+1d", "+4d"):
+        user.uses("year", **on(offset))
+    # The clock has run for 360 and then 6 days.
+    assert user.refusal("year", **on("+7d")) == "CLOCK_SET_BACK"
+    assert user.refusal("year", **on("+1d")) == "CLOCK_SET_BACK"
+
+
+def test_a_clock_that_is_wrong_at_each_boot_costs_no_further_time(vendor, user):
+    vendor.license(user, "booted", "--expiration", day(100))
+    for offset in ("+60d", "+30d", *["+1d", "+31d"] * 3, "+65d"):
+        user.uses("booted", via=at(offset))
+
+
+def test_emergency_mode_lasts_ten_days_on_any_clock(vendor, user):
+    def in_1990(day):
+        return {"via": at(f"@1990-01-{day:02} 12:00:00")}
+
+    vendor.license(user, "plant", "--expiration", day(365), "--allow-emergency")
+    user.uses("plant", via=at("+30d"))
+    assert user.refusal("plant", **in_1990(1)) == "CLOCK_SET_BACK"
+    user.run("local", "emergency", "plant", "--yes", **in_1990(1))
+    user.uses("plant:2", **in_1990(6))
+    user.uses("plant:2")
+    user.uses("plant:2", **in_1990(1))
+    user.uses("plant:2", **in_1990(5))
+    assert user.refusal("plant", **in_1990(7)) == "CLOCK_SET_BACK"
+    user.uses("plant")
+    assert user.refusal("plant:2") == "COUNT_TOO_HIGH"
+
+
+def test_instances_are_counted_where_nothing_can_be_written(vendor, user):
+    vendor.license(user, "sealed", "--seats", 2)
+    read_only = {"via": ["bwrap", "--die-with-parent", "--ro-bind", "/", "/", "--dev", "/dev"]}
+    with user.job("sealed", **read_only), user.job("sealed", *vendor.pin, **read_only):
+        assert user.refusal("sealed", **read_only) == "NO_SEAT_FREE"
+    user.uses("sealed:2", **read_only)
 
 
 def test_a_trial_starts_at_its_first_seat_and_a_contact_is_required(vendor, user):

@@ -45,7 +45,7 @@ def running(port, *command):
             process.terminate()
 
 
-def nginx(folder, source, servers):
+def nginx(folder, source, servers, header="on"):
     port, file = free_port(), folder / "nginx.conf"
     file.write_text(f"""
         load_module /usr/lib/nginx/modules/ngx_stream_module.so;
@@ -54,7 +54,7 @@ def nginx(folder, source, servers):
             upstream trine {{ {"".join(f"server {node['client']};" for node in servers)} }}
             server {{
                 listen 127.0.0.1:{port};
-                proxy_pass trine; proxy_bind {source}; proxy_protocol on;
+                proxy_pass trine; proxy_bind {source}; proxy_protocol {header};
             }}
         }}""")
     return running(port, "nginx", "-e", "stderr", "-c", file)
@@ -125,6 +125,17 @@ def test_nginx_forwards_the_address(cluster, tmp_path):
 
 def test_a_trusted_address_connects_without_a_header(cluster):
     assert recorded_address(cluster, port_of(nodes(cluster)[0]["client"]), TRUSTED) == TRUSTED
+
+
+def test_an_open_subnet_admits_a_proxys_clients_but_not_its_own_address(cluster, tmp_path):
+    (tmp_path / "policy.toml").write_text('anonymous_subnets = ["127.0.0.0/8"]\n')
+    cluster.run("policy", "apply", tmp_path / "policy.toml", "--yes")
+    start = ("run", "demo", "--vendor-root", cluster.dir / "vendor/vendor.root", "--", "true")
+    for header, code in [("on", 0), ("off", 5)]:
+        with nginx(tmp_path, TRUSTED, nodes(cluster), header) as port:
+            env = cluster.bare_env | {"TRINE_HOST": f"127.0.0.1:{port}", "HOME": str(tmp_path)}
+            done = cluster.run(*start, env=env, code=code)
+    assert "trusts as a proxy" in done.stderr
 
 
 def test_an_untrusted_proxy_is_refused_with_one_warning(own_cluster, tmp_path):

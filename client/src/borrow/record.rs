@@ -4,6 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use license::content::Recipient;
+use license::local::MachineId;
 use license::proof::read_unverified;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -28,6 +29,23 @@ pub(super) struct Record {
     seen_ms: u64,
     /// Empty while a borrow or return is under way.
     pub(super) proof: Vec<u8>,
+    /// The id of the machine, from which the keys are derived.
+    #[serde(skip, default = "machine_id")]
+    machine: String,
+}
+
+/// The machine that borrowed, which may get another machine id, or pass its id on to a clone.
+/// Releases before 0.1.4 neither write nor read it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Origin {
+    lease: [u8; 16],
+    machine: String,
+    traits: MachineId,
+}
+
+fn machine_id() -> String {
+    let id = machine_uid::get().ok().filter(|id| !id.is_empty());
+    id.or_else(|| whoami::hostname().ok()).unwrap_or_default()
 }
 
 /// What a borrow keeps beside its record, which programs built with release 0.1.1 read and
@@ -68,7 +86,23 @@ pub(crate) struct Checked {
 impl Record {
     pub(super) fn new(lease: LeaseId, salt: [u8; 32], subject: String, start_ms: u64) -> Self {
         let lease = lease.0.to_be_bytes();
-        Self { lease, subject, salt, start_ms, seen_ms: start_ms, proof: Vec::new() }
+        let (proof, machine) = (Vec::new(), machine_id());
+        Self { lease, subject, salt, start_ms, seen_ms: start_ms, proof, machine }
+    }
+
+    pub(super) fn origin(&self) -> Origin {
+        let traits = trine_host::claim().for_cluster(&self.salt).id;
+        Origin { lease: self.lease, machine: self.machine.clone(), traits }
+    }
+
+    /// Lets the hardware decide whether this is the machine that borrowed.
+    pub(super) fn recognize(&mut self, origin: Origin) {
+        let here = self.origin();
+        if origin.lease == self.lease && origin.traits.is_other_hardware(&here.traits) {
+            self.machine = "another machine".to_owned();
+        } else if origin.lease == self.lease && origin.traits.is_same(&here.traits) {
+            self.machine = origin.machine;
+        }
     }
 
     /// The release key. A lease has one lock for life, so deriving the key from machine and
@@ -98,10 +132,8 @@ impl Record {
     }
 
     fn derive(&self, purpose: &[u8], start_ms: u64) -> [u8; 32] {
-        let id = machine_uid::get().ok().filter(|id| !id.is_empty());
-        let machine = id.or_else(|| whoami::hostname().ok()).unwrap_or_default();
         let hash = Sha256::new_with_prefix(purpose).chain_update(self.salt);
-        hash.chain_update(start_ms.to_be_bytes()).chain_update(machine).finalize().into()
+        hash.chain_update(start_ms.to_be_bytes()).chain_update(&self.machine).finalize().into()
     }
 
     /// Whether another machine borrowed it, for a period that has not ended.
@@ -223,6 +255,11 @@ impl Record {
 impl Stored for Record {
     const MAGIC: &[u8] = b"TRINEW\x01\x00";
     const SUFFIX: &str = ".borrowed";
+}
+
+impl Stored for Origin {
+    const MAGIC: &[u8] = b"TRINEO\x01\x00";
+    const SUFFIX: &str = ".origin";
 }
 
 impl Stored for Supplement {

@@ -1,4 +1,4 @@
-//! The directory of borrowed seats: a record, its supplement and a lock file for each product.
+//! The directory of borrowed seats: a record, its supplement, its origin and a lock file for each product.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use license::content::ContentKey;
 
-use super::record::{Checked, Record, Supplement};
+use super::record::{Checked, Origin, Record, Supplement};
 use super::{BorrowError, Borrowed};
 use crate::clock::{Clock, StoreClock};
 use crate::offline::{self, Stored, data_dir, path_in};
@@ -211,10 +211,15 @@ impl Slot {
         }
         let file = input::read(&path, RECORD_BYTES_MAX);
         let file = file.map_err(|error| self.store.failed(io::Error::other(error)))?;
-        Record::decode(&file).ok_or_else(|| BorrowError::Invalid {
+        let mut record = Record::decode(&file).ok_or_else(|| BorrowError::Invalid {
             product,
             why: format!("{} is damaged; borrow it again", path.display()),
-        })
+        })?;
+        let origin = input::read(&self.store.path::<Origin>(&self.product), RECORD_BYTES_MAX);
+        if let Some(origin) = origin.ok().and_then(|file| Origin::decode(&file)) {
+            record.recognize(origin);
+        }
+        Ok(record)
     }
 
     pub(super) fn write<T: Stored>(&self, value: &T) -> Result<(), BorrowError> {
@@ -227,7 +232,8 @@ impl Slot {
     }
 
     pub(super) fn remove(&self) -> Result<(), BorrowError> {
-        // If it stays, it is useless without the record.
+        // If they stay, they are useless without the record.
+        let _ = fs::remove_file(self.store.path::<Origin>(&self.product));
         let _ = fs::remove_file(self.store.path::<Supplement>(&self.product));
         let record = self.store.path::<Record>(&self.product);
         fs::remove_file(record).map_err(|error| self.store.failed(error))

@@ -63,6 +63,7 @@ struct Dialer {
     connector: Arc<dyn Connector>,
     bearer: Arc<Bearer>,
     agents_server: Option<http::HeaderValue>,
+    cluster: Arc<Mutex<Option<http::HeaderValue>>>,
     connect_within: Duration,
     generations: AtomicU64,
     load: Load,
@@ -109,6 +110,7 @@ impl Connections {
             connector,
             bearer,
             agents_server,
+            cluster: Arc::default(),
             connect_within,
             generations,
             load,
@@ -120,6 +122,14 @@ impl Connections {
 
     pub(crate) fn load(&self) -> &Load {
         &self.dialer.load
+    }
+
+    pub(crate) fn cluster(&self) -> Option<http::HeaderValue> {
+        crate::lock(&self.dialer.cluster).clone()
+    }
+
+    pub(crate) fn is_agent(&self) -> bool {
+        !self.dialer.connector.carries_credentials()
     }
 
     /// Asks balancers for the leader from now on. Followers forward only seat calls.
@@ -378,6 +388,7 @@ impl Dialer {
             authorization: self.bearer.refreshed().filter(|_| self.connector.carries_credentials()),
             person: None,
             agents_server: self.agents_server.clone(),
+            cluster: Arc::clone(&self.cluster),
             answers: Arc::default(),
             turned_away,
             session: Arc::default(),

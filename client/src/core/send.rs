@@ -60,6 +60,8 @@ impl Core {
             observer.sent(attempt);
         }
         let is_held_open = protocol::hold_open_ms(call) > 0;
+        let with_fingerprint = self.with_fingerprint(call);
+        let call = with_fingerprint.as_ref().unwrap_or(call);
         let exchange = &proofs.map(|proofs| Exchange { proofs, call, nonce: self.nonce() });
         let answer = match opened {
             Ok(connection) => {

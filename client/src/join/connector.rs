@@ -1,13 +1,14 @@
-//! Connections to a joined server, which follow a rotation of its CA.
+//! Connections to a joined server, which follow a rotation of its CA and a new address.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use pki::Trust;
 
 use super::Record;
-use crate::connect::{Connecting, Connector, Progress, Proxy, Tls};
+use crate::connect::{Connecting, Connector, Progress, Proxy, Stream, Tls};
 use crate::endpoints::Endpoint;
 use crate::identity::Bearer;
 use crate::options::{Options, OptionsError};
@@ -22,10 +23,14 @@ struct Following {
     bearer: Arc<Bearer>,
     tls: Arc<dyn Connector>,
     proxy: Option<Proxy>,
+    /// The addresses in the file.
+    saved: Vec<Endpoint>,
+    /// Other addresses that the server may have now, and whose turn it is.
+    named: (Vec<Endpoint>, Arc<AtomicUsize>),
 }
 
 impl Options {
-    pub(crate) fn joined(file: &Path) -> Result<Self, OptionsError> {
+    pub(crate) fn joined(file: &Path, mut named: Vec<Endpoint>) -> Result<Self, OptionsError> {
         let damaged = || OptionsError::File {
             variable: "TRINE_CREDENTIALS",
             path: file.display().to_string(),
@@ -35,7 +40,10 @@ impl Options {
         let endpoints = Endpoint::parse_list(&record.hosts).map_err(|_| damaged())?;
         let (trust, bearer) =
             (Trust::new(&record.trusted())?, Arc::new(Bearer::fixed(&record.token)?));
+        named.retain(|it| !endpoints.contains(it));
         let connector = Following {
+            saved: endpoints.clone(),
+            named: (named, Arc::default()),
             file: file.to_owned(),
             record: Arc::new(Mutex::new((record, false))),
             tls: Arc::new(Tls::new(pki::client_config(&trust, None)?)),
@@ -59,6 +67,25 @@ impl Following {
             *known = (record, false);
         }
         known.0.cas.len() > 1 && !std::mem::replace(&mut known.1, true)
+    }
+
+    async fn connect_to(
+        &self,
+        endpoint: &Endpoint,
+        progress: &Progress,
+    ) -> io::Result<Box<dyn Stream>> {
+        let may_be_stale = self.reload();
+        let connected = self.tls.connect_reporting(endpoint, progress).await;
+        let cause = connected.as_ref().err().and_then(|it| it.get_ref()?.downcast_ref());
+        if matches!(cause, Some(rustls::Error::InvalidCertificate(_))) {
+            Box::pin(self.follow(endpoint)).await?;
+            return self.tls.connect_reporting(endpoint, progress).await;
+        }
+        if may_be_stale && connected.is_ok() {
+            // A machine that was removed hears that from its first call.
+            let _ = Box::pin(self.follow(endpoint)).await;
+        }
+        connected
     }
 
     /// Trusts the CAs that the server proves to have, and no others.
@@ -85,6 +112,16 @@ impl Following {
     }
 }
 
+/// An error of TLS keeps its type, by which callers explain it.
+fn both(saved: io::Error, named: &Endpoint, why: &io::Error) -> io::Error {
+    match saved.get_ref() {
+        Some(_) => saved,
+        None => {
+            io::Error::new(saved.kind(), format!("{saved}; nor can {named} of TRINE_HOST: {why}"))
+        }
+    }
+}
+
 impl Connector for Following {
     fn connect<'a>(&'a self, endpoint: &'a Endpoint) -> Connecting<'a> {
         Box::pin(async move { self.connect_reporting(endpoint, &Progress::default()).await })
@@ -95,19 +132,25 @@ impl Connector for Following {
         endpoint: &'a Endpoint,
         progress: &'a Progress,
     ) -> Connecting<'a> {
+        let (named, turn) = &self.named;
+        if named.is_empty() || !self.saved.contains(endpoint) {
+            return Box::pin(self.connect_to(endpoint, progress));
+        }
+        // The named address may be another server's, so the certificate decides.
         Box::pin(async move {
-            let may_be_stale = self.reload();
-            let connected = self.tls.connect_reporting(endpoint, progress).await;
-            let cause = connected.as_ref().err().and_then(|it| it.get_ref()?.downcast_ref());
-            if matches!(cause, Some(rustls::Error::InvalidCertificate(_))) {
-                Box::pin(self.follow(endpoint)).await?;
-                return self.tls.connect_reporting(endpoint, progress).await;
+            let other = &named[turn.fetch_add(1, Ordering::Relaxed) % named.len()];
+            let mut saved = Box::pin(self.connect_to(endpoint, progress));
+            let mut named = Box::pin(async { self.connect_to(other, &Progress::default()).await });
+            tokio::select! {
+                first = &mut saved => match first {
+                    Ok(stream) => Ok(stream),
+                    Err(error) => named.await.map_err(|why| both(error, other, &why)),
+                },
+                first = &mut named => match first {
+                    Ok(stream) => Ok(stream),
+                    Err(why) => saved.await.map_err(|error| both(error, other, &why)),
+                },
             }
-            if may_be_stale && connected.is_ok() {
-                // A machine that was removed hears that from its first call.
-                let _ = Box::pin(self.follow(endpoint)).await;
-            }
-            connected
         })
     }
 

@@ -3,7 +3,7 @@
 use license::model::Model;
 
 use super::activation::not_installed;
-use super::entry::{Entry, Phase};
+use super::entry::{Entry, Phase, wall};
 use super::installation::State;
 use super::units::Charge;
 use super::{License, Store};
@@ -52,19 +52,20 @@ impl State {
 
     fn start_emergency(&mut self, index: usize, now_ms: u64) -> Result<(), Failure> {
         let entry = &mut self.entries[index];
-        let (terms, date_ms) = (entry.terms()?, now_ms.max(entry.seen_ms));
+        let (terms, date_ms) = (entry.terms()?, entry.date_ms(now_ms));
         if entry.is_in_emergency(&terms, date_ms) {
             return Ok(());
         } else if entry.emergency.starts >= terms.model().emergencies {
             let why = "has no emergency start left; ask the vendor for one";
             return Err(entry.refusal(Reason::EmergencyRefused, why));
         }
-        // Emergency mode lifts neither, so the start would be wasted.
-        let is_lasting =
-            |why: &Failure| matches!(why.reason, Reason::NotYetActive | Reason::ClockSetBack);
-        entry.check(&terms, now_ms).err().filter(is_lasting).map_or(Ok(()), Err)?;
+        // Emergency mode does not lift this, so the start would be wasted.
+        if terms.activation.is_some_and(|start| start > wall(date_ms.max(entry.contact_ms))) {
+            entry.check(&terms, now_ms)?;
+        }
         let (starts, end_ms) = (entry.emergency.starts + 1, date_ms + Model::EMERGENCY_MS);
-        (entry.emergency, entry.seen_ms) = (Emergency { starts, end_ms }, date_ms);
+        entry.emergency = Emergency { starts, end_ms };
+        entry.set_date(date_ms, now_ms);
         let product = name(entry);
         self.charges.retain(|charge| charge.product != product);
         self.charges.push(Charge {

@@ -10,14 +10,13 @@ use license::package::Package;
 use license::product::{LicenseId, LicenseSerial, WallTime};
 use serde::{Deserialize, Serialize};
 
+use super::calendar::Lag;
 use super::emergency::Emergency;
 use super::refused;
 use crate::error::{Failure, Reason};
 use crate::offline::{SKEW_MS_MAX, is_set_back};
 use crate::proof::{Counting, Terms};
 
-/// The clock's reading is saved at most this often, so most requests write nothing.
-const SAVE_EVERY_MS: u64 = 60_000;
 /// The longest and, without a contact interval, the shortest time between automatic syncs.
 const SYNC_EVERY_MS: std::ops::RangeInclusive<u64> = 300_000..=86_400_000;
 pub(super) const SYNC: &str = "sync the license or install a new file";
@@ -33,9 +32,11 @@ pub(super) struct Entry {
     pub(super) units_used: u64,
     first_use_ms: Option<u64>,
     /// The latest date that the vendor signed for this license.
-    contact_ms: u64,
-    /// The latest reading of this machine's clock.
+    pub(super) contact_ms: u64,
+    /// The latest date that it has counted by.
     pub(super) seen_ms: u64,
+    #[serde(skip)]
+    pub(super) lag: Lag,
     #[serde(skip)]
     pub(super) emergency: Emergency,
 }
@@ -62,6 +63,7 @@ impl Entry {
             first_use_ms: old.and_then(|old| old.first_use_ms),
             contact_ms: 0,
             seen_ms: old.map_or(0, |old| old.seen_ms),
+            lag: old.map(|old| old.lag).unwrap_or_default(),
             emergency: Emergency::default(),
         };
         entry.confirm(terms.issued, terms.placement().used);
@@ -78,7 +80,7 @@ impl Entry {
 
     /// Forgets the readings of a clock that was ahead of the vendor's fresh `date`.
     pub(super) fn reset_clock(&mut self, date: WallTime) {
-        self.seen_ms = unsigned(date).saturating_sub(SKEW_MS_MAX);
+        (self.seen_ms, self.lag) = (unsigned(date).saturating_sub(SKEW_MS_MAX), Lag::default());
         self.first_use_ms = self.first_use_ms.map(|first| first.min(unsigned(date)));
     }
 
@@ -117,7 +119,7 @@ impl Entry {
 
     /// A start with a clock far ahead does not last from the corrected date until then.
     pub(super) fn is_in_emergency(&self, terms: &Terms, date_ms: u64) -> bool {
-        let left_ms = self.emergency.end_ms.saturating_sub(date_ms.max(self.seen_ms));
+        let left_ms = self.emergency.end_ms.saturating_sub(self.date_ms(date_ms));
         (1..=Model::EMERGENCY_MS + 2 * SKEW_MS_MAX).contains(&left_ms) && !terms.is_revocation()
     }
 
@@ -140,16 +142,6 @@ impl Entry {
         Some(terms.model().units?.saturating_sub(self.units_used))
     }
 
-    /// Saves the clock's reading. A license without dates needs no clock.
-    pub(super) fn observe(&mut self, terms: &Terms, now_ms: u64) {
-        let Some(limit_ms) = self.limit_ms(terms) else { return };
-        if now_ms.saturating_sub(self.seen_ms) >= SAVE_EVERY_MS
-            || (self.seen_ms < limit_ms && limit_ms <= now_ms)
-        {
-            self.seen_ms = now_ms;
-        }
-    }
-
     /// The interval between syncs, if it has passed. It is short around the license's end, when
     /// a renewal is likely.
     pub(super) fn sync_due(&self, now_ms: u64) -> Option<Duration> {
@@ -157,7 +149,7 @@ impl Entry {
         let near_end = self.end_ms(&terms).map_or(u64::MAX, |end| end.abs_diff(now_ms) / 2);
         let interval = near_end.clamp(*SYNC_EVERY_MS.start(), *SYNC_EVERY_MS.end());
         let interval = terms.placement().contact_ms.map_or(interval, |it| interval.min(it / 3));
-        (now_ms.saturating_sub(self.contact_ms) >= interval)
+        (self.date_ms(now_ms).saturating_sub(self.contact_ms) >= interval)
             .then(|| Duration::from_millis(interval))
     }
 
@@ -169,8 +161,8 @@ impl Entry {
             return false;
         } else if order.is_lt() {
             *self = Self { phase: self.phase, ..own };
-        } else if order.is_eq() {
-            self.seen_ms = self.seen_ms.max(own.seen_ms);
+        } else if order.is_eq() && own.seen_ms >= self.seen_ms {
+            (self.seen_ms, self.lag) = (own.seen_ms, own.lag);
         }
         (self.units_used, self.first_use_ms) = (used.units, used.first_use.map(unsigned));
         order.is_lt()
@@ -195,7 +187,7 @@ impl Entry {
     /// The date to count from, or why the license does not serve.
     pub(super) fn check(&self, terms: &Terms, now_ms: u64) -> Result<u64, Failure> {
         let is_dated = self.limit_ms(terms).is_some() || terms.model().usage_period_ms.is_some();
-        let date_ms = if is_dated { now_ms.max(self.seen_ms) } else { now_ms };
+        let date_ms = if is_dated { self.date_ms(now_ms) } else { now_ms };
         let is_lifted = self.is_in_emergency(terms, date_ms);
         let passed =
             |time_ms: Option<u64>| time_ms.filter(|it| *it <= date_ms && !is_lifted).map(wall);
@@ -215,9 +207,15 @@ impl Entry {
                 Reason::LocalDamaged,
                 "has a term that this program cannot enforce; update the program".into(),
             )
-        } else if is_set_back(date_ms, now_ms) {
+        } else if is_set_back(date_ms, now_ms)
+            && ((self.is_impossible(now_ms) && !is_lifted)
+                || passed(self.limit_ms(terms)).is_some())
+        {
             let (seen, now) = (wall(date_ms), wall(now_ms));
-            let next = format!("correct the clock; if it is right, {SYNC}");
+            let mut next = format!("correct the clock; if it is right, {SYNC}");
+            if self.emergency.starts < terms.model().emergencies {
+                next += "; emergency mode works meanwhile";
+            }
             (Reason::ClockSetBack, format!("has seen {seen}, but the clock shows {now}; {next}"))
         } else if let Some(start) = start {
             (Reason::NotYetActive, format!("starts at {start}"))

@@ -1,7 +1,10 @@
 //! Counts the running instances of a license, across the processes and users of a machine.
 //!
 //! Each lease locks a file whose name has its count. The system unlocks it when the process
-//! dies. The files are outside the store, so a copy of the store shares the count.
+//! dies. The files are outside the store, so a copy of the store shares the count. A process that
+//! can write no directory holds the name of a socket instead.
+
+mod sockets;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
@@ -14,7 +17,7 @@ use trine_os::fs::{check_writable, create_readable, open_untrusted, set_mode};
 
 use super::installation::State;
 use super::refused;
-use super::store::{Lock, failed, list, name_of};
+use super::store::{Lock, failed, is_read_only, list, name_of};
 use crate::error::{Failure, Reason};
 use crate::lease::LeaseId;
 
@@ -22,13 +25,26 @@ use crate::lease::LeaseId;
 pub(super) struct Instances {
     dir: PathBuf,
     pub(super) prefix: String,
-    _lock: Lock,
+    guard: Guard,
+}
+
+enum Guard {
+    File {
+        _lock: Lock,
+    },
+    /// With the counts of the instances that hold sockets.
+    Socket {
+        _lock: sockets::Held,
+        counts: Vec<u32>,
+    },
 }
 
 /// Counts until it is dropped.
-pub(super) struct Instance {
-    path: PathBuf,
-    file: File,
+pub(super) struct Instance(Counter);
+
+enum Counter {
+    File { path: PathBuf, file: File },
+    Socket { _name: sockets::Held },
 }
 
 impl Instances {
@@ -43,9 +59,20 @@ impl Instances {
         let owner =
             if state.on_drive { keys.cluster().to_string() } else { state.root.fingerprint() };
         let prefix = format!("{owner}-{}", license.to_string().replace(':', "-"));
-        let dir = machine_dir().unwrap_or_else(|| path.with_file_name(""));
-        let _lock = Lock::take(&dir.join(format!("{prefix}.lock")))?;
-        Ok(Self { dir, prefix: format!("{prefix}+"), _lock })
+        let beside = || Some(path.with_file_name("")).filter(|dir| !is_read_only(dir));
+        let (dir, guard) = match machine_dir().or_else(beside) {
+            Some(dir) => {
+                let _lock = Lock::take(&dir.join(format!("{prefix}.lock")))?;
+                (dir, Guard::File { _lock })
+            }
+            None => {
+                let dir = trine_os::dirs::instance_locks().unwrap_or_default();
+                let guard =
+                    lock_sockets(&format!("{prefix}+")).map_err(|error| failed(&dir, &error))?;
+                (dir, guard)
+            }
+        };
+        Ok(Self { dir, prefix: format!("{prefix}+"), guard })
     }
 
     pub(super) fn used(&self) -> u32 {
@@ -64,7 +91,11 @@ impl Instances {
             let _ = fs::remove_file(path);
             None
         };
-        list(&self.dir).filter_map(running).collect()
+        let mut all: Vec<_> = list(&self.dir).filter_map(running).collect();
+        if let Guard::Socket { counts, .. } = &self.guard {
+            all.extend(counts.iter().map(|count| (*count, String::new())));
+        }
+        all
     }
 
     /// Counts a lease, if the license has room for it.
@@ -77,11 +108,22 @@ impl Instances {
         if let Some(seats) = seats.filter(|seats| self.used().saturating_add(count) > *seats) {
             return Err(shortage(product, count, seats, &self.running()));
         }
+        if matches!(self.guard, Guard::Socket { .. }) {
+            let held = sockets::hold(&self.prefix, &format!("{count}+{lease}"));
+            let _name = held.map_err(|error| failed(&self.dir, &error))?;
+            return Ok(Instance(Counter::Socket { _name }));
+        }
         let path = self.dir.join(format!("{}{count}+{lease}", self.prefix));
         let locked = create_readable(&path).and_then(|file| Ok(file.try_lock().map(|()| file)?));
         let file = locked.map_err(|error| failed(&path, &error))?;
-        Ok(Instance { path, file })
+        Ok(Instance(Counter::File { path, file }))
     }
+}
+
+fn lock_sockets(prefix: &str) -> std::io::Result<Guard> {
+    let _lock = sockets::lock(prefix)?;
+    let count = |name: &String| name.split_once('+')?.0.parse().ok();
+    Ok(Guard::Socket { _lock, counts: sockets::list(prefix)?.iter().filter_map(count).collect() })
 }
 
 /// Why `count` seats are not to be had. Any user can take them, so it names those who did.
@@ -114,15 +156,18 @@ fn owner(file: &File) -> Option<String> {
 impl Instance {
     /// Keeps cleaners of temporary files away. False if the file is gone already.
     pub(super) fn touch(&self, now_ms: u64) -> bool {
-        let _ = self.file.set_modified(UNIX_EPOCH + Duration::from_millis(now_ms));
-        self.path.exists()
+        let Counter::File { path, file } = &self.0 else { return true };
+        let _ = file.set_modified(UNIX_EPOCH + Duration::from_millis(now_ms));
+        path.exists()
     }
 }
 
 impl Drop for Instance {
     fn drop(&mut self) {
-        let _ = self.file.unlock();
-        let _ = fs::remove_file(&self.path);
+        if let Counter::File { path, file } = &self.0 {
+            let _ = file.unlock();
+            let _ = fs::remove_file(path);
+        }
     }
 }
 

@@ -173,7 +173,7 @@ impl LocalLease {
         let run_until = last.filter(|(.., seen_ms)| entry.seen_ms >= *seen_ms);
         let floor_ms =
             run_until.map_or(0, |(at, date_ms, _)| date_ms.saturating_add(millis(now.since(at))));
-        entry.observe(&terms, floor_ms.max(self.date_ms()));
+        entry.observe(&terms, self.date_ms(), floor_ms);
         let date_ms = entry.check(&terms, self.date_ms())?.max(floor_ms);
         *last = Some((now, date_ms, entry.seen_ms));
         let claim = claim(&self.request, entry, &terms, date_ms)?;
@@ -290,7 +290,9 @@ pub(super) fn claim(
             count: request.items[0].count,
             user: request.requester.user.clone(),
             machine: request.requester.machine.clone(),
-            end: entry.end_ms(terms).map(|end| wall(end.max(entry.emergency.end_ms))),
+            end: entry.end_ms(terms).map(|end| {
+                wall(end.max(entry.emergency.end_ms).saturating_sub(entry.lag.latest_ms))
+            }),
             emergency: entry.is_in_emergency(terms, date_ms),
             ..Checkout::default()
         },

@@ -105,7 +105,7 @@ impl Licenses {
         let (now_ms, candidates) =
             (self.store.clock.date_ms(), state.candidates(&request.items[0].product));
         let look = |(index, terms): (usize, Terms)| {
-            state.entries[index].observe(&terms, now_ms);
+            state.entries[index].observe(&terms, now_ms, 0);
             let entry = &state.entries[index];
             claim(request, entry, &terms, entry.check(&terms, now_ms)?)?;
             let counted = Instances::of(path, state, keys, terms.license)?;

@@ -130,9 +130,18 @@ impl Store {
 }
 
 fn describe(path: &Path, state: &State, now_ms: u64, used: impl Fn(&Entry) -> u32) -> Vec<License> {
-    let time = |time_ms| UNIX_EPOCH.checked_add(Duration::from_millis(time_ms));
     let license = |entry: &Entry| {
         let terms = entry.terms().ok()?;
+        let time = |date_ms| {
+            UNIX_EPOCH.checked_add(Duration::from_millis(entry.on_clock(date_ms, now_ms)))
+        };
+        let problem = entry.check(&terms, now_ms).err();
+        // A license that a wrong clock has stopped shows its own dates.
+        let is_wrong = problem.is_some() || entry.is_impossible(now_ms);
+        let limit = |date_ms| match is_wrong {
+            true => UNIX_EPOCH.checked_add(Duration::from_millis(date_ms)),
+            false => time(date_ms),
+        };
         Some(License {
             product: entry.product.clone(),
             license: entry.license.to_string(),
@@ -145,13 +154,13 @@ fn describe(path: &Path, state: &State, now_ms: u64, used: impl Fn(&Entry) -> u3
             emergencies_left: terms.model().emergencies.saturating_sub(entry.emergency.starts),
             seats_used: used(entry),
             units_left: entry.units_left(&terms),
-            end: entry.end_ms(&terms).and_then(time),
-            contact_due: entry.contact_due_ms(&terms).and_then(time),
+            end: entry.end_ms(&terms).and_then(limit),
+            contact_due: entry.contact_due_ms(&terms).and_then(limit),
             trial: terms.model().trial,
             on_drive: state.on_drive,
             tpm: state.tpm,
             file: path.to_owned(),
-            problem: entry.check(&terms, now_ms).err(),
+            problem,
             terms: Some(terms),
             root: state.root.key.digest().to_vec(),
         })
@@ -178,6 +187,7 @@ fn empty_product(license: &License, terms: &Terms) -> Product {
         feature_map: terms.feature.map,
         feature_text: terms.feature.text.clone(),
         trial: license.trial,
+        node_locked: if license.on_drive { "drive" } else { "machine" }.to_owned(),
         emergency_used: license.emergencies_left < terms.model().emergencies,
         revoked: terms.is_revocation(),
         suspended: terms.is_suspension(),

@@ -25,7 +25,7 @@ const ON_DRIVE: &str = ".trine";
 const OWN_DIR: &str = "state";
 /// Files read in one directory. There is one for each vendor and machine.
 const FILES_MAX: usize = 1_000;
-const LOCK_WITHIN: Duration = Duration::from_secs(10);
+pub(super) const LOCK_WITHIN: Duration = Duration::from_secs(10);
 const DRIVES_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Where node-locked licenses are kept.
@@ -145,6 +145,18 @@ impl Store {
         Self { host: Host::new(name, traits), ..self }
     }
 
+    /// The directories of the licenses, without those on drives.
+    #[doc(hidden)]
+    pub fn dirs(&self) -> &[PathBuf] {
+        &self.dirs
+    }
+
+    /// Also finds the licenses in `dir`.
+    pub(crate) fn and_dir(mut self, dir: PathBuf) -> Self {
+        self.dirs.extend((!self.dirs.contains(&dir)).then_some(dir));
+        self
+    }
+
     pub(super) fn is_for(&self, root: &VendorRoot) -> bool {
         self.roots.is_empty() || self.roots.iter().any(|pinned| pinned.key == root.key)
     }
@@ -261,7 +273,11 @@ impl Store {
         // A user who cannot write the shared file has the tight seal only in the copy.
         let is_tight = |state: &State| state.binding() == Tolerance::Tight;
         let copy = copy.filter(|copy| !is_tight(&copy.state) || self.open(path, copy).is_ok());
-        copy.into_iter().for_each(|copy| file.state.merge(copy.state));
+        file.state.load_clocks();
+        if let Some(mut copy) = copy {
+            copy.state.load_clocks();
+            file.state.merge(copy.state);
+        }
         file.state.load_emergencies();
         let mut state = file.state.clone();
         let value = edit(&mut state, &keys)?;
@@ -278,6 +294,7 @@ impl Store {
                 .and_then(|host| host.rebind(&sealed, state.binding()));
             sealed = rebound.map_err(|why| not_opened(path, &why))?.unwrap_or(sealed);
         }
+        state.save_clocks();
         let file = Installation::new(sealed, state, &keys);
         let save_own =
             || trine_os::fs::create_client_dir(&self.own_dir).is_ok() && write(&own, &file).is_ok();

@@ -98,7 +98,7 @@ impl State {
     fn remember(&mut self, request: &source::Charge, remaining: u64, at_ms: u64) {
         if request.is_chosen {
             self.charges.retain(|charge| charge.is_recent(at_ms));
-            // The charges that hold an emergency mode must stay.
+            // The charges that hold an emergency mode or a clock's lag must stay.
             self.charges.sort_by_key(|charge| charge.at_ms == u64::MAX);
             self.charges.drain(..self.charges.len().saturating_sub(CHARGES_MAX - 1));
             let (id, product, units) = (request.id.0, request.product.clone(), request.units);
@@ -120,7 +120,7 @@ impl State {
         let (mut serving, mut causes) = (Vec::new(), Vec::new());
         for (index, terms) in self.candidates(product) {
             let entry = &mut self.entries[index];
-            entry.observe(&terms, now_ms);
+            entry.observe(&terms, now_ms, 0);
             let checked = entry.check(&terms, now_ms).and_then(|date_ms| {
                 let none = || entry.refusal(Reason::NoUnitCounter, "has no units");
                 let left = entry.units_left(&terms).ok_or_else(none)?;

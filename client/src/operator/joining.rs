@@ -7,7 +7,7 @@ use super::Operator;
 use crate::connection::Connection;
 use crate::connection::origin;
 use crate::endpoints::Endpoint;
-use crate::error::CallError;
+use crate::error::{CallError, Reason};
 use crate::join::Code;
 use crate::paging::REPLY_BYTES_MAX;
 
@@ -23,9 +23,9 @@ impl Operator {
         call!(self, service.get_authorities(request))
     }
 
-    /// Uses a code, and returns the new subject. It needs no credential.
-    pub async fn join(&self, request: v2::JoinRequest) -> Result<String, CallError> {
-        Ok(call!(self, service.join(request))?.subject)
+    /// Uses a code. It needs no credential.
+    pub async fn join(&self, request: v2::JoinRequest) -> Result<v2::JoinReply, CallError> {
+        call!(self, service.join(request))
     }
 
     /// Draws a code for these servers. The `digest` of `terms` is ignored.
@@ -78,6 +78,31 @@ impl Operator {
             )?;
         }
         Ok(())
+    }
+
+    /// Lets the removed machines with these ids join again.
+    pub async fn allow_machines(&self, ids: &[String]) -> Result<(), CallError> {
+        for some in ids.chunks(100) {
+            call!(self, service.allow_machines(v2::AllowMachinesRequest { ids: some.to_vec() }))?;
+        }
+        Ok(())
+    }
+
+    /// Open subnets, refused joins, clones and all removed machines. Empty from release 0.1.3.
+    pub async fn admission(&self) -> Result<v2::Admission, CallError> {
+        let (mut removed, mut after) = (Vec::new(), String::new());
+        loop {
+            let mut page =
+                match call!(self, service.get_admission(v2::GetAdmissionRequest { after })) {
+                    Err(error) if error.reason() == Reason::UnknownCall => v2::Admission::default(),
+                    page => page?,
+                };
+            removed.append(&mut page.removed);
+            if page.next.is_empty() {
+                return Ok(v2::Admission { removed, ..page });
+            }
+            after = page.next;
+        }
     }
 }
 

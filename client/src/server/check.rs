@@ -38,8 +38,14 @@ impl Server {
         if !(self.may_hear_of(product).await && self.is_of_vendor(product, patience).await?) {
             return Err(unknown_product(product).into());
         }
+        if !self.core.is_agent() {
+            // Its answer names the cluster, for the fingerprint.
+            self.core.cluster_time(patience).await?;
+        }
         let ask = |connection| async move {
-            let request = wire::v2::AcquireRequest::from(request.clone());
+            let mut request = request.clone();
+            self.core.set_fingerprint(&mut request.requester);
+            let request = wire::v2::AcquireRequest::from(request);
             SourcesClient::with_origin(connection, origin()).check_acquire(request).await
         };
         match self.core.call(patience, ask).await {

@@ -1,27 +1,30 @@
 //! The servers behind an agent, for a program that pins its vendor.
 //!
 //! Such a program verifies each grant itself, so the agent cannot choose a server for it. The
-//! program treats each of the agent's servers as a source of its own.
+//! program treats each of the agent's servers as a source of its own. It opens the agent's node-locked
+//! licenses itself, because only their seal shows that they are on its machine.
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use wire::v2::sources_client::SourcesClient;
-use wire::v2::{ListServersRequest, Product};
+use wire::v2::{ListServersReply, ListServersRequest, Product};
 
 use super::Sources;
 use crate::connection::origin;
 use crate::core::Core;
 use crate::error::CallError;
+use crate::local::Store;
 use crate::options::Options;
 use crate::patience::Patience;
 
-/// Further servers of an agent are ignored.
+/// Further servers and directories of an agent are ignored.
 const SERVERS_MAX: usize = 64;
 
 pub(crate) struct BehindAgent {
     /// The options of the first server, which may be an agent.
     options: Options,
-    /// Holds `None` if that is no agent, or an agent of one server.
+    /// Holds `None` if that is no agent, or an agent with no further source.
     sources: OnceLock<Option<Arc<Sources>>>,
 }
 
@@ -79,10 +82,10 @@ impl Sources {
     }
 
     /// `None` if there is no answer.
-    async fn list_servers(&self) -> Option<Vec<String>> {
+    async fn list_servers(&self) -> Option<ListServersReply> {
         let core = &self.core;
         if !core.has_server {
-            return Some(Vec::new());
+            return Some(ListServersReply::default());
         }
         let ask = |connection| async move {
             let mut client = SourcesClient::with_origin(connection, origin());
@@ -91,20 +94,28 @@ impl Sources {
         };
         let patience = Patience::until(core.now() + core.patience.min(core.answer_within));
         match core.call(patience.once(), ask).await {
-            Ok(reply) => Some(reply.names),
+            Ok(reply) => Some(reply),
             Err(error) if error.reason().is_outage() => None,
-            Err(_) => Some(Vec::new()),
+            Err(_) => Some(ListServersReply::default()),
         }
     }
 
-    fn with_servers(&self, agent: &BehindAgent, servers: &[String]) -> Option<Arc<Self>> {
-        if servers.is_empty() {
+    fn with_servers(&self, agent: &BehindAgent, listed: &ListServersReply) -> Option<Arc<Self>> {
+        let is_new =
+            |dir: &PathBuf| self.local.as_ref().is_none_or(|own| !own.dirs().contains(dir));
+        let dirs = listed.local_dirs.iter().take(SERVERS_MAX).map(PathBuf::from);
+        let dirs: Vec<_> =
+            dirs.filter(|it| it.is_absolute() && is_new(it) && it.read_dir().is_ok()).collect();
+        if listed.names.is_empty() && dirs.is_empty() {
             return None;
         }
-        let behind = servers.iter().take(SERVERS_MAX).map(|name| agent.core_of(name));
-        let cores = behind.chain(self.cores[1..].iter().cloned().map(Some));
-        let cores = cores.collect::<Option<_>>()?;
-        let sources = Self::new(cores, self.local.clone(), agent.options.borrowed.clone());
+        let behind = listed.names.iter().take(SERVERS_MAX).map(|name| agent.core_of(name));
+        let others = self.cores.iter().skip(usize::from(!listed.names.is_empty()));
+        let cores = behind.chain(others.cloned().map(Some)).collect::<Option<_>>()?;
+        let first = || Some(Store::at(dirs.first()?).clock(Arc::clone(&self.core.clock)));
+        let local = self.local.clone().or_else(first);
+        let local = local.map(|store| dirs.into_iter().fold(store, Store::and_dir));
+        let sources = Self::new(cores, local, agent.options.borrowed.clone());
         sources.deliver_releases();
         Some(Arc::new(sources))
     }

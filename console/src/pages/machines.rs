@@ -7,7 +7,7 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Redirect;
 use web::{Form, Page, Problem, Visitor};
-use wire::v2::{AddJoinCodeRequest, JoinCode, Machine};
+use wire::v2::{AddJoinCodeRequest, Admission, JoinCode, Machine};
 
 use super::credentials::Which;
 use super::search::{Found, Search};
@@ -22,6 +22,7 @@ const PATH: &str = "/machines";
 struct Machines<'a> {
     visitor: Visitor,
     codes: Vec<JoinCode>,
+    admission: Admission,
     found: Found<'a, Machine>,
     now_ms: i64,
 }
@@ -39,10 +40,12 @@ pub(super) async fn show(
     Query(search): Query<Search>,
 ) -> Result<Page, Problem> {
     let operator = app.connection.operator();
-    let listed = tokio::try_join!(operator.join_codes(), operator.machines(""));
-    let (codes, machines) = listed.map_err(|error| problem(app.connection.unread(&error)))?;
+    let listed =
+        tokio::try_join!(operator.join_codes(), operator.machines(""), operator.admission());
+    let (codes, machines, admission) =
+        listed.map_err(|error| problem(app.connection.unread(&error)))?;
     let found = search.apply(&machines, |it| [&*it.name, &*it.user, &*it.subject, &*it.address]);
-    Ok(Page::new("Machines", &Machines { visitor, codes, found, now_ms: app.now_ms() })
+    Ok(Page::new("Machines", &Machines { visitor, codes, admission, found, now_ms: app.now_ms() })
         .section(PATH))
 }
 
@@ -109,7 +112,8 @@ pub(super) async fn confirm_removal(
         action: "Remove machine",
         facts: vec![("Machine", find(&app, &id).await?.name), ("Credential", id)],
         consequence: "Its programs lose their seats. A borrowed seat lasts until its period ends. \
-                      The machine can join again only with a valid code.",
+                      Machines with a copy of its credential must join again. From feature level 5, \
+                      this one can join again only after you allow it.",
         back: PATH,
     };
     Ok(confirm.page())
@@ -125,6 +129,17 @@ pub(super) async fn remove(
         .await
         .map_err(problem)?;
     Ok(visitor.done(PATH, notice))
+}
+
+pub(super) async fn allow(
+    State(app): State<Arc<App>>,
+    Extension(visitor): Extension<Visitor>,
+    Query(Which { id }): Query<Which>,
+) -> Result<Redirect, Problem> {
+    app.change(&visitor, |it| async move { it.allow_machines(&[id]).await })
+        .await
+        .map_err(problem)?;
+    Ok(visitor.done(PATH, "The machine may join again.".to_owned()))
 }
 
 async fn find(app: &App, subject: &str) -> Result<Machine, Problem> {

@@ -28,3 +28,14 @@ def test_a_machine_is_invited_listed_and_removed(tab, cluster):
     expect(tab.locator("#codes")).to_contain_text("No join code")
     expect(tab.locator("#machines")).to_contain_text("No machine has joined")
     eventually(lambda: cluster.run("products", env=env, code=None).returncode == 5)
+
+    code = cluster.json("machine", "invite", "lab")["code"]
+    cluster.run("join", code, env=env, code=3)
+    (cluster.home / "open.toml").write_text('anonymous_subnets = ["10.1.0.0/16"]\n')
+    cluster.run("policy", "apply", cluster.home / "open.toml", "--yes")
+    tab.reload()
+    expect(tab.locator("#subnets")).to_contain_text("10.1.0.0/16")
+    expect(tab.locator("#refused")).to_contain_text("the machine was removed")
+    assert not accessibility_faults(tab)
+    press(tab, f"Allow {MARKUP}")
+    cluster.run("join", code, env=env)

@@ -267,8 +267,13 @@ pub(crate) fn translate(
 
 /// The options of a client of `target`. Reads its credentials.
 pub fn options(target: &Target) -> Result<Options, Failure> {
-    if target.is_sign_in() {
-        let options = Options::from_vars_with(|name| environment(name)?.into_string().ok(), None);
+    let var = |name: &str| environment(name)?.into_string().ok();
+    if target.is_joined() {
+        // `TRINE_HOST` is no agent here, even on loopback.
+        let options = Options::without_server().with_other_servers(var);
+        return options.with_settings(var).map_err(Failure::usage);
+    } else if target.is_sign_in() {
+        let options = Options::from_vars_with(var, None);
         return Ok(options.map_err(Failure::usage)?.borrowed_seats(None));
     }
     let text = |path: &std::path::Path| path.to_string_lossy().into_owned();

@@ -143,7 +143,8 @@ impl Target {
         let mut context = read_context(global, environment)?;
         let named =
             global.host.is_some() || SERVERS.into_iter().any(|name| environment(name).is_some());
-        if !named && let Some(target) = sign_in::find(global, &context, purpose, environment) {
+        let is_own = !named || (global.host.is_none() && sign_in::may_name_joined(environment));
+        if is_own && let Some(target) = sign_in::find(global, &context, purpose, environment) {
             return Ok(target);
         }
         if let Some(agent) = agent::find(global, &context, purpose, environment)? {

@@ -4,6 +4,7 @@
 #[doc(hidden)]
 pub mod backups;
 pub mod before_restore;
+mod clones;
 #[doc(hidden)]
 pub mod credentials;
 pub mod diagnose;

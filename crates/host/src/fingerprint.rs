@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use license::container::Container;
-use license::hostseal::{SealRefusal, SealedContainer};
+use license::hostseal::{self, SealRefusal, SealedContainer};
 use license::local::MachineId;
 use license::product::ActId;
 use license::rand_core::UnwrapErr;
@@ -14,6 +14,8 @@ use rand::rngs::SysRng;
 use crate::system;
 use crate::tpm::{self, OpenError, TpmError, TpmKey};
 use crate::value::SHARED;
+
+const PROCESSOR: &str = "processor id";
 
 /// Why a container is not created or opened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -109,6 +111,10 @@ impl Fingerprint {
         Self { traits, shown: Traits::all(shown), is_drive }
     }
 
+    pub(crate) fn into_traits(self) -> Traits {
+        self.traits
+    }
+
     /// Makes a container and its sealed file, which will be kept in `dir`. A machine's is also
     /// bound to its TPM, unless that would lock out some users of `dir`.
     ///
@@ -145,15 +151,23 @@ impl Fingerprint {
     pub fn open(&self, file: &[u8]) -> Result<Opened, HostError> {
         let sealed =
             SealedContainer::decode(file).map_err(|error| HostError::Damaged(error.to_string()))?;
-        let (opened, tpm) = tpm::open(&sealed, &self.shown).map_err(|error| self.explain(error))?;
+        let (opened, tpm) = self.unseal(&sealed)?;
         // The threshold and the TPM binding stay. Hardware that is only missing may return.
         let needs @ (binding, threshold) = sealed.threshold();
-        let traits = self.traits.counted(&opened.new);
-        let has_new = traits.iter().any(|it| opened.new.iter().any(|new| new == it.label()));
-        let reseals = has_new
+        let is_new = |it: &Trait| opened.new.iter().any(|new| new == it.label());
+        // A tight seal follows only a processor id, and the machine id that it stands in for.
+        let follows = |it: &&Trait| {
+            binding != Tolerance::Tight
+                || !is_new(it)
+                || is_processor(it)
+                || it.kind() == TraitKind::MachineId
+        };
+        let traits =
+            Traits::all(self.traits.iter().filter(follows).cloned().collect()).counted(&opened.new);
+        let strength = if binding == Tolerance::Tight { binding } else { Tolerance::Medium };
+        let reseals = traits.iter().any(is_new)
             && !self.is_drive
-            && binding != Tolerance::Tight
-            && self.threshold() >= threshold;
+            && self::threshold(strength, &traits) >= threshold;
         let resealed = reseals.then(|| seal(&opened.container, &traits, needs, tpm)).flatten();
         Ok(Opened { container: opened.container, resealed, tpm: tpm.is_some() })
     }
@@ -169,11 +183,11 @@ impl Fingerprint {
         if self.is_drive || sealed.threshold().0 == binding {
             return Ok(None);
         }
-        let (opened, tpm) = tpm::open(&sealed, &self.shown).map_err(|error| self.explain(error))?;
+        let (opened, tpm) = self.unseal(&sealed)?;
         let counts = |it: &&Trait| binding != Tolerance::Tight || it.kind() != TraitKind::Network;
         let traits =
             Traits::all(self.traits.iter().filter(counts).cloned().collect()).counted(&opened.new);
-        let threshold = binding.local_threshold(traits.iter().map(Trait::kind));
+        let threshold = threshold(binding, &traits);
         Ok(seal(&opened.container, &traits, (binding, threshold), tpm))
     }
 
@@ -186,7 +200,29 @@ impl Fingerprint {
     }
 
     fn threshold(&self) -> u16 {
-        traits::local_threshold(self.traits.iter().map(Trait::kind))
+        threshold(Tolerance::Medium, &self.traits)
+    }
+
+    /// Releases before 0.1.4 must open the same file without the processor id, so the seal cannot
+    /// require it. This checks it.
+    fn unseal(
+        &self,
+        sealed: &SealedContainer,
+    ) -> Result<(hostseal::Opened, Option<TpmKey>), HostError> {
+        let (opened, tpm) = tpm::open(sealed, &self.shown).map_err(|error| self.explain(error))?;
+        let is_gone = |label: &str| opened.gone.iter().any(|gone| gone == label);
+        let is_other_board = is_gone(PROCESSOR) && self.traits.iter().any(is_processor);
+        let is_kept_disk = |it: &Trait| {
+            it.kind() == TraitKind::Disk && !opened.new.iter().any(|new| new == it.label())
+        };
+        let is_refused = match sealed.threshold().0 {
+            // The processor id's weight must not make up for a disk.
+            Tolerance::Tight if sealed.traits().any(|(label, _)| label == PROCESSOR) => {
+                is_other_board || opened.gone.iter().any(|gone| gone.starts_with("disk "))
+            }
+            _ => is_other_board && !self.traits.iter().any(is_kept_disk),
+        };
+        if is_refused { Err(self.other_host(opened.gone)) } else { Ok((opened, tpm)) }
     }
 
     fn explain(&self, error: OpenError) -> HostError {
@@ -195,17 +231,38 @@ impl Fingerprint {
                 "{error}; if the TPM is gone for good, delete the file and activate again"
             )),
             OpenError::Seal(SealRefusal::Damaged) => HostError::Damaged(error.to_string()),
-            OpenError::Seal(SealRefusal::OtherHost(other)) => {
-                HostError::OtherHost(if self.is_drive {
-                    format!("it is bound to another drive (the {} differs)", other.gone.join(", "))
-                } else {
-                    format!(
-                        "it is bound to another machine (different here: {})",
-                        other.gone.join(", ")
-                    )
-                })
-            }
+            OpenError::Seal(SealRefusal::OtherHost(other)) => self.other_host(other.gone),
         }
+    }
+
+    fn other_host(&self, mut gone: Vec<String>) -> HostError {
+        gone.dedup();
+        let gone = gone.join(", ");
+        HostError::OtherHost(match self.is_drive {
+            true => format!("it is bound to another drive (the {gone} differs)"),
+            false => format!("it is bound to another machine (different here: {gone})"),
+        })
+    }
+}
+
+/// Two board traits, which weigh as much as a machine id and so can stand in for it. `None` if many
+/// boards have this id.
+#[cfg(any(test, not(any(windows, target_os = "macos"))))]
+pub(crate) fn processor_traits(id: &[u8]) -> Option<Vec<Trait>> {
+    let part = |suffix: &[u8]| Trait::new(TraitKind::Board, PROCESSOR, [id, suffix].concat());
+    (!is_shared(&part(b""))).then(|| vec![part(b" 1"), part(b" 2")])
+}
+
+pub(crate) fn is_processor(shown: &Trait) -> bool {
+    shown.label() == PROCESSOR
+}
+
+/// The weight that opens a seal. A processor id adds to it only if there is nothing else.
+fn threshold(binding: Tolerance, traits: &Traits) -> u16 {
+    let others = traits.iter().filter(|it| !is_processor(it));
+    match binding.local_threshold(others.map(Trait::kind)) {
+        0 => binding.local_threshold(traits.iter().map(Trait::kind)),
+        threshold => threshold,
     }
 }
 
@@ -288,6 +345,38 @@ mod tests {
             let earlier = Fingerprint { shown: traits.clone(), traits, is_drive: one.is_drive };
             one.open(&sealed_to(&earlier)).unwrap();
         }
+    }
+
+    fn board(id: &str, processor: Option<&str>, disk: Option<&str>) -> Fingerprint {
+        let processor = processor.and_then(|it| processor_traits(it.as_bytes()));
+        let others = machine(id, disk, None).into_traits();
+        Fingerprint::of_traits(
+            others.iter().cloned().chain(processor.into_iter().flatten()).collect(),
+        )
+    }
+
+    #[test]
+    fn a_processor_id_tells_boards_apart_and_outlasts_the_machine_id() {
+        for (binding, disk) in
+            Tolerance::ALL.into_iter().flat_map(|it| [(it, None), (it, Some("d1"))])
+        {
+            let (earlier_release, own) = (board("m1", None, disk), board("m1", Some("p1"), disk));
+            let file = sealed_to(&earlier_release);
+            let file = earlier_release.rebind(&file, binding).unwrap().unwrap_or(file);
+            let file = own.open(&file).unwrap().resealed.unwrap();
+            earlier_release.open(&file).unwrap();
+            let refused = board("m1", Some("p2"), disk.map(|_| "d2")).open(&file).unwrap_err();
+            assert!(refused.to_string().contains("processor id"), "{refused}");
+            let updated = board("m2", Some("p1"), disk).open(&file).unwrap().resealed.unwrap();
+            board("m2", None, disk).open(&updated).unwrap();
+            if disk.is_some() {
+                for changed in [board("m1", Some("p2"), disk), board("m1", Some("p1"), Some("d2"))]
+                {
+                    assert_eq!(changed.open(&file).is_ok(), binding != Tolerance::Tight);
+                }
+            }
+        }
+        assert_eq!(processor_traits(b"c3d9b8674f4b94f6"), None);
     }
 
     #[test]

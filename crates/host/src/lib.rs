@@ -2,6 +2,7 @@
 //!
 //! Nothing here needs root, runs a program or writes a file.
 
+mod claim;
 mod fingerprint;
 #[cfg(any(windows, test))]
 mod smbios;
@@ -13,6 +14,8 @@ mod system;
 pub mod tpm;
 mod value;
 
+#[doc(hidden)]
+pub use claim::claim;
 pub use fingerprint::{Fingerprint, HostError, Opened};
 pub use system::drives;
 

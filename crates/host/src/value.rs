@@ -17,9 +17,13 @@ const PLACEHOLDERS: [&str; 9] = [
 ];
 
 /// Values that look like identifiers, but that many devices share: serial numbers of USB
-/// enclosures, and SMBIOS system ids in the table's byte order. They identify nothing new, but
-/// containers of release 0.1.2 may be sealed to them.
-pub(crate) const SHARED: [&str; 11] = [
+/// enclosures, SMBIOS system ids in the table's byte order, and placeholders of boards. They identify
+/// nothing new, but containers of earlier releases may be sealed to them.
+pub(crate) const SHARED: [&str; 15] = [
+    "n/a",
+    "base board serial number",
+    "type2 - board serial number",
+    "c3d9b8674f4b94f6",
     "0123456789ab",
     "0123456789abcde",
     "0123456789abcdef",

@@ -46,6 +46,7 @@ impl Ledger {
         let removed = self.state.tagged.removed.len() + licenses.len() as u64;
         check_table("removed licenses", removed, REMOVED_LICENSES_MAX)?;
         self.set_tokens(account, (None, None), &[], by, entry)?;
+        self.forget_machines_of(account);
         // Waiters are refused now; without a license, they would wait for one.
         self.hand_on(entry);
         licenses.into_iter().try_for_each(|license| {

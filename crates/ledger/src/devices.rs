@@ -124,7 +124,7 @@ impl Ledger {
         for (license, left) in balances {
             let batch: Vec<_> = new.drain(..new.len().min(left as usize)).collect();
             if !batch.is_empty() {
-                self.note_use(license, &Requester::default(), entry);
+                self.note_use(license, &Requester::default(), None, entry);
                 self.append_devices(license, &batch, Run::Unsigned { count: batch.len() as u16 });
             }
         }

@@ -205,9 +205,9 @@ impl Ledger {
             Command::RemoveLicense(body) => return done(self.remove_license(body, entry)),
             Command::PolicyPart(body) => return done(self.stage_policy(body)),
             Command::ApplyPolicy(body) => return done(self.apply_policy(body, entry)),
-            Command::Consume(body) => return done(self.consume(body, None, entry)),
+            Command::Consume(body) => return done(self.consume(body, None, None, entry)),
             Command::ConsumeFor(body, project) => {
-                return done(self.consume(body, Some(project), entry));
+                return done(self.consume(body, Some(project), None, entry));
             }
             Command::Access(body) => return done(self.change_access(body, entry)),
             Command::StartEmergency(body) => return done(self.start_emergency(body, entry)),
@@ -315,6 +315,7 @@ impl Ledger {
         let tagged = &self.state.tagged;
         let with_options =
             tagged.checkouts.iter().map(|(id, _)| id).chain(tagged.priced.iter().map(|(id, _)| id));
+        let with_options = with_options.chain(tagged.counted.iter().map(|(id, _)| id));
         let mut with_rows = with_options.chain(tagged.accounting.iter().map(|(id, _)| id));
         let mut with_features = tagged.needed_features.iter();
         if with_rows.any(|id| self.state.demand(*id).is_none())

@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 pub use license::build::Level;
 use license::product::NodeId;
 
-use crate::command::{AccessChange, Batch, Command, RaiseLevel, Refusal};
+use crate::command::{Batch, Command, RaiseLevel, Refusal};
 use crate::ledger::{Entry, Ledger};
 use crate::policy::PolicyRefusal;
 use crate::usage::Fact;
@@ -41,7 +41,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::FIVE,
-        "a grant freeze that fits the site's leases and can be ended, seats for running programs during that freeze, maintenance windows that notice a restart, and idle time that counts as linger time",
+        "a grant freeze that fits the site's leases and can be ended, seats for running programs during that freeze, maintenance windows that notice a restart, idle time that counts as linger time, machines that are recognized by their hardware, removed machines that stay removed, and returning a borrow under a new credential",
     ),
 ];
 
@@ -87,11 +87,10 @@ impl Command {
             | Self::SignNodeTerm(_)
             | Self::RenewIdle(_)
             | Self::Account(_) => Level::THREE,
-            Self::Access(change) if matches!(**change, AccessChange::EndFreeze) => Level::FIVE,
+            Self::Access(change) => change.level(),
             Self::RecordPortal(_)
             | Self::SetMaintenance(_)
             | Self::RenewLonger(_)
-            | Self::Access(_)
             | Self::ConsumeFor(..) => Level::FOUR,
             Self::Unlock(_)
             | Self::RotateRoot(_)

@@ -17,6 +17,7 @@ mod ledger;
 pub mod level;
 mod licenses;
 pub mod limits;
+mod machines;
 pub mod name;
 pub mod policy;
 mod query;

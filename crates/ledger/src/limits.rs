@@ -229,6 +229,10 @@ pub const MINIMUM_TTL_MILLIS_MAX: u64 = 60 * 60 * 1_000;
 pub(crate) const JOIN_CODES_MAX: u64 = 10_000;
 /// Joined machines.
 pub(crate) const MACHINES_MAX: u64 = 250_000;
+/// Machines that are recognized by their traits, in all. Further ones are counted by name.
+pub(crate) const KNOWN_MACHINES_MAX: u64 = 250_000;
+/// The same outside accounts, and in one account.
+pub(crate) const SCOPE_MACHINES_MAX: (u64, u64) = (100_000, 2_000);
 /// A joined machine's credential ends when it has not been used for so long.
 pub(crate) const MACHINE_UNUSED_MILLIS: u64 = 400 * 86_400_000;
 /// Subjects whose certificates are revoked by name.

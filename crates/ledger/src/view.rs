@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub use crate::accounts::query::{AccountLicense, AccountView};
 use crate::command::{ShareState, Token};
+#[doc(hidden)]
+pub use crate::machines::counted::CONTAINERS;
 use crate::name::{HolderName, Subject};
 pub use crate::query::leases::{
     Filter, Flags, HolderView, LeaseDetails, NameFilter, Paged, QueuedView,

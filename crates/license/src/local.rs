@@ -5,6 +5,7 @@
 //! [`Answer`]. Packages, proofs and content keys have the formats of a cluster's.
 
 mod answer;
+mod claim;
 mod machine;
 
 use std::fmt;
@@ -13,6 +14,8 @@ use sha2::{Digest, Sha256};
 use zeroize::Zeroizing;
 
 pub use self::answer::{ANSWER_BYTES_MAX, Answer, CONFIRMATION_MAGIC, Confirmation};
+#[doc(hidden)]
+pub use self::claim::MachineClaim;
 pub use self::machine::{LICENSES_MAX, LicenseState, Machine, MachineId};
 use crate::container::Container;
 use crate::content::{self, ContentKey};

@@ -286,7 +286,7 @@ impl HoldersQuery {
         let requester = v2::Requester {
             user: label("user", self.user)?.unwrap_or_default(),
             machine: label("machine", self.machine)?.unwrap_or_default(),
-            user_verified: false,
+            ..v2::Requester::default()
         };
         Ok(v2::HoldersRequest { product: product("product", name)?, requester: Some(requester) })
     }

@@ -56,6 +56,11 @@ pub const DELAY_HEADER: &str = "trine-delay-ms";
 #[doc(hidden)]
 pub const SERVER_HEADER: &str = "trine-server";
 
+/// The response metadata of `Clock` and `Session` that has the cluster's id, a space and its feature
+/// level. Callers hash their machine's traits with that id.
+#[doc(hidden)]
+pub const CLUSTER_HEADER: &str = "trine-cluster";
+
 /// How long a node may delay a renewal that is marked as `background`.
 #[doc(hidden)]
 pub const BACKGROUND_DELAY_MAX: std::time::Duration = std::time::Duration::from_millis(500);

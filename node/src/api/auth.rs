@@ -32,7 +32,7 @@ use crate::base::telemetry::Metrics;
 use crate::base::throttle::Throttle;
 use crate::net::http::Admission;
 use crate::net::identity::{
-    Caller, NoCaller, Peer, Role, application, bearer_token, caller_of, token_digest,
+    Caller, FromProxy, NoCaller, Peer, Role, application, bearer_token, caller_of, token_digest,
 };
 
 /// A call whose answer has not begun by then is ended. The longest that is meant to be so long
@@ -269,6 +269,9 @@ impl Gate {
         let peer = request.extensions.get::<Peer>().filter(|peer| peer.identity.is_none());
         if let Some(peer) = peer.filter(|_| token.starts_with(wire::ANONYMOUS_PREFIX)) {
             self.require_open_to(peer.address)?;
+            if request.extensions.get::<FromProxy>().is_some() {
+                return Err(error::proxy_not_admitted(peer.address));
+            }
             let subject =
                 application(&format!("anonymous/{}", hex::encode(&token_digest(token)[..12])));
             let subject = subject.map_err(|why| error::invalid_name(&why))?;

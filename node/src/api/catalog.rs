@@ -163,5 +163,6 @@ fn message(name: &ProductName, product: ProductView) -> v2::Product {
         emergency_used: licenses()
             .any(|license| license.emergencies_left < license.model.emergencies),
         usage_period_ms: periods.into_iter().flatten().max(),
+        node_locked: String::new(),
     }
 }

@@ -25,7 +25,7 @@ const PERSON_BYTES_MAX: usize = 128;
 /// request or reply that are recorded, by their JSON names. Never list a secret.
 const CHANGES: &[(&str, &str, &[&str])] = &[
     ("Init", "form-cluster", &[]),
-    ("Upgrade", "raise-level", &["level"]),
+    ("Upgrade", "raise-level", &["level", "target"]),
     ("FinishRestore", "restore", &[]),
     ("EndFreeze", "end-freeze", &["leftMs"]),
     ("TransferLeader", "request-leader-transfer", &["to"]),
@@ -50,6 +50,7 @@ const CHANGES: &[(&str, &str, &[&str])] = &[
     ("AddJoinCode", "add-join-code", &["name", "uses", "subnets"]),
     ("EndJoinCodes", "end-join-codes", &["name"]),
     ("RemoveMachines", "remove-machines", &["subjects"]),
+    ("AllowMachines", "allow-machines", &["ids"]),
     ("RevokeName", "revoke-name", &["subject"]),
     ("CarryOverUse", "carry-over-use", &["account", "license"]),
     ("RemoveAccount", "remove-account", &["account"]),

@@ -392,6 +392,14 @@ pub(super) fn not_admitted(address: std::net::IpAddr) -> No {
     No::new((Code::Unauthenticated, "NO_IDENTITY"), message, NOT_DONE, [])
 }
 
+/// A caller without a credential, whose address is a trusted proxy's.
+pub(super) fn proxy_not_admitted(address: std::net::IpAddr) -> No {
+    let message = format!(
+        "this server needs a credential from {address}, which it trusts as a proxy; ask the license administrator for a join code, or to have the proxy send a PROXY header with your address"
+    );
+    No::new((Code::Unauthenticated, "NO_IDENTITY"), message, NOT_DONE, [])
+}
+
 /// A caller without a credential, beyond its calls.
 pub(super) fn needs_credential(call: &str) -> No {
     let message =

@@ -157,7 +157,7 @@ pub(super) fn problem(status: Status) -> Problem {
 
 fn requester(user: Option<&str>, machine: Option<&str>) -> v2::Requester {
     let [user, machine] = [user, machine].map(|name| name.unwrap_or_default().to_owned());
-    v2::Requester { user, machine, user_verified: false }
+    v2::Requester { user, machine, ..v2::Requester::default() }
 }
 
 fn time_left(decided: Option<v1::Envelope>, deadline_ms: u64) -> Duration {

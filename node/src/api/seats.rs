@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use ledger::Ledger;
 use ledger::command::{
-    Command, ExtendBorrow, LeaseId, LogId, Outcome, RenewIdle, Reply, Token, Unlock,
+    AccessChange, Command, ExtendBorrow, LeaseId, LogId, Outcome, RenewIdle, Reply, Token, Unlock,
 };
 use ledger::level::Level;
 use ledger::time::Ttl;
+use license::local::MachineClaim;
 use tonic::Status;
 use wire::{v1, v2};
 
@@ -101,9 +102,15 @@ impl Seats {
         request: v2::ConsumeRequest,
     ) -> Result<v2::ConsumeReply, Status> {
         let project = self.valid(super::origin::name("project", &request.project))?;
+        let claim = request.requester.as_ref().and_then(|it| MachineClaim::decode(&it.fingerprint));
         let consume = self.valid(request::consume(&origin, request))?;
-        let id = consume.id;
+        let counts =
+            |it: &Ledger| it.counts_machines(&consume.subject, [&consume.product].into_iter());
+        let (id, claim) = (consume.id, claim.filter(|_| self.service.peek(counts)));
         let command = match project.filter(|_| self.service.peek(Ledger::level) >= Level::FOUR) {
+            project if let Some(claim) = claim => {
+                Command::Access(AccessChange::Consume(consume, project, claim).into())
+            }
             Some(project) => Command::ConsumeFor(consume, project),
             None => Command::Consume(consume),
         };

@@ -21,8 +21,9 @@ impl v2::sources_server::Sources for Catalog {
         // Parsing needs an id and a lock for each product.
         asked.set_leases(1..);
         asked.items.iter_mut().for_each(|item| item.release_lock = vec![0; 32]);
-        let parsed = request::acquire(&origin, asked).map_err(|no| self.answers.tell(no))?;
+        let mut parsed = request::acquire(&origin, asked).map_err(|no| self.answers.tell(no))?;
         let check = |ledger: &Ledger| {
+            request::drop_unused_traits(ledger, &parsed.acquire, &mut parsed.options);
             ledger.would_grant(&parsed.acquire, &parsed.options).map_err(|refusal| {
                 let asker = (&origin.caller, &parsed.requester);
                 let held_by = holders::short_of(&refusal)

@@ -282,6 +282,11 @@ impl Network {
             && self.first_bits(address) == self.first_bits(self.address)
     }
 
+    /// Whether it has one address.
+    pub(crate) fn is_host(&self) -> bool {
+        u32::from(self.prefix) == bits(self.address).1
+    }
+
     fn first_bits(&self, address: IpAddr) -> Option<u128> {
         let (bits, width) = bits(address);
         let behind = width.checked_sub(u32::from(self.prefix))?;

@@ -201,6 +201,7 @@ async fn serve_connection<S>(
 ) where
     S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
 {
+    let from_proxy = connection.from_proxy;
     let (stream, peer, mut slot) = connection.into_parts();
     let address = peer.address;
     let is_of_gone = slot.as_ref().is_some_and(Slot::is_of_gone);
@@ -219,6 +220,9 @@ async fn serve_connection<S>(
     let stream = TokioIo::new(Counted::new(stream, read.clone()));
     let service = hyper::service::service_fn(move |mut request: Request<_>| {
         request.extensions_mut().insert(peer.clone());
+        if let Some(from_proxy) = from_proxy {
+            request.extensions_mut().insert(from_proxy);
+        }
         request.extensions_mut().insert(admission.clone());
         request.extensions_mut().insert(lasting.clone());
         let (answering, answered) = (routes.clone().oneshot(request), answered.clone());

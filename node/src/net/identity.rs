@@ -23,6 +23,11 @@ pub struct Peer {
     pub certificate: Option<Fingerprint>,
 }
 
+/// In the extensions of a request whose address may be a trusted proxy's own, and so says nothing
+/// about the caller.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct FromProxy;
+
 /// Who makes one call, and what it may do. In the extensions of every request
 /// that passed the gate.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,7 +27,7 @@ pub use tls::{Door, TlsIncoming};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 
-use crate::net::identity::Peer;
+use crate::net::identity::{FromProxy, Peer};
 
 /// A source of connections.
 pub trait Incoming: Send {
@@ -60,6 +60,7 @@ pub struct Connection<S> {
     pub stream: S,
     /// Its other end.
     pub peer: Peer,
+    pub(crate) from_proxy: Option<FromProxy>,
     /// Its place under the limits, given back when it is dropped.
     slot: Option<Slot>,
 }
@@ -67,16 +68,21 @@ pub struct Connection<S> {
 impl<S> Connection<S> {
     /// A connection that no limit counts, as the simulator hands them in.
     pub fn new(stream: S, peer: Peer) -> Self {
-        Self { stream, peer, slot: None }
+        Self { stream, peer, from_proxy: None, slot: None }
     }
 
     fn counted(stream: S, peer: Peer, slot: Slot) -> Self {
-        Self { stream, peer, slot: Some(slot) }
+        Self { stream, peer, from_proxy: None, slot: Some(slot) }
     }
 
     /// The same connection over a wrapper of its stream.
     pub(crate) fn map<T>(self, wrap: impl FnOnce(S) -> T) -> Connection<T> {
-        Connection { stream: wrap(self.stream), peer: self.peer, slot: self.slot }
+        Connection {
+            stream: wrap(self.stream),
+            peer: self.peer,
+            from_proxy: self.from_proxy,
+            slot: self.slot,
+        }
     }
 
     /// The parts: stream, other end, and what to keep until the stream ends.

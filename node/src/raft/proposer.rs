@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::command::{AcquireOption, Batch, Command, Reply, Restore};
+use ledger::command::{AccessChange, AcquireOption, Batch, Command, Reply, Restore};
 use ledger::time::{ClusterTime, Stamp};
 use license::product::NodeId;
 use openraft::async_runtime::WatchReceiver as _;
@@ -482,6 +482,7 @@ fn is_for_a_seat(ledger: &Ledger, command: &Command) -> bool {
         Command::AcquireWith(body) => !ledger.is_waiting(body.acquire.lease),
         Command::Renew(_) | Command::RenewIdle(_) | Command::RenewLonger(_) => true,
         Command::ExtendBorrow(_) | Command::Consume(_) | Command::ConsumeFor(..) => true,
+        Command::Access(change) => matches!(**change, AccessChange::Consume(..)),
         Command::Device(command) => command.spends(),
         _ => false,
     }

@@ -142,8 +142,8 @@ async fn viewers_and_backup_credentials_make_exactly_these_calls() {
         ListLicenses UsagePages ListTokens ListRevoked ListTrust ListValidity ListLicenseRoots \
         ListHolders ListWaiters ListTerms ListNamedUsers ListChanges GetPolicy ListReservations \
         ListDeviceQuotas ListBalancers GetLastBackup ListAccounts GetAccount \
-        ListRevokedNames ListJoinCodes ListMachines products holders license-usage product-usage \
-        seat-usage";
+        ListRevokedNames ListJoinCodes ListMachines GetAdmission products holders license-usage \
+        product-usage seat-usage";
     let backup = "Clock GetRenewal Backup UsagePages Status NodeStatus GetRecovery RecordBackup \
         GetLastBackup";
     let routes =

@@ -91,6 +91,23 @@ impl Tx {
         self.first(&sql, json!([digest])).await
     }
 
+    /// The signed-in device with this key. A clone has the key too, and is another device.
+    pub(super) async fn device_with_key(
+        &mut self,
+        digest: &str,
+        machine: Option<&MachineId>,
+    ) -> Result<Option<Device>> {
+        let sql =
+            format!("{DEVICES} WHERE t.key_digest = $1 AND t.removed_at IS NULL ORDER BY t.id");
+        let is_clone = |it: &Device| {
+            it.machine
+                .as_ref()
+                .zip(machine)
+                .is_some_and(|(known, now)| known.is_other_hardware(now))
+        };
+        Ok(self.all::<Device>(&sql, json!([digest])).await?.into_iter().find(|it| !is_clone(it)))
+    }
+
     /// The ids of the devices that may use a ticket while it is valid, in the order they got it.
     /// Superseded ones come last.
     pub(crate) async fn ticket_devices(&mut self, ticket: &Ticket) -> Result<Vec<i64>> {

@@ -222,7 +222,8 @@ impl Tx {
         user: Option<i64>,
         ticket: Option<i64>,
     ) -> Result<()> {
-        let mut known = self.device_with("key_digest", &applicant.key_digest).await?;
+        let mut known =
+            self.device_with_key(&applicant.key_digest, applicant.machine.as_ref()).await?;
         let prefix = &applicant.key_digest[..UID_KEY_CHARS];
         if known.is_none() {
             known = self.device_with("key_digest", prefix).await?;

@@ -81,15 +81,41 @@ def test_a_customer_frees_lost_machines_within_the_moves(api, laptop):
 
 
 def test_a_place_stays_taken_while_any_installation_has_it(api, laptop):
-    ticket, first = api.ticket(terms={"hosting": "machine", "moves": 0}), laptop("a")
+    ticket, first = api.ticket(terms={"hosting": "machine", "moves": 0, "seats": 1}), laptop("a")
     users = [first, User(first.home / "colleague", first.machine)]
     for user in users:
         user.run(*activate(api, ticket))
     assert users[1].error("local", "deactivate", ticket["product"])["code"] == "MOVES_EXHAUSTED"
-    users[1].uses(ticket["product"])
+    # Both go on after a sync, and share the machine's seats.
+    for user in users:
+        user.run("local", "sync")
+        user.uses(ticket["product"])
+    with users[0].job(ticket["product"]):
+        assert users[1].refusal(ticket["product"]) == "NO_SEAT_FREE"
     for user, state in zip(users, ["active", "deactivated"], strict=True):
         user.run("local", "deactivate", ticket["product"])
         assert [it["state"] for it in machines(api, ticket)] == [state]
+
+
+@pytest.mark.parametrize("binding", ["medium", "tight"])
+def test_boards_from_one_image_are_three_machines(api, laptop, binding):
+    item = api.product(defaults={"hosting": "machine", "machines": 3, "binding": binding})
+    ticket, boards = api.ticket(item), list(map(laptop, "abc"))
+    # The first was activated by a release that reads no processor id.
+    for number, board in enumerate(boards):
+        board.machine.set_id("one image")
+        board.machine.make_board(f"240f31d4e1fdfca{number}" if number else "")
+        board.run(*activate(api, ticket))
+        board.machine.make_board(f"240f31d4e1fdfca{number}")
+        board.run("local", "sync")
+    assert len(machines(api, ticket)) == 3
+    boards[1].run("local", "deactivate", ticket["product"])
+    for board in boards[::2]:
+        board.machine.set_id("the next image")
+        board.run("local", "sync")
+        board.uses(ticket["product"])
+    assert [it["state"] for it in machines(api, ticket)] == ["active", "deactivated", "active"]
+    assert api.get(f"tickets/{ticket['id']}")["moves_used"] == 0
 
 
 def test_used_units_pass_to_one_machine_and_reinstalls_restore_them_within_the_moves(api, laptop):

@@ -1,6 +1,7 @@
 """`trine login`, at a portal whose cluster has a public certificate."""
 
 import json
+import shutil
 import ssl
 import subprocess
 import tempfile
@@ -198,6 +199,32 @@ def test_a_personal_license_has_three_devices_and_a_code_gives_one_ticket(hostin
     assert status(hosting, others[1]) == {"status": "unknown"}
     assert not request(hosting, ticket=code).ok
     eventually(lambda: refusal(device, sale) == "POLICY_DENIED")
+
+
+def test_a_device_keeps_its_borrow_and_its_place_and_a_clone_is_another(hosting, tmp_path):
+    sale = hosting.sell("personal", borrow="7d")
+    pc, login = User(tmp_path / "home", Machine(tmp_path, "pc")), ("login", "--portal", hosting.url)
+    pc.env = hosting.cluster.bare_env | {"HOME": str(pc.home)}
+
+    def devices():
+        return len(hosting.api.get(f"devices?customer_id={sale.customer['id']}")["items"])
+
+    pc.run(*login, "--ticket", sale.ticket["code"])
+    eventually(lambda: pc.run("borrow", sale.product, "--for", "7d", code=None).returncode == 0)
+    pc.run("logout")
+    pc.machine.rename("renamed")
+    pc.run(*login, "--ticket", sale.ticket["code"])
+    pc.run("return", sale.product)
+    eventually(lambda: pc.json("products")["products"][0]["used"] == 0)
+    pc.run(*login, "--ticket", sale.ticket["code"])
+    assert devices() == 1
+
+    clone = User(shutil.copytree(pc.home, tmp_path / "copy"), Machine(tmp_path, "clone"))
+    clone.env = pc.env | {"HOME": str(clone.home)}
+    shutil.copy(pc.machine.dir / "machine-id", clone.machine.dir)
+    clone.run(*login, "--ticket", sale.ticket["code"])
+    assert devices() == 2
+    pc.run("login", "--status")
 
 
 def test_an_older_device_evicts_none_and_a_used_code_ends_with_an_assignment(hosting):

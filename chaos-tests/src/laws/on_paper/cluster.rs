@@ -123,6 +123,8 @@ impl Cluster {
                 }
                 // It differs from a new request only during a grant freeze, which no run has.
                 AcquireOption::Project(_) | AcquireOption::Reclaim => {}
+                // Only the simulator's own machine shows traits, and it has one name.
+                AcquireOption::Machine(_) => {}
                 other => return Err(format!("the model has no option {other:?}")),
             }
         }

@@ -62,7 +62,7 @@ impl Site {
             let queue = |product| request(product).wait(PERIOD * u32::from(may_wait));
             let request = match feature {
                 Feature::Counts | Feature::Limits | Feature::Tokens if rng.random_bool(0.25) => {
-                    let requester = v2::Requester { user: name, machine, user_verified: false };
+                    let requester = v2::Requester { user: name, machine, ..Default::default() };
                     if let Err(error) = self.borrow(&app.client, feature, requester, rng).await {
                         self.count(error.reason());
                     }

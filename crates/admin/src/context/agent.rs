@@ -58,7 +58,7 @@ fn is_listed(host: &Endpoint, context: &ContextFile) -> bool {
     listed.any(|text| Endpoint::parse_list(text).is_ok_and(|list| list.contains(host)))
 }
 
-fn answers_as_agent(host: &Endpoint) -> bool {
+pub(super) fn answers_as_agent(host: &Endpoint) -> bool {
     let probe = |ip| {
         let asked = health::get_at((ip, host.port()).into(), "/healthz");
         Some(connection::runtime().ok()?.block_on(asked)?.body == "trine agent\n")

@@ -16,7 +16,8 @@ impl Target {
         is_both && !self.is_agent() && self.ca.extension().is_some_and(|it| it == "json")
     }
 
-    pub(crate) fn is_joined(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_joined(&self) -> bool {
         self.is_sign_in() && trine_client::join::is_record(&self.ca)
     }
 }
@@ -41,6 +42,13 @@ pub(super) fn find(
     let (file, hosts) = joined.into_iter().chain(sign_ins(environment)).next()?;
     let credential = Credential::TokenFile(file.clone());
     Some(Target { nodes: hosts.clone(), hosts, ca: file, credential, development: None })
+}
+
+/// Whether `TRINE_HOST` may be the new address of a joined server.
+pub(super) fn may_name_joined(environment: Environment<'_>) -> bool {
+    let var = |name: &str| environment(name)?.into_string().ok();
+    let hosts = trine_client::credentials::hosts_for_joined(var);
+    hosts.first().is_some_and(|first| !super::agent::answers_as_agent(first))
 }
 
 /// The file and the servers of each sign-in that applies, newest first.

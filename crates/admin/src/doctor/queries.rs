@@ -21,6 +21,7 @@ pub async fn findings(connection: &Connection, seen: &Observations, now: WallTim
     if seen.cluster.is_ok() {
         findings.extend(stale_groups::findings(connection).await);
         findings.extend(backups::findings(connection).await);
+        findings.extend(super::clones::findings(connection).await);
         findings.extend(syncing::findings(connection, seen).await);
     }
     findings

@@ -3,17 +3,23 @@
 //! A machine's credential is a bearer token that it draws itself. Each use renews it, so its file
 //! never changes and may be read-only.
 
+pub(crate) mod holders;
+
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use license::local::MachineClaim;
 use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 
 use crate::bound::check_table;
-use crate::command::{Refusal, Revoke, RuleRefusal};
+use crate::command::{Consume, Refusal, Revoke, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::{JOIN_CODES_MAX, MACHINE_UNUSED_MILLIS, MACHINES_MAX, REVOKED_NAMES_MAX};
 use crate::name::{Name, Subject};
 use crate::policy::Subnet;
+use crate::seats::checkout::Demand;
 use crate::time::wall::moved_on;
 
 /// A machine's last use is stored no more precisely than this.
@@ -47,6 +53,38 @@ pub enum AccessChange {
     RevokeName(Subject, WallTime),
     /// Ends the grant freeze of a restore (level 5).
     EndFreeze,
+    /// A [`Join`](Self::Join) that recognizes the machine (level 5).
+    JoinMachine {
+        /// SHA-256 of the code's secret.
+        code: [u8; 32],
+        /// The new credential's subject.
+        subject: Subject,
+        /// The machine.
+        machine: Machine,
+        /// Its traits.
+        claim: Option<MachineClaim>,
+    },
+    /// Lets the removed machines with these labels join again (level 5).
+    AllowMachines(Vec<Name>),
+    /// Uses up units, for a project or none, on a machine with these traits (level 5). It is here
+    /// because [`Command`](crate::command::Command) cannot gain variants.
+    Consume(Consume, Option<Name>, MachineClaim),
+}
+
+impl AccessChange {
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::AddCode(..)
+            | Self::EndCodes(_)
+            | Self::Join { .. }
+            | Self::RemoveMachines { .. }
+            | Self::RevokeName(..) => Level::FOUR,
+            Self::EndFreeze
+            | Self::JoinMachine { .. }
+            | Self::AllowMachines(_)
+            | Self::Consume(..) => Level::FIVE,
+        }
+    }
 }
 
 /// What a join code allows.
@@ -103,6 +141,10 @@ pub enum JoinRefusal {
     UsedUp,
     #[error("the join code is not valid from {0}; connect to the network that it was made for")]
     OtherSubnet(IpAddr),
+    #[error(
+        "this machine was removed; ask the license administrator to run `trine machine allow` for {0}"
+    )]
+    Removed(Name),
 }
 
 impl From<JoinRefusal> for Refusal {
@@ -122,7 +164,18 @@ impl Ledger {
             AccessChange::AddCode(digest, code) => self.add_code(*digest, code)?,
             AccessChange::EndFreeze => self.end_freeze(entry),
             AccessChange::EndCodes(name) => self.remove_codes(|code| code.name == *name),
-            AccessChange::Join { code, subject, machine } => self.join(code, subject, machine)?,
+            AccessChange::Join { code, subject, machine } => {
+                self.join(code, subject, machine, None)?
+            }
+            AccessChange::JoinMachine { code, subject, machine, claim } => {
+                self.join(code, subject, machine, claim.as_ref())?
+            }
+            AccessChange::AllowMachines(labels) => {
+                labels.iter().for_each(|label| _ = self.state.tagged.removed_machines.remove(label))
+            }
+            AccessChange::Consume(body, project, claim) => {
+                self.consume(body, project.as_ref(), Some(claim), entry)?
+            }
             AccessChange::RemoveMachines { subjects, by } => {
                 self.remove_machines(subjects, by, entry)
             }
@@ -159,10 +212,19 @@ impl Ledger {
 
     /// The code with this digest, if a machine at `address` may use it now.
     pub fn check_code(&self, digest: &[u8; 32], address: IpAddr) -> Result<&JoinCode, JoinRefusal> {
-        let code = self.state.tagged.join_codes.get(digest).ok_or(JoinRefusal::Unknown)?;
+        self.usable_code(digest, address, true)
+    }
+
+    fn usable_code(
+        &self,
+        digest: &[u8; 32],
+        address: IpAddr,
+        is_use: bool,
+    ) -> Result<&JoinCode, JoinRefusal> {
+        let code = self.join_code(digest).ok_or(JoinRefusal::Unknown)?;
         if Some(code.expires) <= self.wall() {
             Err(JoinRefusal::Ended)
-        } else if code.used >= code.uses {
+        } else if is_use && code.used >= code.uses {
             Err(JoinRefusal::UsedUp)
         } else if code.subnets.is_empty() || code.subnets.iter().any(|it| it.contains(address)) {
             Ok(code)
@@ -171,46 +233,91 @@ impl Ledger {
         }
     }
 
+    /// The code with this digest, usable or not.
+    pub fn join_code(&self, digest: &[u8; 32]) -> Option<&JoinCode> {
+        self.state.tagged.join_codes.get(digest)
+    }
+
+    /// Whether a machine may get this subject with a code, or keep it.
+    pub fn check_join(
+        &self,
+        code: &[u8; 32],
+        subject: &Subject,
+        machine: &Machine,
+        claim: Option<&MachineClaim>,
+    ) -> Result<(), JoinRefusal> {
+        let is_new = self.machine(subject).is_none();
+        self.usable_code(code, machine.address, is_new && self.place_of(subject).is_none())?;
+        let label = self.label(&None, &self.normalized_machine(&machine.name), claim);
+        match is_new || self.is_copy(subject, &label, true) {
+            true => self.check_not_removed(&label),
+            false => Ok(()),
+        }
+    }
+
     fn join(
         &mut self,
         code: &[u8; 32],
         subject: &Subject,
         machine: &Machine,
+        claim: Option<&MachineClaim>,
     ) -> Result<(), Refusal> {
         let owner = self.state.tagged.machine_tokens.get(&machine.token);
         if owner == Some(subject) {
             return Ok(());
         }
-        self.check_code(code, machine.address)?;
+        match self.level() >= Level::FIVE {
+            true => self.check_join(code, subject, machine, claim)?,
+            false => _ = self.check_code(code, machine.address)?,
+        }
         if owner.is_some()
             || self.machine(subject).is_some()
             || self.state.bearers.get(&machine.token).is_some()
         {
             return Err(Refusal::TokenInUse { subject: subject.clone() });
         }
-        let tagged = &mut self.state.tagged;
-        check_table("joined machines", tagged.machines.len() + 1, MACHINES_MAX)?;
-        tagged.join_codes.update(code, |code| code.used += 1);
-        tagged.machine_tokens.insert(machine.token, subject.clone());
-        tagged.machines.insert(subject.clone(), machine.clone());
+        check_table("joined machines", self.state.tagged.machines.len() + 1, MACHINES_MAX)?;
+        let mut joined = machine.clone();
+        match self.place_of(subject) {
+            Some(place) => {
+                place.ended.iter().for_each(|ended| self.end_credential(ended));
+                joined.joined = joined.joined.max(moved_on(place.used, 1));
+                joined.used = joined.joined;
+            }
+            None => _ = self.state.tagged.join_codes.update(code, |code| code.used += 1),
+        }
+        self.state.tagged.machine_tokens.insert(machine.token, subject.clone());
+        self.state.tagged.machines.insert(subject.clone(), joined);
+        if let Some(claim) = claim.filter(|claim| !claim.is_container) {
+            let name = self.normalized_machine(&machine.name);
+            let label = self.label(&None, &name, Some(claim));
+            self.note_holder(subject, &label);
+            self.remember_machine((None, label), name, claim, None);
+        }
         Ok(())
     }
 
-    fn remove_machines(&mut self, subjects: &[Subject], by: &Subject, entry: &mut Entry) {
-        let mut holders = std::collections::BTreeSet::new();
-        for subject in subjects {
-            if let Some(machine) = self.state.tagged.machines.remove(subject) {
-                self.state.tagged.machine_tokens.remove(&machine.token);
-                holders.extend(self.index.subjects.contains_key(subject).then_some(subject));
+    /// `listed` has subjects, and the stations of machines with a copy of a credential.
+    fn remove_machines(&mut self, listed: &[Subject], by: &Subject, entry: &mut Entry) {
+        let (mut holders, mut copies) = (BTreeSet::new(), BTreeSet::new());
+        let ended: Vec<_> = listed.iter().map(|it| (it, self.bar_machine(it))).collect();
+        for (listed, subjects) in ended {
+            copies.extend(subjects.is_empty().then(|| Name::from(listed)));
+            for subject in subjects {
+                if self.machine(&subject).is_some() {
+                    self.end_credential(&subject);
+                    holders.extend(self.has_requests(&subject).then_some(subject));
+                }
             }
         }
-        if holders.is_empty() {
+        if holders.is_empty() && copies.is_empty() {
             return;
         }
         let is_theirs =
-            |id: &_| self.state.demand(*id).is_some_and(|it| holders.contains(it.subject));
+            |it: Demand<'_>| holders.contains(it.subject) || copies.contains(&it.station());
+        let requests = self.index.ends.iter().map(|(_, id)| *id);
         let requests: Vec<_> =
-            self.index.ends.iter().map(|(_, id)| *id).filter(is_theirs).collect();
+            requests.filter(|id| self.state.demand(*id).is_some_and(is_theirs)).collect();
         for id in requests {
             if let Some((lease, _)) = self.state.lease(id) {
                 // Fails only for a lease that is no longer in use.

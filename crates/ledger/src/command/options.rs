@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use license::local::MachineClaim;
 use license::product::{ProductName, Version, WallTime};
 use serde::{Deserialize, Serialize};
 
@@ -53,6 +54,9 @@ pub enum AcquireOption {
     /// not apply to it (level 5). A retry may differ in it.
     #[doc(hidden)]
     Reclaim,
+    /// The traits of the requester's machine (level 5). A retry may differ in it.
+    #[doc(hidden)]
+    Machine(Box<MachineClaim>),
 }
 
 /// The user and machine behind a request, as the node that received it determined them.
@@ -104,6 +108,7 @@ impl AcquireOption {
             Self::Alternatives(_) => (7, Level::THREE),
             Self::Features(_) => (8, Level::FOUR),
             Self::Reclaim => (9, Level::FIVE),
+            Self::Machine(_) => (10, Level::FIVE),
         }
     }
 }
@@ -174,7 +179,7 @@ impl AcquireWith {
 pub struct Unlock {
     /// The lease.
     pub lease: LeaseId,
-    /// Must be the subject that acquired it.
+    /// Must be the subject that acquired it, unless it is borrowed (level 5).
     pub subject: Subject,
     /// The grant's token to release; `None` to cancel.
     pub token: Option<Token>,

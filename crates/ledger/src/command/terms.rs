@@ -184,6 +184,7 @@ impl RuleRefusal {
             | Self::NotAssigned { .. }
             | Self::AccountFull { .. }
             | Self::TokensInvalid => Level::THREE,
+            Self::Join(super::JoinRefusal::Removed(_)) => Level::FIVE,
             Self::FeatureMissing { .. } | Self::Join(_) => Level::FOUR,
             _ => Level::TWO,
         }

@@ -107,7 +107,7 @@ impl Ledger {
             signed: None,
             changed_in: account.reports + 1,
         };
-        self.note_use(license, &Requester::default(), entry);
+        self.note_use(license, &Requester::default(), None, entry);
         self.state.tagged.device_draws.insert((license, account.draws), draw);
         self.state.tagged.device_accounts.insert(license, account);
         Ok(())

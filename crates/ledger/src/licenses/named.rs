@@ -9,15 +9,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{NamedUser, Refusal, Requester, Revoke, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::{NAMED_REMOVALS_MILLIS, NAMED_REMOVALS_MIN};
+use crate::machines::counted::{Counted, containers};
 use crate::name::{Name, Subject};
+use crate::seats::checkout::Demand;
 use crate::time::ClusterTime;
 use crate::usage::detail::Detail;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assignment {
     since: ClusterTime,
-    /// In order of first use.
+    /// Their labels, in order of first use.
     machines: Vec<Name>,
 }
 
@@ -28,6 +31,9 @@ pub(crate) struct Removals {
     count: u32,
     window_end: ClusterTime,
 }
+
+/// How many leases under a user's name are read to find the user's containers.
+const LEASES_READ_MAX: usize = 1_024;
 
 impl Ledger {
     /// A license's named users after `after`, by name, each with its machines.
@@ -78,7 +84,12 @@ impl Ledger {
     }
 
     /// Whether the user and machine are assigned to the license, or could be.
-    pub(crate) fn check_named(&self, terms: &Terms, requester: &Requester) -> Result<(), Refusal> {
+    pub(crate) fn check_named(
+        &self,
+        terms: &Terms,
+        requester: &Requester,
+        counted: Option<&Counted>,
+    ) -> Result<(), Refusal> {
         let license = terms.license;
         let Some(NamedUsers { users, devices }) = self.named_limits(license) else { return Ok(()) };
         let requester = self.normalized(requester);
@@ -91,11 +102,57 @@ impl Ledger {
             return self.check_name_free(license, user, users);
         };
         // An update may have lowered the limit below the number assigned.
-        let place = machines.iter().position(|known| known == machine).unwrap_or(machines.len());
+        let place = self.device_place(machines, machine, counted).unwrap_or_else(|| {
+            let mut running = self.running_containers(license, user, machines);
+            running.remove(counted.map_or(machine, |it| &it.machine));
+            self.lasting_devices(machines).count() + running.len()
+        });
         if place < devices as usize {
             return Ok(());
         }
         Err(RuleRefusal::TooManyDevices { license, user: user.clone(), devices }.into())
+    }
+
+    /// The assigned machines that keep their places. Below level 5, all do.
+    fn lasting_devices<'a>(
+        &self,
+        machines: &'a [Name],
+    ) -> impl Iterator<Item = &'a Name> + use<'a> {
+        let containers = (self.level() >= Level::FIVE).then(containers);
+        machines.iter().filter(move |it| Some(*it) != containers.as_ref())
+    }
+
+    /// The place of a request's machine, or of the machine that its container runs on.
+    fn device_place(
+        &self,
+        machines: &[Name],
+        machine: &Name,
+        counted: Option<&Counted>,
+    ) -> Option<usize> {
+        let (own, host) = counted.map_or((machine, None), |it| (&it.machine, it.host.as_ref()));
+        self.lasting_devices(machines).position(|known| known == own || Some(known) == host)
+    }
+
+    /// A container has a place only while it has a lease, unless it runs on an assigned machine.
+    fn running_containers(
+        &self,
+        license: LicenseId,
+        user: &Name,
+        machines: &[Name],
+    ) -> BTreeSet<&Name> {
+        let has_had_any = self.lasting_devices(machines).count() < machines.len();
+        let leases = self.leases_named(user).take(if has_had_any { LEASES_READ_MAX } else { 0 });
+        let demands = leases.filter_map(|(lease, subject)| {
+            let is_running = lease.lingering().is_none() && lease.parts().any(|it| it.0 == license);
+            is_running.then(|| lease.wanted.by(subject))
+        });
+        let own = demands.filter(|it| it.requester().user.as_ref() == Some(user));
+        own.filter_map(Demand::counted)
+            .filter(|it| {
+                it.is_container && self.device_place(machines, &it.machine, Some(it)).is_none()
+            })
+            .map(|it| &it.machine)
+            .collect()
     }
 
     fn check_name_free(&self, license: LicenseId, user: &Name, users: u32) -> Result<(), Refusal> {
@@ -110,14 +167,22 @@ impl Ledger {
         &mut self,
         license: LicenseId,
         requester: &Requester,
+        counted: Option<&Counted>,
         entry: &mut Entry,
     ) {
-        if self.named_limits(license).is_some()
-            && let requester = self.normalized(requester)
-            && let (Some(user), Some(machine)) = (&requester.user, &requester.machine)
-            && self.assignment(license, user).is_none_or(|known| !known.machines.contains(machine))
-        {
-            self.assign(license, user.clone(), Some(machine.clone()), None, entry);
+        if self.named_limits(license).is_none() {
+            return;
+        }
+        let requester = self.normalized(requester);
+        let (Some(user), Some(machine)) = (&requester.user, &requester.machine) else { return };
+        let known = self.assignment(license, user).map_or(&[][..], |it| &it.machines);
+        let device = match counted {
+            // It takes no place, but shows that the name was used.
+            Some(counted) if counted.is_container => containers(),
+            counted => counted.map_or(machine, |it| &it.machine).clone(),
+        };
+        if self.device_place(known, machine, counted).is_none() && !known.contains(&device) {
+            self.assign(license, user.clone(), Some(device), None, entry);
         }
     }
 

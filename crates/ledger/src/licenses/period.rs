@@ -9,6 +9,7 @@ use crate::command::{Refusal, Requester, RuleRefusal, StartEmergency};
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
 use crate::licenses::named::Removals;
+use crate::machines::counted::Counted;
 use crate::state::State;
 use crate::time::wall::moved_on;
 use crate::usage::detail::Detail;
@@ -73,6 +74,7 @@ impl Ledger {
         &mut self,
         license: LicenseId,
         requester: &Requester,
+        counted: Option<&Counted>,
         entry: &mut Entry,
     ) {
         if let Some(period) = self.rules(license).and_then(|rules| rules.model.usage_period_ms)
@@ -85,7 +87,7 @@ impl Ledger {
             entry.note_detail(Detail::UsagePeriodStarted { license, end: moved_on(date, period) });
         }
         self.note_begun(license);
-        self.assign_on_use(license, requester, entry);
+        self.assign_on_use(license, requester, counted, entry);
     }
 
     /// Keeps the date from going back before this license's start if a jump is undone. Otherwise a

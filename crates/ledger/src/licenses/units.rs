@@ -2,6 +2,7 @@
 //! so installing a top-up twice adds nothing.
 
 use license::account::AccountName;
+use license::local::MachineClaim;
 use license::product::LicenseId;
 use serde::{Deserialize, Serialize};
 
@@ -10,6 +11,7 @@ use crate::ledger::{Entry, Ledger};
 use crate::limits::{
     ACCOUNT_CONSUMPTIONS_MIN, CONSUMPTION_MEMORY_MILLIS, CONSUMPTIONS_MAX, FORGETS_PER_ENTRY,
 };
+use crate::machines::counted::{Caller, Counted};
 use crate::name::{Name, Subject};
 use crate::seats::placement::keep_most_useful;
 use crate::seats::requests::BodyDigest;
@@ -37,8 +39,10 @@ impl Ledger {
         &mut self,
         body: &Consume,
         project: Option<&Name>,
+        claim: Option<&MachineClaim>,
         entry: &mut Entry,
     ) -> Result<(), Refusal> {
+        let caller = Caller { subject: &body.subject, requester: &body.requester, claim };
         let digest = BodyDigest::of(&(&body.subject, &body.product, body.units));
         let timely = self.check_times(body.not_after, None);
         let outcome = match self.state.tagged.consumptions.get(&body.id).cloned() {
@@ -48,11 +52,11 @@ impl Ledger {
             }
             Some(Consumption { outcome: Ok(left), .. }) => Ok(left),
             // A later attempt may succeed where an earlier one was refused.
-            Some(_) => self.take_units(body, project, entry),
+            Some(_) => self.take_units(body, project, caller, entry),
             None => {
                 timely?;
                 self.make_room_for_consumption(&body.subject)?;
-                self.take_units(body, project, entry)
+                self.take_units(body, project, caller, entry)
             }
         };
         match &outcome {
@@ -92,9 +96,12 @@ impl Ledger {
         &mut self,
         body: &Consume,
         project: Option<&Name>,
+        caller: Caller<'_>,
         entry: &mut Entry,
     ) -> Result<u64, Refusal> {
-        let balances = self.balances(body, project)?;
+        let counted = self.counted(caller);
+        self.note_machine(caller)?;
+        let balances = self.balances(body, project, counted.as_ref())?;
         let total: u64 = balances.iter().map(|(_, left)| left).sum();
         let mut missing = body.units;
         for (license, left) in balances {
@@ -103,7 +110,7 @@ impl Ledger {
                 continue;
             }
             missing -= units;
-            self.note_use(license, &body.requester, entry);
+            self.note_use(license, &body.requester, counted.as_ref(), entry);
             self.state.update_used(license, |used| used.units += units);
             let (product, subject) = (body.subject.pool(&body.product), body.subject.clone());
             let requester = self.normalized(&body.requester).into_owned();
@@ -128,6 +135,7 @@ impl Ledger {
         &self,
         body: &Consume,
         project: Option<&Name>,
+        counted: Option<&Counted>,
     ) -> Result<Vec<(LicenseId, u64)>, Refusal> {
         let product = body.product.bare();
         let Some(pool) = self.index.pools.get(&body.subject.pool(&product)) else {
@@ -148,7 +156,7 @@ impl Ledger {
             let Some(sold) = self.rules(id).and_then(|rules| rules.model.units) else { continue };
             let serves =
                 self.check_assigned(terms, &body.subject).and_then(|()| self.serves(id, terms));
-            match serves.and_then(|()| self.check_named(terms, &body.requester)) {
+            match serves.and_then(|()| self.check_named(terms, &body.requester, counted)) {
                 Ok(()) => balances.push((id, sold.saturating_sub(self.state.used(id).units))),
                 Err(why) if self.must_await(id, &body.requester, &why) => return Err(why),
                 Err(why) => keep_most_useful(&mut refusal, why),

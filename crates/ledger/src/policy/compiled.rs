@@ -90,6 +90,8 @@ pub struct Compiled {
     projects: BTreeSet<String>,
     /// Whether any idle rule depends on waiters.
     pub(crate) reclaims_for_waiters: bool,
+    /// Whether any maximum is per machine.
+    pub(crate) limits_machines: bool,
 }
 
 /// The rules of one product or vendor, or those for all products.
@@ -139,6 +141,7 @@ impl Compiled {
         for (id, rule) in (0..).map(RuleId).zip(&policy.rules) {
             let own_list = policy.groups.len() + id.0 as ListId;
             this.matcher.add(own_list, &rule.members);
+            this.limits_machines |= matches!(rule.effect, Effect::Maximum(_, Per::Machine));
             this.reclaims_for_waiters |=
                 matches!(rule.effect, Effect::Idle { if_waiting: true, .. });
             if let Some(conditions) = &rule.conditions {

@@ -235,7 +235,12 @@ impl Ledger {
             }
             let log_id = log_ids.next().unwrap_or_else(|| entry.log_id());
             for license in placement.licenses() {
-                self.note_use(license, &wanted.checkout().requester, entry);
+                self.note_use(
+                    license,
+                    &wanted.checkout().requester,
+                    wanted.counted.as_deref(),
+                    entry,
+                );
             }
             let cost = placement.cost;
             let lease = self.new_lease(subject, wanted, placement, log_id);

@@ -32,11 +32,10 @@ impl Rules {
             Counting::ExclusivePerStation => Sharing::Exclusive,
             Counting::PerInstance | Counting::Unlimited => return Sharing::Alone,
         };
-        let requester = demand.requester();
         let station = match self.model.station {
-            None => Some(demand.subject.into()),
-            Some(Station::Machine) => requester.machine.clone(),
-            Some(Station::User) => requester.user.clone(),
+            None => Some(demand.station()),
+            Some(Station::Machine) => demand.machine().cloned(),
+            Some(Station::User) => demand.requester().user.clone(),
         };
         station.map_or(Sharing::Alone, kind)
     }

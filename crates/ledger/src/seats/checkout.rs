@@ -10,6 +10,7 @@ use license::product::{LicenseId, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Ending, LeaseId, Requester};
+use crate::machines::counted::Counted;
 use crate::name::Subject;
 use crate::seats::prices::Priced;
 use crate::seats::requests::{Lease, Request, RequestState, Wanted};
@@ -137,6 +138,10 @@ impl Request {
         self.demand()?.wanted.priced.as_ref()
     }
 
+    pub(crate) fn counted(&self) -> Option<&Arc<Counted>> {
+        self.demand()?.wanted.counted.as_ref()
+    }
+
     pub(crate) fn features(&self) -> Option<u32> {
         Some(self.demand()?.wanted.features).filter(|features| *features != 0)
     }
@@ -158,6 +163,11 @@ impl State {
         for (id, row) in self.tagged.priced.iter() {
             if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
                 wanted.priced = Some(Arc::clone(row));
+            }
+        }
+        for (id, row) in self.tagged.counted.iter() {
+            if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
+                wanted.counted = Some(Arc::clone(row));
             }
         }
         for (id, features) in self.tagged.needed_features.iter() {

@@ -39,6 +39,7 @@ impl Ledger {
         }
         self.check_room_for(&body.subject, &lines)
             .inspect_err(|full| self.note_denial(lines[0].wanted.by(&body.subject), full, entry))?;
+        self.note_machine(options::caller(body, options))?;
         self.note_caller(&body.subject);
         self.forget_refusal(&body.subject, &lines);
         // From here on the request is remembered, whatever its outcome.
@@ -169,6 +170,7 @@ impl Ledger {
     /// one by one, and the caller's lingering seats count only if they cover it.
     #[doc(hidden)]
     pub fn would_grant(&self, body: &Acquire, options: &[AcquireOption]) -> Result<(), Refusal> {
+        self.check_caller_not_removed(options::caller(body, options))?;
         let lines = self.lines(body, options);
         self.check_subject_room(&body.subject, &lines).map_err(|blocked| blocked.refusal)?;
         let mut refusals = Vec::new();
@@ -407,10 +409,14 @@ impl Ledger {
             index.unlink(id, request);
             let before =
                 (request.row().cloned(), request.accounting().cloned(), request.features());
-            let was_priced = request.priced().is_some();
+            let (was_priced, was_counted) =
+                (request.priced().is_some(), request.counted().is_some());
             let result = change(request);
             if was_priced && request.priced().is_none() {
                 tagged.priced.remove(&id);
+            }
+            if was_counted && request.counted().is_none() {
+                tagged.counted.remove(&id);
             }
             match request.row() {
                 after if after == before.0.as_ref() => {}
@@ -446,6 +452,9 @@ impl Ledger {
         if let Some(row) = request.priced() {
             self.state.tagged.priced.insert(id, row.clone());
         }
+        if let Some(row) = request.counted() {
+            self.state.tagged.counted.insert(id, row.clone());
+        }
         if let Some(features) = request.features() {
             self.state.tagged.needed_features.insert(id, features);
         }
@@ -464,6 +473,9 @@ impl Ledger {
         }
         if request.priced().is_some() {
             self.state.tagged.priced.remove(&id);
+        }
+        if request.counted().is_some() {
+            self.state.tagged.counted.remove(&id);
         }
         if request.features().is_some() {
             self.state.tagged.needed_features.remove(&id);

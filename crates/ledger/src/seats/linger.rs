@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Ending, LeaseId};
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
+use crate::machines::counted::containers;
 use crate::name::Name;
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
@@ -30,8 +31,12 @@ impl Owner {
             .user
             .clone()
             .filter(|_| !demand.subject.is_anonymous())
-            .unwrap_or_else(|| demand.subject.into());
-        Self { user, machine: requester.machine.clone() }
+            .unwrap_or_else(|| demand.station());
+        let is_container = demand.counted().is_some_and(|it| it.is_container);
+        Self {
+            user,
+            machine: if is_container { Some(containers()) } else { demand.machine().cloned() },
+        }
     }
 }
 

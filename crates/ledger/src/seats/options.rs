@@ -9,12 +9,15 @@ use crate::command::{
     Acquire, AcquireOption, AcquireWith, Cancel, LeaseId, LogId, Outcome, Refusal, Release, Unlock,
 };
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
+use crate::machines::counted::Caller;
 use crate::seats::admission::Line;
 use crate::seats::checkout::{Checkout, PLAIN};
 use crate::seats::requests::{BodyDigest, Wanted};
 
 /// The digest of all that a retry must repeat, which leaves out the requester, the release date,
-/// the features and a reclaim. Lower levels do not log them, and the level may rise between two attempts.
+/// the features, a reclaim and the machine's traits. Lower levels do not log them, and the level may
+/// rise between two attempts.
 pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
     let is_compared = |option: &&AcquireOption| {
         !matches!(
@@ -24,10 +27,23 @@ pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
                 | AcquireOption::Count(1)
                 | AcquireOption::Features(_)
                 | AcquireOption::Reclaim
+                | AcquireOption::Machine(_)
         )
     };
     let compared: Vec<_> = options.iter().filter(is_compared).collect();
     if compared.is_empty() { BodyDigest::of(body) } else { BodyDigest::of(&(body, compared)) }
+}
+
+pub(crate) fn caller<'a>(body: &'a Acquire, options: &'a [AcquireOption]) -> Caller<'a> {
+    let mut caller = Caller { subject: &body.subject, requester: &PLAIN.requester, claim: None };
+    for option in options {
+        match option {
+            AcquireOption::Requester(requester) => caller.requester = requester,
+            AcquireOption::Machine(claim) => caller.claim = Some(claim),
+            _ => {}
+        }
+    }
+    caller
 }
 
 impl Ledger {
@@ -62,10 +78,11 @@ impl Ledger {
                 AcquireOption::Project(name) => project = Some(name),
                 AcquireOption::Alternatives(items) => more = items.as_slice(),
                 AcquireOption::Features(masks) => features = masks.as_slice(),
-                AcquireOption::Reclaim => {}
+                AcquireOption::Reclaim | AcquireOption::Machine(_) => {}
             }
         }
         let is_group = !first.group.is_empty();
+        let counted = self.counted(caller(body, options)).map(Arc::new);
         let line = |id, product, version, checkout: Checkout| {
             let mut wanted = Wanted {
                 product: self.index.interned(&body.subject.pool(product)),
@@ -76,6 +93,7 @@ impl Ledger {
                 accounting: None,
                 features: 0,
                 priced: None,
+                counted: counted.clone(),
                 ruling: None,
             };
             if let Cow::Owned(requester) = self.normalized(&wanted.checkout().requester) {
@@ -115,6 +133,14 @@ impl Ledger {
 
     pub(crate) fn unlock(&mut self, body: &Unlock, entry: &mut Entry) -> Result<Outcome, Refusal> {
         let Unlock { lease, subject, token, key } = body.clone();
+        // A borrow outlasts a sign-in or a join, so its key is enough to return it.
+        let borrower = self.state.lease(lease).filter(|(held, owner)| {
+            self.level() >= Level::FIVE
+                && held.is_borrowed()
+                && owner.account() == subject.account()
+                && held.wanted.checkout().check_key(Some(&key)).is_ok()
+        });
+        let subject = borrower.map_or(subject, |(_, owner)| owner.clone());
         match token {
             Some(token) => self.release(&Release { lease, subject, token }, Some(&key), entry),
             None => self.cancel(&Cancel { lease, subject }, Some(&key), entry),

@@ -257,7 +257,7 @@ impl Ledger {
                 Some(_) => {}
             }
         }
-        self.check_named(terms, &demand.checkout().requester)
+        self.check_named(terms, &demand.checkout().requester, demand.counted())
     }
 }
 

@@ -225,8 +225,7 @@ impl Pool {
 
 /// Everything that a license may count as the request's station.
 fn names(demand: Demand<'_>) -> impl Iterator<Item = Name> {
-    let requester = demand.requester();
-    [Some(demand.subject.into()), requester.user.clone(), requester.machine.clone()]
+    [Some(demand.station()), demand.requester().user.clone(), demand.machine().cloned()]
         .into_iter()
         .flatten()
 }

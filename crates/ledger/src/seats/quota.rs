@@ -375,12 +375,24 @@ impl Ledger {
     ) -> Ruling {
         let pool = &demand.wanted.product;
         let of = |product, is_named_only| {
-            self.ruling_for(
+            let mut ruling = self.ruling_for(
                 demand.subject,
                 &demand.checkout().requester,
                 (product, pool, is_named_only),
                 asked,
-            )
+            );
+            // Rules match a machine by its name, and count it by its label.
+            for ((rule, key), _) in &mut ruling.maximums {
+                if let Some(counted) = demand.counted()
+                    && matches!(
+                        self.index.policy.rule(*rule).effect,
+                        Effect::Maximum(_, Per::Machine)
+                    )
+                {
+                    *key = counted.machine.to_string();
+                }
+            }
+            ruling
         };
         match &demand.wanted.priced {
             Some(priced) => of(&priced.product, false).in_pool(of(pool, true), priced),

@@ -12,6 +12,7 @@ use crate::command::LeaseId;
 use crate::ledger::Ledger;
 use crate::level::Level;
 use crate::limits::REFUSAL_WAITS_MILLIS;
+use crate::machines::counted::Caller;
 use crate::name::Subject;
 use crate::seats::accounting::Accounting;
 use crate::seats::admission::Line;
@@ -75,6 +76,7 @@ impl Ledger {
                 accounting: None,
                 features: 0,
                 priced: None,
+                counted: None,
                 ruling: None,
                 ..wanted.clone()
             };
@@ -152,7 +154,9 @@ impl Ledger {
             .collect();
         let refused = refused.into_values().map(|Refused { subject, lines, .. }| {
             let lines = lines.iter().cloned().map(|(bare, row, accounting, features, priced)| {
+                let caller = Caller { subject, requester: &row.requester, claim: None };
                 let wanted = Wanted {
+                    counted: self.counted(caller).map(Into::into),
                     row: Some(row.into()),
                     accounting: accounting.map(Into::into),
                     features,

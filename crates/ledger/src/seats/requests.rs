@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Ending, Grant, LeaseId, LogId, Refusal, Token};
 use crate::limits::{ACCOUNT_TTL_MILLIS, MEMORY_MILLIS};
+use crate::machines::counted::Counted;
 use crate::name::{HolderName, Subject};
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
@@ -104,6 +105,9 @@ pub(crate) struct Wanted {
     /// Its row of the `priced` table. With one, `product` is a token pool.
     #[serde(skip)]
     pub(crate) priced: Option<Arc<Priced>>,
+    /// Its row of the `counted` table.
+    #[serde(skip)]
+    pub(crate) counted: Option<Arc<Counted>>,
     /// Derived from the policy in force.
     #[serde(skip)]
     pub(crate) ruling: Option<Arc<Ruling>>,

@@ -139,7 +139,12 @@ impl Ledger {
         let moved = self.new_place(lease, subject).map(|placement| {
             self.mark_unseated(lease, subject, entry);
             for license in placement.licenses() {
-                self.note_use(license, &lease.wanted.checkout().requester, entry);
+                self.note_use(
+                    license,
+                    &lease.wanted.checkout().requester,
+                    lease.wanted.counted.as_deref(),
+                    entry,
+                );
             }
             let fact = Fact::Moved { seat: lease.held(subject), to: placement.license };
             let cost = placement.cost;

@@ -14,6 +14,7 @@ use license::report::Statement;
 
 use crate::accounts::tokens::Access;
 use crate::auth::firm::{Binding, Root};
+use crate::auth::joining::holders::{Holder, RemovedMachine};
 use crate::command::{Action, Blob, JoinCode, LeaseId, Machine, RecordPortal};
 use crate::devices::store::Page;
 use crate::devices::{Account, StationDraw};
@@ -21,6 +22,8 @@ use crate::level::Level;
 use crate::licenses::named::Assignment;
 use crate::licenses::period::Used;
 use crate::licenses::units::Consumption;
+use crate::machines::counted::Counted;
+use crate::machines::{Clue, Known, Scope};
 use crate::name::{Name, Subject};
 use crate::policy::StoredPolicy;
 use crate::seats::accounting::Accounting;
@@ -160,6 +163,18 @@ tables! {
     60, Level::FIVE, longest_holds: u64 => u64;
     /// The term of each lease's last extension in the latest maintenance window.
     61, Level::FIVE, extended: LeaseId => u64;
+    /// What each live or queued request counts as, where that differs from its names.
+    62, Level::FIVE, counted: LeaseId => Arc<Counted>;
+    /// The machines that have shown their traits, by label.
+    63, Level::FIVE, known_machines: (Scope, Name) => Known;
+    /// Their labels.
+    64, Level::FIVE, machine_clues: (Scope, Clue) => Name;
+    /// The machines that have used each joined credential, by label.
+    65, Level::FIVE, machine_holders: (Subject, Name) => Holder;
+    /// The machines that may not join, by label.
+    66, Level::FIVE, removed_machines: Name => RemovedMachine;
+    /// How many machines are known in each account, and outside them.
+    67, Level::FIVE, machine_counts: Scope => u64;
 }
 
 #[cfg(test)]

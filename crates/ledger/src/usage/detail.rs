@@ -128,6 +128,10 @@ pub enum Detail {
     /// What a lease of a token pool pays for. Precedes its `Granted`, `Carried` and `Ended` (level 4).
     #[doc(hidden)]
     Priced { seat: Token, priced: Priced },
+    /// The machine and the station that a lease counts as, where they differ from its requester's
+    /// and its subject. Precedes its `Granted`, `Carried` and `Ended` (level 5).
+    #[doc(hidden)]
+    Counted { seat: Token, machine: Name, station: Name },
 }
 
 impl Detail {
@@ -141,6 +145,7 @@ impl Detail {
             | Self::UnitsCarriedOver { .. }
             | Self::Reclaimed { .. } => Level::THREE,
             Self::UnitsProject { .. } | Self::Priced { .. } => Level::FOUR,
+            Self::Counted { .. } => Level::FIVE,
             _ => Level::TWO,
         }
     }

@@ -103,7 +103,7 @@ impl Lease {
         }
     }
 
-    /// The records of its project, and of the product that it pays for.
+    /// The records of its project, of the product that it pays for, and of what it counts as.
     fn purpose(&self, subject: &Subject) -> impl Iterator<Item = Detail> + use<> {
         let project = self
             .wanted
@@ -116,7 +116,16 @@ impl Lease {
             .as_deref()
             .cloned()
             .map(|priced| Detail::Priced { seat: self.grant.token, priced });
-        project.into_iter().chain(priced)
+        let demand = self.wanted.by(subject);
+        let counted = demand.counted().filter(|it| {
+            it.station.is_some() || Some(&it.machine) != demand.requester().machine.as_ref()
+        });
+        let counted = counted.map(|it| Detail::Counted {
+            seat: self.grant.token,
+            machine: it.machine.clone(),
+            station: demand.station(),
+        });
+        project.into_iter().chain(priced).chain(counted)
     }
 }
 

@@ -72,6 +72,7 @@ impl Renamer<'_> {
                 self.subjects(by);
             }
             EmergencyStarted { by, .. } | PolicyApplied { by, .. } => self.subjects([by]),
+            Counted { machine, station, .. } => self.names([machine, station]),
             Action(action) => {
                 self.subjects([&mut action.by]);
                 action.person = action.person.as_deref().map(|it| self.0(it).to_string());

@@ -2,6 +2,7 @@
 
 mod access;
 mod jumps;
+mod machines;
 mod outages;
 mod reclaim;
 mod tokens;

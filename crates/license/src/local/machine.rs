@@ -94,7 +94,10 @@ pub struct MachineId {
 impl MachineId {
     /// The id of a machine with these traits and this TPM key.
     pub fn of_machine(root: &VendorRoot, traits: &Traits, tpm: Option<&[u8; 32]>) -> Self {
-        let root = root.key.digest();
+        Self::under(root.key.digest(), traits, tpm)
+    }
+
+    fn under(root: [u8; 32], traits: &Traits, tpm: Option<&[u8; 32]>) -> Self {
         let hash = |tag: u8, value: &[u8]| {
             Bytes(short_hash(&[b"trine machine id v1\0", &root, &[tag], value]))
         };
@@ -109,6 +112,15 @@ impl MachineId {
         }
     }
 
+    pub(super) fn unsalted(traits: &Traits) -> Self {
+        Self::under([0; 32], traits, None)
+    }
+
+    pub(super) fn salted(&self, salt: &[u8]) -> Self {
+        let salted = |(kind, hash): &(_, Bytes<16>)| (*kind, Bytes(short_hash(&[&hash.0, salt])));
+        Self { traits: self.traits.iter().map(salted).collect(), ..self.clone() }
+    }
+
     /// The id of a drive with these traits.
     pub fn of_drive(root: &VendorRoot, traits: &Traits) -> Self {
         Self { drive: true, ..Self::of_machine(root, traits, None) }
@@ -117,8 +129,9 @@ impl MachineId {
     /// Whether `now` is the machine that was recorded as `self`.
     ///
     /// If both have a TPM, that decides. Otherwise it is the same if a container sealed then
-    /// would open now, or if two kinds of trait match, as after reinstalling the system. One
-    /// kind is not enough: many virtual machines have the same disk serial.
+    /// would open now, or if the board or two kinds of trait match, as after reinstalling the
+    /// system. A disk is not enough: many virtual machines have the same disk serial. Another
+    /// board is another machine, unless the disk has moved to it.
     pub fn is_same(&self, now: &Self) -> bool {
         self.is_same_at(Tolerance::Medium, now)
     }
@@ -143,30 +156,93 @@ impl MachineId {
             && (addresses.peek().is_none() || addresses.any(|it| now.traits.contains(it)))
     }
 
+    /// Whether `now` has another board or other disks, and none of this machine's hardware.
+    #[doc(hidden)]
+    pub fn is_other_hardware(&self, now: &Self) -> bool {
+        let mut hardware = [TraitKind::Board, TraitKind::Disk, TraitKind::Network].into_iter();
+        self.has_other_board(now)
+            || (self.differs_in(TraitKind::Disk, now) && !hardware.any(|it| self.shares(it, now)))
+    }
+
+    /// Whether both have a board id or network address, which clones do not share.
+    #[doc(hidden)]
+    pub fn shares_unique_trait(&self, now: &Self) -> bool {
+        self.shares(TraitKind::Board, now) || self.shares(TraitKind::Network, now)
+    }
+
+    /// Whether it has a board id or a network address.
+    #[doc(hidden)]
+    pub fn has_unique_trait(&self) -> bool {
+        self.shares_unique_trait(self)
+    }
+
+    /// Whether both have traits of this kind, and no common one.
+    #[doc(hidden)]
+    pub fn differs_in(&self, kind: TraitKind, now: &Self) -> bool {
+        self.has(kind) && now.has(kind) && !self.shares(kind, now)
+    }
+
+    /// The hashes of the traits of one kind.
+    #[doc(hidden)]
+    pub fn hashes_of(&self, kind: TraitKind) -> Vec<[u8; 16]> {
+        self.of_kind(kind).map(|it| it.1.0).collect()
+    }
+
+    /// The hashes of all traits.
+    #[doc(hidden)]
+    pub fn trait_hashes(&self) -> impl Iterator<Item = [u8; 16]> {
+        self.traits.iter().map(|it| it.1.0)
+    }
+
     /// What to record when this machine reports `now`. An adapter that is off or shows a random
-    /// address may return, so earlier addresses are kept.
+    /// address may return, so earlier addresses are kept. So is a processor id, which releases
+    /// before 0.1.4 do not read.
     #[doc(hidden)]
     #[must_use]
     pub fn updated(&self, now: &Self) -> Self {
-        let earlier =
-            self.addresses().filter(|it| self.root == now.root && !now.traits.contains(it));
         let mut id = now.clone();
-        id.traits.extend(earlier.take(SHOWN_MAX.saturating_sub(now.addresses().count())));
+        if self.root == now.root {
+            let earlier = self.addresses().filter(|it| !now.traits.contains(it));
+            id.traits.extend(earlier.take(SHOWN_MAX.saturating_sub(now.addresses().count())));
+            id.traits.extend(self.of_kind(TraitKind::Board).filter(|_| !now.has(TraitKind::Board)));
+        }
         id
     }
 
+    fn of_kind(&self, kind: TraitKind) -> impl Iterator<Item = &(TraitKind, Bytes<16>)> {
+        self.traits.iter().filter(move |it| it.0 == kind)
+    }
+
     fn addresses(&self) -> impl Iterator<Item = &(TraitKind, Bytes<16>)> {
-        self.traits.iter().filter(|it| it.0 == TraitKind::Network)
+        self.of_kind(TraitKind::Network)
+    }
+
+    fn has(&self, kind: TraitKind) -> bool {
+        self.of_kind(kind).next().is_some()
+    }
+
+    fn shares(&self, kind: TraitKind, now: &Self) -> bool {
+        self.of_kind(kind).any(|it| now.traits.contains(it))
+    }
+
+    fn has_other_board(&self, now: &Self) -> bool {
+        self.differs_in(TraitKind::Board, now) && !self.shares(TraitKind::Disk, now)
     }
 
     fn has_traits_of(&self, binding: Tolerance, now: &Self) -> bool {
         let kinds = self.traits.iter().filter(|it| now.traits.contains(it)).map(|it| it.0);
-        let threshold = binding.local_threshold(self.traits.iter().map(|it| it.0)).max(1);
+        // An older library on the same machine shows no processor id.
+        let is_shown = |kind: &TraitKind| *kind != TraitKind::Board || now.has(TraitKind::Board);
+        let recorded = self.traits.iter().map(|it| it.0).filter(is_shown);
+        let threshold = binding.local_threshold(recorded).max(1);
         if binding == Tolerance::Tight {
             return binding.local_threshold(kinds) >= threshold;
         }
-        let weight = traits::counted_weight(kinds.clone());
-        weight >= threshold || kinds.collect::<BTreeSet<_>>().len() >= 2
+        let boards = kinds.clone().filter(|kind| *kind == TraitKind::Board).count();
+        let is_enough = traits::counted_weight(kinds.clone()) >= threshold
+            || boards >= TraitKind::Board.count_max()
+            || kinds.collect::<BTreeSet<_>>().len() >= 2;
+        is_enough && !self.has_other_board(now)
     }
 
     /// Whether it is a machine or a drive.

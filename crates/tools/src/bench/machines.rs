@@ -30,7 +30,7 @@ pub(super) async fn join(
         let (secret, token_digest) = (code.secret.to_vec(), Sha256::digest(token(number)).to_vec());
         let machine = format!("pc-{number}");
         operator
-            .join(JoinRequest { secret, token_digest, machine, user: String::new() })
+            .join(JoinRequest { secret, token_digest, machine, ..JoinRequest::default() })
             .await
             .map(drop)
     };

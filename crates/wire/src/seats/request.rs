@@ -222,7 +222,12 @@ mod tests {
         let request = SeatRequest {
             items: vec![item("a", 1), item("b", 2)],
             holder: "h".into(),
-            requester: v2::Requester { user: "u".into(), machine: "m".into(), user_verified: true },
+            requester: v2::Requester {
+                user: "u".into(),
+                machine: "m".into(),
+                user_verified: true,
+                fingerprint: Vec::new(),
+            },
             ttl_ms: 3,
             borrow_ms: 4,
             release_date_ms: Some(5),

@@ -90,11 +90,17 @@ impl entitlements_server::Entitlements for Cluster {
         let after = origin::name("cursor", &request.get_ref().cursor)
             .map_err(|no| self.answers.tell(no))?;
         let look = |ledger: &Ledger| {
-            ledger.entitlement(license)?;
+            let account = ledger.entitlement(license)?.terms.account().map(str::to_owned);
+            let name = |label| ledger.machine_name(account.as_deref(), label);
             let users =
                 ledger.named_users(license, after.as_ref()).map(|(user, machines)| v2::NamedUser {
                     user: user.to_string(),
-                    machines: machines.iter().map(Name::to_string).collect(),
+                    machines: machines
+                        .iter()
+                        .filter(|it| it.as_str() != ledger::view::CONTAINERS)
+                        .map(name)
+                        .map(Name::to_string)
+                        .collect(),
                 });
             Some(users.take(PAGE_MAX).collect::<Vec<_>>())
         };

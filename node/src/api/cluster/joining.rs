@@ -1,29 +1,32 @@
 //! `trine.v2.Joining`: join codes and joined machines.
 
+mod admit;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::command::{AccessChange, Command, JoinCode, JoinRefusal, Machine};
+use ledger::command::{AccessChange, Command, JoinCode, Machine};
 use ledger::name::{Name, Subject};
 use license::product::WallTime;
-use sha2::{Digest, Sha256};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use wire::v2::{self, joining_server};
 
 use super::Cluster;
 use crate::api::roles::SEAT_REQUEST_BYTES;
-use crate::api::{convert, error, origin};
-use crate::net::identity::{Peer, application};
+use crate::api::{convert, error};
+use crate::net::identity::Peer;
 use crate::net::listener::station;
 
 const USES_MAX: u32 = 250_000;
 const SUBNETS_MAX: usize = 64;
 const REMOVALS_MAX: usize = 100;
 const PAGE: usize = 2_000;
+/// How long a clone is reported, and how many are.
+const CLONES_MAX: (i64, usize) = (7 * 86_400_000, 100);
 /// Unknown codes from one address in a period, and the addresses that are counted.
 const GUESSES_MAX: (u32, usize) = (10, 100_000);
 const GUESS_PERIOD: Duration = Duration::from_secs(60);
@@ -31,10 +34,12 @@ const GUESS_PERIOD: Duration = Duration::from_secs(60);
 pub(in crate::api) struct Joining {
     cluster: Arc<Cluster>,
     guesses: Mutex<(Instant, BTreeMap<IpAddr, u32>)>,
+    refusals: Mutex<Vec<v2::RefusedJoin>>,
 }
 
 pub(in crate::api) fn service(cluster: Arc<Cluster>) -> joining_server::JoiningServer<Joining> {
-    let joining = Joining { cluster, guesses: Mutex::new((Instant::now(), BTreeMap::new())) };
+    let guesses = Mutex::new((Instant::now(), BTreeMap::new()));
+    let joining = Joining { cluster, guesses, refusals: Mutex::default() };
     joining_server::JoiningServer::new(joining)
         .max_decoding_message_size(SEAT_REQUEST_BYTES as usize)
 }
@@ -112,30 +117,7 @@ impl joining_server::Joining for Joining {
         let cluster = &self.cluster;
         let address = request.extensions().get::<Peer>().map(|peer| peer.address.to_canonical());
         let address = address.ok_or_else(|| cluster.invalid("the caller has no address"))?;
-        let v2::JoinRequest { secret, token_digest, machine, user } = request.into_inner();
-        let (code, token) = (Sha256::digest(secret).into(), self.digest(&token_digest)?);
-        let name = cluster.parsed(Name::parse(&machine).map_err(convert::name))?;
-        let user = cluster.parsed(origin::name("user", &user))?;
-        self.limit_guesses(address, false)?;
-        // A refused code never reaches the log.
-        let look = |ledger: &Ledger| {
-            let known = ledger.find_token(&token).filter(|it| ledger.machine(it).is_some());
-            (known, ledger.check_code(&code, address).map(|code| code.name.clone()))
-        };
-        let (known, checked) = cluster.read(look).await?.1;
-        self.limit_guesses(address, checked == Err(JoinRefusal::Unknown))?;
-        if let Some(subject) = known {
-            return Ok(Response::new(v2::JoinReply { subject: subject.to_string() }));
-        }
-        let group = cluster.parsed(checked.map_err(|why| error::refused_here(&why.into())))?;
-        let id = hex::encode(&Sha256::digest(token)[..8]);
-        let subject =
-            cluster.parsed(application(&format!("joined/{group}/{id}")).map_err(convert::name))?;
-        let date = self.date();
-        let joined = Machine { token, name, user, address, joined: date, used: date };
-        self.change(AccessChange::Join { code, subject: subject.clone(), machine: joined }).await?;
-        tracing::info!(%subject, machine, from = %address, "a machine has joined");
-        Ok(Response::new(v2::JoinReply { subject: subject.to_string() }))
+        self.admit(request.into_inner(), address).await.map(Response::new)
     }
 
     async fn add_join_code(
@@ -192,10 +174,17 @@ impl joining_server::Joining for Joining {
         let after = Subject::parse(if after.is_empty() { "!" } else { &after });
         let after = self.cluster.parsed(after.map_err(convert::name))?;
         let list = |ledger: &Ledger| {
-            ledger.machines(after).take(PAGE).map(show_machine).collect::<Vec<_>>()
+            let mut machines = Vec::new();
+            for (read, (subject, _)) in (1..).zip(ledger.machines(after)) {
+                machines.extend(ledger.machines_with(subject).into_iter().map(show_machine));
+                if machines.len().max(read) >= PAGE {
+                    return (machines, subject.to_string());
+                }
+            }
+            (machines, String::new())
         };
-        let (mut machines, search) = (self.cluster.read(list).await?.1, search.to_lowercase());
-        let next = machines.get(PAGE - 1).map(|last| last.subject.clone()).unwrap_or_default();
+        let ((mut machines, next), search) =
+            (self.cluster.read(list).await?.1, search.to_lowercase());
         machines.retain(|it| {
             [&it.subject, &it.name, &it.user]
                 .iter()
@@ -219,6 +208,48 @@ impl joining_server::Joining for Joining {
         self.change(AccessChange::RemoveMachines { subjects, by }).await?;
         Ok(Response::new(v2::RemoveMachinesReply {}))
     }
+
+    async fn allow_machines(
+        &self,
+        request: Request<v2::AllowMachinesRequest>,
+    ) -> Result<Response<v2::AllowMachinesReply>, Status> {
+        let ids = &request.get_ref().ids;
+        if ids.len() > REMOVALS_MAX {
+            return Err(self
+                .cluster
+                .invalid(format!("allow at most {REMOVALS_MAX} machines at once")));
+        }
+        let labels = ids.iter().map(|it| Name::parse(it).map_err(convert::name));
+        self.change(AccessChange::AllowMachines(self.cluster.parsed(labels.collect())?)).await?;
+        Ok(Response::new(v2::AllowMachinesReply {}))
+    }
+
+    async fn get_admission(
+        &self,
+        request: Request<v2::GetAdmissionRequest>,
+    ) -> Result<Response<v2::Admission>, Status> {
+        let (after, since) = (&*request.get_ref().after, self.date().plus_millis(-CLONES_MAX.0));
+        let refused = self.refusals.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let look = |ledger: &Ledger| {
+            let later = ledger.removed_machines().skip_while(|(id, _)| id.as_str() <= after);
+            let removed = Vec::from_iter(later.take(PAGE).map(|(id, it)| v2::RemovedMachine {
+                id: id.to_string(),
+                name: it.name.to_string(),
+                subject: it.subject.to_string(),
+                removed_ms: it.date.0,
+            }));
+            let cloned = ledger.cloned_machines().filter(|(_, seen)| *seen > since);
+            let subnets = ledger.policy().policy().anonymous_subnets().iter();
+            v2::Admission {
+                open_subnets: subnets.map(ToString::to_string).collect(),
+                refused,
+                cloned: cloned.take(CLONES_MAX.1).map(|(name, _)| name.to_string()).collect(),
+                next: removed.get(PAGE - 1).map(|last| last.id.clone()).unwrap_or_default(),
+                removed,
+            }
+        };
+        Ok(Response::new(self.cluster.read(look).await?.1))
+    }
 }
 
 fn show_code(JoinCode { name, expires, uses, used, subnets }: &JoinCode) -> v2::JoinCode {
@@ -232,7 +263,7 @@ fn show_code(JoinCode { name, expires, uses, used, subnets }: &JoinCode) -> v2::
     }
 }
 
-fn show_machine((subject, machine): (&Subject, &Machine)) -> v2::Machine {
+fn show_machine((subject, machine): (Name, Machine)) -> v2::Machine {
     v2::Machine {
         subject: subject.to_string(),
         name: machine.name.to_string(),

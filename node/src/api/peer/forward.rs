@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ledger::command::{Command, Restore};
+use ledger::command::{AccessChange, Command, Restore};
 use tonic::{Request, Response, Status};
 use wire::peer::{ForwardReply, ForwardRequest, forward_reply};
 use wire::peer_v2::forwarder_server::Forwarder;
@@ -69,6 +69,9 @@ fn may_be_forwarded(command: &Command) -> bool {
         Command::Acquire(acquire) => is_caller(&acquire.subject),
         Command::AcquireWith(with) => is_caller(&with.acquire.subject) && with.is_canonical(),
         Command::Consume(consume) | Command::ConsumeFor(consume, _) => is_caller(&consume.subject),
+        Command::Access(change) if let AccessChange::Consume(consume, ..) = &**change => {
+            is_caller(&consume.subject)
+        }
         Command::Unlock(unlock) => is_caller(&unlock.subject),
         Command::Renew(renew) => is_caller(&renew.subject),
         Command::RenewIdle(idle) | Command::RenewLonger(idle) => is_caller(&idle.renew.subject),

@@ -105,7 +105,10 @@ impl Seats {
         let end = Instant::now() + hold_open;
         let may_wait = acquire.wait_until.is_some() && !hold_open.is_zero();
         let waiter = may_wait.then(|| self.service.wait_for(acquire.lease));
-        let level = self.service.peek(Ledger::level);
+        let level = self.service.peek(|ledger| {
+            request::drop_unused_traits(ledger, &acquire, &mut options);
+            ledger.level()
+        });
         // Below level 4, as with an older release, the caller checks the features of its grant.
         options.retain(|it| level >= Level::FOUR || !matches!(it, AcquireOption::Features(_)));
         options.retain(|it| level >= Level::FIVE || *it != AcquireOption::Reclaim);

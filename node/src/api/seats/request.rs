@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ledger::Ledger;
 use ledger::command::{Acquire, AcquireOption, Consume, Item, LeaseId, Requester};
 use ledger::limits::{ALTERNATIVES_MAX, COUNT_MAX, PRODUCTS_MAX};
 use ledger::name::HolderName;
 use ledger::time::{ClusterTime, Ttl};
+use license::local::MachineClaim;
 use license::product::{ProductName, WallTime};
 use wire::seats::{HOLD_OPEN_MS_MAX, SeatRequest, item_lease};
 use wire::v2;
@@ -79,6 +81,7 @@ pub(in crate::api) fn acquire(origin: &Origin, request: SeatRequest) -> Result<P
     if (1..1_000).contains(&request.borrow_ms) {
         return Err(invalid("borrow_ms is too short: borrow for at least a second"));
     }
+    let claim = MachineClaim::decode(&request.requester.fingerprint);
     let requester = origin.requester(Some(request.requester))?;
     let features: Vec<_> =
         request.items.iter().chain(&request.alternatives).map(|it| it.features).collect();
@@ -94,10 +97,29 @@ pub(in crate::api) fn acquire(origin: &Origin, request: SeatRequest) -> Result<P
         (!choices.is_empty()).then_some(AcquireOption::Alternatives(choices)),
         features.iter().any(|mask| *mask != 0).then_some(AcquireOption::Features(features)),
         (request.reclaim && request.borrow_ms == 0).then_some(AcquireOption::Reclaim),
+        claim.map(Box::new).map(AcquireOption::Machine),
     ];
     let options = options.into_iter().flatten().collect();
     let hold_open = Duration::from_millis(request.hold_open_ms.into());
     Ok(Parsed { acquire, options, hold_open, nonce, requester, count, alternatives, first, more })
+}
+
+/// Drops the machine's traits if nothing depends on them, so that they are not logged.
+pub(in crate::api) fn drop_unused_traits(
+    ledger: &Ledger,
+    acquire: &Acquire,
+    options: &mut Vec<AcquireOption>,
+) {
+    let others = options.iter().flat_map(|option| match option {
+        AcquireOption::More(items) | AcquireOption::Alternatives(items) => &items[..],
+        _ => &[],
+    });
+    let products = others.map(|item| &item.product).chain([&acquire.product]);
+    if matches!(options.last(), Some(AcquireOption::Machine(_)))
+        && !ledger.counts_machines(&acquire.subject, products)
+    {
+        options.pop();
+    }
 }
 
 pub(super) fn challenge(nonce: &[u8], format: u32) -> Result<Option<Challenge>, No> {

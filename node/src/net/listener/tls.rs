@@ -23,7 +23,7 @@ use super::{Announced, ClientThreads, Connection, Incoming, Slots};
 use crate::base::certificates::wall;
 use crate::base::config::Network;
 use crate::base::throttle::Throttle;
-use crate::net::identity::Peer;
+use crate::net::identity::{FromProxy, Peer};
 use crate::net::listener::tcp::LateListener;
 use crate::net::revocable_stream::Guarded;
 
@@ -300,6 +300,11 @@ impl Door {
         let shown = certificate.filter(|shown| !self.trust.is_revoked(shown));
         let guard = shown.map(|shown| (shown, self.trust.clone()));
         let stream = Guarded::new(stream, guard).named(own);
-        Ok(Connection::counted(stream, Peer { address, identity, certificate }, slot))
+        // A wide network, as in Kubernetes, also has clients, which the proxy then names.
+        let is_named = address != from.ip().to_canonical();
+        let is_proxy = |it: &Network| it.contains(address) && (it.is_host() || !is_named);
+        let from_proxy = self.proxies.iter().any(is_proxy).then_some(FromProxy);
+        let peer = Peer { address, identity, certificate };
+        Ok(Connection { from_proxy, ..Connection::counted(stream, peer, slot) })
     }
 }

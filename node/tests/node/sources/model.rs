@@ -223,9 +223,9 @@ impl Run {
         }
         let behind_agent = site.agent().await;
         let [direct, behind_agent] = match setting.is_pinned {
-            // The agent passes on no proof of a node-locked license.
-            true => [site.options(), behind_agent.local_licenses(Some(site.local.clone()))]
-                .map(|options| options.vendor_root(site.root(OURS))),
+            true => {
+                [site.options(), behind_agent].map(|options| options.vendor_root(site.root(OURS)))
+            }
             false => [site.options(), behind_agent],
         };
         let clients = [Client::connect(direct).await, Client::connect(behind_agent).await];

@@ -24,6 +24,8 @@ pub(super) struct LicenseUse {
 pub(super) struct Holder<'a> {
     pub(super) subject: &'a Subject,
     pub(super) detail: Option<&'a SeatDetail>,
+    /// The machine and the station that it counts as, if not its own.
+    pub(super) counted: Option<&'a (Name, Name)>,
 }
 
 impl LicenseUse {
@@ -50,8 +52,12 @@ impl LicenseUse {
     pub(super) fn station(&self, holder: Holder<'_>) -> Option<Name> {
         match self.detail.model.station {
             _ if matches!(self.terms.counting, Counting::PerInstance | Counting::Unlimited) => None,
-            None => Some(holder.subject.into()),
-            Some(Station::Machine) => holder.detail?.requester.machine.clone(),
+            None => Some(holder.counted.map_or_else(|| holder.subject.into(), |it| it.1.clone())),
+            Some(Station::Machine) => holder
+                .counted
+                .map(|it| &it.0)
+                .or(holder.detail?.requester.machine.as_ref())
+                .cloned(),
             Some(Station::User) => holder.detail?.requester.user.clone(),
         }
     }

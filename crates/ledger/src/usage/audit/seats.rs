@@ -8,6 +8,7 @@ use license::product::{LicenseId, ProductName, WallTime};
 use super::Charged;
 use super::license_use::{Holder, LicenseUse};
 use crate::command::{Ending, Token};
+use crate::name::Name;
 use crate::time::ClusterTime;
 use crate::usage::detail::{Detail, LicenseDetail, SeatDetail};
 use crate::usage::{Held, Licensed};
@@ -54,6 +55,7 @@ pub(super) struct Seats {
     licenses: BTreeMap<LicenseId, LicenseUse>,
     by_product: BTreeMap<ProductName, BTreeSet<LicenseId>>,
     details: BTreeMap<Token, SeatDetail>,
+    counted: BTreeMap<Token, (Name, Name)>,
     pub(super) live: BTreeMap<Token, Charged>,
     pub(super) report: Report,
 }
@@ -66,6 +68,7 @@ impl Seats {
             licenses: BTreeMap::new(),
             by_product: BTreeMap::new(),
             details: BTreeMap::new(),
+            counted: BTreeMap::new(),
             live: opening,
             report: Report::default(),
         }
@@ -124,7 +127,11 @@ impl Seats {
         // It may count differently now, or have seats from before the kept history.
         let mut counted = LicenseUse::new(terms, detail);
         for (token, seat) in &self.live {
-            let holder = Holder { subject: &seat.subject, detail: self.details.get(token) };
+            let holder = Holder {
+                subject: &seat.subject,
+                detail: self.details.get(token),
+                counted: self.counted.get(token),
+            };
             for (_, count) in parts(seat.license, holder).filter(|(id, _)| *id == license) {
                 counted.change(holder, count, 1);
             }
@@ -147,6 +154,11 @@ impl Seats {
                 self.count(seat.token, -1);
                 self.details.insert(seat.token, detail.clone());
                 self.count(seat.token, 1);
+            }
+            Detail::Counted { seat, machine, station } => {
+                self.count(*seat, -1);
+                self.counted.insert(*seat, (machine.clone(), station.clone()));
+                self.count(*seat, 1);
             }
             Detail::Lingering { seat, .. }
             | Detail::Idle { seat, .. }
@@ -227,6 +239,7 @@ impl Seats {
 
     pub(super) fn end(&mut self, seat: &Held, ending: Ending) -> Result<(), String> {
         self.discharge(seat)?;
+        self.counted.remove(&seat.token);
         match ending {
             Ending::Released => self.report.released += 1,
             Ending::Expired => self.report.expired += 1,
@@ -253,7 +266,8 @@ impl Seats {
         seat: Charged,
         detail: Option<&SeatDetail>,
     ) -> Result<(), String> {
-        let (product, holder) = (&seat.product, Holder { subject: &seat.subject, detail });
+        let (product, counted) = (&seat.product, self.counted.get(&token).cloned());
+        let holder = Holder { subject: &seat.subject, detail, counted: counted.as_ref() };
         let exclusive = self.of(product).filter(|known| known.is_exclusive());
         let held = exclusive.map(|known| known.leases_of(holder)).sum::<u64>() + 1;
         for (license, count) in parts(seat.license, holder) {
@@ -296,7 +310,11 @@ impl Seats {
     /// Adds a live lease to the counts of its licenses, or removes it from them.
     fn count(&mut self, token: Token, leases: i64) {
         let Some(seat) = self.live.get(&token) else { return };
-        let holder = Holder { subject: &seat.subject, detail: self.details.get(&token) };
+        let holder = Holder {
+            subject: &seat.subject,
+            detail: self.details.get(&token),
+            counted: self.counted.get(&token),
+        };
         for (license, count) in parts(seat.license, holder) {
             if let Some(known) = self.licenses.get_mut(&license) {
                 known.change(holder, count, leases);

@@ -22,7 +22,7 @@ fn site(license: Terms) -> Cluster {
     raised(selling([license]))
 }
 
-fn raised(mut cluster: Cluster) -> Cluster {
+pub(super) fn raised(mut cluster: Cluster) -> Cluster {
     (1..=3).for_each(|node| cluster.world.upgrade(node, Level::FIVE));
     cluster.pass(1);
     cluster.raise_to(Level::FIVE);

@@ -1,0 +1,53 @@
+//! Adds the traits of the machine to a request, hashed for the server that gets it.
+
+use license::local::MachineClaim;
+use wire::v2::Requester;
+
+use super::Core;
+use crate::protocol::Call;
+
+impl Core {
+    /// The call with its requester's fingerprint, unless that changes nothing.
+    pub(super) fn with_fingerprint(&self, call: &Call) -> Option<Call> {
+        let mut call = matches!(call, Call::Acquire(_) | Call::Consume(_)).then(|| call.clone())?;
+        if let Call::Acquire(wire::v2::AcquireRequest { requester: Some(requester), .. })
+        | Call::Consume(wire::v2::ConsumeRequest { requester: Some(requester), .. }) = &mut call
+        {
+            self.set_fingerprint(requester);
+        }
+        Some(call)
+    }
+
+    /// An agent gets the claim as it is, and hashes it for each of its servers.
+    pub(crate) fn set_fingerprint(&self, requester: &mut Requester) {
+        let relayed = MachineClaim::decode(&requester.fingerprint);
+        let claim = || {
+            let is_own = || {
+                requester.machine == self.requester.machine
+                    || whoami::hostname().is_ok_and(|name| name == requester.machine)
+            };
+            relayed
+                .as_ref()
+                .or_else(|| (!self.is_machine_named && is_own()).then(trine_host::claim))
+        };
+        let encoded = match self.cluster() {
+            _ if self.is_agent() => claim().map(MachineClaim::encode),
+            Some((cluster, _)) => {
+                claim().map(|claim| claim.for_cluster(cluster.as_bytes()).encode())
+            }
+            None => None,
+        };
+        requester.fingerprint = encoded.unwrap_or_default();
+    }
+
+    /// The id and feature level of the server's cluster. Release 0.1.3 names neither.
+    pub(crate) fn cluster(&self) -> Option<(String, u16)> {
+        let header = self.connections.cluster()?;
+        let mut words = header.to_str().ok()?.split(' ');
+        Some((words.next()?.to_owned(), words.next()?.parse().ok()?))
+    }
+
+    pub(crate) fn is_agent(&self) -> bool {
+        self.connections.is_agent()
+    }
+}

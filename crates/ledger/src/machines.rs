@@ -1,0 +1,260 @@
+//! Recognizes a machine after a rename or a new image, and tells clones apart (level 5).
+//!
+//! A machine is counted under a *label*: the name that it had when it was first seen, with a suffix
+//! if another machine has that label. The label of a machine that never changes is therefore its
+//! name, under which earlier levels counted it. A request without a claim, as from an older
+//! library, belongs to the machine that was last seen under its name.
+
+pub(crate) mod counted;
+
+use license::local::{MachineClaim, MachineId};
+use license::product::WallTime;
+use license::traits::TraitKind;
+use serde::{Deserialize, Serialize};
+
+use crate::ledger::Ledger;
+use crate::limits::{KNOWN_MACHINES_MAX, MACHINE_UNUSED_MILLIS, SCOPE_MACHINES_MAX};
+use crate::name::{Name, Subject};
+use crate::state::encoding;
+use crate::time::wall::moved_on;
+
+const DAY_MILLIS: u64 = 86_400_000;
+/// In a scope that is half full, a machine is forgotten after this long. No seat lingers longer.
+const CROWDED_UNUSED_MILLIS: u64 = 35 * DAY_MILLIS;
+/// How many leases under a machine's name are read to see whether it is at work.
+const LEASES_READ_MAX: usize = 256;
+
+/// The account that a machine is known in, if any.
+pub(crate) type Scope = Option<String>;
+
+/// What leads to the label of the last machine that showed it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Clue {
+    Name(Name),
+    /// Of a trait or a boot.
+    Hash([u8; 16]),
+    /// The station that a machine has without a credential.
+    Station(Name),
+}
+
+/// A machine as it was last seen.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Known {
+    name: Name,
+    id: MachineId,
+    boot: [u8; 16],
+    earlier_boot: Option<[u8; 16]>,
+    /// To within a day.
+    used: WallTime,
+    /// When an earlier boot last came back, which shows that two systems have this label.
+    cloned: Option<WallTime>,
+    /// The subject that it has without a credential, which changes with its name, and the station
+    /// that this subject counts as.
+    anonymous: Option<(Subject, Name)>,
+}
+
+fn clues(name: Option<&Name>, id: &MachineId, boot: [u8; 16]) -> Vec<Clue> {
+    let hashes = id.trait_hashes().chain([boot]).map(Clue::Hash);
+    name.cloned().map(Clue::Name).into_iter().chain(hashes).collect()
+}
+
+impl Known {
+    fn clues(&self) -> impl Iterator<Item = Clue> + use<> {
+        let station = self.anonymous.as_ref().map(|it| Clue::Station(it.1.clone()));
+        clues(Some(&self.name), &self.id, self.boot).into_iter().chain(station)
+    }
+}
+
+/// `name`, with a suffix that depends on `distinction`.
+pub(crate) fn suffixed(name: &str, distinction: &impl Serialize) -> Name {
+    let digest = encoding::digest(distinction);
+    let suffix = u32::from_be_bytes(std::array::from_fn(|at| digest[at]));
+    let name = &name[..name.floor_char_boundary(Name::LENGTH_MAX - 9)];
+    Name::parse(&format!("{name}#{suffix:08x}")).expect("a name or a subject, and a suffix")
+}
+
+impl Ledger {
+    fn known(&self, scope: &Scope, label: &Name) -> Option<&Known> {
+        self.state.tagged.known_machines.get(&(scope.clone(), label.clone()))
+    }
+
+    fn known_by(&self, scope: &Scope, clue: Clue) -> Option<(&Name, &Known)> {
+        let label = self.state.tagged.machine_clues.get(&(scope.clone(), clue))?;
+        Some((label, self.known(scope, label)?))
+    }
+
+    /// The label of the machine with this normalized name.
+    pub(crate) fn label(&self, scope: &Scope, name: &Name, claim: Option<&MachineClaim>) -> Name {
+        let Some(claim) = claim.filter(|claim| !claim.is_container) else {
+            return self.known_by(scope, Clue::Name(name.clone())).map_or(name, |it| it.0).clone();
+        };
+        let clues = clues(Some(name), &claim.id, claim.boot).into_iter();
+        let candidates = clues.filter_map(|clue| self.known_by(scope, clue));
+        let best = candidates.filter(|it| self.is_same(scope, *it, name, claim)).max_by_key(|it| {
+            let Known { id, boot, .. } = it.1;
+            (
+                id.shares_unique_trait(&claim.id),
+                id.is_same(&claim.id),
+                it.1.name == *name,
+                *boot == claim.boot,
+            )
+        });
+        match best {
+            Some((label, _)) => label.clone(),
+            None if self.has_room_for_machine(scope) && self.known(scope, name).is_some() => {
+                suffixed(name.as_str(), claim)
+            }
+            None => name.clone(),
+        }
+    }
+
+    fn is_same(
+        &self,
+        scope: &Scope,
+        (label, known): (&Name, &Known),
+        name: &Name,
+        claim: &MachineClaim,
+    ) -> bool {
+        let (same_name, same_system) = (known.name == *name, known.id.is_same(&claim.id));
+        let same_boot = known.boot == claim.boot;
+        let is_idle = || !self.is_at_work(scope, label, &known.name);
+        let shares_trait =
+            || known.id.trait_hashes().any(|it| claim.id.trait_hashes().any(|own| own == it));
+        if known.id.is_other_hardware(&claim.id) {
+            false
+        } else if same_system && known.id.shares_unique_trait(&claim.id) {
+            true
+        } else if known.id.differs_in(TraitKind::Network, &claim.id) {
+            // Clones of a virtual machine may differ in nothing else. A new adapter needs a restart.
+            same_name && shares_trait() && !same_boot && is_idle()
+        } else if same_system {
+            // Such clones may also differ in nothing but their names.
+            same_name || same_boot
+        } else {
+            same_name
+                && (shares_trait() || !known.id.has_unique_trait())
+                && (same_boot || is_idle())
+        }
+    }
+
+    /// Whether the machine that is counted under `name` may be this one after all.
+    fn may_be(&self, scope: &Scope, name: &Name, claim: &MachineClaim) -> bool {
+        self.known(scope, name).is_some_and(|Known { id, .. }| {
+            !id.has_unique_trait() && !id.is_other_hardware(&claim.id)
+        })
+    }
+
+    /// The machines that a scope knows, and its limit.
+    fn machines_in(&self, scope: &Scope) -> (u64, u64) {
+        let limit = if scope.is_none() { SCOPE_MACHINES_MAX.0 } else { SCOPE_MACHINES_MAX.1 };
+        (self.state.tagged.machine_counts.get(scope).copied().unwrap_or(0), limit)
+    }
+
+    fn has_room_for_machine(&self, scope: &Scope) -> bool {
+        let (known, limit) = self.machines_in(scope);
+        known < limit && self.state.tagged.known_machines.len() < KNOWN_MACHINES_MAX
+    }
+
+    /// Whether a program runs under this label.
+    fn is_at_work(&self, scope: &Scope, label: &Name, name: &Name) -> bool {
+        self.leases_named(name).take(LEASES_READ_MAX).any(|(lease, subject)| {
+            lease.wanted.by(subject).machine() == Some(label)
+                && subject.account() == scope.as_deref()
+                && lease.lingering().is_none()
+                && !lease.is_borrowed()
+        })
+    }
+
+    /// The machine that a container runs on, if it is known.
+    fn host_of(&self, scope: &Scope, claim: &MachineClaim) -> Option<Name> {
+        let clues = clues(None, &claim.id, claim.boot).into_iter().rev();
+        let mut candidates = clues.filter_map(|clue| self.known_by(scope, clue));
+        candidates.find(|(_, known)| !known.id.is_other_hardware(&claim.id)).map(|it| it.0.clone())
+    }
+
+    /// Records what the machine with this label looks like now.
+    pub(crate) fn remember_machine(
+        &mut self,
+        key: (Scope, Name),
+        name: Name,
+        claim: &MachineClaim,
+        anonymous: Option<(Subject, Name)>,
+    ) {
+        let Some(date) = self.wall() else { return };
+        let old = self.state.tagged.known_machines.get(&key).cloned();
+        let (id, boot, used) = (claim.id.clone(), claim.boot, date);
+        let mut new = Known { name, id, boot, earlier_boot: None, used, cloned: None, anonymous };
+        if let Some(old) = &old {
+            new.earlier_boot = if old.boot == boot { old.earlier_boot } else { Some(old.boot) };
+            new.cloned = if old.earlier_boot == Some(boot) { Some(date) } else { old.cloned };
+            new.anonymous = new.anonymous.or_else(|| old.anonymous.clone());
+            if old.used.0.abs_diff(date.0) < DAY_MILLIS {
+                new.used = old.used;
+            }
+        } else {
+            self.forget_unused_machines(&key, date);
+        }
+        let is_full = old.is_none() && !self.has_room_for_machine(&key.0);
+        // Another machine may have had its name in the meantime.
+        let has_name = || self.label(&key.0, &new.name, None) == key.1;
+        if is_full || (old.as_ref() == Some(&new) && has_name()) {
+            return;
+        }
+        self.forget_machine(&key);
+        self.state.tagged.machine_counts.insert(key.0.clone(), self.machines_in(&key.0).0 + 1);
+        for clue in new.clues() {
+            self.state.tagged.machine_clues.insert((key.0.clone(), clue), key.1.clone());
+        }
+        self.state.tagged.known_machines.insert(key, new);
+    }
+
+    /// Each new machine checks the next few, so no entry has to scan the table.
+    fn forget_unused_machines(&mut self, near: &(Scope, Name), date: WallTime) {
+        let (table, (known, limit)) =
+            (&self.state.tagged.known_machines, self.machines_in(&near.0));
+        let kept = if known >= limit / 2 { CROWDED_UNUSED_MILLIS } else { MACHINE_UNUSED_MILLIS };
+        let from = |start| table.after(start).take_while(|(key, _)| key.0 == near.0);
+        let next = from(near.clone()).chain(from((near.0.clone(), Name::lowest()))).take(8);
+        let unused = next.filter(|(_, known)| moved_on(known.used, kept) <= date);
+        for key in unused.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.forget_machine(&key);
+        }
+    }
+
+    pub(crate) fn forget_machines_of(&mut self, account: &str) {
+        let scope = Some(account.to_owned());
+        let later = self.state.tagged.known_machines.after((scope.clone(), Name::lowest()));
+        let keys = later.map(|(key, _)| key.clone()).take_while(|key| key.0 == scope);
+        keys.collect::<Vec<_>>().iter().for_each(|key| self.forget_machine(key));
+    }
+
+    fn forget_machine(&mut self, key: &(Scope, Name)) {
+        let tagged = &mut self.state.tagged;
+        let Some(known) = tagged.known_machines.remove(key) else { return };
+        if tagged.machine_counts.update(&key.0, |count| std::mem::replace(count, *count - 1))
+            == Some(1)
+        {
+            tagged.machine_counts.remove(&key.0);
+        }
+        for clue in known.clues() {
+            let clue = (key.0.clone(), clue);
+            if tagged.machine_clues.get(&clue) == Some(&key.1) {
+                tagged.machine_clues.remove(&clue);
+            }
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Ledger {
+    /// The name that the machine with this label has now.
+    pub fn machine_name<'a>(&'a self, account: Option<&str>, label: &'a Name) -> &'a Name {
+        self.known(&account.map(str::to_owned), label).map_or(label, |known| &known.name)
+    }
+
+    /// The names under which several systems count as one machine, and when that was last seen.
+    pub fn cloned_machines(&self) -> impl Iterator<Item = (&Name, WallTime)> {
+        let known = self.state.tagged.known_machines.iter();
+        known.filter_map(|(_, known)| Some((&known.name, known.cloned?)))
+    }
+}
