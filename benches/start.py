@@ -40,6 +40,4 @@ def test_start(cluster, tmp_path, counting):
             (milliseconds(os.environ["TRINE_RELEASED"]), milliseconds(TRINE)) for _ in range(LAPS)
         ]
     before, after = map(median, zip(*laps, strict=True))
-    print(
-        f"\n{counting}: median {before:.2f} ms before, {after:.2f} ms now: {after / before:.3f} times"
-    )
+    print(f"\n{counting}: {before:.2f} ms before, {after:.2f} ms now, {after / before:.3f} times")
