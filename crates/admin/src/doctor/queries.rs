@@ -19,10 +19,14 @@ pub async fn findings(connection: &Connection, seen: &Observations, now: WallTim
     let mut findings = virtual_ip::findings(connection, seen).await;
     findings.extend(credentials::findings(connection, seen, now).await);
     if seen.cluster.is_ok() {
-        findings.extend(stale_groups::findings(connection).await);
-        findings.extend(backups::findings(connection).await);
-        findings.extend(super::clones::findings(connection).await);
-        findings.extend(syncing::findings(connection, seen).await);
+        // At once, so that a quorum that is lost meanwhile costs one timeout.
+        let (groups, backups, clones, syncs) = tokio::join!(
+            stale_groups::findings(connection),
+            backups::findings(connection),
+            super::clones::findings(connection),
+            syncing::findings(connection, seen),
+        );
+        findings.extend([groups, backups, clones, syncs].into_iter().flatten());
     }
     findings
 }
