@@ -125,6 +125,15 @@ pub(crate) struct Offer {
     pub(crate) is_trial: bool,
     /// When a borrow ends.
     pub(crate) remaining: Option<Duration>,
+    /// These are only the seats that a borrow lacks.
+    pub(crate) is_rest: bool,
+}
+
+impl Offer {
+    /// A seat has the features of the part that is not borrowed, so a borrow must have them too.
+    pub(crate) fn has_features(&self, map: u32, text: &str) -> bool {
+        map & !self.feature.map == 0 && text == self.feature.text
+    }
 }
 
 /// A request, and how long to try.

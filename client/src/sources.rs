@@ -16,7 +16,7 @@ use crate::core::Core;
 use crate::error::CallError;
 use crate::local::{self, Licenses};
 use crate::server::{Server, owed};
-use crate::source::{Ask, Kind, Source};
+use crate::source::{Ask, Kind, Offer, Source};
 
 pub(crate) struct Sources {
     /// The first of `cores`. It has the clock and the settings, also if there is no server.
@@ -32,6 +32,27 @@ pub(crate) struct Sources {
 
 /// The name of the seat's server, and the portal that the application gave.
 pub(crate) type PortalChoice = (String, Option<local::Portal>);
+
+/// What `borrow` lacks of a request for one product.
+fn beyond(request: &Arc<SeatRequest>, borrow: &Offer) -> Arc<SeatRequest> {
+    let mut rest = Arc::clone(request);
+    Arc::make_mut(&mut rest).items[0].count -= borrow.count;
+    rest
+}
+
+/// The node-locked seats of `source` that complete `borrow`, for a request for one product.
+pub(crate) async fn offers_beyond(
+    source: &dyn Source,
+    request: &Arc<SeatRequest>,
+    borrow: &Offer,
+) -> Vec<Offer> {
+    if source.kind() != Kind::Local || !source.may_have(&request.items[0].product) {
+        return Vec::new();
+    }
+    let offers = source.offers(&beyond(request, borrow)).await.into_iter().flatten();
+    let fits = |offer: &Offer| borrow.has_features(offer.feature.map, &offer.feature.text);
+    offers.filter(fits).map(|offer| Offer { is_rest: true, ..offer }).collect()
+}
 
 impl Sources {
     pub(crate) fn new(
@@ -65,12 +86,23 @@ impl Sources {
 
     /// What each source would answer to a request for one product, in their order.
     pub(crate) async fn check(self: &Arc<Self>, request: Arc<SeatRequest>) -> Vec<SourceAnswer> {
-        let rest = self.beyond_borrow(&request).await;
+        let borrow = self.partial_borrow(&request).await;
         let check = |source: usize| {
-            let request = if self.all[source].kind() == Kind::Server { &rest } else { &request };
-            let (sources, request) = (Arc::clone(self), Arc::clone(request));
-            let answers = async move { sources.all[source].check(&request).await };
-            AbortOnDropHandle::new(tokio::spawn(answers))
+            let (sources, request, borrow) =
+                (Arc::clone(self), Arc::clone(&request), borrow.clone());
+            AbortOnDropHandle::new(tokio::spawn(async move {
+                let source = &*sources.all[source];
+                let request = match borrow {
+                    Some(borrow)
+                        if source.kind() == Kind::Server
+                            || !offers_beyond(source, &request, &borrow).await.is_empty() =>
+                    {
+                        beyond(&request, &borrow)
+                    }
+                    _ => request,
+                };
+                source.check(&request).await
+            }))
         };
         let mut answers = Vec::new();
         for task in Vec::from_iter((0..self.all.len()).map(check)) {
@@ -79,18 +111,14 @@ impl Sources {
         answers
     }
 
-    /// What a start asks of the servers when a borrow has only some of its seats.
-    async fn beyond_borrow(&self, request: &Arc<SeatRequest>) -> Arc<SeatRequest> {
+    /// The borrow that has only some of the seats of a request for one product.
+    async fn partial_borrow(&self, request: &Arc<SeatRequest>) -> Option<Offer> {
         let item = &request.items[0];
-        let mut rest = Arc::clone(request);
-        if let Some(borrows) = self.all.iter().find(|source| source.kind() == Kind::Borrowed)
-            && borrows.may_have(&item.product)
-            && let Some(Ok(offer)) = borrows.offers(request).await.pop()
-            && offer.count < item.count
-        {
-            Arc::make_mut(&mut rest).items[0].count -= offer.count;
-        }
-        rest
+        let is_borrow = |source: &&Box<dyn Source>| {
+            source.kind() == Kind::Borrowed && source.may_have(&item.product)
+        };
+        let offer = self.all.iter().find(is_borrow)?.offers(request).await.pop()?.ok()?;
+        (offer.count < item.count).then_some(offer)
     }
 
     /// A request with the client's patience, which does not wait.

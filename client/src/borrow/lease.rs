@@ -95,6 +95,7 @@ impl Source for Borrows {
             is_trial: terms.model().trial,
             feature: terms.feature,
             remaining: Some(borrowed.remaining),
+            is_rest: false,
         };
         Box::pin(std::future::ready(vec![self.open(request).map(offer).map_err(unusable)]))
     }

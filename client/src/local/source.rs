@@ -121,7 +121,7 @@ impl Licenses {
         let ((stock, causes), count) = (self.stock(request), request.items[0].count);
         let offer = |Stock { terms, .. }: &Stock| {
             let (feature, is_trial) = (terms.feature.clone(), terms.model().trial);
-            let offer = Offer { count, feature, is_trial, remaining: None };
+            let offer = Offer { count, feature, is_trial, remaining: None, is_rest: false };
             shares(&stock, &offer, request).map(|_| offer)
         };
         stock.iter().map(offer).chain(causes.into_iter().map(Err)).collect()

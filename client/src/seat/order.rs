@@ -109,7 +109,7 @@ pub(super) fn attempts(request: &Arc<SeatRequest>, offers: &Offers) -> Vec<Attem
         Attempt { picks: Vec::new(), rest: rest.into(), lines: (0..choices).collect(), is_brief }
     };
     let whole = |(line, item): (usize, &wire::seats::Item)| {
-        best(&offers[line], true)
+        best(&offers[line], true, false)
             .filter(|(_, offer)| offer.count == item.count)
             .map(|it| (line, it))
     };
@@ -125,7 +125,7 @@ pub(super) fn attempts(request: &Arc<SeatRequest>, offers: &Offers) -> Vec<Attem
 fn together(request: &Arc<SeatRequest>, offers: &Offers, with_trials: bool) -> Attempt {
     let (mut picks, mut rest) = (Vec::new(), Arc::clone(request));
     for (line, offers) in offers.iter().enumerate() {
-        if let Some((source, offer)) = best(offers, with_trials) {
+        for (source, offer) in best_parts(offers, with_trials, request.items[line].count) {
             Arc::make_mut(&mut rest).items[line].count -= offer.count;
             picks.push((line, *source, offer.clone()));
         }
@@ -137,8 +137,16 @@ fn together(request: &Arc<SeatRequest>, offers: &Offers, with_trials: bool) -> A
     Attempt { picks, rest, lines, is_brief: !with_trials }
 }
 
-fn best(offers: &[(usize, Offer)], with_trials: bool) -> Option<&(usize, Offer)> {
-    let allowed = offers.iter().filter(|(_, offer)| with_trials || !offer.is_trial);
+/// The best offer, after the node-locked seats that complete it if it is a borrow of too few.
+fn best_parts(offers: &[(usize, Offer)], with_trials: bool, count: u32) -> Vec<&(usize, Offer)> {
+    let first = best(offers, with_trials, false);
+    let is_partial = first.is_some_and(|(_, offer)| offer.count < count);
+    best(offers, with_trials, true).filter(|_| is_partial).into_iter().chain(first).collect()
+}
+
+fn best(offers: &[(usize, Offer)], with_trials: bool, is_rest: bool) -> Option<&(usize, Offer)> {
+    let allowed =
+        offers.iter().filter(|(_, it)| it.is_rest == is_rest && (with_trials || !it.is_trial));
     allowed.min_by_key(|(_, offer)| {
         (Reverse(offer.count), offer.is_trial, Reverse(offer.feature.map.count_ones()))
     })
@@ -148,8 +156,9 @@ impl Attempt {
     /// Whether this machine can now serve a product that the servers are asked for.
     pub(super) fn is_outdated(&self, request: &SeatRequest, offers: &Offers) -> bool {
         request::lines(request).enumerate().any(|(line, item)| {
-            let offer = best(&offers[line], !self.is_brief);
-            self.lines.contains(&line) && offer.is_some_and(|(_, offer)| offer.count == item.count)
+            let parts = best_parts(&offers[line], !self.is_brief, item.count);
+            let count: u32 = parts.iter().map(|(_, offer)| offer.count).sum();
+            self.lines.contains(&line) && count == item.count
         })
     }
 }

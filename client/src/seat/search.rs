@@ -15,7 +15,7 @@ use crate::error::{AcquireError, Failure, Outcome, Reason};
 use crate::request;
 use crate::server::attempt::WAIT_MS_MAX;
 use crate::source::{Ask, Held, Kind, Offer, distance, no_server};
-use crate::sources::Sources;
+use crate::sources::{Sources, offers_beyond};
 use crate::task::Boxed;
 
 /// How often this machine's licenses are checked while a request is under way.
@@ -54,7 +54,7 @@ struct Stock {
 type Rejected = (usize, usize, Offer, Option<Failure>);
 
 impl Search<'_> {
-    /// The leases of each product that was granted: a server's first, then any borrowed part.
+    /// The leases of each product that was granted: any borrowed part comes last.
     pub(crate) async fn run(mut self) -> Result<Vec<Vec<Found>>, AcquireError> {
         let (sources, request) = (self.sources, Arc::clone(&self.ask.request));
         let (core, end) = (&sources.core, sources.core.now() + self.ask.wait);
@@ -150,6 +150,17 @@ impl Search<'_> {
                         (None, Err(cause)) => stock.causes.push((line, index, cause)),
                     }
                 }
+            }
+            let partial = stock.offers[line].iter().find(|(_, offer)| offer.count < item.count);
+            let Some((_, borrow)) = partial.cloned() else { continue };
+            let request = request::only(&self.ask.request, item);
+            for (index, _) in self.allowed() {
+                let rests = offers_beyond(&*self.sources.all[index], &request, &borrow).await;
+                let is_open = |offer: &Offer| {
+                    !rejected.iter().any(|it| (it.0, it.1, &it.2) == (line, index, offer))
+                        && self.limits.admits_offer(index, offer, item.count)
+                };
+                stock.offers[line].extend(rests.into_iter().filter(is_open).map(|it| (index, it)));
             }
         }
         stock
@@ -388,9 +399,9 @@ async fn join(
     rejected: &mut Vec<Rejected>,
 ) -> Option<Vec<Vec<Found>>> {
     let mut all: Vec<_> = attempt.lines.iter().copied().zip(leases).collect();
-    let other_features = attempt.picks.iter().find(|(line, _, Offer { feature, .. })| {
+    let other_features = attempt.picks.iter().find(|(line, _, offer)| {
         let mut grants = all.iter().filter(|it| it.0 == *line).map(|it| &it.1.held.grant);
-        grants.any(|it| it.feature_map & !feature.map != 0 || it.feature_text != feature.text)
+        grants.any(|it| !offer.has_features(it.feature_map, &it.feature_text))
     });
     if let Some((line, source, offer)) = other_features.cloned() {
         rejected.push((line, source, offer, None));

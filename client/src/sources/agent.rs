@@ -104,8 +104,7 @@ impl Sources {
         let is_new =
             |dir: &PathBuf| self.local.as_ref().is_none_or(|own| !own.dirs().contains(dir));
         let dirs = listed.local_dirs.iter().take(SERVERS_MAX).map(PathBuf::from);
-        let dirs: Vec<_> =
-            dirs.filter(|it| it.is_absolute() && is_new(it) && it.read_dir().is_ok()).collect();
+        let dirs: Vec<_> = dirs.filter(|it| it.is_absolute() && is_new(it)).collect();
         if listed.names.is_empty() && dirs.is_empty() {
             return None;
         }

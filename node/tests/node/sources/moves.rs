@@ -262,15 +262,21 @@ async fn behind_the_agent_a_pinned_program_does_not_ask_another_vendors_hosted_s
 
 #[tokio::test(start_paused = true)]
 async fn a_borrowed_seat_adds_to_a_seat_whose_features_it_has() {
-    for (borrowed, free, expected) in [(3, 1, Some(1)), (1, 3, None)] {
+    let cases = [FIRST, LOCAL].map(|place| [(place, 3, 1, Some(1)), (place, 1, 3, None)]);
+    for (place, borrowed, free, expected) in cases.concat() {
         let mut site = Site::new(1).await;
         site.sell(OURS, FIRST, |terms, model| {
             (terms.feature.map, model.borrow_max_ms) = (borrowed, Some(3_600_000))
         })
         .await;
         assert!(site.borrow(PRODUCT, HOUR).await);
-        site.sell(OURS, FIRST, |terms, _| terms.feature.map = free).await;
-        let seat = request(&site.client().await).count(2).send().await;
+        site.sell(OURS, place, |terms, _| terms.feature.map = free).await;
+        let client = site.client().await;
+        if place == LOCAL {
+            let answers = request(&client).count(2).check().await.unwrap();
+            assert_eq!(answers.iter().any(|it| it.reason.is_empty()), expected.is_some());
+        }
+        let seat = request(&client).count(2).send().await;
         assert_eq!(seat.ok().map(|seat| seat.grant().feature_map), expected);
     }
 }
