@@ -264,7 +264,7 @@ impl Client {
     /// Like [`Client::products`], but only the product `name` unless that is empty.
     #[doc(hidden)]
     pub async fn products_named(&self, name: &str) -> Result<Vec<crate::Product>, CallError> {
-        self.sources.complete_products(name).await
+        Ok(self.sources.complete().await.products(name).await?.0)
     }
 
     /// Like [`Client::products`], with the error of a server whose products are missing.

@@ -114,10 +114,9 @@ impl Sources {
     /// The borrow that has only some of the seats of a request for one product.
     async fn partial_borrow(&self, request: &Arc<SeatRequest>) -> Option<Offer> {
         let item = &request.items[0];
-        let is_borrow = |source: &&Box<dyn Source>| {
-            source.kind() == Kind::Borrowed && source.may_have(&item.product)
-        };
-        let offer = self.all.iter().find(is_borrow)?.offers(request).await.pop()?.ok()?;
+        let borrows = self.all.iter().find(|source| source.kind() == Kind::Borrowed);
+        let borrows = borrows.filter(|source| source.may_have(&item.product))?;
+        let offer = borrows.offers(request).await.pop()?.ok()?;
         (offer.count < item.count).then_some(offer)
     }
 

@@ -8,12 +8,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use wire::v2::sources_client::SourcesClient;
-use wire::v2::{ListServersReply, ListServersRequest, Product};
+use wire::v2::{ListServersReply, ListServersRequest};
 
 use super::Sources;
 use crate::connection::origin;
 use crate::core::Core;
-use crate::error::CallError;
 use crate::local::Store;
 use crate::options::Options;
 use crate::patience::Patience;
@@ -57,28 +56,6 @@ impl Sources {
     /// What [`complete`](Self::complete) has found, if it differs from `self`.
     pub(crate) fn completed(&self) -> Option<&Arc<Self>> {
         self.agent.as_ref()?.sources.get()?.as_ref()
-    }
-
-    /// The product `name`, or all if it is empty. In an agent's own list, another vendor's product
-    /// can hide one of the same name. That list only adds the agent's node-locked licenses.
-    pub(crate) async fn complete_products(
-        self: &Arc<Self>,
-        name: &str,
-    ) -> Result<Vec<Product>, CallError> {
-        let complete = self.complete().await;
-        if Arc::ptr_eq(&complete, self) {
-            return Ok(self.products(name).await?.0);
-        }
-        match tokio::join!(complete.products(name), self.products(name)) {
-            (Err(error), Err(_)) => Err(error),
-            (of_servers, of_agent) => {
-                let lists = of_servers.into_iter().chain(of_agent);
-                let mut products = Vec::from_iter(lists.flat_map(|(products, _)| products));
-                products.sort_by(|a, b| a.name.cmp(&b.name));
-                products.dedup_by(|a, b| a.name == b.name);
-                Ok(products)
-            }
-        }
     }
 
     /// `None` if there is no answer.
