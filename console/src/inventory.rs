@@ -16,7 +16,10 @@ const MENU_MAX: usize = 1_000;
 pub(crate) struct Inventory {
     /// Without its licenses.
     pub(crate) status: v1::StatusReply,
+    /// By name, but those that tokens pay for follow their first pool.
     pub(crate) products: Vec<v2::Product>,
+    /// For each token pool, the requests that wait for its products.
+    pools: BTreeMap<String, u64>,
     /// By product and id.
     pub(crate) licenses: Vec<License>,
     /// The cluster date, which end dates are compared with.
@@ -38,6 +41,12 @@ impl License {
     pub(crate) fn is_revoked(&self) -> bool {
         self.validity.current.as_ref().is_some_and(validity::is_revoked)
     }
+}
+
+/// The token pools that pay for a product, with its account in their names, and their prices.
+fn prices(product: &v2::Product) -> Vec<(String, u32)> {
+    let account = product.name.trim_end_matches(|it| it != '/');
+    product.pools.iter().map(|(pool, price)| (format!("{account}{pool}"), *price)).collect()
 }
 
 impl Inventory {
@@ -66,7 +75,8 @@ impl Inventory {
         let mut licenses: Vec<_> = status.licenses.drain(..).filter_map(join).collect();
         licenses.sort_by_cached_key(|it| (it.status.product.clone(), it.status.id.clone()));
         let now_ms = status.wall_floor_ms.unwrap_or_else(|| app.now_ms());
-        let mut inventory = Self { status, products: Vec::new(), licenses, now_ms };
+        let mut inventory =
+            Self { status, products: Vec::new(), pools: BTreeMap::new(), licenses, now_ms };
         for mut product in products {
             product.display_name = accounts::display_name(&product.name, &product.display_name);
             // A renewal that starts without a gap postpones the product's end.
@@ -75,8 +85,15 @@ impl Inventory {
                     product.ends_ms = license.validity.end_ms;
                 }
             }
+            for (pool, _) in prices(&product) {
+                *inventory.pools.entry(pool).or_default() += u64::from(product.queue);
+            }
             inventory.products.push(product);
         }
+        inventory.products.sort_by_cached_key(|it| match prices(it).into_iter().next() {
+            Some((pool, _)) => (pool, it.name.clone()),
+            None => (it.name.clone(), String::new()),
+        });
         Ok(inventory)
     }
 
@@ -96,6 +113,10 @@ impl Inventory {
         match product.state.as_str() {
             "serving" if paused => Label::new("bad", "Grants paused"),
             "serving" if product.emergency => Label::new("warn", "Emergency mode"),
+            "serving" if !product.pools.is_empty() => match product.free {
+                Some(0) => Label::new("warn", "Too few tokens"),
+                _ => Label::new("good", "Available"),
+            },
             "serving" if product.total.is_some_and(|total| product.used > total) => {
                 Label::new("warn", "Over capacity")
             }
@@ -118,28 +139,31 @@ impl Inventory {
         show::ends(product.ends_ms, product.usage_period_ms.filter(|_| product.ends_ms.is_none()))
     }
 
-    /// The figure of a priced product includes leases that its token pool counts too.
-    pub(crate) fn seats_used(&self) -> u64 {
-        let own = |product: &v2::Product| {
-            if product.pools.is_empty() {
-                product.used
-            } else {
-                self.licenses_of(&product.name).iter().map(|it| it.status.seats_held).sum()
-            }
-        };
-        self.products.iter().map(own).sum()
+    pub(crate) fn is_pool(&self, product: &v2::Product) -> bool {
+        self.pools.contains_key(&product.name)
     }
 
-    /// A request for a priced product usually waits in its token pool too.
+    pub(crate) fn prices(&self, product: &v2::Product) -> Vec<(String, u32)> {
+        prices(product)
+    }
+
+    /// The products that a token pool pays for, and their prices.
+    pub(crate) fn paid_by(&self, pool: &v2::Product) -> Vec<(&v2::Product, u32)> {
+        let price = |product| prices(product).into_iter().find(|it| it.0 == pool.name);
+        self.products.iter().filter_map(|it| Some((it, price(it)?.1))).collect()
+    }
+
+    /// Tokens are not seats, so a pool adds nothing.
+    pub(crate) fn seats_used(&self) -> u64 {
+        self.products.iter().filter(|it| !self.is_pool(it)).map(|it| it.used).sum()
+    }
+
+    /// A pool's queue has the requests for its products too.
     pub(crate) fn waiting(&self) -> u64 {
-        let queued = self.products.iter().filter(|it| it.queue > 0);
-        let queues = BTreeMap::from_iter(queued.clone().map(|it| (&it.name, it.queue)));
-        let own = |product: &v2::Product| {
-            let account = product.name.trim_end_matches(|it| it != '/');
-            let pools = product.pools.keys().filter_map(|it| queues.get(&format!("{account}{it}")));
-            u64::from(product.queue.saturating_sub(pools.sum()))
+        let own = |it: &v2::Product| {
+            u64::from(it.queue).saturating_sub(self.pools.get(&it.name).copied().unwrap_or(0))
         };
-        queued.map(own).sum()
+        self.products.iter().map(own).sum()
     }
 
     pub(crate) fn full(&self) -> usize {

@@ -23,11 +23,12 @@ use common::code::Code;
 use common::dates::show_date;
 use common::failure::Failure;
 use license::local::MachineId;
+use license::package::Package;
 use license::product::WallTime;
 use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::json;
-use trine_activation::{Activated, CheckIn, File};
+use trine_activation::{Activated, CheckIn, File, Preview};
 use utoipa::ToSchema;
 
 pub(crate) use self::hosted::{HostedLicense, Installed};
@@ -95,6 +96,31 @@ impl Portal {
         // A license leaves the portal only after it is on record.
         tx.commit().await?;
         Ok(activated)
+    }
+
+    /// The terms that [`Self::redeem`] would issue to a cluster. Nothing is recorded, so no signed
+    /// license may leave.
+    async fn preview(
+        &self,
+        client: Client,
+        body: &trine_activation::Activate,
+        root: Option<&str>,
+    ) -> Result<Preview> {
+        let id = self.ticket_with_code(client, &body.ticket).await?;
+        let request = read_request(&body.request, self.now())?;
+        let (mut tx, mut preview) = (self.write(&site::actor(client)).await?, Preview::default());
+        let ticket = tx.current_ticket(id).await?;
+        if ticket.is_stopped() || ticket.site.is_some() {
+            return Ok(preview);
+        }
+        let mut site = tx.bind(&ticket, &request, &[], true).await?;
+        site.root_key = tx.key_under(root).await?;
+        for issued in tx.issue_all(&site, Some(&request), false).await? {
+            let (terms, root) =
+                Package::decode(&issued.package.0).map_err(Error::internal)?.preview();
+            preview.licenses.extend((!issued.is_revoked).then(|| (File(terms), File(root.into()))));
+        }
+        Ok(preview)
     }
 
     /// Limits the guesses of each client.

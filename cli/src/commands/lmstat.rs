@@ -3,7 +3,7 @@
 mod layout;
 mod servers;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin::connection::{Connection, runtime};
@@ -120,15 +120,17 @@ impl Lmstat {
         if shows_usage {
             layout.usage_heading();
             let selected = select(&products, feature)?;
-            let mut users = match is_operator && !self.no_user_info {
+            let shows_users = is_operator && !self.no_user_info;
+            let mut users = match shows_users {
                 true => users(&operator, &feature.to_ascii_lowercase()).await.map_err(unread)?,
                 false => BTreeMap::new(),
             };
+            let pools = BTreeSet::from_iter(products.iter().flat_map(|it| it.pools.keys()));
             for product in selected {
-                // The listing of all products has these leases under their token pool.
+                // The listing of all products has a lease under its product or its token pool, not both.
                 if feature.is_empty()
-                    && !users.is_empty()
-                    && !product.pools.is_empty()
+                    && shows_users
+                    && (!product.pools.is_empty() || pools.contains(&product.name))
                     && (product.used > 0 || product.queue > 0)
                 {
                     users.extend(self::users(&operator, &product.name).await.map_err(unread)?);

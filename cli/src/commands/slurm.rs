@@ -1,5 +1,8 @@
 //! `trine slurm`: withholds from Slurm the licenses that its jobs cannot get.
 
+mod reservations;
+mod shares;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::Duration;
@@ -12,15 +15,16 @@ use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
 use serde_json::json;
-use tokio::time::Instant;
 use wire::v2;
 
+use self::reservations::Reservation;
+use self::shares::{Job, Supply};
 use super::Call;
 
 const ANSWER_MAX: Duration = Duration::from_secs(60);
-/// Slurm ends even an "infinite" reservation after a year, so this command moves the end.
-const END: &str = "EndTime=now+365days";
-const EXTEND_EVERY: Duration = Duration::from_hours(24);
+const EVERY_MAX: Duration = Duration::from_hours(24);
+/// How much earlier than needed a reservation makes room for another.
+const MARGIN: Duration = Duration::from_mins(5);
 
 /// Keep Slurm's license counts in step with the seats that are used outside it
 ///
@@ -62,18 +66,15 @@ struct Count {
 
 impl Slurm {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
-        if self.every.is_some_and(|every| !(Duration::from_secs(1)..=EXTEND_EVERY).contains(&every))
-        {
+        if self.every.is_some_and(|every| !(Duration::from_secs(1)..=EVERY_MAX).contains(&every)) {
             return Err(Failure::usage("--every takes a time from 1s to 24h"));
         }
         connection::runtime()?.block_on(async {
             let connection = Connection::find(&call.global, Purpose::Operator).await?;
-            let (mut shown, mut extend_at) = (Vec::new(), Instant::now());
+            let mut shown = Vec::new();
             loop {
-                let extends = extend_at <= Instant::now();
-                match self.update(&connection, &shown, extends).await {
+                match self.update(call, &connection, &shown).await {
                     Ok(counts) => {
-                        extend_at += EXTEND_EVERY * u32::from(extends);
                         if counts != shown {
                             show(call, &counts)?;
                         }
@@ -90,39 +91,32 @@ impl Slurm {
 
     async fn update(
         &self,
+        call: &Call,
         connection: &Connection,
         last: &[Count],
-        extends: bool,
     ) -> Result<Vec<Count>, Failure> {
-        let reservations = slurm("scontrol", &["--oneliner", "show", "reservation"]).await?;
-        let reserved: BTreeMap<_, _> = reservations
-            .lines()
-            .map(|it| (field(it, "ReservationName="), field(it, "Licenses=")))
-            .collect();
-        let (counts, mut result) = (self.count(connection, last).await?, Ok(String::new()));
-        for Count { license, withheld, .. } in counts.iter().filter(|_| !self.dry_run) {
-            let (name, wanted) = (format!("trine-{license}"), format!("{license}:{withheld}"));
-            let (which, licenses) =
-                (format!("ReservationName={name}"), format!("Licenses={wanted}"));
-            let arguments: &[&str] = match (reserved.get(&*name), withheld) {
-                (None, 0) => continue,
-                (Some(_), 0) => &["delete", &which],
-                (Some(found), _) if *found == wanted && !extends => continue,
-                (Some(_), _) => &["update", &which, &licenses, END],
-                (None, _) => &[
-                    "create",
-                    "reservation",
-                    &which,
-                    &licenses,
-                    "StartTime=now",
-                    END,
-                    "Users=root",
-                    "Flags=LICENSE_ONLY",
-                ],
-            };
-            result = result.and(slurm("scontrol", arguments).await);
+        let listing = slurm("scontrol", &["--oneliner", "show", "reservation"]).await?;
+        let (mut counts, mut changes) = (self.count(connection, last).await?, Vec::new());
+        let now = call.world.wall_time().0 / 1_000;
+        let next_run = now + (self.every.unwrap_or_default() + MARGIN).as_secs() as i64;
+        for Count { license, total, withheld, .. } in &mut counts {
+            let (found, others) = Reservation::of(license, &listing);
+            let wanted = Reservation::beside(&others, (*withheld, *total), (now, next_run));
+            *withheld = wanted.seats;
+            changes.push((
+                wanted.seats <= found.map_or(0, |it| it.seats),
+                license.clone(),
+                found,
+                wanted,
+            ));
         }
-        result.map(|_| counts)
+        // Seats are withheld from one license before their tokens are offered under another.
+        changes.sort();
+        let mut result = Ok(());
+        for (_, license, found, wanted) in changes.into_iter().filter(|_| !self.dry_run) {
+            result = result.and(reserve(&license, found, wanted).await);
+        }
+        result.map(|()| counts)
     }
 
     async fn count(&self, connection: &Connection, last: &[Count]) -> Result<Vec<Count>, Failure> {
@@ -133,7 +127,8 @@ impl Slurm {
         let products = connection.client.products().await.map_err(unread)?;
         let named: BTreeMap<_, _> =
             self.licenses.iter().map(|it| it.split_once('=').unwrap_or((it, it))).collect();
-        let mut counts = Vec::new();
+        let (mut counts, mut supplies) = (Vec::new(), Vec::new());
+        let pools = BTreeSet::from_iter(products.iter().flat_map(|it| it.pools.keys()));
         for line in licenses.lines() {
             let license = field(line, "LicenseName=");
             let Some(name) = named.get(license).or(named.is_empty().then_some(&license)) else {
@@ -143,7 +138,7 @@ impl Slurm {
             let product = name.split('@').next().unwrap_or_default().to_lowercase();
             let [total, jobs] =
                 ["Total=", "Used="].map(|key| field(line, key).parse::<u64>().unwrap_or(0));
-            let available = match products.iter().find(|it| it.name == product) {
+            let supply = match products.iter().find(|it| it.name == product) {
                 Some(found) => {
                     let holders =
                         super::lmstat::counted_holders(&connection.operator(), &product).await;
@@ -156,20 +151,28 @@ impl Slurm {
                     let inside = held.filter(|it| nodes.contains(&short_name(&it.machine)));
                     // Slurm counts a job from its start, before it has its seats. A seat on a
                     // node beyond that count belongs to a job that did not ask Slurm for it.
-                    self.free(found)
-                        .saturating_add(jobs.min(inside.map(|it| u64::from(it.count)).sum()))
+                    let held = jobs.min(inside.map(|it| u64::from(it.count)).sum());
+                    let prices = found
+                        .pools
+                        .iter()
+                        .map(|(pool, price)| (pool.clone(), (*price).max(1).into()));
+                    let itself = pools.contains(&product).then(|| (product.clone(), 1));
+                    let pools = prices.chain(itself).collect();
+                    Supply { free: self.free(found), pools, owed: jobs - held, held, total }
                 }
                 // Its last license was removed.
-                None if last.iter().any(|it| it.license == license) => 0,
+                None if last.iter().any(|it| it.license == license) => Supply::default(),
                 None => continue,
             };
-            counts.push(Count {
-                license: license.to_owned(),
-                product,
-                total,
-                jobs,
-                withheld: total.saturating_sub(available),
-            });
+            counts.push(Count { license: license.to_owned(), product, total, jobs, withheld: 0 });
+            supplies.push(supply);
+        }
+        let tokens = products.iter().filter(|it| pools.contains(&it.name));
+        let tokens = BTreeMap::from_iter(tokens.map(|it| (it.name.clone(), self.free(it))));
+        let pending = if tokens.is_empty() { Vec::new() } else { pending(&counts).await? };
+        let offers = shares::divide(&supplies, &tokens, &pending);
+        for ((count, supply), offer) in counts.iter_mut().zip(&supplies).zip(offers) {
+            count.withheld = count.total.saturating_sub(supply.held + offer);
         }
         let missing = named.keys().find(|name| counts.iter().all(|it| it.license != **name));
         if missing.is_some() || counts.is_empty() {
@@ -188,6 +191,56 @@ impl Slurm {
     }
 }
 
+/// Turns the reservation that was `found` into the one that is `wanted`.
+async fn reserve(
+    license: &str,
+    found: Option<Reservation>,
+    wanted: Reservation,
+) -> Result<(), Failure> {
+    let name = format!("ReservationName=trine-{license}");
+    let seats = format!("Licenses={license}:{}", wanted.seats);
+    let end = format!("EndTime=now+{}", wanted.end - wanted.start);
+    match found {
+        Some(found) if found.serves_as(wanted) => return Ok(()),
+        Some(found) if found.end > wanted.start && wanted.seats > 0 => {
+            return slurm("scontrol", &["update", &name, &seats, &end]).await.map(drop);
+        }
+        Some(_) => drop(slurm("scontrol", &["delete", &name]).await?),
+        None => {}
+    }
+    if wanted.seats > 0 {
+        let rest = ["StartTime=now", "Users=root", "Flags=LICENSE_ONLY"];
+        slurm("scontrol", &[&["create", "reservation", &name, &seats, &end][..], &rest].concat())
+            .await?;
+    }
+    Ok(())
+}
+
+/// The jobs that wait only for licenses or nodes, the highest priority first.
+async fn pending(counts: &[Count]) -> Result<Vec<Job>, Failure> {
+    let flags =
+        ["--all", "--noheader", "--array", "--states=PENDING", "--sort=-p,i", "--format=%W %r"];
+    let job = |line: &str| {
+        let (listed, reason) = line.split_once(' ')?;
+        let position = |name| counts.iter().position(|it| it.license == name);
+        let job = Job::from_iter(
+            licenses(listed).filter_map(|(name, seats)| Some((position(name)?, seats))),
+        );
+        let is_due = ["None", "Licenses", "Resources", "Priority"].contains(&reason);
+        (is_due && !job.is_empty()).then_some(job)
+    };
+    Ok(slurm("squeue", &flags).await?.lines().filter_map(job).collect())
+}
+
+/// Reads a list such as `cad:2,fem`.
+fn licenses(list: &str) -> impl Iterator<Item = (&str, u64)> {
+    let split = |entry| {
+        str::split_once(entry, [':', '*'])
+            .map_or((entry, 1), |it| (it.0, it.1.parse().unwrap_or(1)))
+    };
+    list.split([',', ';']).map(split)
+}
+
 fn field<'a>(line: &'a str, key: &str) -> &'a str {
     line.split_whitespace().find_map(|word| word.strip_prefix(key)).unwrap_or_default()
 }
@@ -198,6 +251,7 @@ fn short_name(host: &str) -> String {
 
 async fn slurm(program: &str, arguments: &[&str]) -> Result<String, Failure> {
     let mut command = tokio::process::Command::new(program);
+    command.env("SLURM_TIME_FORMAT", "%s");
     let output = command.args(arguments).stdin(Stdio::null()).kill_on_drop(true).output();
     let why = match tokio::time::timeout(ANSWER_MAX, output).await {
         Ok(Ok(output)) if output.status.success() => {

@@ -35,7 +35,7 @@ use crate::passphrase::{self, Typing};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine vendor init --dir acme --name \"ACME Corp\" --firm 6000042
+  trine vendor init --dir acme --name \"ACME Corp\"
   trine vendor issue --dir acme --request customer.request --product cad-pro --seats 50 -o cad-pro.license
   trine vendor inspect cad-pro.license")]
 pub struct Vendor {
@@ -62,17 +62,18 @@ enum Action {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  trine vendor init --dir acme --name \"ACME Corp\" --firm 6000042
-  TRINE_VENDOR_PASSPHRASE=... trine vendor init --name \"ACME Corp\" --firm 6000042")]
+  trine vendor init --dir acme --name \"ACME Corp\"
+  TRINE_VENDOR_PASSPHRASE=... trine vendor init --name \"ACME Corp\"")]
 struct Init {
     #[command(flatten)]
     place: Place,
     /// The vendor's name, shown to customers: up to 64 bytes
     #[arg(long)]
     name: String,
-    /// The vendor's number, part of every license id
+    /// The vendor's number, part of every license id; give it only to keep an earlier one [default: a
+    /// random one]
     #[arg(long, value_name = "CODE")]
-    firm: u32,
+    firm: Option<u32>,
     /// Overwrite an existing vendor; its licenses can never be updated again
     #[arg(long)]
     force: bool,
@@ -125,16 +126,24 @@ impl Vendor {
     }
 }
 
+/// A server cannot have two vendors with one code. This has nine or ten digits, and fits a signed 32-bit
+/// integer.
+fn random_firm() -> Result<u32, Failure> {
+    let random = ring::rand::generate(&ring::rand::SystemRandom::new()).map_err(Failure::failed)?;
+    Ok(100_000_000 + u32::from_be_bytes(random.expose()) % 1_900_000_000)
+}
+
 impl Init {
     fn run(self, call: &Call) -> Result<Exit, Failure> {
         let existing = Existing::forced(self.force);
         let dir = VendorDir::new(&self.place.dir);
         common::files::must_be_new("trust root", &dir.root_file(), existing)?;
         let passphrase = passphrase::find(self.place.passphrase_file.as_deref(), Typing::Twice)?;
-        let vendor = dir.create(&self.name, FirmCode(self.firm), &passphrase, existing)?;
+        let firm = self.firm.map_or_else(random_firm, Ok)?;
+        let vendor = dir.create(&self.name, FirmCode(firm), &passphrase, existing)?;
         let made = Made {
             name: self.name,
-            firm: self.firm,
+            firm,
             root_fingerprint: license::key::fingerprint(vendor.certificate().issuer()),
             root: dir.root_file(),
             root_key: dir.root_key(),

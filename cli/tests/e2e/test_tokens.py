@@ -1,5 +1,6 @@
 """Token pools, the licensee and custom fields, on a real cluster."""
 
+import json
 import shutil
 import subprocess
 
@@ -37,13 +38,14 @@ class TestPriceChange(OnOwnCluster):
             stdin=subprocess.PIPE,
         )
         eventually(lambda: used(cluster) == {"draw": 2, "tokens": 20})
-        assert (
-            "a seat of solver takes 25" in cluster.run("run", "solver", "--", "true", code=3).stderr
-        )
+        refused = cluster.run("run", "solver", "--", "true", code=3).stderr
+        assert "a seat of solver takes 25 from tokens, where 20 of 30 are in use" in refused
         waiter = cluster.start("run", "solver", "--wait", "60s", *pin, "--", "sleep", 6)
         eventually(lambda: "queued" in cluster.run("lmstat", "-f", "solver").stdout)
         (seat,) = cluster.json("seats", "tokens")["seats"]
         assert (seat["count"], seat["paid_for"]) == (20, "draw")
+        (seat,) = cluster.json("seats")["seats"]
+        assert (seat["product"], seat["count"], seat["tokens"]) == ("draw", 2, {"tokens": 20})
         status = cluster.run("lmstat", "-a").stdout
         # The free tokens are held back for the waiter, so a scheduler must not count on them.
         assert "Users of draw:  (Total of 3 licenses issued;  Total of 3 licenses in use)" in status
@@ -54,7 +56,8 @@ class TestPriceChange(OnOwnCluster):
         assert job.communicate("running\n", timeout=60)[0] == "running\n" and job.returncode == 0
         rows = cluster.json("usage", "--by", "token")["tokens"]
         assert {it["name"]: it["peak_seats"] for it in rows} == {"draw": 20, "solver": 5}
-        assert "their pool" in str(cluster.json("usage", "--by", "user", "--product", "draw"))
+        (user,) = cluster.json("usage", "--by", "user", "--product", "draw")["users"]
+        assert (user["name"], user["peak_seats"]) == ("ann", 2)
 
         (cluster.home / "policy.toml").write_text("deny = [{ products = 'tokens', users = 'bob' }]")
         cluster.run("policy", "apply", "policy.toml")
@@ -63,6 +66,29 @@ class TestPriceChange(OnOwnCluster):
             assert cluster.json("policy", "explain", "draw", "--user", user)["allowed"] == (
                 code == 0
             )
+
+
+def test_a_proved_job_takes_seats_and_tokens_and_outlasts_its_own_license(cluster, pin):
+    cluster.license("credits", "--seats", 50, "--price", "fem=10")
+    cluster.license("fem", "--seats", 2)
+    job = cluster.start("run", "fem:5", "--ttl", "4s", *pin, "--", "cat", stdin=subprocess.PIPE)
+    eventually(lambda: used(cluster).get("credits") == 30)
+    (own,) = (it for it in cluster.json("license", "list")["licenses"] if it["product"] == "fem")
+    cluster.run("license", "remove", own["id"], "--yes")
+    eventually(lambda: used(cluster).get("credits") == 50)
+    # The job accepts the proofs of the moved lease for longer than its TTL.
+    (moved,) = cluster.json("seats", "fem")["seats"]
+    later = moved["until_ms"] + 8_000
+    eventually(lambda: cluster.json("seats", "fem")["seats"][0]["until_ms"] > later)
+    assert cluster.json("seats", "fem")["seats"][0]["seat"] == moved["seat"]
+    assert job.communicate("running\n", timeout=60)[0] == "running\n" and job.returncode == 0
+
+
+def test_a_top_up_without_prices_is_reported(cluster):
+    cluster.license("points", "--seats", 10, "--price", "flow=10")
+    cluster.license("points", "--seats", 10, "--tmr-id", 2)
+    findings = json.loads(cluster.run("--json", "cluster", "doctor", code=None).stdout)["findings"]
+    assert "TOKENS_UNPRICED" in [it["code"] for it in findings]
 
 
 def test_the_longest_price_list_is_proved(cluster, pin):
@@ -94,7 +120,7 @@ def test_tokens_open_only_the_granted_products_files_also_when_borrowed(cluster,
     assert cluster.json("borrow", "mesh", "--for", "1d", *pin)["count"] == 1
     cluster.license("suite", "--price", "mesh=4")
     cluster.run("borrow", "mesh", "--for", "2d", "--extend", *pin)
-    assert used(cluster)["suite"] == 3
+    assert used(cluster)["suite"] == 4
     offline = "unshare", "--map-root-user", "--net", TRINE, "run", "mesh", *program
     assert subprocess.check_output(offline, env=cluster.env) == b"hi\n"
     cluster.run("return", "mesh")

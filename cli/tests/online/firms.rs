@@ -28,7 +28,7 @@ fn a_self_issued_license_does_not_replace_the_vendors() {
 
     let refusal = refused("license install own.license");
     assert_eq!(refusal.reason, "FIRM_BOUND");
-    refusal.says(&[&real, &own, "trine trust rotate"]);
+    refusal.says(&[&real, &own, "a second server"]);
     assert_eq!(run("license list")["licenses"][0]["root_fingerprint"], real);
     assert!(user.page(&["license", "list"]).contains(&real));
 

@@ -2,6 +2,7 @@
 
 use wire::v1;
 use wire::v2::freeze_client::FreezeClient;
+use wire::v2::preview_client::PreviewClient;
 use wire::v2::{self, cluster_client::ClusterClient, site_client::SiteClient};
 
 use super::{Operator, cluster as v1_cluster};
@@ -98,6 +99,12 @@ impl Operator {
         call!(self, site.set_maintenance(v2::SetMaintenanceRequest { length_ms }))
     }
 
+    /// Fails if a new license with these terms could not be installed.
+    #[doc(hidden)]
+    pub async fn check_license(&self, license: v2::GetInstallableRequest) -> Result<(), CallError> {
+        call!(self, preview.get_installable(license)).map(drop)
+    }
+
     /// Ends the grant freeze of a restore. Needs feature level 5.
     #[doc(hidden)]
     pub async fn end_freeze(&self) -> Result<v2::EndFreezeReply, CallError> {
@@ -117,6 +124,10 @@ fn cluster(connection: Connection) -> ClusterClient<Connection> {
 
 fn freeze(connection: Connection) -> FreezeClient<Connection> {
     FreezeClient::with_origin(connection, origin())
+}
+
+fn preview(connection: Connection) -> PreviewClient<Connection> {
+    PreviewClient::with_origin(connection, origin())
 }
 
 fn site(connection: Connection) -> SiteClient<Connection> {

@@ -40,6 +40,10 @@ struct Product<'a> {
     filter: Filter,
     inventory: &'a Loaded<Inventory>,
     product: Option<&'a v2::Product>,
+    /// The token pools that pay for it.
+    prices: Vec<(String, u32)>,
+    /// The products that it pays for.
+    paid_for: Vec<(&'a v2::Product, u32)>,
     seats: Loaded<Seats>,
     timeline: Option<Timeline>,
     history: Freshness,
@@ -76,6 +80,7 @@ pub(super) async fn show(
         Selection { product: name.clone(), period: filter.period.clone(), ..Selection::default() };
     let report = selection.load(&app).await.map_err(Problem::invalid)?;
     let zone = selection.time_zone(&app).await.map_err(Problem::invalid)?;
+    let found = inventory.value.as_ref().zip(product);
     let page = Product {
         visitor,
         name: &name,
@@ -83,6 +88,8 @@ pub(super) async fn show(
         filter,
         inventory: &inventory,
         product,
+        prices: found.map(|(all, it)| all.prices(it)).unwrap_or_default(),
+        paid_for: found.map(|(all, it)| all.paid_by(it)).unwrap_or_default(),
         seats,
         timeline: report.value.and_then(|it| Timeline::new(&it, it.products.first()?, &zone)),
         history: report.freshness,

@@ -182,3 +182,39 @@ def test_a_ticket_of_a_new_vendor_is_activated(tab, cluster, portal):
     expect(tab.locator("#notice")).to_contain_text(f"{product['name']} is activated")
     expect(card(tab, product["name"])).to_contain_text("Serving")
     assert portal.api.get(f"tickets/{ticket['id']}")["delivery"] == "confirmed"
+
+
+class TestTokenPools(OnOwnCluster):
+    def test_products_are_under_their_pools_and_tokens_are_not_seats(self, tab, cluster):
+        prices = ",".join(f"tool-{number:02}={5 * number}" for number in range(1, 19))
+        cluster.license("tokens", "--seats", 100, "--price", prices)
+        cluster.license("tool-02", "--seats", 1)
+        other = new_vendor(cluster, "Beta", 7_000_042)
+        cluster.run("trust", "add", other / "vendor.root")
+        terms = ("--product", "credits", "--seats", 30, "--price", "mesh=3,flow=10,tool-01=1")
+        request = ("--request", cluster.request["request"], "-o", "credits.license")
+        fingerprint = ("--ca-fingerprint", cluster.request["ca_fingerprint"])
+        cluster.run("vendor", "issue", "--dir", other, *terms, *request, *fingerprint)
+        installed = cluster.run("license", "install", "credits.license")
+        assert "does not pay for tool-01" in installed.stderr
+        for seats in ("tool-02:3", "tool-12", "flow:2"):
+            cluster.run("acquire", seats, "--user", "ana", "--ttl", "1h")
+        cluster.start("acquire", "tool-05", "--wait", "5m")
+
+        expect(tab.locator("#totals dd").first).to_have_text("6")
+        expect(tab.locator("#totals dd").nth(1)).to_have_text("1")
+        names = tab.locator("#products tbody th a").all_inner_texts()
+        assert names[:6] == ["credits", "flow", "mesh", "demo", "tokens", "tool-01"]
+        expect(tab.locator("#product-tokens")).to_contain_text("80 of 100 tokens")
+        expect(tab.locator("#product-tool-18")).to_contain_text("Too few tokens")
+        expect(tab.locator("#product-flow")).to_contain_text("2 and room for 1 more")
+        inspect(tab, "tokens-overview")
+
+        press(tab, "tool-02")
+        expect(tab.locator("#holders")).to_contain_text("20 from tokens")
+        expect(tab.locator("#use svg").first).to_be_visible()
+        inspect(tab, "tokens-product")
+        tab.locator("#totals").get_by_role("link", name="tokens").click()
+        expect(tab.locator("#paid-for tbody tr")).to_have_count(18)
+        expect(tab.locator("#totals")).to_contain_text("Tokens in use")
+        inspect(tab, "tokens-pool")

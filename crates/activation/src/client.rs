@@ -16,7 +16,7 @@ use url::{Host, Position, Url};
 
 use crate::proxy::Proxy;
 use crate::{
-    Activate, Activated, CheckIn, Contact, Deactivate, OfferPage, Offers, Roots, Uploaded,
+    Activate, Activated, CheckIn, Contact, Deactivate, OfferPage, Offers, Preview, Roots, Uploaded,
 };
 
 const ROUTES: &str = "/site/v1/";
@@ -99,11 +99,7 @@ impl Portal {
             Ok(Roots { roots }) if !roots.is_empty() => {
                 Ok(roots.into_iter().map(|file| file.0).collect())
             }
-            Err(failure)
-                if !["HTTP 401", "HTTP 404"].iter().any(|it| failure.message().contains(it)) =>
-            {
-                Err(failure)
-            }
+            Err(failure) if !lacks_route(&failure) => Err(failure),
             // Release 0.1.2 lacks the route, and shows its login page. A portal without a key says
             // so on the other route.
             _ => Ok(vec![self.vendor_root().await?]),
@@ -120,6 +116,13 @@ impl Portal {
     #[doc(hidden)]
     pub async fn activate_all(&self, body: &Activate, root: &str) -> Result<Activated, Failure> {
         self.call(self.post(&format!("activate?bundle=true&root={root}")).json(body)).await
+    }
+
+    /// What [`activate_all`](Self::activate_all) would issue. Empty from a portal of release 0.1.3.
+    #[doc(hidden)]
+    pub async fn preview(&self, body: &Activate, root: &str) -> Result<Preview, Failure> {
+        let preview = self.call(self.post(&format!("preview?root={root}")).json(body)).await;
+        preview.or_else(|why| if lacks_route(&why) { Ok(Preview::default()) } else { Err(why) })
     }
 
     /// Posts a machine's request to `activate` or `trial`, with these further fields.
@@ -283,6 +286,11 @@ impl Portal {
     fn target(&self) -> MutexGuard<'_, Target> {
         self.target.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// An older portal answers an unknown route with its login page, or with its check of forms.
+fn lacks_route(failure: &Failure) -> bool {
+    ["HTTP 401", "HTTP 403", "HTTP 404"].iter().any(|it| failure.message().contains(it))
 }
 
 impl Target {

@@ -56,6 +56,15 @@ pub struct Activated {
     pub license: File,
 }
 
+/// The reply to an [`Activate`] at `POST /site/v1/preview`, which redeems nothing.
+#[doc(hidden)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Preview {
+    /// The unsigned terms of each license, and the digest of its root.
+    pub licenses: Vec<(File, File)>,
+}
+
 /// The body of `POST /site/v1/check-in`. The reply is an [`Activated`] with a machine's answer.
 /// A machine also sends these fields with an [`Activate`].
 #[doc(hidden)]

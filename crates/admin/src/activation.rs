@@ -11,8 +11,8 @@ use license::trust::VendorRoot;
 use license::{bundle, report};
 use serde::Serialize;
 use trine_activation::{Activate, Deactivate, File, Offer, Portal};
-use trine_client::Operator;
-use wire::v2::{Firm, RecordPortalRequest};
+use trine_client::{Operator, Reason};
+use wire::v2::{Firm, GetInstallableRequest, RecordPortalRequest};
 
 use crate::call::Call;
 use crate::connection::Connection;
@@ -123,6 +123,14 @@ pub async fn redeem(
     let failed = |error| connection.failed(&error);
     let request = File(operator.request_license().await.map_err(failed)?.request);
     let activate = Activate { ticket, request };
+    for (File(terms), File(root)) in portal.preview(&activate, &root.fingerprint).await?.licenses {
+        match operator.check_license(GetInstallableRequest { terms, root }).await {
+            Err(error) if error.reason() != Reason::UnknownCall => {
+                return Err(failed(error).during("the ticket was not redeemed"));
+            }
+            _ => {}
+        }
+    }
     let File(file) = portal.activate_all(&activate, &root.fingerprint).await?.license;
     let files = bundle::split(&file).map_err(|why| portal.invalid_reply(why))?;
     let packages: Result<Vec<_>, _> = files.iter().map(|file| Package::decode(file)).collect();
@@ -133,7 +141,7 @@ pub async fn redeem(
     let mut redeemed = Vec::new();
     for (file, package) in files.iter().zip(&packages) {
         let reply = operator.install_license(file.to_vec()).await.map_err(|error| {
-            failed(error).during("the ticket is redeemed, and this command can be repeated")
+            failed(error).during("the ticket is redeemed; repeat this command, or free it with `trine license deactivate`")
         })?;
         let terms = package.claimed_terms();
         redeemed.push(Redeemed {

@@ -24,4 +24,5 @@ pub mod settling;
 pub mod single_server;
 pub mod stale_groups;
 mod syncing;
+pub(crate) mod tokens;
 mod virtual_ip;

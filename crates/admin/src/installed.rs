@@ -12,9 +12,11 @@ use wire::v2::Validity;
 use crate::call::Call;
 use crate::connection::{Connection, SERVING_MAX};
 use crate::progress::Progress;
-use crate::validity;
+use crate::{doctor, terms, validity};
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
+/// Of a larger installation, only the doctor checks the remaining token pools.
+const WARNED_MAX: usize = 16;
 
 /// `trine license install --json`
 #[derive(Debug, Serialize)]
@@ -78,6 +80,14 @@ impl Installed {
             call.console.progress(format_args!(
                 "warning: {held} seats are held and the license has {seats}; the newest holders of {product} lose theirs unless another license has free seats"
             ));
+        }
+        for installed in all.iter().take(WARNED_MAX).filter(|it| !it.product.is_empty()) {
+            let pool = terms::fetch(&connection.operator().only(&installed.product)).await;
+            let findings = doctor::tokens::check(&pool.unwrap_or_default());
+            for it in findings.iter().filter(|_| installed.serving) {
+                call.console
+                    .progress(format_args!("warning: {}: {}; {}", it.about, it.what, it.advice));
+            }
         }
         Ok(all)
     }

@@ -119,13 +119,12 @@ pub async fn warnings(operator: &Operator, policy: &Policy) -> Result<Vec<Proble
             *total = total.filter(|_| license.seats > 0).map(|total| total + license.seats);
         }
     }
-    // Seats are reserved in the token pool, not in the products that it lists.
-    for terms in crate::terms::fetch(operator).await.map_err(unread)? {
-        terms
-            .prices
-            .into_keys()
-            .for_each(|product| _ = capacities.entry(product).or_insert(Some(0)));
-    }
+    let products = match operator.list_products().await {
+        Err(error) if error.reason() == Reason::UnknownCall => Vec::new(),
+        listed => listed.map_err(unread)?,
+    };
+    let paid = products.into_iter().filter(|it| !it.pools.is_empty());
+    capacities.extend(paid.map(|it| (it.name, it.total)));
     let uses_ldap = policy.groups.iter().any(|group| group.ldap.is_some());
     let in_force = if uses_ldap { current(operator).await? } else { Current::default() };
     let mut found = policy::warnings(policy, &in_force.policy, &capacities);

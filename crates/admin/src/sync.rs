@@ -208,7 +208,9 @@ async fn round(
     if is_last || !round.has_informed {
         each(call, "Sending reports", &mut tasks, async |task| round.finish(task).await).await;
     }
-    let firms = tasks.iter().filter_map(|it| Some(it.offered.as_ref()?.license.firm));
+    // The firm code of a ticket that was given back may be another vendor's.
+    let kept = tasks.iter().filter(|it| !it.own.returned);
+    let firms = kept.filter_map(|it| Some(it.offered.as_ref()?.license.firm));
     for firm in BTreeSet::from_iter(firms) {
         activation::record(&operator, portal, firm, true).await;
     }
@@ -348,7 +350,7 @@ impl Round<'_> {
 
     /// Sends the reports that the portal lacks, and states what it could not do.
     async fn finish(&mut self, task: &mut Task<'_>) -> Result<(), Failure> {
-        if let Some(terms) = &task.offered {
+        if let Some(terms) = task.offered.as_ref().filter(|_| !task.own.returned) {
             self.send_reports(terms, task.offer, &mut task.synced).await?;
         }
         if task.is_behind {

@@ -27,6 +27,8 @@ pub fn describe(terms: &LicenseTerms) -> Vec<String> {
         (!terms.licensee.is_empty()).then(|| format!("licensed to {}", terms.licensee)),
         (!terms.fields.is_empty()).then(|| format!("fields {}", show_pairs(&terms.fields))),
         (!terms.prices.is_empty()).then(|| format!("prices {}", show_pairs(&terms.prices))),
+        (!terms.left_out.is_empty())
+            .then(|| format!("without another vendor's {}", terms.left_out.join(", "))),
         terms.trial.then(|| "trial".to_owned()),
         terms.usage_period_ms.map(|period| match terms.usage_period_end_ms {
             Some(end) => format!("usage period until {}", last(end)),

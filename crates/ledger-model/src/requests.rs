@@ -28,6 +28,8 @@ pub struct Options {
     pub alternatives: Vec<Item>,
     /// Set by the model: the product and count asked for, if tokens pay for them.
     pub priced: Option<(&'static str, u64)>,
+    /// Set by the model: whether it arrived at level 5 or later.
+    pub is_by_product: bool,
 }
 
 /// A further product, or an alternative.
@@ -89,7 +91,7 @@ impl Model {
             sent,
             ask: Some(ask.clone()),
             extras,
-            options,
+            options: Options { is_by_product: self.level >= 5, ..options },
             not_after: ask.not_after,
             fate: Fate::Open,
         };
@@ -155,12 +157,12 @@ impl Model {
         for choice in [first.clone()].into_iter().chain(others) {
             match self.try_line(choice) {
                 Ok(parts) => return Ok(self.grant(id, parts)),
-                // In a token pool, the caller hears why the cheapest choice is not free.
+                // At level 4, the caller hears why the cheapest choice in a token pool is not free.
                 Err(refusal) => {
                     let tokens = self
                         .options(id)
                         .priced
-                        .filter(|_| refusal.1)
+                        .filter(|_| refusal.1 && self.level < 5)
                         .map(|_| self.extras(id).count);
                     refusals.push((refusal, tokens));
                 }
@@ -203,7 +205,12 @@ impl Model {
     fn wait(&mut self, ask: &Ask) -> Said {
         let ask_before = self.clock + SESSION;
         self.get_mut(ask.id).unwrap().fate = Fate::Waiting { ask_before };
-        let line = self.line(self.asked(ask.id).unwrap().product);
+        let mut line = self.line(self.asked(ask.id).unwrap().product);
+        // From level 5, a waiter is told its place among those for its product.
+        let product = |id| self.options(id).priced.filter(|_| self.options(id).is_by_product);
+        if let Some((own, _)) = product(ask.id) {
+            line.retain(|id| product(*id).is_some_and(|it| it.0 == own));
+        }
         let position = line.iter().position(|other| *other == ask.id).unwrap() as u32 + 1;
         Said::Queued { position, length: line.len() as u32, ask_before }
     }

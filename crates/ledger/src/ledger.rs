@@ -271,6 +271,10 @@ impl Ledger {
     pub fn restore(bytes: &[u8]) -> Result<Self, CodecError> {
         let mut state = codec::decode_snapshot(bytes)?;
         state.attach_checkouts();
+        if !state.payments_add_up() {
+            let detail = "a lease's tokens do not match its seats".to_owned();
+            return Err(CodecError::Damaged { what: "snapshot", detail });
+        }
         let index = Index::of(&state);
         let mut ledger = Self { state, index };
         if !ledger.index.policy.is_empty() {
@@ -316,6 +320,7 @@ impl Ledger {
         let with_options =
             tagged.checkouts.iter().map(|(id, _)| id).chain(tagged.priced.iter().map(|(id, _)| id));
         let with_options = with_options.chain(tagged.counted.iter().map(|(id, _)| id));
+        let with_options = with_options.chain(tagged.payments.iter().map(|(id, _)| id));
         let mut with_rows = with_options.chain(tagged.accounting.iter().map(|(id, _)| id));
         let mut with_features = tagged.needed_features.iter();
         if with_rows.any(|id| self.state.demand(*id).is_none())

@@ -41,7 +41,7 @@ pub const CHANGES: &[(Level, &str)] = &[
     ),
     (
         Level::FIVE,
-        "a grant freeze that fits the site's leases and can be ended, seats for running programs during that freeze, maintenance windows that notice a restart, idle time that counts as linger time, machines that are recognized by their hardware, removed machines that stay removed, and returning a borrow under a new credential",
+        "a grant freeze that fits the site's leases and can be ended, seats for running programs during that freeze, maintenance windows that notice a restart, idle time that counts as linger time, machines that are recognized by their hardware, removed machines that stay removed, returning a borrow under a new credential, and policies, queues and reports by product when tokens pay",
     ),
 ];
 
@@ -265,6 +265,14 @@ impl Ledger {
             // The compiled policy and its counters record the level.
             self.index.policy = self.state.compile_policy();
             self.index.recount(&self.state);
+        }
+        if level < Level::FIVE && asked >= Level::FIVE {
+            let listed = self.index.prices.by_product.keys().cloned().collect();
+            self.index.note_listed(&self.state, listed);
+            self.state.licenses.iter().for_each(|(id, _)| self.note_prices(*id, entry));
+            let queued = self.index.queued.iter();
+            let awaited = queued.filter(|it| self.index.prices.by_product.contains_key(*it));
+            awaited.for_each(|product| entry.chances.for_everybody(product));
         }
         Ok(())
     }

@@ -180,8 +180,13 @@ impl Ledger {
 
     /// The live seats of one product, or of all, by token.
     pub fn seats(&self, product: Option<&ProductName>) -> Vec<SeatView> {
-        let of_product = |seat: &SeatView| product.is_none_or(|product| seat.product == *product);
-        self.index.seats.values().filter_map(|id| self.seat(*id)).filter(of_product).collect()
+        let is_in = |id, product| {
+            self.state.demand(id).is_some_and(|it| it.wanted.pools().any(|it| it == product))
+        };
+        let ids = self.index.seats.values().copied();
+        ids.filter(|id| product.is_none_or(|it| is_in(*id, it)))
+            .filter_map(|id| self.seat(id))
+            .collect()
     }
 
     fn seat(&self, id: LeaseId) -> Option<SeatView> {
@@ -206,6 +211,7 @@ impl Ledger {
         let pools = self.index.pools.iter();
         let pools = pools.filter(|(name, _)| product.is_none_or(|product| *name == product));
         let queued = pools.flat_map(|(_, pool)| pool.queue.iter().zip(1..));
+        let queued = queued.filter(|(it, _)| product.is_some() || it.paid_for.is_none());
         queued.filter_map(|(queued, position)| self.waiter(queued.lease, position)).collect()
     }
 
@@ -275,14 +281,14 @@ impl Ledger {
         RevokedMark(self.state.revoked.sum())
     }
 
-    /// All pools, by product. Does not look at single leases.
+    /// All pools with their own licenses' seats, by product. Does not look at single leases.
     pub fn pools(&self) -> Vec<PoolView> {
         let view = |(product, pool): (&ProductName, &Pool)| PoolView {
             product: product.clone(),
             capacity: self.room(pool).capacity,
             seats: pool.taken(),
             leases: pool.leases.len() as u64,
-            waiting: pool.queue.len() as u32,
+            waiting: pool.own_queue().count() as u32,
             licenses: pool.licenses.clone(),
         };
         self.index.pools.iter().map(view).collect()

@@ -18,6 +18,7 @@ mod maintenance;
 pub(crate) mod names;
 mod options;
 mod overlap;
+pub(crate) mod payment;
 pub(crate) mod placement;
 pub(crate) mod pool;
 pub(crate) mod prices;

@@ -22,7 +22,7 @@ pub use crate::query::leases::{
 };
 pub use crate::query::products::{Entitlement, ProductView};
 #[doc(hidden)]
-pub use crate::seats::prices::Priced;
+pub use crate::seats::{payment::Payment, prices::Priced};
 use crate::state::table::Sum;
 use crate::time::{ClusterTime, Ttl};
 

@@ -156,7 +156,7 @@ pub enum PackageRefusal {
     },
     /// The product's name is already that of another vendor's product.
     #[error(
-        "product {product} belongs to firm {} here (license {installed}) and this license is from firm {}: two vendors cannot share a seat pool; ask firm {} for a license under another product name", installed.firm.0, offered.firm.0, offered.firm.0
+        "product {product} belongs to firm {} here (license {installed}) and this license is from firm {}: two vendors cannot share a product name, so serve one of them from a second server, which can run on this host: `trine serve --dir DIR --listen 0.0.0.0:PORT`; or ask firm {} for another name", installed.firm.0, offered.firm.0, offered.firm.0
     )]
     NameOfAnotherFirm {
         /// The name.
@@ -259,6 +259,12 @@ impl Package {
         let issued = License { terms, vendor: self.certificate.vendor().to_owned(), group, shares };
         let reseat = |license: License, share| Some(license.reseat(share)?.0);
         repaired.iter().try_fold(issued, reseat).as_ref() == Some(license)
+    }
+
+    /// Its encoded terms and the digest of its root. They are no license without the rest.
+    #[doc(hidden)]
+    pub fn preview(&self) -> (Vec<u8>, [u8; 32]) {
+        (codec::body(&self.statement.terms), *self.certificate.issuer())
     }
 
     /// Checks that one of `roots` certified the firm, and that the firm signed the package.

@@ -8,7 +8,7 @@ use ledger::name::Name;
 use ledger::time::ClusterTime;
 use ledger::usage::Held;
 use ledger::usage::detail::{Detail, DetailedPage, SeatDetail};
-use ledger::view::{Filter, SeatView};
+use ledger::view::{Filter, Payment, SeatView};
 use license::product::{ProductName, WallTime};
 
 /// A source of history pages.
@@ -72,6 +72,7 @@ impl Extent {
                 let mut lease = Lease::new(seat, granted, None);
                 (lease.detail.count, lease.detail.requester) = (view.count, view.requester);
                 lease.paid_for = view.priced.map(|it| it.product);
+                lease.payments = view.payments;
                 lease
             }));
         }
@@ -89,6 +90,8 @@ pub struct Lease {
     pub(crate) project: Option<Name>,
     /// What it pays for, in a token pool.
     pub(crate) paid_for: Option<ProductName>,
+    /// The tokens that pay for it, in its product.
+    pub(crate) payments: Vec<Payment>,
 }
 
 impl Lease {
@@ -100,7 +103,7 @@ impl Lease {
             _ => SeatDetail::default(),
         };
         detail.count = detail.count.max(1);
-        Self { seat, since, detail, project: None, paid_for: None }
+        Self { seat, since, detail, project: None, paid_for: None, payments: Vec::new() }
     }
 }
 

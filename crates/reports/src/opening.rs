@@ -12,6 +12,7 @@ use ledger::command::Token;
 use ledger::name::Name;
 use ledger::usage::Fact;
 use ledger::usage::detail::Detail;
+use ledger::view::Payment;
 use license::product::{LicenseId, ProductName};
 
 use crate::history::{self, History, Lease, Period};
@@ -34,6 +35,8 @@ pub(crate) struct Opening {
     project: Option<(Token, Name)>,
     /// What it pays for.
     paid_for: Option<(Token, ProductName)>,
+    /// The first tokens that each lease is seen with.
+    payments: BTreeMap<Token, Vec<Payment>>,
 }
 
 impl Opening {
@@ -99,6 +102,9 @@ impl Opening {
             (_, Some(Detail::Priced { seat, priced })) => {
                 self.paid_for = Some((*seat, priced.product.clone()));
             }
+            (_, Some(Detail::Paid { seat, payments })) if Some(*seat) <= self.last_token => {
+                self.payments.entry(*seat).or_insert_with(|| payments.clone());
+            }
             (_, Some(Detail::Opening { leases, restated })) => {
                 self.left = restated.then_some(*leases);
                 if self.segments == 1 {
@@ -125,6 +131,9 @@ impl Opening {
         lease.project = self.project.take_if(|(of, _)| *of == token).map(|(_, name)| name);
         lease.paid_for =
             self.paid_for.take_if(|it| it.0 == token).map(|it| it.1).or(lease.paid_for);
+        if let Some(payments) = self.payments.remove(&token) {
+            lease.payments = payments;
+        }
         self.leases.entry(token).or_insert(lease);
     }
 }

@@ -48,7 +48,11 @@ pub struct Report {
 pub struct Product {
     /// Its name.
     pub product: String,
-    /// Seats licensed at the end of the period; `None` if unlimited.
+    /// Whether it is a token pool, whose seats are tokens.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub in_tokens: bool,
+    /// Seats licensed at the end of the period, with those that tokens could pay for; `None` if
+    /// unlimited.
     pub capacity: Option<u64>,
     /// Leases granted.
     pub granted: u64,
@@ -150,7 +154,7 @@ pub struct Consumer {
     pub granted: u64,
     /// The most seats in use at once.
     pub peak_seats: u64,
-    /// The total time that seats were in use.
+    /// The total time that seats were in use. A station's seats are divided among its leases.
     pub seat_hours: f64,
     /// As in [`Product`].
     pub true_denials: u64,

@@ -7,6 +7,7 @@ pub(crate) mod denials;
 mod gauge;
 mod idle;
 mod pool;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,6 +21,7 @@ use ledger::policy::project_key;
 use ledger::time::ClusterTime;
 use ledger::usage::detail::Detail;
 use ledger::usage::{Fact, Held};
+use ledger::view::Payment;
 use license::product::{LicenseId, ProductName};
 
 use self::accounts::{Accounts, Kind, NONE, OTHERS, ROWS_MAX};
@@ -28,6 +30,7 @@ use self::denials::Denials;
 use self::gauge::{Charge, Clock, add, hours};
 use self::idle::{Idleness, Span};
 use self::pool::{License, Pool};
+use self::tokens::Prices;
 use crate::history::{History, Lease, Period};
 use crate::query::{Query, user_name};
 use crate::report::{Product, Report};
@@ -66,11 +69,14 @@ pub(crate) struct Tally<'a> {
     has_charts: bool,
     accounts: Accounts,
     denials: Denials,
-    /// Each live lease that passes the filters.
-    live: BTreeMap<Token, Live>,
+    /// Each live lease, in each product and token pool that passes the filters.
+    live: BTreeMap<Token, Vec<Live>>,
+    prices: Prices,
+    /// The tokens that pay for live leases.
+    payments: BTreeMap<Token, Vec<Payment>>,
     /// The projects of all live leases.
     projects: BTreeMap<Token, Name>,
-    /// What the live leases of token pools pay for.
+    /// What the live leases of token pools pay for, if they were granted at feature level 4.
     paid_for: BTreeMap<Token, ProductName>,
     /// Whether tokens have paid for the selected product.
     is_priced: bool,
@@ -87,6 +93,16 @@ struct Live {
     /// The last is that of the current month.
     accounts: Vec<usize>,
     idleness: Idleness,
+    /// The meter's reading up to which the accounts are charged.
+    charged: f64,
+}
+
+impl Live {
+    fn charge_accounts(&mut self, pool: &Pool, accounts: &mut Accounts, now: Clock) {
+        let reading = pool.meter(&self.charges, now);
+        let millis = reading - std::mem::replace(&mut self.charged, reading);
+        self.accounts.iter().for_each(|row| accounts.rows[*row].seat_ms += millis);
+    }
 }
 
 struct Caller<'a> {
@@ -101,10 +117,14 @@ impl Reader for Tally<'_> {
     fn carried(&mut self, at: Moment, lease: Lease) {
         self.projects.extend(lease.project.clone().map(|project| (lease.seat.token, project)));
         self.paid_for.extend(lease.paid_for.clone().map(|it| (lease.seat.token, it)));
-        self.hold(at, &lease);
+        if !lease.payments.is_empty() {
+            self.payments.insert(lease.seat.token, lease.payments.clone());
+        }
+        self.views(&lease).iter().for_each(|view| _ = self.hold(at, view));
     }
 
     fn elapse(&mut self, mut dates: Range<i64>, mut since: ClusterTime) {
+        self.settle_prices(None);
         while dates.start < dates.end {
             let slot = self.enter(dates.start);
             let end = slot.dates.end.min(dates.end);
@@ -126,6 +146,7 @@ impl Reader for Tally<'_> {
         self.clock.steps += u64::from(at.within);
         self.expire_denials(Some(at.time));
         let project = self.units_project.take();
+        self.settle_prices(detail);
         match (fact, detail) {
             (Some(fact), _) => self.fact(at, fact, detail),
             (_, Some(Detail::UnitsProject { project, .. })) => {
@@ -141,13 +162,15 @@ impl Reader for Tally<'_> {
                 self.paid_for.insert(*seat, priced.product.clone());
                 self.is_priced |= self.query.product.as_ref() == Some(&priced.product);
             }
+            (_, Some(Detail::Paid { seat, payments })) => {
+                self.payments.insert(*seat, payments.clone());
+            }
+            (_, Some(Detail::Prices { license, prices })) => self.set_prices(*license, prices),
             (_, Some(Detail::Idle { seat, since })) => self.begin_idle(seat.token, *since),
             (_, Some(Detail::Active { seat, at })) => self.end_idle(seat.token, *at),
             (_, Some(Detail::Lingering { seat, .. })) => self.end_idle(seat.token, at.time),
-            (_, Some(Detail::Reclaimed { seat, .. }))
-                if at.within && self.live.contains_key(&seat.token) =>
-            {
-                self.counts(&seat.product).reclaimed += 1;
+            (_, Some(Detail::Reclaimed { seat, .. })) if at.within => {
+                self.count(seat.token, |it| it.reclaimed += 1);
             }
             (_, Some(Detail::EmergencyStarted { license, .. })) => {
                 self.update(license, |it| it.in_emergency = true);
@@ -195,6 +218,8 @@ impl<'a> Tally<'a> {
             accounts: Accounts::default(),
             denials: Denials::default(),
             live: BTreeMap::new(),
+            prices: Prices::default(),
+            payments: BTreeMap::new(),
             projects: BTreeMap::new(),
             paid_for: BTreeMap::new(),
             is_priced: false,
@@ -211,16 +236,31 @@ impl<'a> Tally<'a> {
 
     fn fact(&mut self, at: Moment, fact: &Fact, detail: Option<&Detail>) {
         match fact {
-            Fact::Licensed(licensed) if self.wants(&licensed.product) => {
-                let pool = self.pools.entry(licensed.product.clone()).or_default();
-                pool.license(licensed, detail, self.clock);
-                self.products.insert(licensed.license, licensed.product.clone());
+            Fact::Licensed(licensed) => {
+                if self.wants(&licensed.product) {
+                    let pool = self.pools.entry(licensed.product.clone()).or_default();
+                    pool.license(licensed, detail, self.clock);
+                    self.products.insert(licensed.license, licensed.product.clone());
+                }
+                if self.groups.is_some() && self.wants_account(licensed.product.account()) {
+                    let license = (licensed.product.clone(), License::new(licensed, detail));
+                    self.prices.licenses.insert(licensed.license, license);
+                    self.prices.awaited = Some(licensed.license);
+                }
             }
             Fact::ServiceChanged { license, service } => {
                 self.update(license, |it| it.service = *service);
             }
             Fact::Granted { seat, waited_ms, .. } => {
-                self.grant(at, &Lease::new(seat.clone(), at.time, detail), *waited_ms);
+                let lease = Lease::new(seat.clone(), at.time, detail);
+                let was_counted = self.serve(&lease);
+                for view in self.views(&lease) {
+                    // Totals count a lease once, under its first license.
+                    match self.groups.is_some() || view.seat.license == seat.license {
+                        true => self.grant(at, &view, *waited_ms, was_counted),
+                        false => _ = self.hold(at, &view),
+                    }
+                }
             }
             Fact::Moved { seat, to } => {
                 self.replace(
@@ -231,28 +271,27 @@ impl<'a> Tally<'a> {
             Fact::Ended { seat, ending, .. } => {
                 self.projects.remove(&seat.token);
                 self.paid_for.remove(&seat.token);
+                self.payments.remove(&seat.token);
                 self.end_idle(seat.token, at.time);
-                if self.release(at, seat.token).is_some() && at.within {
-                    let counts = self.counts(&seat.product);
-                    counts.expired += u64::from(*ending == Ending::Expired);
-                    counts.revoked += u64::from(*ending == Ending::Revoked);
-                }
+                self.count(seat.token, |counts| {
+                    counts.expired += u64::from(at.within && *ending == Ending::Expired);
+                    counts.revoked += u64::from(at.within && *ending == Ending::Revoked);
+                });
+                self.release(at, seat.token);
             }
-            Fact::RenewedLate { seat, .. } if at.within && self.live.contains_key(&seat.token) => {
-                self.counts(&seat.product).renewed_late += 1;
+            Fact::RenewedLate { seat, .. } if at.within => {
+                self.count(seat.token, |it| it.renewed_late += 1);
             }
             Fact::Denied(_) | Fact::GaveUp { .. } if at.within => self.deny(at, fact, detail),
             _ => {}
         }
     }
 
-    fn grant(&mut self, at: Moment, lease: &Lease, waited_ms: Option<u64>) {
-        let was_counted = self.serve(lease);
+    fn grant(&mut self, at: Moment, lease: &Lease, waited_ms: Option<u64>, was_counted: bool) {
         let Some(pool) = self.pools.get(&lease.seat.product) else { return };
         let before = pool.seats.value;
         let ahead = waited_ms.map_or(before, |waited| pool.demand.ahead(at.time, waited));
-        self.hold(at, lease);
-        let Some(Live { accounts, .. }) = self.live.get(&lease.seat.token) else { return };
+        let Some(accounts) = self.hold(at, lease).map(|live| live.accounts.clone()) else { return };
         let pool = self.pools.entry(lease.seat.product.clone()).or_default();
         let (taken, waited) = (pool.seats.value - before, u64::from(waited_ms.is_some()));
         pool.demand.dequeued += taken * waited;
@@ -272,42 +311,58 @@ impl<'a> Tally<'a> {
         counts.borrowed += u64::from(lease.detail.flags.borrowed);
         counts.emergency_grants += u64::from(lease.detail.flags.emergency);
         for row in accounts {
-            self.accounts.rows[*row].granted += 1;
-            self.accounts.rows[*row].waited += waited;
+            self.accounts.rows[row].granted += 1;
+            self.accounts.rows[row].waited += waited;
         }
     }
 
-    fn hold(&mut self, at: Moment, lease: &Lease) {
+    /// Counts one of the views of a lease. `None` if the filters exclude it.
+    fn hold(&mut self, at: Moment, lease: &Lease) -> Option<&mut Live> {
         let Held { token, product, subject, holder, .. } = &lease.seat;
         let project = self.projects.get(token).cloned();
         let project = project.as_ref();
         let caller =
             Caller { subject, holder: Some(holder), requester: &lease.detail.requester, project };
-
-        let Some(mut accounts) = self.accounts_of(product, &caller) else { return };
-        if let Some(name) = self.paid_for.get(token).filter(|_| self.groups.is_some()) {
+        let mut accounts = self.accounts_of(product, &caller)?;
+        let pool = self.pools.entry(product.clone()).or_default();
+        if let Some(name) = lease.paid_for.as_ref().filter(|_| self.groups.is_some()) {
             accounts.insert(0, self.accounts.row(Kind::Token, product, name.bare().as_str()));
+            pool.counts.in_tokens = true;
         }
-        let charges = self.pools.entry(product.clone()).or_default().charges(lease);
-        let live =
-            Live { product: product.clone(), charges, accounts, idleness: Idleness::default() };
+        let (charges, idleness) = (pool.charges(lease, &self.prices), Idleness::default());
+        let mut live = Live { product: product.clone(), charges, accounts, idleness, charged: 0.0 };
         self.apply(at, &live, 1);
-        self.live.insert(*token, live);
+        live.charged = self.pools[product].meter(&live.charges, self.clock);
+        let views = self.live.entry(*token).or_default();
+        views.reserve_exact(1);
+        views.push(live);
+        views.last_mut()
     }
 
-    /// `None` if the lease was filtered out.
-    fn release(&mut self, at: Moment, token: Token) -> Option<Live> {
-        let live = self.live.remove(&token)?;
-        self.apply(at, &live, -1);
-        Some(live)
+    /// Returns its idle state, unless the lease was filtered out.
+    fn release(&mut self, at: Moment, token: Token) -> Option<Idleness> {
+        let mut views = self.live.remove(&token)?;
+        for live in &mut views {
+            live.charge_accounts(&self.pools[&live.product], &mut self.accounts, self.clock);
+            self.apply(at, live, -1);
+        }
+        views.first().map(|live| live.idleness)
     }
 
     /// Charges a live lease anew.
     fn replace(&mut self, at: Moment, lease: &Lease) {
         let before = self.release(at, lease.seat.token);
-        self.hold(at, lease);
-        if let Some((before, live)) = before.zip(self.live.get_mut(&lease.seat.token)) {
-            live.idleness = before.idleness;
+        for view in self.views(lease) {
+            if let Some((live, before)) = self.hold(at, &view).zip(before) {
+                live.idleness = before;
+            }
+        }
+    }
+
+    /// Counts an event of a live lease in its product and its token pools.
+    fn count(&mut self, token: Token, change: impl Fn(&mut Product)) {
+        for live in self.live.get(&token).into_iter().flatten() {
+            change(&mut self.pools.entry(live.product.clone()).or_default().counts);
         }
     }
 
@@ -366,6 +421,10 @@ impl<'a> Tally<'a> {
             change(license);
             pool.measure_excess(self.clock);
         }
+        if let Some((_, known)) = self.prices.licenses.get_mut(license) {
+            change(known);
+            self.follow_pool(*license);
+        }
     }
 
     fn enter(&mut self, date: i64) -> &mut Slot {
@@ -383,13 +442,20 @@ impl<'a> Tally<'a> {
         if month == self.month {
             return;
         }
-        for Live { product, charges, accounts, .. } in self.live.values_mut() {
+        self.charge_accounts();
+        for Live { product, charges, accounts, .. } in self.live.values_mut().flatten() {
             let Some(row) = accounts.last_mut() else { continue };
             self.accounts.rows[*row].apply(charges, -1, self.clock);
             *row = self.accounts.row(Kind::Month, product, &month);
             self.accounts.rows[*row].apply(charges, 1, self.clock);
         }
         self.month = month;
+    }
+
+    fn charge_accounts(&mut self) {
+        for live in self.live.values_mut().flatten() {
+            live.charge_accounts(&self.pools[&live.product], &mut self.accounts, self.clock);
+        }
     }
 
     fn close_slot(&mut self) {
@@ -406,8 +472,10 @@ impl<'a> Tally<'a> {
     }
 
     fn into_report(mut self, coverage: &Coverage) -> Report {
+        self.settle_prices(None);
         self.close_slot();
         self.expire_denials(None);
+        self.charge_accounts();
         for token in Vec::from_iter(self.live.keys().copied()) {
             self.end_idle(token, ClusterTime(u64::MAX));
         }
@@ -442,7 +510,10 @@ impl<'a> Tally<'a> {
             notes.push(format!("Records before {date} were {restore}dropped by retention."));
         }
         if self.is_priced {
-            notes.push("Use that tokens paid for is under the name of their pool.".to_owned());
+            notes.push(
+                "Use that tokens paid for at feature level 4 is under the name of their pool."
+                    .to_owned(),
+            );
         }
         if coverage.date_set_back {
             notes.push("The cluster date was reset. Earlier records keep their dates.".to_owned());

@@ -136,6 +136,7 @@ pub const CALLS: &[Call] = &[
     call(SITE, "SetMaintenance", OPERATORS),
     call(SITE, "GetMaintenance", OPERATORS),
     call(FREEZE, "EndFreeze", OPERATORS),
+    call("trine.v2.Preview", "GetInstallable", OPERATORS),
     call(DIAGNOSTICS, "ListBalancers", OPERATORS),
     call(DIAGNOSTICS, "GetLog", OPERATORS),
     call(BACKUPS, "GetRecovery", OPERATORS),

@@ -27,7 +27,7 @@ impl v2::sources_server::Sources for Catalog {
             ledger.would_grant(&parsed.acquire, &parsed.options).map_err(|refusal| {
                 let asker = (&origin.caller, &parsed.requester);
                 let held_by = holders::short_of(&refusal)
-                    .and_then(|product| holders::held_by(ledger, asker, product));
+                    .map(|short| holders::explain(ledger, asker, short, &parsed.acquire.product));
                 (refusal, held_by.unwrap_or_default())
             })
         };

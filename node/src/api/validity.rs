@@ -30,7 +30,9 @@ impl Reader {
             product: license.terms.pool().to_string(),
             date_ms: date.map(|date| date.0),
             end_ms: end_ms(&current, pending.as_ref()),
+            returned: ledger.is_returned(id),
             required: match current.phase() {
+                _ if ledger.is_returned(id) => false,
                 Phase::NotYetActive => false,
                 // A customer who does not renew is no outage of the cluster that hosts it.
                 Phase::Expired if license.terms.account().is_some() => false,

@@ -102,7 +102,7 @@ impl Witness {
     }
 
     /// The signed terms of the other licenses that a claim draws seats from, if the same
-    /// firm key signed them for the same product.
+    /// firm key signed them for the same product, or with a price for it.
     fn other_terms(&self, signing: &Opened, claim: &Claim) -> Vec<Terms> {
         if claim.checkout.count <= 1 {
             return Vec::new();
@@ -113,10 +113,14 @@ impl Witness {
             parts.map(|(terms, _)| (terms.license, terms.serial)).collect()
         });
         let opened = revisions.into_iter().filter_map(|it| self.shares.opened(it).ok());
+        let own = signing.license.terms();
+        let (product, _) = claim.granted(own);
+        let pays =
+            |terms: &Terms| terms.account() == own.account() && terms.price(product).is_some();
         opened
             .filter(|other| other.firm_key == signing.firm_key)
             .map(|other| other.license.terms().clone())
-            .filter(|terms| terms.pool() == signing.license.terms().pool())
+            .filter(|terms| terms.pool() == own.pool() || pays(terms))
             .collect()
     }
 
@@ -225,7 +229,7 @@ impl witness_server::Witness for Witness {
         let product = self.view.look(|ledger| {
             let facts = Facts { ledger, signing, others: &[], wall };
             let evidence = facts.evidence(lease)?;
-            Some(evidence.priced.map_or(&evidence.terms.name, |it| &it.product).bare())
+            Some(evidence.priced.as_ref().map_or(&evidence.terms.name, |it| &it.product).bare())
         });
         let product = product.ok_or_else(|| refuse("the lease is not in this node's ledger"))?;
         let (share, rng) = (opened.share().map_err(refuse)?, &mut self.shares.rng());

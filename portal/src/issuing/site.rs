@@ -12,7 +12,8 @@ use license::request::ClusterRequest;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use trine_activation::{
-    Activated, CheckIn, Contact, Deactivate, File, Offer, OfferPage, Offers, Roots, Uploaded,
+    Activated, CheckIn, Contact, Deactivate, File, Offer, OfferPage, Offers, Preview, Roots,
+    Uploaded,
 };
 
 use super::read_request;
@@ -66,6 +67,7 @@ pub(crate) fn routes() -> Router<Portal> {
     Router::new()
         .route("/site/v1/vendor.root", get(vendor_root))
         .route("/site/v1/roots", get(roots))
+        .route("/site/v1/preview", post(preview))
         .route("/site/v1/activate", post(activate))
         .route("/site/v1/trial", post(trial))
         .route("/site/v1/check-in", post(check_in))
@@ -84,6 +86,16 @@ async fn vendor_root(State(portal): State<Portal>) -> Result<Vec<u8>> {
 
 async fn roots(State(portal): State<Portal>) -> Result<Json<Roots>> {
     Ok(Json(Roots { roots: portal.read(&Actor::portal()).await?.root_files().await? }))
+}
+
+async fn preview(
+    State(portal): State<Portal>,
+    client: Client,
+    Query(wishes): Query<Wishes>,
+    body: Body,
+) -> Result<Json<Preview>> {
+    let body = read_json(body, REQUEST_BYTES_MAX).await?;
+    portal.preview(client, &body, wishes.root.as_deref()).await.map(Json)
 }
 
 async fn activate(

@@ -1,5 +1,7 @@
 //! The holders and waiters that `trine seats` prints.
 
+use std::collections::BTreeMap;
+
 use admin::terminal::{Cell, Page, Tone};
 use common::dates::show_millis;
 use serde::Serialize;
@@ -82,6 +84,9 @@ struct Checkout {
     /// In a token pool, the product that the seats pay for.
     #[serde(skip_serializing_if = "Option::is_none")]
     paid_for: Option<String>,
+    /// Elsewhere, the tokens that a holder takes from each pool.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    tokens: BTreeMap<String, u32>,
 }
 
 impl Listed {
@@ -191,8 +196,10 @@ impl Checkout {
     fn cells(&self) -> [String; 4] {
         let name = |name: &Option<String>| name.as_deref().unwrap_or("-").to_owned();
         let paid_for = self.paid_for.as_ref().map(|it| format!(" for {it}")).unwrap_or_default();
+        let tokens =
+            String::from_iter(self.tokens.iter().map(|(pool, it)| format!(" ({it} of {pool})")));
         [
-            format!("{}{paid_for}", self.count),
+            format!("{}{paid_for}{tokens}", self.count),
             name(&self.user),
             name(&self.machine),
             name(&self.project),
@@ -256,6 +263,7 @@ impl From<v2::Checkout> for Checkout {
             borrowed: checkout.borrowed,
             project: non_empty(checkout.project),
             paid_for: non_empty(checkout.paid_for),
+            tokens: checkout.tokens.into_iter().collect(),
         }
     }
 }

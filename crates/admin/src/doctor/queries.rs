@@ -20,13 +20,14 @@ pub async fn findings(connection: &Connection, seen: &Observations, now: WallTim
     findings.extend(credentials::findings(connection, seen, now).await);
     if seen.cluster.is_ok() {
         // At once, so that a quorum that is lost meanwhile costs one timeout.
-        let (groups, backups, clones, syncs) = tokio::join!(
+        let (groups, backups, clones, tokens, syncs) = tokio::join!(
             stale_groups::findings(connection),
             backups::findings(connection),
             super::clones::findings(connection),
+            super::tokens::findings(connection),
             syncing::findings(connection, seen),
         );
-        findings.extend([groups, backups, clones, syncs].into_iter().flatten());
+        findings.extend([groups, backups, clones, tokens, syncs].into_iter().flatten());
     }
     findings
 }

@@ -50,6 +50,9 @@ pub struct Details {
     pub idle_ms: Option<u64>,
     /// The product that a lease of a token pool pays for.
     pub paid_for: Option<String>,
+    /// The tokens that a product's lease takes from each pool.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub tokens: BTreeMap<String, u32>,
 }
 
 /// Turns pages into entries, in order. Like [`Rows`], it holds them back for the window.
@@ -177,6 +180,11 @@ impl Listing {
                 self.live.entry(seat.0).or_default().paid_for = text(&priced.product);
                 return Details::default();
             }
+            (_, Some(Detail::Paid { seat, payments })) => {
+                let tokens = payments.iter().map(|it| (it.pool.to_string(), it.tokens()));
+                self.live.entry(seat.0).or_default().tokens = tokens.collect();
+                return Details::default();
+            }
             (_, Some(Detail::UnitsProject { project, .. })) => {
                 self.units_project = text(project);
                 return Details::default();
@@ -205,7 +213,8 @@ impl Listing {
         let user = names.find(|name| !name.is_empty());
         let account = row.product.as_deref().and_then(crate::accounts::of);
         product.as_ref().is_none_or(|it| {
-            [&row.product, &details.paid_for].into_iter().flatten().any(|name| name == it.as_str())
+            let names = [&row.product, &details.paid_for].into_iter().flatten();
+            names.chain(details.tokens.keys()).any(|name| name == it.as_str())
         }) && self.account.as_ref().is_none_or(|it| account == Some(it.as_str()))
             && holder.as_ref().is_none_or(|it| row.holder.as_deref() == Some(it.as_str()))
             && subject.as_ref().is_none_or(|it| row.subject.as_deref() == Some(it.as_str()))

@@ -67,8 +67,12 @@ impl Ledger {
         };
         let account = name.as_str();
         let pools = || self.pools_in(Some(account), None).map(|(_, pool)| pool);
-        let leases = pools().flat_map(|pool| pool.leases.values());
-        let leases = leases.filter_map(|id| Some(self.state.lease(*id)?.0));
+        let leases = pools().flat_map(|pool| {
+            let all = pool.leases.values().filter_map(|id| Some(self.state.lease(*id)?.0));
+            all.filter(|lease| lease.wanted.product == pool.name)
+        });
+        let leases = Vec::from_iter(leases);
+        let borrowed = leases.iter().filter(|it| it.is_borrowed()).map(|it| it.wanted.asked().1);
         AccountView {
             licenses: self
                 .index
@@ -79,10 +83,14 @@ impl Ledger {
                 .filter_map(license)
                 .collect(),
             tokens: self.access_in(account, None).count() as u64,
-            leases: pools().map(|pool| pool.leases.len() as u64).sum(),
-            waiting: pools().map(|pool| pool.queue.len() as u64).sum(),
-            borrowed: pools().map(|pool| pool.borrowed).sum(),
-            held_until: leases.filter(|it| it.lingering().is_none()).map(|it| it.deadline).max(),
+            leases: leases.len() as u64,
+            waiting: pools().flat_map(Pool::own_queue).count() as u64,
+            borrowed: borrowed.map(u64::from).sum(),
+            held_until: leases
+                .iter()
+                .filter(|it| it.lingering().is_none())
+                .map(|it| it.deadline)
+                .max(),
         }
     }
 

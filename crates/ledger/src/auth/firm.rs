@@ -126,7 +126,7 @@ impl Ledger {
         }
         self.check_root(firm, signer)?;
         let is_other = |(of, root): (FirmCode, Root)| of == firm && root != signer;
-        let mut installed = self.installed_roots().into_iter();
+        let mut installed = self.installed_roots().into_iter().filter(|it| !self.is_returned(it.0));
         if let Some((license, root)) = installed.find(|(id, root)| is_other((id.firm, *root))) {
             return Err(refuse(FirmRefusal::ResetOfOtherRoot { license, root }));
         }

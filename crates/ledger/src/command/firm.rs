@@ -53,8 +53,8 @@ impl RecordPortal {
 pub enum FirmRefusal {
     /// The firm is bound to another root.
     #[error(
-        "firm {} is bound to vendor root {}, but the file is signed under root {}; if the vendor has changed its root, run `trine trust rotate NEW_ROOT_FILE --old {}`",
-        firm.0, fingerprint(bound), fingerprint(offered), fingerprint(bound)
+        "firm {} is bound to vendor root {}, but the file is signed under root {}; two vendors cannot share a firm code, so serve one of them from a second server, which can run on this host: `trine serve --dir DIR --listen 0.0.0.0:PORT`. Only if your own vendor has announced a new root, see \"Rotate a vendor's root\" in the manual",
+        firm.0, fingerprint(bound), fingerprint(offered)
     )]
     OtherRoot {
         /// The firm.

@@ -2,6 +2,10 @@
 //!
 //! A removed license is kept aside whole, so that installing it again resets neither its
 //! serial nor its withdrawn shares. Its firm's date and root stay too.
+//!
+//! From level 5, a ticket's revocation installs even if its firm code or name is another vendor's here.
+//! It joins no pool and changes nothing of that firm. It only lets the nodes sign the receipt that frees
+//! the ticket, and keeps the ticket's earlier files out.
 
 use std::collections::BTreeSet;
 
@@ -12,11 +16,15 @@ use license::terms::Terms;
 use crate::bound::check_table;
 use crate::command::{Bound, DeviceRefusal, Install, Refusal, RemoveLicense, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::{ACCOUNT_LICENSES_MAX, LICENSES, REMOVED_LICENSES};
 use crate::seats::prices;
 use crate::state::{Edition, Installed};
 use crate::usage::Fact;
 use crate::view::Service;
+
+/// A portal derives these TMR ids from a ticket's secret code, so no vendor can take another's.
+const TICKET_IDS_MIN: u32 = 1_000_000_000;
 
 impl Ledger {
     pub(crate) fn install(&mut self, body: &Install, entry: &mut Entry) -> Result<(), Refusal> {
@@ -33,12 +41,24 @@ impl Ledger {
             signed_term: None,
         };
         let id = edition.license.terms().license;
-        self.check_root(id.firm, edition.root())?;
+        let fits = self.check_fits(edition.license.terms(), edition.root());
+        let is_returned = fits.is_err() && self.may_return(&edition);
+        if !is_returned {
+            self.check_root(id.firm, edition.root())?;
+        }
         match self.known_license(id).map(Installed::newest) {
             // Installing the same package twice is a retry.
             Some(newest) if newest.package == edition.package => return Ok(()),
             Some(newest) => check_update(newest.license.terms(), edition.license.terms())?,
             None => {}
+        }
+        if is_returned {
+            self.check_room_for_license(edition.license.terms())?;
+            self.state.tagged.returned.insert(id, ());
+        } else if self.is_returned(id) {
+            fits?;
+            self.state.tagged.returned.remove(&id);
+            self.arrange_license(id, entry);
         }
         if self.state.licenses.get(&id).is_some() {
             self.check_price_list(edition.license.terms())?;
@@ -49,6 +69,39 @@ impl Ledger {
         self.note_issue(&edition);
         self.refresh_service([id], entry);
         Ok(())
+    }
+
+    /// Why a new license with these terms, signed under `root`, would be refused.
+    #[doc(hidden)]
+    pub fn would_install(&self, terms: &Terms, root: [u8; 32]) -> Result<(), Refusal> {
+        terms.validate_at(self.level()).map_err(|why| Refusal::Package(why.into()))?;
+        self.check_fits(terms, root)?;
+        self.check_price_list(terms)?;
+        self.check_room_for_license(terms)
+    }
+
+    /// Whether no other vendor has its firm code or its name.
+    fn check_fits(&self, terms: &Terms, root: [u8; 32]) -> Result<(), Refusal> {
+        self.check_root(terms.license.firm, root)?;
+        self.check_name_is_the_firms(terms.license, &terms.pool())
+    }
+
+    fn may_return(&self, edition: &Edition) -> bool {
+        let terms = edition.license.terms();
+        let is_its_own = |known: &Installed| {
+            self.is_returned(terms.license) && known.current.root() == edition.root()
+        };
+        self.level() >= Level::FIVE
+            && terms.is_revocation()
+            && terms.model().devices.is_none()
+            && terms.license.tmr.0 >= TICKET_IDS_MIN
+            && self.known_license(terms.license).is_none_or(is_its_own)
+    }
+
+    /// Whether a license is here only as the revocation of a ticket that was given back.
+    #[doc(hidden)]
+    pub fn is_returned(&self, id: LicenseId) -> bool {
+        self.state.tagged.returned.get(&id).is_some()
     }
 
     pub(crate) fn remove_license(
@@ -100,7 +153,10 @@ impl Ledger {
             Package::decode(&edition.package)
                 .and_then(|package| package.verify_signatures(roots))
                 .map_err(Refusal::Package)?;
-            self.check_root(edition.license.terms().license.firm, edition.root())?;
+            let id = edition.license.terms().license;
+            if !self.is_returned(id) {
+                self.check_root(id.firm, edition.root())?;
+            }
         }
         self.add_license(removed.clone(), entry)?;
         removed.editions().for_each(|edition| self.note_issue(edition));
@@ -111,15 +167,11 @@ impl Ledger {
     fn add_license(&mut self, license: Installed, entry: &mut Entry) -> Result<(), Refusal> {
         let terms = license.current.license.terms();
         let id = terms.license;
-        self.check_name_is_the_firms(id, &terms.pool())?;
+        if !self.is_returned(id) {
+            self.check_name_is_the_firms(id, &terms.pool())?;
+        }
         self.check_price_list(terms)?;
-        if terms.account().is_some_and(|it| self.installed_in(it).count() >= ACCOUNT_LICENSES_MAX) {
-            return Err(RuleRefusal::AccountFull { what: Bound::Licenses }.into());
-        }
-        let limit = LICENSES.at(self.level());
-        if self.state.licenses.len() >= limit {
-            return Err(Refusal::LedgerFull { what: Bound::Licenses, limit });
-        }
+        self.check_room_for_license(terms)?;
         let removed = self.state.tagged.removed.remove(&id);
         let again = removed.is_some_and(|removed| removed.current == license.current);
         self.state.licenses.insert(id, license);
@@ -128,21 +180,40 @@ impl Ledger {
         Ok(())
     }
 
+    fn check_room_for_license(&self, terms: &Terms) -> Result<(), Refusal> {
+        let limit = LICENSES.at(self.level());
+        if self.state.licenses.get(&terms.license).is_some() {
+            Ok(())
+        } else if terms
+            .account()
+            .is_some_and(|it| self.installed_in(it).count() >= ACCOUNT_LICENSES_MAX)
+        {
+            Err(RuleRefusal::AccountFull { what: Bound::Licenses }.into())
+        } else if self.state.licenses.len() >= limit {
+            Err(Refusal::LedgerFull { what: Bound::Licenses, limit })
+        } else {
+            Ok(())
+        }
+    }
+
     /// Raises the firm's date to the time of issue, and binds the firm to the root.
     fn note_issue(&mut self, edition: &Edition) {
         let terms = edition.license.terms();
-        self.state.date_reached(terms.license.firm, terms.issued);
-        self.bind(terms.license.firm, edition.root());
+        if !self.is_returned(terms.license) {
+            self.state.date_reached(terms.license.firm, terms.issued);
+            self.bind(terms.license.firm, edition.root());
+        }
     }
 
-    /// A price list cannot name another firm's product.
+    /// At level 4, a price list cannot name another firm's product. Later levels leave the name out.
     fn check_price_list(&self, terms: &Terms) -> Result<(), Refusal> {
         prices::listed(terms)
+            .filter(|_| self.level() < Level::FIVE)
             .try_for_each(|(name, _)| self.check_name_is_the_firms(terms.license, &name))
     }
 
     /// A pool is one product's: a license of another firm would add its seats to it.
-    fn check_name_is_the_firms(
+    pub(crate) fn check_name_is_the_firms(
         &self,
         offered: LicenseId,
         product: &ProductName,

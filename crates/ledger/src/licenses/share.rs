@@ -169,11 +169,15 @@ impl Ledger {
     }
 
     /// More may fit into the license's pool now.
-    pub(super) fn mark_freed(&self, id: LicenseId, entry: &mut Entry) {
+    pub(crate) fn mark_freed(&self, id: LicenseId, entry: &mut Entry) {
         if let Some(terms) = self.terms(id) {
             let product = terms.pool();
             entry.chances.for_everybody(&product);
             self.mark_linked(&product, entry);
+            let listed = self.index.prices.products_of(id).iter();
+            let awaited =
+                listed.filter(|it| self.level() >= Level::FIVE && self.index.queued.contains(*it));
+            awaited.for_each(|product| entry.chances.for_everybody(product));
         }
     }
 }

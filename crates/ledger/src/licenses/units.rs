@@ -138,7 +138,9 @@ impl Ledger {
         counted: Option<&Counted>,
     ) -> Result<Vec<(LicenseId, u64)>, Refusal> {
         let product = body.product.bare();
-        let Some(pool) = self.index.pools.get(&body.subject.pool(&product)) else {
+        let pool = self.index.pools.get(&body.subject.pool(&product));
+        // A token pool's units are consumed under its own name.
+        let Some(pool) = pool.filter(|it| !(it.is_listed && it.licenses.is_empty())) else {
             return Err(Refusal::UnknownProduct { product });
         };
         let ruling = self.ruling_for(

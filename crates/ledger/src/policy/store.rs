@@ -159,9 +159,22 @@ impl Ledger {
         Some(self.index.pools.get(product)?.licenses.first()?.firm)
     }
 
-    /// Sorts a license into its pool or out of it. Requests can outlast a product's last license,
-    /// so the vendor rules that apply to them may change.
+    /// Sorts a license into its pool or out of it. A name that it gives up goes to the next price list
+    /// that has it.
     pub(crate) fn arrange_license(&mut self, id: LicenseId, entry: &mut Entry) {
+        self.leave_out_taken_names(id);
+        self.arrange_one(id, entry);
+        for other in Vec::from_iter(self.state.tagged.left_out.iter().map(|(id, _)| *id)) {
+            if self.leave_out_taken_names(other) {
+                self.arrange_one(other, entry);
+                self.mark_freed(other, entry);
+                self.note_prices(other, entry);
+            }
+        }
+    }
+
+    /// Requests can outlast a product's last license, so the vendor rules that apply to them may change.
+    fn arrange_one(&mut self, id: LicenseId, entry: &mut Entry) {
         let Some(known) = self.known_license(id) else { return };
         let product = known.current.license.terms().pool();
         let before = self.vendor_for_rules(&product);

@@ -15,7 +15,7 @@ use crate::seats::lease::told;
 use crate::seats::pool::Pool;
 use crate::seats::requests::{Lease, Wanted};
 use crate::time::ClusterTime;
-use crate::view::{Priced, SeatView, WaiterView};
+use crate::view::{Payment, Priced, SeatView, WaiterView};
 
 /// How a lease is held. Part of the history's format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +127,9 @@ pub struct HolderView {
     /// What its seats pay for, if it is listed under a token pool.
     #[doc(hidden)]
     pub priced: Option<Priced>,
+    /// The tokens that pay for its seats, if it is listed under its product.
+    #[doc(hidden)]
+    pub payments: Vec<Payment>,
 }
 
 /// A queued request. One for several products appears in each of their queues.
@@ -177,15 +180,23 @@ impl NameFilter {
 
 impl Wanted {
     fn is_listed_under(&self, product: &ProductName) -> bool {
-        self.product == *product || self.asked().0 == product
+        self.asked().0 == product || self.pools().any(|it| it == product)
     }
 }
 
 impl Filter {
-    /// In the listing of a priced product, a request has that product's name and seats.
-    fn rename(&self, priced: &mut Option<Priced>, product: &mut ProductName, count: &mut u32) {
-        if let Some(own) = priced.take_if(|it| self.product.as_ref() == Some(&it.product)) {
+    /// A request has the name and the unit of the product or token pool that is listed.
+    fn rename(
+        &self,
+        wanted: &Wanted,
+        (priced, product, count): (&mut Option<Priced>, &mut ProductName, &mut u32),
+    ) {
+        let listed = self.product.as_ref();
+        if let Some(own) = priced.take_if(|it| listed == Some(&it.product)) {
             (*product, *count) = (own.product, own.count);
+        } else if let Some(payment) = wanted.payments().iter().find(|it| listed == Some(&it.pool)) {
+            *priced = Some(Priced { product: wanted.product.clone(), count: payment.seats });
+            (*product, *count) = (payment.pool.clone(), payment.tokens());
         }
     }
 
@@ -239,11 +250,10 @@ impl Ledger {
             is_extendable: self.longer_ms(lease).is_some(),
             count: lease.wanted.asked().1,
             flags: self.flags(lease),
-            display_name: lease
-                .wanted
-                .priced
-                .as_ref()
-                .map_or_else(|| terms.display_name(), |it| it.product.bare().to_string()),
+            display_name: match lease.wanted.asked().0 {
+                own if terms.is_in(own) => terms.display_name(),
+                listed => listed.bare().to_string(),
+            },
             licensee: terms.licensee(),
             fields: terms.fields(),
             end: self.lease_end(lease),
@@ -286,10 +296,12 @@ impl Ledger {
                 .lease(*id)
                 .filter(|(lease, subject)| matches(lease.wanted.by(subject)))?;
             let mut view = self.holder_view(*id)?;
-            filter.rename(&mut view.priced, &mut view.seat.product, &mut view.count);
+            filter
+                .rename(&lease.wanted, (&mut view.priced, &mut view.seat.product, &mut view.count));
+            view.payments.retain(|_| view.priced.is_none());
             Some((lease.grant.token.0, view))
         };
-        let one_pool = filter.product.as_ref().filter(|it| self.index.prices.pools(it).is_empty());
+        let one_pool = filter.product.as_ref().filter(|it| !self.has_priced_leases(it));
         if let Some((name, is_prefix)) = names.lookup() {
             let leases = match one_pool {
                 Some(product) => self.index.pools.get(product).map(|pool| &pool.leases),
@@ -303,14 +315,15 @@ impl Ledger {
                 pinned.filter_map(|(_, id)| Some((self.state.lease(*id)?.0.grant.token, id)));
             let mut tokens: Vec<_> = tokens.filter(|(token, _)| *token >= start).collect();
             tokens.sort_unstable();
+            tokens.dedup();
             filter.page(tokens.into_iter().filter_map(|(_, id)| view(id)))
-        } else if one_pool.is_some() {
-            filter.page(
-                pools.flat_map(|pool| pool.leases.range(start..)).filter_map(|(_, id)| view(id)),
-            )
+        } else if let Some(product) = one_pool {
+            let leases = self.index.pools.get(product).map(|pool| pool.leases.range(start..));
+            filter.page(leases.into_iter().flatten().filter_map(|(_, id)| view(id)))
         } else if filter.product.is_some() || names.account.is_some() {
             let mut tokens: Vec<_> = pools.flat_map(|pool| pool.leases.range(start..)).collect();
             tokens.sort_unstable();
+            tokens.dedup();
             filter.page(tokens.into_iter().filter_map(|(_, id)| view(id)))
         } else {
             filter.page(self.index.seats.range(start..).filter_map(|(_, id)| view(id)))
@@ -326,6 +339,7 @@ impl Ledger {
             station: self.sharing(lease.charged, lease.wanted.by(subject)).station().cloned(),
             seat: self.seat(id)?,
             priced: lease.wanted.priced.as_deref().cloned(),
+            payments: lease.wanted.payments().to_vec(),
             requester: checkout.requester.clone(),
             count: checkout.count,
             flags: self.flags(lease),
@@ -357,17 +371,21 @@ impl Ledger {
         self.index.pools.get(product).into_iter().chain(others)
     }
 
+    /// Whether a product has leases from level 4, which only their token pool lists.
+    fn has_priced_leases(&self, product: &ProductName) -> bool {
+        self.pools_for(product).any(|pool| pool.priced.get(product).seats > 0)
+    }
+
     /// The number of a product's live leases; `None` if it is unknown.
     #[doc(hidden)]
     pub fn lease_count(&self, product: &ProductName) -> Option<u64> {
-        if self.index.prices.pools(product).is_empty() {
-            return Some(self.index.pools.get(product)?.leases.len() as u64);
-        }
-        let leases = self
-            .pools_for(product)
+        self.pools_for(product).next()?;
+        let own = self.index.pools.get(product).map_or(0, |pool| pool.leases.len());
+        let pools = self.pools_for(product).filter(|pool| pool.priced.get(product).seats > 0);
+        let rows = pools
             .flat_map(|pool| pool.leases.values())
-            .filter_map(|id| self.state.demand(*id));
-        Some(leases.filter(|it| it.wanted.is_listed_under(product)).count() as u64)
+            .filter_map(|id| self.state.tagged.priced.get(id));
+        Some((own + rows.filter(|it| it.product == *product).count()) as u64)
     }
 
     /// Queued requests by product and position.
@@ -381,7 +399,11 @@ impl Ledger {
         let names = names.normalized(self);
         let matches = filter.matcher(&names);
         let pools = self.selected_pools(filter, &names);
-        let queued = pools.flat_map(|pool| pool.queue.iter().zip(1..)).zip(0..);
+        let queued = pools.flat_map(|pool| {
+            let is_listed = filter.product.as_ref() == Some(&pool.name);
+            pool.queue.iter().zip(1..).filter(move |(it, _)| is_listed || it.paid_for.is_none())
+        });
+        let queued = queued.zip(0..);
         let rest = queued.skip_while(|(_, cursor)| *cursor < filter.cursor);
         filter.page(rest.filter_map(|((queued, position), cursor)| {
             let demand = self.state.demand(queued.lease).filter(|demand| matches(*demand))?;
@@ -394,7 +416,10 @@ impl Ledger {
                 borrowed: checkout.borrow_ms.is_some(),
                 project: demand.wanted.project().cloned(),
             };
-            filter.rename(&mut view.priced, &mut view.waiter.product, &mut view.count);
+            filter.rename(
+                demand.wanted,
+                (&mut view.priced, &mut view.waiter.product, &mut view.count),
+            );
             Some((cursor, view))
         }))
     }

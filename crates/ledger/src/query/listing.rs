@@ -9,6 +9,7 @@ use crate::command::ShareState;
 use crate::ledger::Ledger;
 use crate::licenses::share::SHARES_NEEDED;
 use crate::state::{Edition, Installed};
+use crate::view::Service;
 
 #[doc(hidden)]
 impl Ledger {
@@ -39,7 +40,8 @@ impl Ledger {
     /// A product's seats in force (`None` if unlimited), seats taken and waiting requests.
     pub fn occupancy(&self, product: &ProductName) -> Option<(Option<u64>, u64, u64)> {
         let pool = self.index.pools.get(product)?;
-        Some((self.room(pool).capacity, pool.taken(), pool.queue.len() as u64))
+        let seats = self.seats_where(pool, |id| self.service(id) == Service::Serving);
+        Some((seats.capacity, self.in_use(pool), pool.queue.len() as u64))
     }
 
     /// The vendor's name in the revision in force.

@@ -5,6 +5,8 @@ use license::product::{LicenseId, ProductName, Version, WallTime};
 use license::terms::{Feature, Terms};
 
 use crate::ledger::Ledger;
+use crate::level::Level;
+use crate::seats::placement::Stage;
 use crate::seats::pool::{Pool, Turn};
 use crate::view::Service;
 
@@ -78,7 +80,7 @@ pub struct ProductView {
 }
 
 impl ProductView {
-    /// The sum of two pools that serve a product.
+    /// The sum of two pools that serve a product at level 4.
     fn join(self, other: Self) -> Self {
         let (mut sum, other) =
             if other.service < self.service { (other, self) } else { (self, other) };
@@ -122,15 +124,35 @@ impl Ledger {
         })
     }
 
-    /// Every product that has an installed license, by name.
+    /// Every product that has an installed license or, from level 5, a price, by name.
     pub fn products(&self) -> Vec<ProductView> {
-        self.index.pools.values().filter_map(|pool| self.product(pool, &pool.licenses)).collect()
+        self.index.pools.values().filter_map(|pool| self.paid_product(pool)).collect()
+    }
+
+    /// A product with the token pools that pay for it from level 5.
+    fn paid_product(&self, pool: &Pool) -> Option<ProductView> {
+        let mut view = self.product(pool, &Vec::from_iter(self.paying_licenses(pool)))?;
+        for (payer, price) in self.token_pools(pool) {
+            let licenses = view.licenses.iter_mut().filter(|it| it.terms.is_in(&payer.name));
+            licenses.for_each(|it| it.terms.seats /= price);
+        }
+        Some(view)
+    }
+
+    /// A product's seats in use, whoever pays.
+    pub(crate) fn in_use(&self, pool: &Pool) -> u64 {
+        let of_level_4 =
+            self.token_pools(pool).map(|(payer, _)| payer.priced.get(&pool.name).seats);
+        pool.taken() + pool.paid_seats() + of_level_4.sum::<u64>()
     }
 
     /// One product, if an installed license is for it or lists it. A token pool adds the seats
     /// that it could pay for.
     pub fn product_named(&self, name: &ProductName) -> Option<ProductView> {
-        let own = self.index.pools.get(name).and_then(|pool| self.product(pool, &pool.licenses));
+        let own = self.index.pools.get(name).and_then(|pool| self.paid_product(pool));
+        if self.level() >= Level::FIVE {
+            return own;
+        }
         let priced = self.prices_of(name).into_iter().filter_map(|(pool, price)| {
             self.priced_product(name, self.index.pools.get(pool)?, price)
         });
@@ -174,31 +196,34 @@ impl Ledger {
         let shown = || licenses.iter().filter(|license| is_current(license) == is_current(best));
         let left =
             |license: &Entitlement| Some(license.model.units?.saturating_sub(license.units_used));
-        let room = self.room(pool);
-        let held_back = match self.quiet_until() {
-            Some(_) => u64::MAX,
-            None => self.claims(pool, Turn::LAST).total(),
-        };
+        // A token pool's units are consumed under its own name.
+        let own = || shown().filter(|license| license.terms.is_in(&pool.name));
+        let room = self.seats_where(pool, |id| self.service(id) == Service::Serving);
+        let mut claims = self.claims(pool, Turn::LAST);
+        let free = self.free(pool, &claims.without_reservations(), Stage::Regular);
+        self.token_pools(pool).for_each(|(payer, _)| claims.reserve_in(payer));
+        let unreserved = self.free(pool, &claims, Stage::Regular);
         Some(ProductView {
-            product: best.terms.pool(),
-            display_name: best.terms.display_name(),
+            product: pool.name.clone(),
+            display_name: own().next().map_or_else(
+                || pool.name.bare().to_string(),
+                |it| if best.terms.is_in(&pool.name) { best } else { it }.terms.display_name(),
+            ),
             service: best.service,
             total: room.capacity,
-            used: pool.taken(),
-            free: room
-                .capacity
-                .map(|total| total.saturating_sub(room.taken).saturating_sub(held_back)),
+            used: self.in_use(pool),
+            free: room.capacity.map(|_| if self.quiet_until().is_some() { 0 } else { free }),
             overdraft: room.overdraft,
-            reserved: pool.quotas.unused(),
+            reserved: pool.quotas.unused() + (free - unreserved),
             borrowed: pool.borrowed,
             waiting: pool.queue.len() as u32,
             end: highest(shown().map(|license| license.end)),
             version_max: highest(shown().map(|license| license.terms.version_max)),
             feature: best.terms.feature.clone(),
-            units_total: shown()
+            units_total: own()
                 .filter_map(|license| license.model.units)
                 .reduce(u64::saturating_add),
-            units_left: shown().filter_map(left).reduce(u64::saturating_add),
+            units_left: own().filter_map(left).reduce(u64::saturating_add),
             borrow_max_ms: shown().filter_map(|license| license.model.borrow_max_ms).max(),
             trial: shown().all(|license| license.model.trial),
             emergency: shown().any(|license| license.emergency_end.is_some()),

@@ -7,11 +7,13 @@ use license::product::LicenseId;
 use crate::command::{LeaseId, LogId, Outcome, Refusal, RuleRefusal, Standing, Token};
 use crate::ledger::{Entry, Ledger};
 use crate::name::Subject;
+use crate::policy::PolicyRefusal;
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
 use crate::seats::headroom::Headroom;
 use crate::seats::linger::Reuse;
-use crate::seats::placement::Placement;
+use crate::seats::payment::Occasion;
+use crate::seats::placement::{Placement, Stage};
 use crate::seats::pool::{Pool, Turn};
 use crate::seats::requests::{GrantRecord, Lease, Request, RequestState, Wanted};
 use crate::usage::Fact;
@@ -57,9 +59,8 @@ impl Ledger {
         let mut counted = Vec::new();
         let admitted = self.admit_each(subject, lines, turn, &mut counted);
         for (license, wanted) in counted {
-            if let Some(pool) = self.index.pools.get_mut(&wanted.product) {
-                pool.uncount(&self.index.rules, license, wanted.by(subject));
-            }
+            self.index
+                .each_pool(wanted.by(subject), |pool, rules, it| pool.uncount(rules, license, it));
         }
         admitted
     }
@@ -73,18 +74,24 @@ impl Ledger {
         counted: &mut Vec<(LicenseId, Wanted)>,
     ) -> Result<Vec<Admitted>, Blocked> {
         let (mut admitted, mut shortage) = (Vec::with_capacity(lines.len()), None);
-        let has_prices = lines.iter().any(|it| it.wanted.priced.is_some());
+        let has_prices =
+            lines.iter().any(|it| it.wanted.priced.is_some() || it.wanted.payments.is_some());
         for (line, Line { wanted, .. }) in lines.iter().enumerate() {
             let demand = wanted.by(subject);
-            let shares_pool = |with: &[Line]| {
-                has_prices && with.iter().any(|it| it.wanted.product == wanted.product)
+            let shared_with = |others: &[Line]| {
+                let is_in = |pool, it: &Line| {
+                    it.wanted.by(subject).in_each_pool().any(|it| it.pool() == pool)
+                };
+                let mut parts = demand.in_each_pool().filter(|_| has_prices);
+                parts.find(|part| others.iter().any(|it| is_in(part.pool(), it)))
             };
-            let reuse = if shares_pool(&lines[..line]) {
-                self.check_possible_together(demand, lines)
-                    .map_err(|refusal| Blocked { line, ..Blocked::for_good(refusal) })?;
-                Reuse::default()
-            } else {
-                self.lingering_for(demand)
+            let shared = shared_with(&lines[..line]);
+            shared
+                .map_or(Ok(()), |part| self.check_possible_together(part, lines))
+                .map_err(|refusal| Blocked { line, ..Blocked::for_good(refusal) })?;
+            let mut reuse = match shared {
+                Some(part) if part.payment.is_none() => Reuse::default(),
+                _ => self.lingering_for(demand),
             };
             let known =
                 |&(id, kept): &(LeaseId, u32)| Some((id, self.state.requests.get(&id)?, kept));
@@ -97,17 +104,24 @@ impl Ledger {
             });
             replaced().for_each(|(id, request, _)| self.index.unlink(id, request));
             rest.iter().for_each(|(id, rest)| self.index.link(*id, rest));
-            let placement = self.admit_line(demand, turn, reuse.covers);
+            let mut placement = self.admit_line(demand, turn, reuse.covers);
             rest.iter().for_each(|(id, rest)| self.index.unlink(*id, rest));
             replaced().for_each(|(id, request, _)| self.index.link(id, request));
+            // Tokens cannot take the place of lingering seats, because they would not linger on.
+            let lingering = reuse.inherited.map_or(0, |it| it.seats);
+            let evades = |paid: u32| paid > 0 && demand.count() - paid < lingering;
+            if placement.as_ref().is_ok_and(|it| evades(it.paid_seats())) {
+                (reuse, placement) = (Reuse::default(), self.admit_line(demand, turn, false));
+            }
             if let Ok(placement) = &placement
-                && shares_pool(&lines[line + 1..])
-                && let Some(pool) = self.index.pools.get_mut(&wanted.product)
+                && shared_with(&lines[line + 1..]).is_some()
             {
-                let mut wanted = wanted.clone();
+                let (mut wanted, license) = (wanted.clone(), placement.license);
                 placement.clone().store(&mut wanted);
-                pool.count(&self.index.rules, placement.license, wanted.by(subject));
-                counted.push((placement.license, wanted));
+                self.index.each_pool(wanted.by(subject), |pool, rules, it| {
+                    pool.count(rules, license, it)
+                });
+                counted.push((license, wanted));
             }
             match placement.map_err(|blocked| Blocked { line, ..blocked }) {
                 Ok(placement) => admitted.push(Admitted { placement, reuse }),
@@ -129,47 +143,37 @@ impl Ledger {
         let Some(pool) = self.index.pools.get(&demand.wanted.product) else {
             return Err(Blocked::for_good(Refusal::UnknownProduct { product: product() }));
         };
-        if let Some(denial) = &demand.wanted.ruling().denial {
-            return Err(Blocked::for_good(Refusal::clone(denial)));
-        }
-        self.check_unborrowable(
-            pool,
-            demand.wanted.ruling(),
-            &demand.wanted.product,
-            demand.count(),
-        )
-        .map_err(Blocked::for_good)?;
+        self.check_allowed(pool, demand).map_err(Blocked::for_good)?;
         let turn = if has_seats { Turn::FIRST } else { turn };
-        let claims = self.claims(pool, turn);
-        let shortage = match self.place_seats(pool, demand, &claims, None) {
+        let mut claims = self.claims(pool, turn);
+        // Where more is reserved than there is, each reservation still serves its own members.
+        if claims.reservation().is_some()
+            && (has_seats || pool.quotas.covers(demand.ruling(), demand.count()))
+        {
+            claims = claims.without_reservations();
+        }
+        let is_held = || self.paying_pools(pool).any(|(payer, _)| claims.has_waiters_in(payer));
+        let shortage = match self.pay(pool, demand, &claims, Occasion::Request(turn)) {
             Ok(placement) if self.index.policy.is_empty() => return Ok(placement),
             Ok(placement) => {
                 let free =
-                    if has_seats { u64::MAX } else { self.room(pool).less(claims.total()).free() };
-                let sharing = self.sharing(placement.license, demand);
-                let request = (demand.wanted.ruling(), &sharing, demand.count());
-                match self.check_quotas(&pool.quotas, demand, &sharing, (placement.cost, free)) {
-                    Ok(())
-                        if placement.cost > 0
-                            && Headroom::new(self, pool).is_held(request, turn) =>
-                    {
-                        RuleRefusal::HeldForQueue { product: product() }.into()
-                    }
+                    if has_seats { u64::MAX } else { self.free(pool, &claims, Stage::Overdraft) };
+                match self.check_limits(pool, demand, &placement, (free, turn)) {
                     Ok(()) => return Ok(placement),
                     Err(refusal) => refusal,
                 }
             }
-            Err(Refusal::NoSeatFree { .. }) if claims.total() > 0 => {
+            Err(Refusal::NoSeatFree { .. }) if is_held() => {
                 RuleRefusal::HeldForQueue { product: product() }.into()
             }
             Err(Refusal::NoSeatFree { product, .. }) if demand.count() > 1 => {
-                let (count, taken) = (demand.count(), pool.taken());
+                let (count, taken) = (demand.count(), pool.taken() + pool.paid_seats());
                 let is_usable = |id| self.check_usable(pool, id, demand).is_ok();
                 let capacity = self.seats_where(pool, is_usable).limit();
                 RuleRefusal::TooFewFree { product, count, taken: taken.min(capacity), capacity }
                     .into()
             }
-            Err(full @ Refusal::NoSeatFree { .. }) => full,
+            Err(full) if is_shortage(&full) => full,
             Err(unsigned @ Refusal::TermUnsigned { .. }) => return Err(Blocked::for_now(unsigned)),
             Err(refusal) => return Err(Blocked::for_good(refusal)),
         };
@@ -177,44 +181,57 @@ impl Ledger {
         Err(Blocked::for_now(shortage))
     }
 
+    /// Checks a placement that takes some of `free` seats against maximums and reservations.
+    pub(crate) fn check_limits(
+        &self,
+        pool: &Pool,
+        demand: Demand<'_>,
+        placement: &Placement,
+        (free, turn): (u64, Turn),
+    ) -> Result<(), Refusal> {
+        let sharing = self.sharing(placement.license, demand);
+        // A station may have paid part of a price already, and then needs less than a free seat.
+        let free = if placement.paid_seats() > 0 { free.max(placement.cost.into()) } else { free };
+        self.check_quotas(&pool.quotas, demand, &sharing, (placement.cost, free))?;
+        let request = (demand.ruling(), &sharing, demand.count());
+        if placement.cost > 0 && Headroom::new(self, pool).is_held(request, turn) {
+            return Err(RuleRefusal::HeldForQueue { product: demand.wanted.product.bare() }.into());
+        }
+        Ok(())
+    }
+
     /// Refuses a request that would not fit even if every seat were free.
     fn check_possible(&self, pool: &Pool, demand: Demand<'_>) -> Result<(), Refusal> {
-        if demand.count() > 1 {
+        if demand.count() > 1 || demand.wanted.payments.is_some() {
             self.could_hold(pool, demand)?;
         }
+        let mut parts = self
+            .payers(demand)
+            .map(|(payer, part)| (payer, Demand { count: self.least_from(payer, demand), ..part }));
+        parts.try_for_each(|(payer, part)| self.check_limits_when_free(payer, part))
+    }
+
+    fn check_limits_when_free(&self, pool: &Pool, demand: Demand<'_>) -> Result<(), Refusal> {
         let seats = self.seats_where(pool, |id| self.is_current(id)).limit();
         self.check_quotas(&pool.quotas.idle(), demand, &Sharing::Alone, (demand.count(), seats))
     }
 
     /// The same for the sum of the lines in one pool, unless they share their station's seats.
     fn check_possible_together(&self, demand: Demand<'_>, lines: &[Line]) -> Result<(), Refusal> {
-        let Some(pool) = self.index.pools.get(&demand.wanted.product) else { return Ok(()) };
+        let Some(pool) = self.index.pools.get(demand.pool()) else { return Ok(()) };
         let mut current = pool.licenses.iter().filter(|id| self.is_current(**id)).peekable();
         if current.peek().is_none()
             || current.any(|id| matches!(self.sharing(*id, demand), Sharing::Shared(_)))
         {
             return Ok(());
         }
-        let together =
-            lines.iter().map(|it| &it.wanted).filter(|it| it.product == demand.wanted.product);
-        let count = together.map(|it| it.checkout().count).fold(0, u32::saturating_add);
+        let together = lines.iter().map(|it| self.least_from(pool, it.wanted.by(demand.subject)));
+        let count = together.fold(0, u32::saturating_add);
         let most = self.seats_where(pool, |id| self.is_current(id)).limit();
         if u64::from(count) > most {
-            return Err(RuleRefusal::CountTooHigh {
-                product: demand.wanted.product.bare(),
-                count,
-                most,
-            }
-            .into());
+            return Err(RuleRefusal::CountTooHigh { product: pool.name.bare(), count, most }.into());
         }
-        let mut sum = demand.wanted.clone();
-        sum.checkout_mut().count = count;
-        self.check_quotas(
-            &pool.quotas.idle(),
-            sum.by(demand.subject),
-            &Sharing::Alone,
-            (count, most),
-        )
+        self.check_limits_when_free(pool, Demand { count, ..demand })
     }
 
     /// Grants every line, and returns the answer for the first. Each lease takes its subject,
@@ -257,6 +274,15 @@ impl Ledger {
         first.unwrap_or(Outcome::Refused(Refusal::NoSuchLease))
     }
 
+    /// Stores a placement in a request, whose rules depend on its group and on its token pools.
+    pub(crate) fn store(&self, placement: Placement, wanted: &mut Wanted, subject: &Subject) {
+        let was_plain = wanted.checkout().group.is_empty() && wanted.payments.is_none();
+        placement.store(wanted);
+        if !was_plain || wanted.payments.is_some() {
+            wanted.ruling = self.rule(wanted.by(subject), iter::empty());
+        }
+    }
+
     /// S5: takes the next token.
     fn new_lease(
         &mut self,
@@ -266,13 +292,11 @@ impl Ledger {
         log_id: LogId,
     ) -> Lease {
         let license = placement.license;
-        let lasts_ms = wanted.checkout().borrow_ms.map_or(wanted.ttl().millis(), |period| {
+        let borrow_ms = wanted.checkout().borrow_ms.map(|period| {
             placement.licenses().filter_map(|id| self.borrowable_ms(id)).fold(period, u64::min)
         });
-        if !wanted.checkout().group.is_empty() {
-            wanted.ruling = self.rule(wanted.by(subject), iter::empty());
-        }
-        placement.store(&mut wanted);
+        self.store(placement, &mut wanted, subject);
+        let lasts_ms = borrow_ms.unwrap_or(wanted.ttl().millis());
         let feature = self.index.features.get(&license).cloned();
         let scalars = &mut self.state.scalars;
         scalars.last_token += 1;
@@ -288,5 +312,16 @@ impl Ledger {
             feature: feature.expect("seats are placed on installed licenses"),
         };
         Lease { grant, wanted, deadline, charged: license, surplus: false, revoked: None }
+    }
+}
+
+/// Whether released seats can end a refusal of [`Ledger::pay`].
+fn is_shortage(refusal: &Refusal) -> bool {
+    match refusal {
+        Refusal::Rule(rule) => rule.is_shortage(),
+        Refusal::Policy(rule) => {
+            matches!(**rule, PolicyRefusal::Maximum(..) | PolicyRefusal::Reserved(..))
+        }
+        other => matches!(other, Refusal::NoSeatFree { .. }),
     }
 }

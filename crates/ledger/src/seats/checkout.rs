@@ -6,12 +6,13 @@
 use std::iter;
 use std::sync::Arc;
 
-use license::product::{LicenseId, WallTime};
+use license::product::{LicenseId, ProductName, WallTime};
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Ending, LeaseId, Requester};
 use crate::machines::counted::Counted;
 use crate::name::Subject;
+use crate::seats::payment::Payment;
 use crate::seats::prices::Priced;
 use crate::seats::requests::{Lease, Request, RequestState, Wanted};
 use crate::state::State;
@@ -52,24 +53,21 @@ pub(crate) static PLAIN: Checkout = Checkout {
 };
 
 impl Checkout {
-    /// The seats on each license, `charged` first.
-    pub(crate) fn parts(&self, charged: LicenseId) -> impl Iterator<Item = (LicenseId, u32)> + '_ {
-        let own =
-            self.spill.iter().fold(self.count, |left, (_, seats)| left.saturating_sub(*seats));
-        iter::once((charged, own)).chain(self.spill.iter().copied())
-    }
-
     /// Whether it needs more than one seat at a time, so that smaller requests could starve it.
     pub(crate) fn is_large(&self) -> bool {
         self.count > 1 || !self.group.is_empty()
     }
 }
 
-/// A caller and what it wants of one product.
+/// A caller and what it wants of one product, or of a token pool that pays for that product.
 #[derive(Clone, Copy)]
 pub(crate) struct Demand<'a> {
     pub(crate) subject: &'a Subject,
     pub(crate) wanted: &'a Wanted,
+    /// Present in a token pool.
+    pub(crate) payment: Option<&'a Payment>,
+    /// Seats, or tokens in a token pool.
+    pub(crate) count: u32,
 }
 
 impl<'a> Demand<'a> {
@@ -78,8 +76,51 @@ impl<'a> Demand<'a> {
     }
 
     pub(crate) fn count(self) -> u32 {
-        self.checkout().count
+        self.count
     }
+
+    pub(crate) fn pool(self) -> &'a ProductName {
+        self.payment.map_or(&self.wanted.product, |it| &it.pool)
+    }
+
+    pub(crate) fn price(self) -> u32 {
+        self.payment.map_or(1, |it| it.price)
+    }
+
+    /// The same for another number of the product's seats.
+    pub(crate) fn of_seats(self, seats: u32) -> Self {
+        Self { count: seats.saturating_mul(self.price()), ..self }
+    }
+
+    /// The demand in its product's pool, then in each of its token pools.
+    pub(crate) fn in_each_pool(self) -> impl Iterator<Item = Self> {
+        let paid = move |it: &'a Payment| Self { payment: Some(it), count: it.tokens(), ..self };
+        iter::once(self).chain(self.wanted.payments().iter().map(paid))
+    }
+
+    /// What a lease has on each license of this pool. `charged` is the lease's first license.
+    pub(crate) fn parts(self, charged: LicenseId) -> impl Iterator<Item = (LicenseId, u32)> + 'a {
+        let (seats, rest) = match self.payment {
+            Some(payment) => (0, &payment.licenses),
+            None => (self.wanted.own_seats(), &self.checkout().spill),
+        };
+        first_part(charged, seats, rest)
+    }
+
+    /// The license that decides how a lease shares its seats in this pool.
+    pub(crate) fn first_license(self, charged: LicenseId) -> LicenseId {
+        self.payment.and_then(|it| it.licenses.first()).map_or(charged, |(id, _)| *id)
+    }
+}
+
+/// `rest`, after the part of `seats` that it leaves for the license `first`.
+pub(crate) fn first_part(
+    first: LicenseId,
+    seats: u32,
+    rest: &[(LicenseId, u32)],
+) -> impl Iterator<Item = (LicenseId, u32)> + '_ {
+    let left = rest.iter().fold(seats, |left, (_, seats)| left.saturating_sub(*seats));
+    (seats > 0).then_some((first, left)).into_iter().chain(rest.iter().copied())
 }
 
 impl Wanted {
@@ -93,14 +134,15 @@ impl Wanted {
     }
 
     pub(crate) fn by<'a>(&'a self, subject: &'a Subject) -> Demand<'a> {
-        Demand { subject, wanted: self }
+        Demand { subject, wanted: self, payment: None, count: self.checkout().count }
     }
 }
 
 impl Lease {
-    /// The seats on each license, the lease's own license first.
+    /// The seats or tokens on each license, the lease's own license first.
     pub(crate) fn parts(&self) -> impl Iterator<Item = (LicenseId, u32)> + '_ {
-        self.wanted.checkout().parts(self.charged)
+        let own = first_part(self.charged, self.wanted.own_seats(), &self.wanted.checkout().spill);
+        own.chain(self.wanted.payments().iter().flat_map(|it| &it.licenses).copied())
     }
 
     pub(crate) fn is_borrowed(&self) -> bool {
@@ -138,6 +180,10 @@ impl Request {
         self.demand()?.wanted.priced.as_ref()
     }
 
+    pub(crate) fn payments(&self) -> Option<&Arc<Vec<Payment>>> {
+        self.demand()?.wanted.payments.as_ref()
+    }
+
     pub(crate) fn counted(&self) -> Option<&Arc<Counted>> {
         self.demand()?.wanted.counted.as_ref()
     }
@@ -163,6 +209,11 @@ impl State {
         for (id, row) in self.tagged.priced.iter() {
             if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
                 wanted.priced = Some(Arc::clone(row));
+            }
+        }
+        for (id, row) in self.tagged.payments.iter() {
+            if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
+                wanted.payments = Some(Arc::clone(row));
             }
         }
         for (id, row) in self.tagged.counted.iter() {

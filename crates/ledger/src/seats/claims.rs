@@ -1,38 +1,82 @@
 //! Free seats that are held back for large waiters, so that small requests cannot starve them.
+//! From level 5, tokens are also held back for the waiters and reservations of other products.
 //!
 //! Claims are computed from the queue and never stored. A claim binds only later turns.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use license::product::{LicenseId, ProductName};
 
-use crate::command::LeaseId;
+use crate::command::{LeaseId, Refusal};
 use crate::ledger::{Entry, Ledger};
 use crate::limits::{CLAIMANTS_MAX, CLAIMED_PRODUCTS_MAX};
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
 use crate::seats::pool::{Pool, Turn};
-use crate::seats::quota::Quotas;
 use crate::seats::requests::RequestState;
 use crate::time::ClusterTime;
 
-/// The claimed seats of each license.
-#[derive(Default)]
-pub(crate) struct Claims(BTreeMap<LicenseId, u64>);
+/// Seats or tokens that are held back, in the unit of each license.
+#[derive(Clone, Default)]
+struct Held {
+    by_license: BTreeMap<LicenseId, u64>,
+    by_pool: BTreeMap<ProductName, u64>,
+}
 
-impl Claims {
-    pub(crate) fn on(&self, license: LicenseId) -> u64 {
-        self.0.get(&license).copied().unwrap_or(0)
-    }
+/// An amount on one license of a pool.
+type Claim<'a> = (&'a Pool, LicenseId, u64);
 
-    pub(crate) fn total(&self) -> u64 {
-        self.0.values().sum()
+impl Held {
+    fn add(&mut self, claims: Vec<Claim<'_>>) {
+        for (pool, license, amount) in claims {
+            *self.by_license.entry(license).or_default() += amount;
+            *self.by_pool.entry(pool.name.clone()).or_default() += amount;
+        }
     }
 }
 
-/// What one waiter needs of a pool.
-pub(crate) struct Need {
+#[derive(Clone, Default)]
+pub(crate) struct Claims {
+    queued: Held,
+    /// For the unused reservations of other products.
+    reserved: Held,
+    /// Cites one of those reservations.
+    reservation: Option<Refusal>,
+}
+
+impl Claims {
+    pub(crate) fn on(&self, license: LicenseId) -> u64 {
+        [&self.queued, &self.reserved].iter().filter_map(|it| it.by_license.get(&license)).sum()
+    }
+
+    pub(crate) fn of(&self, pool: &Pool) -> u64 {
+        [&self.queued, &self.reserved].iter().filter_map(|it| it.by_pool.get(&pool.name)).sum()
+    }
+
+    pub(crate) fn has_waiters_in(&self, pool: &Pool) -> bool {
+        self.queued.by_pool.contains_key(&pool.name)
+    }
+
+    pub(crate) fn reservation(&self) -> Option<&Refusal> {
+        self.reservation.as_ref()
+    }
+
+    pub(crate) fn without_reservations(&self) -> Self {
+        Self { queued: self.queued.clone(), ..Self::default() }
+    }
+
+    /// Adds the unused reservations that name a token pool.
+    pub(crate) fn reserve_in(&mut self, payer: &Pool) {
+        *self.reserved.by_pool.entry(payer.name.clone()).or_default() += payer.quotas.unused();
+    }
+}
+
+/// The seats of one product that a waiter or the reservations need.
+pub(crate) struct Need<'a> {
     pub(crate) sharing: Sharing,
+    /// Each pool that may pay, its price, and what the rules that name it keep from the waiter.
+    payers: Vec<(&'a Pool, u64, u64)>,
     licenses: Vec<LicenseId>,
     seats: u64,
     /// Free seats that reservations keep from it.
@@ -42,21 +86,95 @@ pub(crate) struct Need {
 impl Ledger {
     /// The seats claimed by the waiters ahead of `turn`.
     pub(crate) fn claims(&self, pool: &Pool, turn: Turn) -> Claims {
-        let mut claims = Claims::default();
-        for id in self.claimants(&pool.large, turn) {
-            let free = self.room(pool).less(claims.total()).free();
-            if free == 0 {
+        let mut claims = self.reserved_for_others(pool);
+        let payers = || self.paying_pools(pool).map(|(payer, _)| payer);
+        let claimants = payers().flat_map(|payer| self.claimants(&payer.large, turn));
+        let mut seen = BTreeSet::new();
+        for (_, id) in BTreeSet::from_iter(claimants).into_iter().filter(|it| seen.insert(it.1)) {
+            if payers().all(|payer| self.room(payer).less(claims.of(payer)).free() == 0) {
                 break;
             }
-            let Some(need) = self.claim_of(id, &pool.quotas) else { continue };
-            let mut left = need.seats.min(free.saturating_sub(need.reserved));
-            for license in need.licenses {
-                let seats = left.min(self.room_on(pool, license).less(claims.on(license)).free());
-                *claims.0.entry(license).or_default() += seats;
-                left -= seats;
+            let Some((mut need, waiter)) = self.claim_of(id, false).zip(self.state.demand(id))
+            else {
+                continue;
+            };
+            let mut beside = Cow::Borrowed(&claims);
+            if waiter.wanted.product != pool.name {
+                // Its product's reservations are held back already. Those of this one are not.
+                need.reserved = 0;
+                if pool.is_listed && pool.quotas.unused() > 0 {
+                    beside
+                        .to_mut()
+                        .reserved
+                        .add(self.claim(&self.unused_reservations(pool), &claims));
+                }
+            }
+            let claimed = self.claim(&need, &beside);
+            // A waiter for one seat saves up for its price. If it is there, something else blocks it.
+            let has_price = |(payer, price, _): &(&Pool, u64, u64)| {
+                let here = claimed.iter().filter(|it| it.0.name == payer.name);
+                here.map(|it| it.2).sum::<u64>() >= *price
+            };
+            if waiter.checkout().is_large() || !need.payers.iter().any(has_price) {
+                claims.queued.add(claimed);
             }
         }
         claims
+    }
+
+    /// The tokens that other products need for their unused reservations.
+    fn reserved_for_others(&self, pool: &Pool) -> Claims {
+        let (mut claims, policy) = (Claims::default(), &self.index.policy);
+        if policy.is_empty() || !(pool.is_listed || self.index.prices.is_pool(pool)) {
+            return claims;
+        }
+        for other in self.with_reservations(pool).filter(|it| it.name != pool.name) {
+            let claimed = self.claim(&self.unused_reservations(other), &claims);
+            let is_ours =
+                |it: &Claim<'_>| self.paying_pools(pool).any(|own| own.0.name == it.0.name);
+            if claims.reservation.is_none() && claimed.iter().any(is_ours) {
+                let unused =
+                    other.quotas.unused_reservation(policy.reservations(&other.name).iter());
+                claims.reservation = unused.map(|it| policy.reserved(it.rule, &other.name.bare()));
+            }
+            claims.reserved.add(claimed);
+        }
+        claims
+    }
+
+    fn unused_reservations<'a>(&'a self, pool: &'a Pool) -> Need<'a> {
+        Need {
+            sharing: Sharing::Alone,
+            payers: self
+                .paying_pools(pool)
+                .map(|(payer, price)| (payer, price.into(), 0))
+                .collect(),
+            licenses: self.paying_licenses(pool).filter(|id| self.is_current(*id)).collect(),
+            seats: pool.quotas.unused(),
+            reserved: 0,
+        }
+    }
+
+    /// As much of a need as is free beside `claims`. Tokens count even if they are less than a price.
+    fn claim<'a>(&self, need: &Need<'a>, claims: &Claims) -> Vec<Claim<'a>> {
+        let open =
+            |payer, kept| self.room(payer).less(claims.of(payer)).free().saturating_sub(kept);
+        let free =
+            need.payers.iter().map(|&(payer, price, kept)| open(payer, kept).div_ceil(price));
+        let free = free.fold(0, u64::saturating_add);
+        let (mut seats, mut claimed) = (need.seats.min(free.saturating_sub(need.reserved)), vec![]);
+        for &(payer, price, kept) in &need.payers {
+            let wanted = seats.saturating_mul(price).min(open(payer, kept));
+            let mut left = wanted;
+            let is_here = |id: &&LicenseId| need.payers.len() == 1 || payer.licenses.contains(id);
+            for &license in need.licenses.iter().filter(is_here) {
+                let amount = left.min(self.room_on(payer, license).less(claims.on(license)).free());
+                claimed.extend((amount > 0).then_some((payer, license, amount)));
+                left -= amount;
+            }
+            seats -= (wanted - left).div_ceil(price);
+        }
+        claimed
     }
 
     /// Those of `waiters` ahead of `turn` that may claim seats. Each costs a look at all its
@@ -65,61 +183,104 @@ impl Ledger {
         &self,
         waiters: &BTreeMap<Turn, LeaseId>,
         turn: Turn,
-    ) -> impl Iterator<Item = LeaseId> {
+    ) -> impl Iterator<Item = (Turn, LeaseId)> {
         let mut products = 0;
-        waiters.range(..turn).map(|(_, id)| *id).take(CLAIMANTS_MAX).take_while(move |id| {
+        let ahead = waiters.range(..turn).map(|(turn, id)| (*turn, *id));
+        ahead.take(CLAIMANTS_MAX).take_while(move |(_, id)| {
             products += self.state.demand(*id).map_or(0, |waiter| waiter.checkout().group.len());
             products <= CLAIMED_PRODUCTS_MAX
         })
     }
 
     /// A waiter claims seats only if releases alone can satisfy it, in all its products.
-    /// Its maximums for this product are checked against `quotas`.
-    pub(crate) fn claim_of(&self, id: LeaseId, quotas: &Quotas) -> Option<Need> {
+    /// `is_lasting` applies to this product.
+    pub(crate) fn claim_of(&self, id: LeaseId, is_lasting: bool) -> Option<Need<'_>> {
         let request = self.state.requests.get(&id)?;
         let RequestState::Waiting(waiting) = &request.state else { return None };
         for other in waiting.wanted.checkout().group.iter().filter(|other| **other != id) {
-            self.need(self.state.demand(*other)?, waiting.wait_until, None)?;
+            self.need(self.state.demand(*other)?, waiting.wait_until, false)?;
         }
-        self.need(waiting.wanted.by(&request.subject), waiting.wait_until, Some(quotas))
+        self.need(waiting.wanted.by(&request.subject), waiting.wait_until, is_lasting)
     }
 
     /// `None` if a maximum blocks the waiter, or if borrowed, lingering and reserved seats
-    /// leave too few for it until its wait ends.
-    pub(crate) fn need(
-        &self,
-        demand: Demand<'_>,
+    /// leave too few for it until its wait ends. With `is_lasting`, only the leases that outlast
+    /// the wait count toward its maximums.
+    pub(crate) fn need<'a>(
+        &'a self,
+        demand: Demand<'a>,
         wait_until: ClusterTime,
-        quotas: Option<&Quotas>,
-    ) -> Option<Need> {
+        is_lasting: bool,
+    ) -> Option<Need<'a>> {
         let pool = self.index.pools.get(&demand.wanted.product)?;
         let licenses = self.could_hold(pool, demand).ok()?;
-        let first = *licenses.first()?;
-        let (ruling, sharing) = (demand.wanted.ruling(), self.sharing(first, demand));
-        if quotas.unwrap_or(&pool.quotas).exceeded(ruling, &sharing, demand.count()).is_some() {
+        let sharing = self.sharing(*licenses.first()?, demand);
+        let is_capped = |pool: &Pool, part: Demand<'_>, sharing: &Sharing| {
+            let lasting = is_lasting.then(|| self.lasting(pool, wait_until));
+            let quotas = lasting.as_ref().unwrap_or(&pool.quotas);
+            quotas.exceeded(part.ruling(), sharing, part.count()).is_some()
+        };
+        if is_capped(pool, demand, &sharing) {
             return None;
         }
-        let seats = u64::from(self.cost_on(pool, first, demand));
-        let reserved = pool.quotas.reserved_against(ruling, &sharing, demand.count(), seats);
-        // Products that share a token pool need their tokens at the same time.
-        let adds_up = demand.wanted.priced.is_some() && !matches!(sharing, Sharing::Shared(_));
-        let group = demand
-            .checkout()
-            .group
-            .iter()
-            .take_while(|_| adds_up)
-            .filter_map(|id| self.state.demand(*id));
-        let together = group
-            .filter(|it| it.wanted.product == demand.wanted.product)
-            .map(|it| u64::from(it.count()))
-            .sum();
-        let spare = self
-            .seats_where(pool, |id| self.is_current(id))
-            .limit()
-            .checked_sub(seats.max(together) + reserved)?;
-        let mut pinned = pool.pinned.range((wait_until, LeaseId(0))..);
-        pinned.try_fold(spare, |spare, (_, seats)| spare.checked_sub((*seats).into()))?;
-        Some(Need { sharing, licenses, seats, reserved })
+        let others = demand.checkout().group.iter().filter_map(|id| self.state.demand(*id));
+        let others = others.filter(|it| !std::ptr::eq(it.wanted, demand.wanted));
+        let (mut payers, mut seats, mut reachable) = (Vec::new(), demand.count(), 0_u64);
+        for (payer, part) in self.payers(demand) {
+            let is_here =
+                |id: &&LicenseId| demand.wanted.payments.is_none() || payer.licenses.contains(id);
+            let Some(&first) = licenses.iter().find(is_here) else { continue };
+            let (cost, sharing) = (self.cost_on(payer, first, part), self.sharing(first, part));
+            seats = seats.saturating_sub((part.count() - cost) / part.price());
+            let kept = match part.ruling_in_pool() {
+                None => 0,
+                Some(it) if it.denial.is_some() || is_capped(payer, part, &sharing) => continue,
+                Some(it) => payer.quotas.reserved_against(it, &sharing, part.count(), cost.into()),
+            };
+            // Products that share a token pool need their tokens at the same time.
+            let adds_up = (part.payment.is_some() || demand.wanted.priced.is_some())
+                && !matches!(sharing, Sharing::Shared(_));
+            let together =
+                others.clone().take_while(|_| adds_up).map(|it| self.least_from(payer, it));
+            let pinned = payer.pinned.range((wait_until, LeaseId(0))..).map(|(_, seats)| *seats);
+            let away = kept + together.chain(pinned).map(u64::from).sum::<u64>();
+            let all = self.sum_of(payer.licenses.iter().copied().filter(|id| self.is_current(*id)));
+            let left =
+                all.limit().checked_sub(away).or(demand.wanted.payments.as_ref().map(|_| 0))?;
+            reachable = reachable.saturating_add(left / u64::from(part.price()));
+            payers.push((payer, part.price().into(), kept));
+        }
+        let seats = u64::from(seats);
+        let reserved =
+            pool.quotas.reserved_against(demand.ruling(), &sharing, demand.count(), seats);
+        (seats + reserved <= reachable).then_some(Need {
+            sharing,
+            payers,
+            licenses,
+            seats,
+            reserved,
+        })
+    }
+
+    /// Tokens that come free can lift the claims that waiters and reservations have on other pools.
+    pub(crate) fn mark_other_pools(&self, pool: &Pool, entry: &mut Entry) {
+        let waiters =
+            self.claimants(&pool.large, Turn::LAST).filter_map(|(_, id)| self.state.demand(id));
+        let reserved = self.with_reservations(pool).map(|it| &it.name);
+        for product in waiters.map(|it| &it.wanted.product).chain(reserved) {
+            if self.index.prices.pools(product).len() > 1 {
+                entry.chances.for_the_next(product);
+            }
+        }
+    }
+
+    /// The products of a pool's account that have a price and a reservation.
+    fn with_reservations<'a>(&'a self, pool: &'a Pool) -> impl Iterator<Item = &'a Pool> {
+        let policy = &self.index.policy;
+        let names = policy.products().filter(|name| !policy.reservations(name).is_empty());
+        let pools =
+            names.filter_map(|it| self.index.pools.get(&it.in_account(pool.name.account())));
+        pools.filter(|it| it.is_listed)
     }
 
     /// A change in one pool can lift the claims that its waiters have on other products.
@@ -130,7 +291,7 @@ impl Ledger {
             .get(product)
             .into_iter()
             .flat_map(|pool| self.claimants(&pool.large, Turn::LAST));
-        let waiters = large.filter_map(|id| self.state.demand(id));
+        let waiters = large.filter_map(|(_, id)| self.state.demand(id));
         let members = waiters.flat_map(|waiter| &waiter.checkout().group);
         for member in members.filter_map(|id| self.state.demand(*id)) {
             entry.chances.for_the_next(&member.wanted.product);

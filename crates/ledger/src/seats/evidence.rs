@@ -28,7 +28,7 @@ pub struct Evidence<'a> {
     pub count: u32,
     /// What they pay for, in a token pool.
     #[doc(hidden)]
-    pub priced: Option<&'a Priced>,
+    pub priced: Option<Priced>,
     /// Its seats on each license, beginning with that of `terms`.
     pub split: Vec<(&'a Terms, u32)>,
     /// Whether it is borrowed until its deadline.
@@ -51,17 +51,21 @@ impl Ledger {
         }
         let serving = |(license, seats)| {
             let terms = self.terms(license)?;
-            let is_own = terms.license == license && terms.is_in(&lease.wanted.product);
+            let is_own = terms.license == license && lease.wanted.pools().any(|it| terms.is_in(it));
             (is_own && self.serves(license, terms).is_ok()).then_some((terms, seats))
         };
+        // Released clients expect a proof under a token pool's terms to state all seats in its tokens.
+        let (seats, payments) = (lease.wanted.checkout().count, lease.wanted.payments());
+        let first = payments.first().filter(|_| lease.wanted.own_seats() == 0);
+        let priced = first.map(|_| Priced { product: lease.wanted.product.clone(), count: seats });
         Some(Evidence {
             subject,
             token: lease.grant.token,
             deadline: lease.deadline,
             terms: self.terms(lease.charged)?,
             requester: lease.wanted.row.as_ref().map(|row| &row.requester),
-            count: lease.wanted.checkout().count,
-            priced: lease.wanted.priced.as_deref(),
+            count: seats.saturating_mul(lease.wanted.stated_price()),
+            priced: priced.or_else(|| lease.wanted.priced.as_deref().cloned()),
             split: lease.parts().map(serving).collect::<Option<_>>()?,
             borrowed: lease.is_borrowed(),
             overdraft: lease.wanted.checkout().overdraft,

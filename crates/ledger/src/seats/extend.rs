@@ -1,8 +1,15 @@
 //! Extending a borrowed lease in place, which needs no free seat (level 3).
 
-use crate::command::{ExtendBorrow, Outcome, Refusal, RuleRefusal};
+use std::sync::Arc;
+
+use license::product::{LicenseId, ProductName};
+
+use crate::command::{ExtendBorrow, LeaseId, Outcome, Refusal, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
-use crate::seats::requests::RequestState;
+use crate::seats::checkout::Demand;
+use crate::seats::pool::Turn;
+use crate::seats::requests::{Lease, RequestState, Wanted};
+use crate::usage::Fact;
 
 impl Ledger {
     /// The period must be one that the licenses and the site policy allow for a new borrow.
@@ -22,13 +29,11 @@ impl Ledger {
         self.check_not_quiet()?;
         let (product, demand) = (lease.wanted.product.clone(), lease.wanted.by(subject));
         let asked = (lease.wanted.version, Some(period_ms));
-        let ruling = self.ruling_of(demand, asked);
-        if let Some(denial) = ruling.denial {
-            return Err(*denial);
+        let wanted =
+            Wanted { ruling: Some(self.ruling_of(demand, asked).into()), ..lease.wanted.clone() };
+        for (pool, part) in self.payers(wanted.by(subject)) {
+            self.check_allowed(pool, part.of_seats(0))?;
         }
-        let gone = || Refusal::LicenseGone { deadline: lease.deadline };
-        let pool = self.index.pools.get(&product).ok_or_else(gone)?;
-        self.check_unborrowable(pool, &ruling, &product, 0)?;
         let mut lasts_ms = period_ms;
         for (license, _) in lease.parts() {
             let product = product.bare();
@@ -40,14 +45,13 @@ impl Ledger {
                 Some(_) => {}
             }
             // Borrowed seats outlast an update that takes seats away, but only for their period.
-            if self.room_on(pool, license).is_over()
-                || pool.charges.get(&license).exclusive_leases(&self.sharing(license, demand)) > 1
-            {
-                return Err(gone());
+            if self.is_over_on(lease, subject, license) {
+                return Err(Refusal::LicenseGone { deadline: lease.deadline });
             }
             lasts_ms = lasts_ms.min(self.borrowable_ms(license).unwrap_or(u64::MAX));
         }
         let deadline = lease.deadline.max(self.clock().plus_millis(lasts_ms));
+        self.charge_present_prices(id, entry)?;
         self.change(id, |request| {
             if let RequestState::Live(lease) = &mut request.state {
                 lease.deadline = deadline;
@@ -56,5 +60,64 @@ impl Ledger {
         // A waiter that counted on these seats no longer holds others back.
         self.mark_changed(&product, entry);
         Ok(Outcome::Renewed { deadline })
+    }
+
+    /// Adds the tokens by which prices have risen since the grant. It takes none away, because the
+    /// lease's earlier proofs still count them.
+    pub(crate) fn charge_present_prices(
+        &mut self,
+        id: LeaseId,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
+        let paid = self.state.lease(id).filter(|(lease, _)| lease.wanted.payments.is_some());
+        let Some((lease, subject)) = paid else { return Ok(()) };
+        let (mut wanted, demand) = (lease.wanted.clone(), lease.wanted.by(subject));
+        let prices = self.prices_of(&lease.wanted.product);
+        for payment in wanted.payments.iter_mut().flat_map(Arc::make_mut) {
+            let paid = payment.tokens();
+            payment.price = payment.price.max(prices.get(&payment.pool).copied().unwrap_or(0));
+            let missing = payment.tokens() - paid;
+            self.add_tokens((&payment.pool, &mut payment.licenses), missing, lease, demand)?;
+        }
+        if wanted == lease.wanted {
+            return Ok(());
+        }
+        entry.note_payments(lease.grant.token, &lease.wanted, &wanted);
+        self.change(id, |request| request.wanted_mut().map(|it| *it = wanted));
+        let Some((lease, subject)) = self.state.lease(id) else { return Ok(()) };
+        let fact = Fact::Moved { seat: lease.held(subject), to: lease.charged };
+        entry.note_with(fact, self.seat_note(lease, subject, 0));
+        Ok(())
+    }
+
+    /// Adds free, unreserved tokens of a pool to `parts`.
+    fn add_tokens(
+        &self,
+        (name, parts): (&ProductName, &mut Vec<(LicenseId, u32)>),
+        mut missing: u32,
+        lease: &Lease,
+        demand: Demand<'_>,
+    ) -> Result<(), Refusal> {
+        let Some(pool) = self.index.pools.get(name).filter(|_| missing > 0) else { return Ok(()) };
+        let room = self.room(pool).without_overdraft();
+        let reserved = self.claims(pool, Turn::FIRST).of(pool) + pool.quotas.unused();
+        let is_free = u64::from(missing) <= room.less(reserved).free();
+        let features = |id| self.index.features.get(&id);
+        let suits = |id: &LicenseId| {
+            features(*id) == features(lease.charged)
+                && (lease.parts().any(|it| it.0 == *id)
+                    || self.check_usable(pool, *id, demand).is_ok())
+        };
+        for license in pool.licenses.iter().copied().filter(suits).filter(|_| is_free) {
+            let more =
+                self.room_on(pool, license).without_overdraft().free().min(missing.into()) as u32;
+            match parts.iter_mut().find(|(id, _)| *id == license) {
+                Some((_, tokens)) => *tokens += more,
+                None => parts.extend((more > 0).then_some((license, more))),
+            }
+            missing -= more;
+        }
+        let full = Refusal::NoSeatFree { product: name.bare(), capacity: room.limit() };
+        if missing == 0 { Ok(()) } else { Err(full) }
     }
 }

@@ -7,7 +7,6 @@ use crate::command::LeaseId;
 use crate::ledger::Ledger;
 use crate::level::Level;
 use crate::seats::charge::Sharing;
-use crate::seats::checkout::Demand;
 use crate::seats::pool::{Pool, Turn};
 use crate::seats::quota::{Quotas, Ruling};
 use crate::time::ClusterTime;
@@ -28,19 +27,16 @@ impl<'a> Headroom<'a> {
     /// Whether a request would take room that a waiter ahead of `turn` needs.
     pub(crate) fn is_held(&mut self, request: (&Ruling, &Sharing, u32), turn: Turn) -> bool {
         let Self { ledger, pool, waiters } = self;
-        let claimants = |waiters: &'a BTreeMap<_, _>| {
-            waiters.range(..turn).take(ledger.claimants(waiters, turn).count())
-        };
+        let claimants = |waiters: &'a BTreeMap<_, _>| ledger.claimants(waiters, turn);
         request.0.has_maximum()
             && [&pool.large, &pool.capped].into_iter().flat_map(claimants).any(|(turn, id)| {
-                let Some(queued) = pool.queued(*turn) else { return false };
+                let Some(queued) = pool.queued(turn) else { return false };
                 let Some(ruling) =
                     queued.ruling.as_deref().filter(|it| it.shares_maximum(request.0))
                 else {
                     return false;
                 };
-                let sharing =
-                    waiters.entry(*id).or_insert_with(|| ledger.sharing_if_reachable(pool, *id));
+                let sharing = waiters.entry(id).or_insert_with(|| ledger.sharing_if_reachable(id));
                 sharing.as_ref().is_some_and(|sharing| {
                     pool.quotas.crowds_out(
                         ledger.policy(),
@@ -55,17 +51,14 @@ impl<'a> Headroom<'a> {
 impl Ledger {
     /// How a waiter's seats are counted. `None` if releases cannot bring it under its maximums
     /// and get it its seats before its wait ends.
-    fn sharing_if_reachable(&self, pool: &Pool, id: LeaseId) -> Option<Sharing> {
+    fn sharing_if_reachable(&self, id: LeaseId) -> Option<Sharing> {
         let (waiting, request) = self.waiting(id)?;
         let until = waiting.wait_until;
         if self.level() < Level::THREE {
-            return Some(self.claim_of(id, &self.lasting(pool, until))?.sharing);
+            return Some(self.claim_of(id, true)?.sharing);
         }
         // The maximums of its other products hold room for it too, so they will let it pass.
-        let need = |demand: Demand<'_>| {
-            let pool = self.index.pools.get(&demand.wanted.product)?;
-            self.need(demand, until, Some(&self.lasting(pool, until)))
-        };
+        let need = |demand| self.need(demand, until, true);
         for other in waiting.wanted.checkout().group.iter().filter(|other| **other != id) {
             need(self.state.demand(*other)?)?;
         }
@@ -73,12 +66,15 @@ impl Ledger {
     }
 
     /// The counters of the borrowed and lingering leases that are still there at `until`.
-    fn lasting(&self, pool: &Pool, until: ClusterTime) -> Quotas {
+    pub(crate) fn lasting(&self, pool: &Pool, until: ClusterTime) -> Quotas {
         let mut lasting = pool.quotas.idle();
         let pinned = pool.pinned.range((until, LeaseId(0))..);
         for (lease, subject) in pinned.filter_map(|((_, id), _)| self.state.lease(*id)) {
-            let held = lease.wanted.by(subject);
-            lasting.add(held.wanted.ruling(), &self.sharing(lease.charged, held), held.count());
+            for held in lease.wanted.by(subject).in_each_pool().filter(|it| *it.pool() == pool.name)
+            {
+                let sharing = self.sharing(held.first_license(lease.charged), held);
+                lasting.add(held.ruling(), &sharing, held.count());
+            }
         }
         lasting
     }

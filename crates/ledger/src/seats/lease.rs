@@ -11,7 +11,7 @@ use crate::name::Subject;
 use crate::seats::admission::{Admitted, Blocked, Line};
 use crate::seats::options;
 use crate::seats::pool::Turn;
-use crate::seats::requests::{BodyDigest, Lease, Request, RequestState};
+use crate::seats::requests::{BodyDigest, Lease, Request, RequestState, Wanted};
 use crate::time::{ClusterTime, Ttl};
 use crate::usage::{Fact, Held};
 
@@ -240,6 +240,13 @@ impl Ledger {
         if let Err(why) = carried {
             self.carry_over(body.lease, why, entry)?;
         }
+        let is_checked = |it: &Wanted| {
+            it.payments.is_some() && it.checkout().release_lock.is_some() && !it.states_its_tokens()
+        };
+        if self.state.demand(body.lease).is_some_and(|it| is_checked(it.wanted)) {
+            let gone = |_| Refusal::LicenseGone { deadline: before };
+            self.charge_present_prices(body.lease, entry).map_err(gone)?;
+        }
         self.note_late_renewal(body, before, ttl, entry);
         self.note_caller(&body.subject);
         let deadline = before.max(self.clock().plus_millis(ttl.millis()));
@@ -411,7 +418,13 @@ impl Ledger {
                 (request.row().cloned(), request.accounting().cloned(), request.features());
             let (was_priced, was_counted) =
                 (request.priced().is_some(), request.counted().is_some());
+            let paid = request.payments().cloned();
             let result = change(request);
+            match request.payments() {
+                after if after == paid.as_ref() => {}
+                Some(row) => tagged.payments.insert(id, row.clone()),
+                None => drop(tagged.payments.remove(&id)),
+            }
             if was_priced && request.priced().is_none() {
                 tagged.priced.remove(&id);
             }
@@ -452,6 +465,9 @@ impl Ledger {
         if let Some(row) = request.priced() {
             self.state.tagged.priced.insert(id, row.clone());
         }
+        if let Some(row) = request.payments() {
+            self.state.tagged.payments.insert(id, row.clone());
+        }
         if let Some(row) = request.counted() {
             self.state.tagged.counted.insert(id, row.clone());
         }
@@ -473,6 +489,9 @@ impl Ledger {
         }
         if request.priced().is_some() {
             self.state.tagged.priced.remove(&id);
+        }
+        if request.payments().is_some() {
+            self.state.tagged.payments.remove(&id);
         }
         if request.counted().is_some() {
             self.state.tagged.counted.remove(&id);

@@ -13,7 +13,7 @@ use crate::machines::counted::containers;
 use crate::name::Name;
 use crate::seats::charge::Sharing;
 use crate::seats::checkout::Demand;
-use crate::seats::requests::{Lease, Request, RequestState};
+use crate::seats::requests::{Lease, Request, RequestState, Wanted};
 use crate::time::ClusterTime;
 use crate::usage::detail::Detail;
 
@@ -43,7 +43,7 @@ impl Owner {
 /// Seats that stay taken until a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Linger {
-    seats: u32,
+    pub(crate) seats: u32,
     until: ClusterTime,
 }
 
@@ -85,7 +85,9 @@ impl Ledger {
         let replaced = lease.wanted.accounting.as_ref().and_then(|row| row.replaced);
         let linger = own.or(replaced.filter(|replaced| replaced.until > self.clock()));
         let is_exempt = lease.surplus || lease.lingering().is_some();
-        let Some(Linger { seats, until }) = linger.filter(|_| !is_exempt) else {
+        // Tokens do not linger.
+        let own_seats = lease.wanted.own_seats();
+        let Some(Linger { seats, until }) = linger.filter(|_| !is_exempt && own_seats > 0) else {
             return self.end(id, ending, entry);
         };
         let ending = if lease.revoked.is_some() { Ending::Revoked } else { ending };
@@ -104,7 +106,7 @@ impl Ledger {
             }
         });
         self.end_borrow(id);
-        self.reduce(id, seats, entry);
+        self.reduce(id, seats.min(own_seats), entry);
     }
 
     /// How long the lease's licenses keep its seats after their use.
@@ -140,9 +142,11 @@ impl Ledger {
             return;
         }
         let taken = |ledger: &Self| {
-            Some(ledger.index.pools.get(&ledger.state.demand(id)?.wanted.product)?.taken())
+            let pool = ledger.index.pools.get(&ledger.state.demand(id)?.wanted.product)?;
+            Some(pool.taken() + pool.paid_seats())
         };
         let before = taken(self);
+        self.return_tokens(id, entry);
         self.change(id, |request| request.reduce(seats));
         let freed = before.zip(taken(self)).map_or(0, |(before, after)| before - after);
         let Some((lease, subject)) = self.state.lease(id) else { return };
@@ -150,6 +154,18 @@ impl Ledger {
         let detail = self.seat_detail(lease, subject, freed as u32);
         entry.chances.for_the_next(&seat.product);
         entry.note_detail(Detail::Reduced { seat, since, from, detail });
+    }
+
+    /// Leaves a lease with the seats of its product's own licenses.
+    fn return_tokens(&mut self, id: LeaseId, entry: &mut Entry) {
+        let paid = self.state.lease(id).filter(|(lease, _)| lease.wanted.payments.is_some());
+        let Some((lease, subject)) = paid else { return };
+        lease.wanted.payments().iter().for_each(|it| entry.chances.for_the_next(&it.pool));
+        let mut wanted = Wanted { payments: None, ..lease.wanted.clone() };
+        entry.note_payments(lease.grant.token, &lease.wanted, &wanted);
+        wanted.checkout_mut().count = lease.wanted.own_seats();
+        wanted.ruling = self.rule(wanted.by(subject), iter::empty());
+        self.change(id, |request| request.wanted_mut().map(|known| *known = wanted));
     }
 
     /// The caller's lingering seats that a request replaces. At level 2 it replaces whole leases.

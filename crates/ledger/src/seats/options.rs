@@ -93,6 +93,7 @@ impl Ledger {
                 accounting: None,
                 features: 0,
                 priced: None,
+                payments: None,
                 counted: counted.clone(),
                 ruling: None,
             };

@@ -1,13 +1,14 @@
 //! Choosing the licenses that a request's seats are charged to.
 
 use license::product::LicenseId;
-use license::terms::Terms;
+use license::terms::{Feature, Terms};
 
 use crate::command::{Refusal, RuleRefusal};
 use crate::ledger::Ledger;
 use crate::seats::charge::Sharing;
-use crate::seats::checkout::Demand;
+use crate::seats::checkout::{Demand, first_part};
 use crate::seats::claims::Claims;
+use crate::seats::payment::Payment;
 use crate::seats::pool::{Pool, Room};
 use crate::seats::requests::Wanted;
 
@@ -15,20 +16,74 @@ use crate::seats::requests::Wanted;
 #[derive(Clone)]
 pub(crate) struct Placement {
     pub(crate) license: LicenseId,
-    /// Seats on further licenses.
+    /// Seats on further licenses of the same pool.
     spill: Vec<(LicenseId, u32)>,
-    overdraft: bool,
+    payments: Vec<Payment>,
+    pub(crate) overdraft: bool,
     /// Seats newly charged: fewer than the count where the station shares some.
     pub(crate) cost: u32,
 }
 
+/// The kinds of room, in the order in which they are used.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    /// Seats that the caller's station has already.
+    Shared,
+    Regular,
+    Overdraft,
+}
+
+impl Stage {
+    pub(crate) const ALL: [Self; 3] = [Self::Shared, Self::Regular, Self::Overdraft];
+}
+
+/// The part of a pool that a placement may use.
+#[derive(Clone, Copy)]
+pub(crate) struct Within<'a> {
+    pub(crate) stage: Stage,
+    pub(crate) with_trials: bool,
+    pub(crate) feature: Option<&'a Feature>,
+}
+
+impl Within<'_> {
+    pub(crate) const ALL: Self = Self { stage: Stage::Overdraft, with_trials: true, feature: None };
+}
+
 impl Placement {
+    fn on(license: LicenseId, cost: u32) -> Self {
+        Self { license, spill: Vec::new(), payments: Vec::new(), overdraft: false, cost }
+    }
+
+    /// Joins the placements in several pools, each with the product's seats that it is for.
+    pub(crate) fn sum<'a>(parts: impl Iterator<Item = (Demand<'a>, (u32, Self))>) -> Option<Self> {
+        let mut sum = None;
+        for (demand, (seats, part)) in parts {
+            let sum = sum.get_or_insert(Self::on(part.license, 0));
+            sum.cost += part.cost.div_ceil(demand.price());
+            sum.overdraft |= part.overdraft;
+            let Some(offer) = demand.payment else {
+                (sum.license, sum.spill) = (part.license, part.spill);
+                continue;
+            };
+            let licenses = first_part(part.license, demand.of_seats(seats).count(), &part.spill);
+            sum.payments.push(Payment { seats, licenses: licenses.collect(), ..offer.clone() });
+        }
+        sum
+    }
+
+    /// The seats that token pools pay for.
+    pub(crate) fn paid_seats(&self) -> u32 {
+        self.payments.iter().map(|it| it.seats).sum()
+    }
+
     pub(crate) fn licenses(&self) -> impl Iterator<Item = LicenseId> + '_ {
-        [self.license].into_iter().chain(self.spill.iter().map(|(id, _)| *id))
+        let others = self.spill.iter().chain(self.payments.iter().flat_map(|it| &it.licenses));
+        [self.license].into_iter().chain(others.map(|(id, _)| *id).filter(|id| *id != self.license))
     }
 
     /// Stores the placement in a request. A plain request on one license stays plain.
     pub(crate) fn store(self, wanted: &mut Wanted) {
+        wanted.payments = (!self.payments.is_empty()).then(|| self.payments.into());
         let stored = wanted.checkout();
         if stored.spill != self.spill
             || stored.overdraft != self.overdraft
@@ -42,7 +97,7 @@ impl Placement {
 }
 
 impl Ledger {
-    /// Chooses licenses for a request, or says why none has room.
+    /// Chooses licenses of one pool for a request, or says why none has room.
     ///
     /// A license on which the caller shares a seat or is a named user comes first, then the
     /// others in the pool's order. If no single license has room, the count is spread over
@@ -59,17 +114,25 @@ impl Ledger {
         demand: Demand<'_>,
         claims: &Claims,
         from: Option<LicenseId>,
+        within: Within<'_>,
     ) -> Result<Placement, Refusal> {
         // A lease of several seats may leave some where they are.
         let leaves = from.filter(|_| demand.count() == 1);
         let shares = |id| pool.charges.get(&id).is_shared_with(&self.sharing(id, demand));
-        let mut room = self.room(pool);
+        let mut room = self.room(pool).up_to(within.stage);
         let ending = from.map_or(0, |_| self.ending_seats(pool));
         room.taken = room.taken.saturating_sub(ending.max(leaves.is_some_and(shares).into()));
-        let product = || demand.wanted.product.bare();
+        let product = || pool.name.bare();
         let is_preferred =
             |id: &LicenseId| shares(*id) || self.is_named(*id, &demand.checkout().requester);
-        let candidates = || pool.licenses.iter().copied().filter(|id| leaves != Some(*id));
+        let is_candidate = |id: &LicenseId| {
+            leaves != Some(*id)
+                && (within.with_trials || self.rules(*id).is_none_or(|it| !it.model.trial))
+                && within
+                    .feature
+                    .is_none_or(|it| self.index.features.get(id).map(|it| &**it) == Some(it))
+        };
+        let candidates = || pool.licenses.iter().copied().filter(is_candidate);
         let others = candidates().filter(|id| !is_preferred(id));
         let (mut usable, mut refusal) = (Vec::new(), None);
         for license in candidates().filter(is_preferred).chain(others) {
@@ -83,10 +146,10 @@ impl Ledger {
             let cost = self.cost_on(pool, license, demand);
             let own = self.room_on(pool, license);
             let free = own.without_overdraft().less(claims.on(license)).free();
-            let free = free.min(room.without_overdraft().less(claims.total()).free());
+            let free = free.min(room.without_overdraft().less(claims.of(pool)).free());
             let fits = u64::from(cost) <= free && !own.is_over();
             if fits {
-                return Ok(Placement { license, spill: Vec::new(), overdraft: false, cost });
+                return Ok(Placement::on(license, cost));
             }
             usable.push(license);
         }
@@ -134,7 +197,7 @@ impl Ledger {
         if room.overdraft > 0 {
             fill(&|id| own(id).less(claims.on(id)).free() - regular(id));
         }
-        if left > 0 || u64::from(cost) > room.less(claims.total()).free() {
+        if left > 0 || u64::from(cost) > room.less(claims.of(pool)).free() {
             return None;
         }
         parts.retain(|(_, seats)| *seats > 0);
@@ -144,7 +207,7 @@ impl Ledger {
                 exceeds(own(*id), u64::from(*seats).saturating_sub(shared(*id)))
             });
         let ((license, _), spill) = parts.split_first()?;
-        Some(Placement { license: *license, spill: spill.to_vec(), overdraft, cost })
+        Some(Placement { spill: spill.to_vec(), overdraft, ..Placement::on(*license, cost) })
     }
 
     /// The seats that the whole request would add to one license.
@@ -180,7 +243,7 @@ impl Ledger {
             };
             self.is_current(*id) && self.terms(*id).is_some_and(covers)
         };
-        let suitable: Vec<_> = pool.licenses.iter().copied().filter(suits).collect();
+        let suitable: Vec<_> = self.paying_licenses(pool).filter(suits).collect();
         let (count, mut most) = (demand.count(), 0);
         for set in self.by_feature(&suitable) {
             most = self.seats_where(pool, |id| set.contains(&id)).limit().max(most);
@@ -205,24 +268,24 @@ impl Ledger {
         self.check_model(terms, demand)?;
         self.check_borrowing_devices(pool, terms, demand)?;
         let Sharing::Exclusive(station) = self.sharing(id, demand) else { return Ok(()) };
-        if pool
-            .charges
-            .iter()
-            .all(|(id, charge)| charge.exclusive_leases(&self.sharing(*id, demand)) == 0)
-        {
+        let own = self.index.pools.get(&demand.wanted.product).unwrap_or(pool);
+        let mut charges = pool.charges.iter().chain(own.charges.iter()).chain(own.paid.iter());
+        if charges.all(|(id, charge)| charge.exclusive_leases(&self.sharing(*id, demand)) == 0) {
             return Ok(());
         }
         let subject = station.to_subject().unwrap_or_else(|| demand.subject.clone());
-        Err(Refusal::StationHolds { product: terms.name.clone(), subject })
+        let product = if own.leases.is_empty() { pool } else { own }.name.bare();
+        Err(Refusal::StationHolds { product, subject })
     }
 
     /// Whether a license covers the product, features, version and release date of a request.
     pub(crate) fn check_covers(&self, terms: &Terms, wanted: &Wanted) -> Result<(), Refusal> {
         let (license, product) = (terms.license, || terms.name.clone());
-        if let Some(priced) = &wanted.priced
-            && !self.index.prices.lists(license, &priced.product)
+        let (asked, _) = wanted.asked();
+        if (wanted.priced.is_some() || wanted.payments.is_some() && !terms.is_in(asked))
+            && !self.index.prices.lists(license, asked)
         {
-            return Err(Refusal::UnknownProduct { product: priced.product.bare() });
+            return Err(Refusal::UnknownProduct { product: asked.bare() });
         }
         let missing = wanted.features & !terms.feature.map;
         if missing != 0 {

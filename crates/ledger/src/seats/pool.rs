@@ -13,22 +13,30 @@ use crate::name::{Name, Subject};
 use crate::seats::charge::{Charges, Rules, Sharing};
 use crate::seats::checkout::Demand;
 use crate::seats::linger::Owner;
+use crate::seats::placement::Stage;
 use crate::seats::quota::{Quotas, Ruling};
 use crate::seats::requests::{Lease, Waiting, Wanted};
 use crate::time::ClusterTime;
 use crate::view::Service;
 
 /// One product's licenses, charges and queue.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+///
+/// A token pool also has the leases and waiters of the products that it pays for, counted in tokens.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Pool {
+    pub(crate) name: ProductName,
+    /// Whether a price list has the product (level 5).
+    pub(crate) is_listed: bool,
     /// In the order in which seats are charged to them.
     pub(crate) licenses: Vec<LicenseId>,
     /// What is charged to each license, those among them that have ended too.
     pub(crate) charges: Charges<LicenseId>,
     pub(crate) leases: BTreeMap<Token, LeaseId>,
     pub(crate) quotas: Quotas,
-    /// The seats of other products that it pays for.
+    /// The seats of other products that it pays for, of leases granted at level 4.
     pub(crate) priced: Charges<ProductName>,
+    /// The product's seats that tokens pay for, by the first license of each payment.
+    pub(crate) paid: Charges<LicenseId>,
     /// Seats of borrowed leases.
     pub(crate) borrowed: u64,
     /// Seats of idle leases whose holders were told to give them up.
@@ -49,21 +57,35 @@ pub(crate) struct Pool {
 }
 
 /// The order of a queue: by priority, then by arrival. It is the same in every queue, so
-/// requests for several products cannot wait for each other in a cycle.
+/// requests for several products cannot wait for each other in a cycle. The last number tells
+/// apart the products of one request in a token pool, and is 0 elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Turn(Reverse<i32>, u64);
+pub(crate) struct Turn(Reverse<i32>, u64, u32);
 
 impl Turn {
     /// Ahead of every waiter.
-    pub(crate) const FIRST: Self = Self(Reverse(i32::MAX), 0);
-    pub(crate) const LAST: Self = Self(Reverse(i32::MIN), u64::MAX);
+    pub(crate) const FIRST: Self = Self(Reverse(i32::MAX), 0, 0);
+    pub(crate) const LAST: Self = Self(Reverse(i32::MIN), u64::MAX, 0);
 
     pub(crate) fn of(wanted: &Wanted, ticket: u64) -> Self {
-        Self(Reverse(wanted.ruling().priority), ticket)
+        Self(Reverse(wanted.ruling().priority), ticket, 0)
     }
 
     pub(crate) fn next(self) -> Self {
-        Self(self.0, self.1.saturating_add(1))
+        Self(self.0, self.1, self.2 + 1)
+    }
+
+    /// The same request's turn in its product's queue.
+    pub(crate) fn of_product(self) -> Self {
+        Self(self.0, self.1, 0)
+    }
+
+    fn in_pool(lease: LeaseId, waiting: &Waiting, demand: Demand<'_>) -> Self {
+        let mut members = demand.checkout().group.iter().chain(demand.wanted.alternatives());
+        let number =
+            demand.payment.map_or(0, |_| 1 + members.position(|id| *id == lease).unwrap_or(0));
+        let Self(priority, ticket, _) = waiting.turn();
+        Self(priority, ticket, number as u32)
     }
 }
 
@@ -78,6 +100,8 @@ pub(crate) struct Queued {
     pub(crate) ruling: Option<Arc<Ruling>>,
     /// The subject, if it is in an account and so may not have every license.
     pub(crate) restricted: Option<Subject>,
+    /// In a token pool, the product that it waits for.
+    pub(crate) paid_for: Option<ProductName>,
 }
 
 /// The rules of every license, installed or removed.
@@ -91,17 +115,49 @@ impl LicenseRules {
 }
 
 impl Pool {
-    pub(crate) fn new(quotas: Quotas) -> Self {
-        Self { quotas, ..Self::default() }
+    pub(crate) fn new(name: ProductName, quotas: Quotas) -> Self {
+        let (licenses, charges, leases, priced, paid, idle, pinned) = Default::default();
+        let (lingering, queue, large, capped, stations) = Default::default();
+        Self {
+            name,
+            is_listed: false,
+            licenses,
+            charges,
+            leases,
+            quotas,
+            priced,
+            paid,
+            borrowed: 0,
+            reclaiming: 0,
+            idle,
+            pinned,
+            lingering,
+            queue,
+            large,
+            capped,
+            stations,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.licenses.is_empty() && self.leases.is_empty() && self.queue.is_empty()
+        self.licenses.is_empty()
+            && self.leases.is_empty()
+            && self.queue.is_empty()
+            && !self.is_listed
     }
 
-    /// Seats taken, each license's as it counts them.
+    /// Seats taken of its own licenses, each license's as it counts them.
     pub(crate) fn taken(&self) -> u64 {
         self.charges.iter().map(|(_, charge)| charge.seats).sum()
+    }
+
+    pub(crate) fn paid_seats(&self) -> u64 {
+        self.paid.iter().map(|(_, charge)| charge.seats).sum()
+    }
+
+    /// Its waiters, without those that are here for the tokens of another product.
+    pub(crate) fn own_queue(&self) -> impl Iterator<Item = &Queued> {
+        self.queue.iter().filter(|it| it.paid_for.is_none())
     }
 
     pub(crate) fn charge(
@@ -109,9 +165,8 @@ impl Pool {
         rules: &LicenseRules,
         id: LeaseId,
         lease: &Lease,
-        subject: &Subject,
+        demand: Demand<'_>,
     ) {
-        let demand = lease.wanted.by(subject);
         self.reclaiming += lease.reclaiming_seats();
         self.idle.extend(lease.idle().map(|idle| (idle.reclaiming, id)));
         self.count(rules, lease.charged, demand);
@@ -129,7 +184,8 @@ impl Pool {
         } else {
             return;
         }
-        self.pinned.insert((lease.deadline, id), demand.count());
+        let amount = demand.payment.map_or(lease.wanted.own_seats(), |_| demand.count());
+        self.pinned.insert((lease.deadline, id), amount);
     }
 
     pub(crate) fn discharge(
@@ -137,9 +193,8 @@ impl Pool {
         rules: &LicenseRules,
         id: LeaseId,
         lease: &Lease,
-        subject: &Subject,
+        demand: Demand<'_>,
     ) {
-        let demand = lease.wanted.by(subject);
         self.reclaiming -= lease.reclaiming_seats();
         if let Some(idle) = lease.idle() {
             self.idle.remove(&(idle.reclaiming, id));
@@ -162,41 +217,55 @@ impl Pool {
 
     /// Adds a lease's seats to the licenses' and the policy's counters.
     pub(crate) fn count(&mut self, rules: &LicenseRules, charged: LicenseId, demand: Demand<'_>) {
-        for (license, count) in demand.checkout().parts(charged) {
+        for (license, count) in demand.parts(charged) {
             self.charges.add(license, &rules.sharing(license, demand), count);
         }
-        if let Some(ruling) = &demand.wanted.ruling {
-            self.quotas.add(ruling, &rules.sharing(charged, demand), demand.count());
+        for (license, seats) in paid(charged, demand) {
+            self.paid.add(license, &rules.sharing(license, demand), seats);
+        }
+        if let Some(ruling) = demand.shared_ruling() {
+            let sharing = rules.sharing(demand.first_license(charged), demand);
+            self.quotas.add(ruling, &sharing, demand.count());
         }
     }
 
     pub(crate) fn uncount(&mut self, rules: &LicenseRules, charged: LicenseId, demand: Demand<'_>) {
-        for (license, count) in demand.checkout().parts(charged) {
+        for (license, count) in demand.parts(charged) {
             self.charges.remove(&license, &rules.sharing(license, demand), count);
         }
-        if let Some(ruling) = &demand.wanted.ruling {
-            self.quotas.remove(ruling, &rules.sharing(charged, demand), demand.count());
+        for (license, seats) in paid(charged, demand) {
+            self.paid.remove(&license, &rules.sharing(license, demand), seats);
+        }
+        if let Some(ruling) = demand.shared_ruling() {
+            let sharing = rules.sharing(demand.first_license(charged), demand);
+            self.quotas.remove(ruling, &sharing, demand.count());
         }
     }
 
-    pub(crate) fn enqueue(&mut self, lease: LeaseId, waiting: &Waiting, subject: &Subject) {
-        let (turn, demand) = (waiting.turn(), waiting.wanted.by(subject));
+    pub(crate) fn enqueue(&mut self, lease: LeaseId, waiting: &Waiting, demand: Demand<'_>) {
+        let turn = Turn::in_pool(lease, waiting, demand);
         self.stations.extend(names(demand).map(|name| (name, turn)));
-        if demand.checkout().is_large() {
+        if demand.checkout().is_large() || demand.price() > 1 {
             self.large.insert(turn, lease);
-        } else if self.quotas.has_several_maximums(waiting.wanted.ruling()) {
+        } else if self.quotas.has_several_maximums(demand.ruling()) {
             self.capped.insert(turn, lease);
         }
-        let (version, ruling) = (waiting.wanted.version, waiting.wanted.ruling.clone());
-        let restricted = subject.account().map(|_| subject.clone());
-        let (features, count) = (waiting.wanted.features, demand.count());
-        let queued = Queued { turn, lease, version, features, count, ruling, restricted };
+        let queued = Queued {
+            turn,
+            lease,
+            version: waiting.wanted.version,
+            features: waiting.wanted.features,
+            count: demand.count(),
+            ruling: demand.shared_ruling().cloned(),
+            restricted: demand.subject.account().map(|_| demand.subject.clone()),
+            paid_for: demand.payment.map(|_| waiting.wanted.product.clone()),
+        };
         self.queue.insert(self.ahead_of(turn), queued);
     }
 
-    pub(crate) fn dequeue(&mut self, waiting: &Waiting, subject: &Subject) {
-        let turn = waiting.turn();
-        for name in names(waiting.wanted.by(subject)) {
+    pub(crate) fn dequeue(&mut self, lease: LeaseId, waiting: &Waiting, demand: Demand<'_>) {
+        let turn = Turn::in_pool(lease, waiting, demand);
+        for name in names(demand) {
             self.stations.remove(&(name, turn));
         }
         self.large.remove(&turn);
@@ -221,6 +290,12 @@ impl Pool {
         let all = (name.clone(), Turn::FIRST)..=(name.clone(), Turn::LAST);
         self.stations.range(all).map(|(_, turn)| *turn)
     }
+}
+
+/// In a product's own pool: the first license and the seats of each payment.
+fn paid(charged: LicenseId, demand: Demand<'_>) -> impl Iterator<Item = (LicenseId, u32)> {
+    let parts = demand.in_each_pool().skip(1).take_while(move |_| demand.payment.is_none());
+    parts.filter_map(move |it| Some((it.first_license(charged), it.payment?.seats)))
 }
 
 /// Everything that a license may count as the request's station.
@@ -272,6 +347,15 @@ impl Room {
 
     pub(crate) fn without_overdraft(self) -> Self {
         Self { overdraft: 0, ..self }
+    }
+
+    /// Without what comes after `stage`.
+    pub(crate) fn up_to(self, stage: Stage) -> Self {
+        match stage {
+            Stage::Shared => Self { capacity: Some(0), overdraft: 0, ..self },
+            Stage::Regular => self.without_overdraft(),
+            Stage::Overdraft => self,
+        }
     }
 
     pub(crate) fn less(self, seats: u64) -> Self {
@@ -338,10 +422,10 @@ impl Ledger {
         pool.licenses.first().and_then(|id| self.terms(*id)?.account()).is_some()
     }
 
-    /// The seats of the licenses that serve, and all that are taken.
+    /// The seats of the pool's own licenses that serve, and all that are taken.
     pub(crate) fn room(&self, pool: &Pool) -> Room {
         let serves = |id| self.service(id) == Service::Serving;
-        let room = self.seats_where(pool, serves);
+        let room = self.sum_of(pool.licenses.iter().copied().filter(|id| serves(*id)));
         if !self.counts_each_license(pool) {
             return room.less(pool.taken());
         }
@@ -349,10 +433,10 @@ impl Ledger {
         room.less(each.map(|own| own.taken.min(own.limit())).sum())
     }
 
-    /// The seats of some of a pool's licenses, with none taken.
-    pub(crate) fn seats_where(&self, pool: &Pool, counts: impl Fn(LicenseId) -> bool) -> Room {
+    /// The seats of some licenses of one pool, with none taken.
+    pub(crate) fn sum_of(&self, licenses: impl Iterator<Item = LicenseId>) -> Room {
         let mut sum = Room { capacity: Some(0), overdraft: 0, taken: 0 };
-        for room in pool.licenses.iter().filter(|id| counts(**id)).map(|id| self.seats_of(*id)) {
+        for room in licenses.map(|id| self.seats_of(id)) {
             sum.capacity = sum.capacity.zip(room.capacity).map(|(sum, seats)| sum + seats);
             sum.overdraft += room.overdraft;
         }

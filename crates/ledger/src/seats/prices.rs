@@ -1,22 +1,26 @@
-//! Token pools: a license's price list lets other products take its seats (level 4).
+//! Token pools: a license's price list lets other products take its seats.
 //!
-//! A request is resolved to a pool and a count before the policy and the queue see it. A lease
-//! keeps the price of its grant. A waiter follows the list.
+//! A lease keeps the price of its grant. A waiter follows the list. From level 5, `payment` chooses
+//! who pays. At level 4 a request becomes one for the pool, and such leases outlast the raise.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use license::product::{LicenseId, ProductName};
 use license::terms::Terms;
 use serde::{Deserialize, Serialize};
 
 use crate::command::LeaseId;
-use crate::ledger::Ledger;
+use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::ALTERNATIVES_MAX;
 use crate::name::Subject;
 use crate::seats::admission::Line;
-use crate::seats::pool::Turn;
+use crate::seats::payment::Payment;
+use crate::seats::pool::{Pool, Turn};
 use crate::seats::requests::Wanted;
 use crate::state::encoding;
+use crate::usage::detail::Detail;
 
 /// What the caller asked for, when a token pool pays for it.
 #[doc(hidden)]
@@ -35,6 +39,8 @@ pub(crate) struct Prices {
     /// The pool and the price in each license that lists a product.
     pub(crate) by_product: BTreeMap<ProductName, BTreeMap<LicenseId, (ProductName, u32)>>,
     by_license: BTreeMap<LicenseId, Vec<ProductName>>,
+    /// The entries of all lists.
+    pub(crate) count: u64,
 }
 
 /// A license's price list, with the products in its account.
@@ -45,17 +51,36 @@ pub(crate) fn listed(terms: &Terms) -> impl Iterator<Item = (ProductName, u32)> 
 }
 
 impl Prices {
-    pub(crate) fn update(&mut self, terms: &Terms, is_installed: bool) {
+    /// Returns the products that the license has listed or now lists.
+    pub(crate) fn update(
+        &mut self,
+        terms: &Terms,
+        is_installed: bool,
+        left_out: &[ProductName],
+    ) -> Vec<ProductName> {
         let id = terms.license;
-        for product in self.by_license.remove(&id).into_iter().flatten() {
-            let mut licenses = self.by_product.remove(&product).unwrap_or_default();
+        let before = self.by_license.remove(&id).unwrap_or_default();
+        for product in &before {
+            let mut licenses = self.by_product.remove(product).unwrap_or_default();
             licenses.remove(&id);
-            self.by_product.extend((!licenses.is_empty()).then_some((product, licenses)));
+            self.by_product.extend((!licenses.is_empty()).then(|| (product.clone(), licenses)));
         }
-        for (product, price) in listed(terms).filter(|_| is_installed) {
+        for (product, price) in listed(terms).filter(|it| is_installed && !left_out.contains(&it.0))
+        {
             self.by_license.entry(id).or_default().push(product.clone());
             self.by_product.entry(product).or_default().insert(id, (terms.pool(), price));
         }
+        self.count = self.count + self.products_of(id).len() as u64 - before.len() as u64;
+        [&before[..], self.products_of(id)].concat()
+    }
+
+    pub(crate) fn products_of(&self, id: LicenseId) -> &[ProductName] {
+        self.by_license.get(&id).map_or(&[], |names| names)
+    }
+
+    pub(crate) fn is_pool(&self, pool: &Pool) -> bool {
+        !self.by_license.is_empty()
+            && pool.licenses.iter().any(|id| self.by_license.contains_key(id))
     }
 
     pub(crate) fn licenses(
@@ -99,10 +124,44 @@ impl Ledger {
         prices
     }
 
-    /// Lets token pools pay for the lines that they list. Each pool becomes an alternative after
-    /// the product's own seats. A request for several products gets one pool for each.
-    pub(crate) fn resolve(&self, subject: &Subject, lines: Vec<Line>) -> Vec<Line> {
+    /// The token pools that pay for a product, with their prices. None below level 5.
+    pub(crate) fn token_pools<'a>(&'a self, pool: &Pool) -> impl Iterator<Item = (&'a Pool, u32)> {
+        let prices = pool.is_listed.then(|| self.prices_of(&pool.name)).into_iter().flatten();
+        let find = |(name, price)| Some((self.index.pools.get(name)?, price));
+        prices.take(ALTERNATIVES_MAX).filter_map(find)
+    }
+
+    /// The licenses of a token pool that list a product.
+    pub(crate) fn listing<'a>(
+        &'a self,
+        payer: &'a Pool,
+        product: &'a Pool,
+    ) -> impl Iterator<Item = LicenseId> {
+        payer.licenses.iter().copied().filter(|id| self.index.prices.lists(*id, &product.name))
+    }
+
+    /// What each token pool would take for all seats of a request.
+    pub(crate) fn offers(&self, wanted: &Wanted) -> Option<Arc<Vec<Payment>>> {
+        let pool = self.index.pools.get(&wanted.product).filter(|_| wanted.priced.is_none())?;
+        let offer = |(payer, price): (&Pool, u32)| Payment {
+            pool: payer.name.clone(),
+            price,
+            stated_price: price,
+            seats: wanted.checkout().count,
+            licenses: Vec::new(),
+        };
+        let offers = Vec::from_iter(self.token_pools(pool).map(offer));
+        (!offers.is_empty()).then(|| offers.into())
+    }
+
+    /// Lets token pools pay for the lines that they list. At level 4, each pool becomes an alternative
+    /// after the product's own seats, and a request for several products gets one pool for each.
+    pub(crate) fn resolve(&self, subject: &Subject, mut lines: Vec<Line>) -> Vec<Line> {
         if !lines.iter().any(|it| self.index.prices.by_product.contains_key(&it.wanted.product)) {
+            return lines;
+        }
+        if self.level() >= Level::FIVE {
+            lines.iter_mut().for_each(|it| it.wanted.payments = self.offers(&it.wanted));
             return lines;
         }
         let rank = |wanted: &Wanted, earlier: &[Line]| {
@@ -158,6 +217,61 @@ impl Ledger {
         });
         for (id, count) in Vec::from_iter(changes) {
             self.change(id, |it| it.wanted_mut().map(|it| it.checkout_mut().count = count));
+        }
+        let queue = self.index.pools.get(pool).into_iter().flat_map(|it| &it.queue);
+        let changes = queue.filter_map(|queued| {
+            let demand = self.state.demand(queued.lease)?;
+            let payments =
+                Some(self.offers(demand.wanted)).filter(|it| *it != demand.wanted.payments)?;
+            Some((queued.lease, payments))
+        });
+        let changes = Vec::from_iter(changes);
+        for (id, payments) in &changes {
+            self.change(*id, |it| it.wanted_mut().map(|it| it.payments.clone_from(payments)));
+        }
+        // A pool's rules may change the priority of a whole request for several products.
+        for id in BTreeSet::from_iter(changes.iter().flat_map(|(id, _)| self.group(*id))) {
+            let ruling = self.present_ruling(id);
+            self.change(id, |it| it.wanted_mut().map(|it| it.ruling = ruling));
+        }
+    }
+
+    /// Leaves out of a price list the names that another firm has here. Returns whether that changes
+    /// anything.
+    pub(crate) fn leave_out_taken_names(&mut self, id: LicenseId) -> bool {
+        let names = self
+            .terms(id)
+            .filter(|_| !self.is_returned(id))
+            .into_iter()
+            .flat_map(listed)
+            .map(|(name, _)| name);
+        let taken =
+            Vec::from_iter(names.filter(|it| self.check_name_is_the_firms(id, it).is_err()));
+        if self.level() < Level::FIVE || taken == self.left_out(id) {
+            return false;
+        }
+        match taken.is_empty() {
+            true => drop(self.state.tagged.left_out.remove(&id)),
+            false => self.state.tagged.left_out.insert(id, taken),
+        }
+        true
+    }
+
+    /// The names in a license's price list that belong to another firm here.
+    #[doc(hidden)]
+    pub fn left_out(&self, id: LicenseId) -> &[ProductName] {
+        self.state.tagged.left_out.get(&id).map_or(&[], |names| names)
+    }
+
+    /// Records a license's price list, if it has one.
+    pub(crate) fn note_prices(&self, license: LicenseId, entry: &mut Entry) {
+        let Some(terms) = self.terms(license).filter(|_| self.level() >= Level::FIVE) else {
+            return;
+        };
+        let prices =
+            Vec::from_iter(listed(terms).filter(|it| self.index.prices.lists(license, &it.0)));
+        if !prices.is_empty() {
+            entry.note_detail(Detail::Prices { license, prices });
         }
     }
 }

@@ -21,8 +21,8 @@ impl Ledger {
     pub(crate) fn check_queues(&self, lines: &[Line]) -> Result<(), Blocked> {
         let limit = lines[0].wanted.product.account().map_or(QUEUE_MAX, |_| ACCOUNT_QUEUE_MAX);
         let is_full = |line: &Line| {
-            let pool = self.index.pools.get(&line.wanted.product);
-            pool.is_some_and(|pool| pool.queue.len() >= limit as usize)
+            let mut pools = line.wanted.pools().filter_map(|it| self.index.pools.get(it));
+            pools.any(|pool| pool.queue.len() >= limit as usize)
         };
         let Some(line) = lines.iter().position(is_full) else { return Ok(()) };
         let product = lines[line].wanted.product.bare();
@@ -168,8 +168,8 @@ impl Ledger {
         let Some((waiting, _)) = self.waiting(id) else { return };
         let pool = self.index.pools.get(&waiting.wanted.product);
         let is_capped = pool.is_some_and(|pool| pool.capped.contains_key(&waiting.turn()));
-        if waiting.wanted.checkout().is_large() || is_capped {
-            entry.chances.for_the_next(&waiting.wanted.product);
+        if waiting.wanted.checkout().is_large() || is_capped || waiting.wanted.payments.is_some() {
+            waiting.wanted.pools().for_each(|pool| entry.chances.for_the_next(pool));
         }
     }
 

@@ -19,6 +19,7 @@ use crate::policy::{
 use crate::seats::charge::{Charges, Sharing};
 use crate::seats::checkout::Demand;
 use crate::seats::overlap;
+use crate::seats::payment::Payment;
 use crate::seats::pool::Pool;
 use crate::seats::prices::Priced;
 use crate::seats::requests::{Request, Wanted};
@@ -42,6 +43,8 @@ pub(crate) struct Ruling {
     project: Option<RuleId>,
     /// In a token pool, the seats of the product itself.
     priced_count: u32,
+    /// The rules that name each of the request's token pools (level 5).
+    pools: Vec<(ProductName, Arc<Ruling>)>,
 }
 
 /// Starts the key of a maximum that counts a product's seats instead of tokens. No name has it.
@@ -59,26 +62,46 @@ pub(crate) static NO_RULE: Ruling = Ruling {
     unborrowable: None,
     project: None,
     priced_count: 0,
+    pools: Vec::new(),
 };
 
 impl Ruling {
-    /// Adds the rules that name a token pool to those of a product that it pays for.
+    /// Adds a product's rules to those that name the token pool that pays for it, at level 4.
     fn in_pool(self, pool: Self, priced: &Priced) -> Self {
-        let least = |own: Option<u64>, other| own.into_iter().chain(other).min();
-        let maximums = self.maximums.into_iter().map(|((rule, key), seats)| {
-            ((rule, format!("{OF_PRODUCT}{} {key}", priced.product)), seats)
+        let maximums = self.maximums.iter().map(|((rule, key), seats)| {
+            ((*rule, format!("{OF_PRODUCT}{} {key}", priced.product)), *seats)
         });
         Self {
-            denial: self.denial.or(pool.denial),
+            denial: self.denial.clone().or(pool.denial.clone()),
             priority: if self.priority == 0 { pool.priority } else { self.priority },
             priced_count: if maximums.len() == 0 { 0 } else { priced.count },
-            maximums: maximums.chain(pool.maximums).collect(),
-            idle_ms: least(self.idle_ms, pool.idle_ms),
-            idle_waiting_ms: least(self.idle_waiting_ms, pool.idle_waiting_ms),
-            ttl_max_ms: least(self.ttl_max_ms, pool.ttl_max_ms),
-            ttl_min_ms: self.ttl_min_ms.max(pool.ttl_min_ms),
+            maximums: maximums.chain(pool.maximums.clone()).collect(),
             project: self.project.or(pool.project),
-            ..pool
+            ..pool.with_times_of(&self)
+        }
+    }
+
+    /// Keeps the rules that name a token pool beside those of the product. Its times apply to a lease
+    /// that it pays for.
+    fn with_pool(mut self, pool: Self, payment: &Payment) -> Self {
+        if !payment.licenses.is_empty() {
+            self = self.with_times_of(&pool);
+        }
+        if self.priority == 0 {
+            self.priority = pool.priority;
+        }
+        self.pools.extend((pool != NO_RULE).then(|| (payment.pool.clone(), pool.into())));
+        self
+    }
+
+    fn with_times_of(self, other: &Self) -> Self {
+        let least = |own: Option<u64>, other| own.into_iter().chain(other).min();
+        Self {
+            idle_ms: least(self.idle_ms, other.idle_ms),
+            idle_waiting_ms: least(self.idle_waiting_ms, other.idle_waiting_ms),
+            ttl_max_ms: least(self.ttl_max_ms, other.ttl_max_ms),
+            ttl_min_ms: self.ttl_min_ms.max(other.ttl_min_ms),
+            ..self
         }
     }
 
@@ -103,6 +126,24 @@ impl Ruling {
 impl Wanted {
     pub(crate) fn ruling(&self) -> &Ruling {
         self.ruling.as_deref().unwrap_or(&NO_RULE)
+    }
+}
+
+impl<'a> Demand<'a> {
+    /// The product's rules or, in a token pool, those that name the pool.
+    pub(crate) fn ruling(self) -> &'a Ruling {
+        self.shared_ruling().map_or(&NO_RULE, |it| it)
+    }
+
+    pub(crate) fn shared_ruling(self) -> Option<&'a Arc<Ruling>> {
+        let ruling = self.wanted.ruling.as_ref()?;
+        let Some(payment) = self.payment else { return Some(ruling) };
+        ruling.pools.iter().find(|(pool, _)| *pool == payment.pool).map(|(_, it)| it)
+    }
+
+    /// `None` in the product's own pool.
+    pub(crate) fn ruling_in_pool(self) -> Option<&'a Ruling> {
+        self.payment.map(|_| self.ruling())
     }
 }
 
@@ -240,6 +281,21 @@ impl Quotas {
         if cost + after <= before { 0 } else { after }
     }
 
+    /// Whether a request's own reservations cover all its seats.
+    pub(crate) fn covers(&self, ruling: &Ruling, count: u32) -> bool {
+        u64::from(count) + self.unused_with(ruling, &Sharing::Alone, count) <= self.unused()
+    }
+
+    /// One of these reservations that has unused seats.
+    pub(crate) fn unused_reservation<'a>(
+        &self,
+        mut among: impl Iterator<Item = &'a Reservation> + Clone,
+    ) -> Option<&'a Reservation> {
+        // Overlapping reservations can each look full while some of their seats are unused.
+        let unused = among.clone().find(|it| self.unused_of(it) > 0);
+        unused.or_else(|| among.next().filter(|_| self.level >= Level::THREE))
+    }
+
     /// Reserved seats that their members do not use.
     pub(crate) fn unused(&self) -> u64 {
         self.unused_with(&NO_RULE, &Sharing::Alone, 0)
@@ -298,8 +354,8 @@ impl Ledger {
         sharing: &Sharing,
         (cost, free): (u32, u64),
     ) -> Result<(), Refusal> {
-        let (policy, product) = (&self.index.policy, &demand.wanted.product.bare());
-        let (ruling, cost) = (demand.wanted.ruling(), u64::from(cost));
+        let (policy, product) = (&self.index.policy, &demand.pool().bare());
+        let (ruling, cost) = (demand.ruling(), u64::from(cost));
         if let Some(((rule, key), seats)) =
             quotas.exceeded(ruling, sharing, demand.count()).cloned()
         {
@@ -310,28 +366,25 @@ impl Ledger {
         if cost + quotas.reserved_against(ruling, sharing, demand.count(), cost) <= free {
             return Ok(());
         }
-        let mut others =
+        let others =
             policy.reservations(product).iter().filter(|it| !ruling.reservations.contains(it));
-        let blocking = others.clone().find(|it| quotas.unused_of(it) > 0);
-        // Overlapping reservations can each look full while some of their seats are unused.
-        let blocking = blocking.or_else(|| others.next().filter(|_| quotas.level >= Level::THREE));
-        blocking.map_or(Ok(()), |it| Err(policy.reserved(it.rule, product)))
+        quotas
+            .unused_reservation(others)
+            .map_or(Ok(()), |it| Err(policy.reserved(it.rule, product)))
     }
 
-    /// Checks that `count` more borrowed seats leave enough that are not borrowed.
-    pub(crate) fn check_unborrowable(
-        &self,
-        pool: &Pool,
-        ruling: &Ruling,
-        product: &ProductName,
-        count: u32,
-    ) -> Result<(), Refusal> {
-        let Some((kept, rule)) = ruling.unborrowable else { return Ok(()) };
+    /// Checks the rules that waiting does not satisfy: denials, and the seats that must stay
+    /// unborrowed after `demand`.
+    pub(crate) fn check_allowed(&self, pool: &Pool, demand: Demand<'_>) -> Result<(), Refusal> {
+        if let Some(denial) = &demand.ruling().denial {
+            return Err(Refusal::clone(denial));
+        }
+        let Some((kept, rule)) = demand.ruling().unborrowable else { return Ok(()) };
         let seats = self.seats_where(pool, |id| self.is_current(id)).without_overdraft().limit();
-        if pool.borrowed + u64::from(count) + u64::from(kept) <= seats {
+        if pool.borrowed + u64::from(demand.count()) + u64::from(kept) <= seats {
             return Ok(());
         }
-        Err(PolicyRefusal::Unborrowable(self.policy().cite(rule), product.bare(), kept).into())
+        Err(PolicyRefusal::Unborrowable(self.policy().cite(rule), pool.name.bare(), kept).into())
     }
 
     /// Whether the policy lets a requester list the holders of a product.
@@ -373,7 +426,9 @@ impl Ledger {
         demand: Demand<'_>,
         asked: (Option<Version>, Option<u64>),
     ) -> Ruling {
-        let pool = &demand.wanted.product;
+        let (own, payments) = (&demand.wanted.product, demand.wanted.payments());
+        let first = payments.first().filter(|_| self.licenses_of(own).is_empty());
+        let pool = first.map_or(own, |it| &it.pool);
         let of = |product, is_named_only| {
             let mut ruling = self.ruling_for(
                 demand.subject,
@@ -396,7 +451,11 @@ impl Ledger {
         };
         match &demand.wanted.priced {
             Some(priced) => of(&priced.product, false).in_pool(of(pool, true), priced),
-            None => of(pool, false),
+            None => payments.iter().fold(of(own, false), |ruling, it| {
+                let named =
+                    self.with_project(of(&it.pool, true), &it.pool, demand.wanted.project());
+                ruling.with_pool(named, it)
+            }),
         }
     }
 
@@ -423,6 +482,7 @@ impl Ledger {
                 .map(Box::new),
             project: decision.project,
             priced_count: 0,
+            pools: Vec::new(),
             priority: decision.priority,
             reservations: decision.reservations,
             maximums: decision
@@ -467,13 +527,19 @@ impl Ledger {
         (ruling != NO_RULE).then(|| Arc::new(ruling))
     }
 
+    /// What the policy in force says about a live or queued request.
+    pub(crate) fn present_ruling(&self, id: LeaseId) -> Option<Arc<Ruling>> {
+        let demand = self.state.demand(id)?;
+        let group = demand.checkout().group.iter().filter_map(|id| self.state.demand(*id));
+        self.rule(demand, group.map(|member| member.wanted))
+    }
+
     /// Evaluates the policy for every live and queued request, and rebuilds the counters.
     pub(crate) fn rule_all(&mut self) {
         let ids: Vec<LeaseId> = self.index.ends.iter().map(|(_, id)| *id).collect();
         for id in ids {
             let Some(demand) = self.state.demand(id) else { continue };
-            let group = demand.checkout().group.iter().filter_map(|id| self.state.demand(*id));
-            let ruling = self.rule(demand, group.map(|member| member.wanted));
+            let ruling = self.present_ruling(id);
             if ruling != demand.wanted.ruling
                 && let Some(wanted) =
                     self.state.requests.unhashed_mut(&id).and_then(Request::wanted_mut)

@@ -76,6 +76,7 @@ impl Ledger {
                 accounting: None,
                 features: 0,
                 priced: None,
+                payments: None,
                 counted: None,
                 ruling: None,
                 ..wanted.clone()
@@ -142,13 +143,19 @@ impl Ledger {
             let lines =
                 positions.iter().filter_map(|id| Some(self.state.demand(*id)?.wanted.clone()));
             Some(Waiter {
-                turn,
+                turn: turn.of_product(),
                 subject: self.state.demand(id)?.subject.clone(),
                 lines: lines.collect(),
                 positions,
             })
         });
-        let refused = products.iter().flat_map(|product| self.refusals(product));
+        let is_paid_here = |name: &&ProductName| {
+            let pools = self.index.pools.get(*name).into_iter().flat_map(|it| self.token_pools(it));
+            pools.into_iter().any(|(pool, _)| products.contains(&pool.name))
+        };
+        let paid = self.state.tagged.refused.iter().map(|((name, _), _)| name).filter(is_paid_here);
+        let names = BTreeSet::from_iter(products.iter().chain(paid));
+        let refused = names.into_iter().flat_map(|product| self.refusals(product));
         let refused: BTreeMap<_, _> = refused
             .map(|(who, it)| ((it.at, who, it.lines.first().map(|line| &line.0.product)), it))
             .collect();
@@ -163,6 +170,7 @@ impl Ledger {
                     priced: priced.map(Into::into),
                     ..bare
                 };
+                let wanted = Wanted { payments: self.offers(&wanted), ..wanted };
                 Wanted { ruling: self.rule(wanted.by(subject), [].iter()), ..wanted }
             });
             Waiter {
@@ -185,11 +193,12 @@ impl Ledger {
         let Some(own) = self.state.lease(id).map(|(lease, _)| lease.clone()) else { return false };
         // Waiters for other products take part if they compete with those for this one.
         let (mut products, mut waiters) =
-            (BTreeSet::from([own.wanted.product.clone()]), Vec::new());
+            (BTreeSet::from_iter(own.wanted.pools().cloned()), Vec::new());
         for _ in 0..SEARCHES_MAX {
             let known = products.len();
             waiters = self.waiters_for(&products);
-            products.extend(waiters.iter().flat_map(|it| &it.lines).map(|it| it.product.clone()));
+            products
+                .extend(waiters.iter().flat_map(|it| &it.lines).flat_map(Wanted::pools).cloned());
             if products.len() == known {
                 break;
             }
@@ -227,11 +236,11 @@ impl Trial<'_> {
     fn stop(&mut self, id: LeaseId, stops: bool) {
         let Ledger { state, index } = &mut *self.ledger;
         let Some((lease, subject)) = state.lease(id) else { return };
-        let Some(pool) = index.pools.get_mut(&lease.wanted.product) else { return };
+        let demand = lease.wanted.by(subject);
         if stops && self.stopped.insert(id) {
-            pool.discharge(&index.rules, id, lease, subject);
+            index.each_pool(demand, |pool, rules, it| pool.discharge(rules, id, lease, it));
         } else if !stops && self.stopped.remove(&id) {
-            pool.charge(&index.rules, id, lease, subject);
+            index.each_pool(demand, |pool, rules, it| pool.charge(rules, id, lease, it));
         }
     }
 
@@ -244,7 +253,8 @@ impl Trial<'_> {
             let times = lease.idle().zip(ledger.idle_timeout_ms(lease, true));
             times.is_some_and(|(idle, timeout)| ledger.clock().millis_since(idle.since) >= timeout)
         };
-        let pools = waiter.lines.iter().filter_map(|it| ledger.index.pools.get(&it.product));
+        let pools =
+            waiter.lines.iter().flat_map(Wanted::pools).filter_map(|it| ledger.index.pools.get(it));
         let idle = pools.flat_map(|pool| {
             pool.idle.iter().map(|it| it.1).filter(is_due).take(LOOKS_MAX / waiter.lines.len())
         });
@@ -269,12 +279,10 @@ impl Trial<'_> {
             let mut lease =
                 Lease { wanted: wanted.clone(), charged: placement.license, ..self.own.clone() };
             placement.store(&mut lease.wanted);
-            let index = &mut self.ledger.index;
-            index.pools.get_mut(&wanted.product)?.count(
-                &index.rules,
-                lease.charged,
-                lease.wanted.by(&waiter.subject),
-            );
+            let demand = lease.wanted.by(&waiter.subject);
+            self.ledger
+                .index
+                .each_pool(demand, |pool, rules, it| pool.count(rules, lease.charged, it));
             self.seated.push((lease, waiter.subject.clone()));
             Some(())
         };
@@ -292,8 +300,8 @@ impl Trial<'_> {
     fn unseat_from(&mut self, first: usize) {
         let index = &mut self.ledger.index;
         for (lease, subject) in self.seated.drain(first..) {
-            let Some(pool) = index.pools.get_mut(&lease.wanted.product) else { continue };
-            pool.uncount(&index.rules, lease.charged, lease.wanted.by(&subject));
+            let demand = lease.wanted.by(&subject);
+            index.each_pool(demand, |pool, rules, it| pool.uncount(rules, lease.charged, it));
         }
     }
 
@@ -315,11 +323,10 @@ impl Trial<'_> {
     fn set_queued(&mut self, id: LeaseId, is_queued: bool) {
         let Some((waiting, request)) = self.ledger.waiting(id) else { return };
         let (waiting, subject) = (waiting.clone(), request.subject.clone());
-        match self.ledger.index.pools.get_mut(&waiting.wanted.product) {
-            Some(pool) if is_queued => pool.enqueue(id, &waiting, &subject),
-            Some(pool) => pool.dequeue(&waiting, &subject),
-            None => {}
-        }
+        self.ledger.index.each_pool(waiting.wanted.by(&subject), |pool, _, it| match is_queued {
+            true => pool.enqueue(id, &waiting, it),
+            false => pool.dequeue(id, &waiting, it),
+        });
     }
 }
 

@@ -14,6 +14,7 @@ use crate::machines::counted::Counted;
 use crate::name::{HolderName, Subject};
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
+use crate::seats::payment::Payment;
 use crate::seats::pool::Turn;
 use crate::seats::prices::Priced;
 use crate::seats::quota::Ruling;
@@ -102,9 +103,12 @@ pub(crate) struct Wanted {
     /// Its row of the `needed_features` table, or 0.
     #[serde(skip)]
     pub(crate) features: u32,
-    /// Its row of the `priced` table. With one, `product` is a token pool.
+    /// Its row of the `priced` table, from level 4 only. With one, `product` is a token pool.
     #[serde(skip)]
     pub(crate) priced: Option<Arc<Priced>>,
+    /// Its row of the `payments` table.
+    #[serde(skip)]
+    pub(crate) payments: Option<Arc<Vec<Payment>>>,
     /// Its row of the `counted` table.
     #[serde(skip)]
     pub(crate) counted: Option<Arc<Counted>>,

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use license::product::{LicenseId, ProductName};
+use license::product::ProductName;
 
 use crate::command::{LeaseId, Refusal};
 use crate::event::Event;
@@ -15,7 +15,10 @@ use crate::limits::PRODUCTS;
 use crate::name::Subject;
 use crate::seats::admission::{Admitted, Blocked, Line};
 use crate::seats::charge::{Rules, Sharing};
+use crate::seats::checkout::Demand;
+use crate::seats::claims::Claims;
 use crate::seats::headroom::Headroom;
+use crate::seats::placement::Stage;
 use crate::seats::pool::{Pool, Queued, Turn};
 use crate::seats::quota::NO_RULE;
 use crate::seats::requests::{Lease, Request, RequestState};
@@ -44,10 +47,26 @@ impl Ledger {
 
     /// Notes that a lease has left its pool, and returns the seats that this freed.
     pub(crate) fn mark_unseated(&self, lease: &Lease, subject: &Subject, entry: &mut Entry) -> u32 {
-        let (product, demand) = (&lease.wanted.product, lease.wanted.by(subject));
-        let Some(pool) = self.index.pools.get(product) else { return demand.count() };
+        let (mut freed, parts) = (0, lease.wanted.by(subject).in_each_pool());
+        for demand in parts {
+            freed += self.mark_unseated_in(lease, demand, entry) / demand.price();
+        }
+        let Some(pool) = self.index.pools.get(&lease.wanted.product) else { return freed };
+        // Other products may wait for the tokens that were held back for this one.
+        if !pool.queue.is_empty() && (freed > 0 || lease.wanted.ruling().has_maximum())
+            || pool.is_listed
+        {
+            entry.chances.for_the_next(&pool.name);
+        }
+        freed
+    }
+
+    /// The same for one of the pools that paid for it, in that pool's unit.
+    fn mark_unseated_in(&self, lease: &Lease, demand: Demand<'_>, entry: &mut Entry) -> u32 {
+        let (product, parts) = (demand.pool(), demand.parts(lease.charged));
+        let Some(pool) = self.index.pools.get(product) else { return parts.map(|it| it.1).sum() };
         let mut freed = 0;
-        for (license, count) in lease.parts() {
+        for (license, count) in parts {
             let sharing = self.sharing(license, demand);
             let seats = pool.charges.get(&license).cost(&sharing, count);
             freed += seats;
@@ -61,13 +80,14 @@ impl Ledger {
             }
             // Below its maximum again, the user may join a seat on another machine.
             if let Some(user) = &demand.requester().user
-                && lease.wanted.ruling().has_maximum()
+                && (lease.wanted.ruling().has_maximum() || demand.ruling().has_maximum())
             {
                 entry.chances.for_turns(product, pool.turns_of(user));
             }
         }
-        if !pool.queue.is_empty() && (freed > 0 || lease.wanted.ruling().has_maximum()) {
+        if demand.payment.is_some() {
             entry.chances.for_the_next(product);
+            self.mark_other_pools(pool, entry);
         }
         freed
     }
@@ -75,54 +95,78 @@ impl Ledger {
     /// Notes that a lease is about to be charged. Other waiters of its station may share its
     /// seats or, on an exclusive license, must be refused.
     pub(crate) fn mark_seated(&self, lease: &Lease, subject: &Subject, entry: &mut Entry) {
-        let product = &lease.wanted.product;
-        let Some(pool) = self.index.pools.get(product).filter(|pool| !pool.queue.is_empty()) else {
-            return;
-        };
-        for (license, count) in lease.parts() {
-            let sharing = self.sharing(license, lease.wanted.by(subject));
-            if let Some(station) = sharing.station()
-                && pool.charges.get(&license).cost(&sharing, count) > 0
-            {
-                entry.chances.for_turns(product, pool.turns_of(station));
+        let payers = self.payers(lease.wanted.by(subject));
+        for (pool, demand) in payers.filter(|(pool, _)| !pool.queue.is_empty() || pool.is_listed) {
+            for (license, count) in demand.parts(lease.charged) {
+                let sharing = self.sharing(license, demand);
+                if let Some(station) = sharing.station()
+                    && pool.charges.get(&license).cost(&sharing, count) > 0
+                {
+                    entry.chances.for_turns(&pool.name, pool.turns_of(station));
+                }
             }
+            // A seat that counts toward several reservations leaves more seats unreserved.
+            if demand.ruling().has_reservation() {
+                entry.chances.for_the_next(&pool.name);
+            }
+            self.mark_changed(&pool.name, entry);
         }
-        // A seat that counts toward several reservations leaves more seats unreserved.
-        if lease.wanted.ruling().has_reservation() {
-            entry.chances.for_the_next(product);
-        }
-        self.mark_changed(product, entry);
     }
 
     /// Notes that the claims of a product's large waiters may have changed.
     pub(crate) fn mark_changed(&self, product: &ProductName, entry: &mut Entry) {
-        let has_claimants = |pool: &Pool| !(pool.large.is_empty() && pool.capped.is_empty());
-        if self.index.pools.get(product).is_some_and(has_claimants) {
-            entry.chances.for_the_next(product);
-            self.mark_linked(product, entry);
+        let pools = self.index.pools.get(product).into_iter().flat_map(|it| self.paying_pools(it));
+        for (pool, _) in pools.filter(|(it, _)| !(it.large.is_empty() && it.capped.is_empty())) {
+            entry.chances.for_the_next(&pool.name);
+            self.mark_linked(&pool.name, entry);
         }
     }
 
     /// Hands seats that came free to who waits for them.
     pub(crate) fn hand_on(&mut self, entry: &mut Entry) {
         entry.chances.0.iter().filter(|it| it.1.everybody).for_each(|it| self.reprice(it.0));
-        while let Some((product, chance)) = entry.chances.0.pop_first() {
+        loop {
+            // A token pool has the waiters of all its products in turn, so it comes before them.
+            let is_unlisted =
+                |name: &&_| self.index.pools.get(*name).is_none_or(|it| !it.is_listed);
+            let mut names = entry.chances.0.keys();
+            let Some(product) = names.clone().find(is_unlisted).or(names.next()).cloned() else {
+                return;
+            };
+            let chance = entry.chances.0.remove(&product).unwrap_or_default();
             self.hand_on_in(&product, chance, entry);
         }
     }
 
-    /// One pass over a queue, in order; a request that no free seat suits is passed over.
-    /// Only a grant or a refusal causes another pass.
-    fn hand_on_in(&mut self, product: &ProductName, mut chance: Chance, entry: &mut Entry) {
-        let mut from = Turn::FIRST;
-        while let Some(&Queued { turn, lease, .. }) = self.next_in_turn(product, from, &chance) {
-            chance.turns.remove(&turn);
+    /// One pass over the queues of a product and of its token pools, in order; a request that no free
+    /// seat suits is passed over. Only a grant or a refusal causes another pass.
+    fn hand_on_in(&mut self, product: &ProductName, chance: Chance, entry: &mut Entry) {
+        let pools = self.index.pools.get(product).into_iter().flat_map(|it| self.token_pools(it));
+        let pending = |(pool, _): (&Pool, _)| {
+            (pool.name.clone(), entry.chances.0.remove(&pool.name).unwrap_or_default())
+        };
+        let mut queues = Vec::from_iter(pools.filter(|it| !it.0.queue.is_empty()).map(pending));
+        queues.push((product.clone(), chance));
+        // The next waiter of each queue. It stays the next until it is tried, or something changes.
+        let (mut from, mut next) = (Turn::FIRST, vec![None; queues.len()]);
+        loop {
+            for ((name, chance), next) in queues.iter().zip(&mut next) {
+                let find = || self.next_in_turn(name, from, chance).map(|it| (it.turn, it.lease));
+                next.get_or_insert_with(find);
+            }
+            let Some(&(turn, lease)) = next.iter().flatten().flatten().min() else { return };
             from = from.max(turn.next());
             self.serve(lease, entry);
-            if let Some(mut new) = entry.chances.0.remove(product) {
-                chance.turns.extend(std::mem::take(&mut new.turns));
-                if new.freed || new.everybody {
-                    entry.chances.0.insert(product.clone(), new);
+            let is_settled = !self.is_waiting(lease);
+            for ((name, chance), next) in queues.iter_mut().zip(&mut next) {
+                chance.turns.remove(&turn);
+                next.take_if(|it| is_settled || *it == Some((turn, lease)));
+                if let Some(mut new) = entry.chances.0.remove(name) {
+                    *next = None;
+                    chance.turns.extend(std::mem::take(&mut new.turns));
+                    if new.freed || new.everybody {
+                        entry.chances.0.insert(name.clone(), new);
+                    }
                 }
             }
         }
@@ -143,7 +187,7 @@ impl Ledger {
     }
 
     /// Skips waiters that certainly cannot use the free seats, without trying to admit them.
-    fn next_suited<'a>(&self, pool: &'a Pool, from: Turn) -> Option<&'a Queued> {
+    fn next_suited<'a>(&'a self, pool: &'a Pool, from: Turn) -> Option<&'a Queued> {
         let highest = self.vacancy(pool)?;
         // Claims are expensive, and not needed while every waiter lacks another product.
         let mut short_line = 0;
@@ -164,36 +208,55 @@ impl Ledger {
             })
             .peekable();
         waiters.peek()?;
-        let free = self.room(pool).less(self.claims(pool, from).total()).free();
-        if free == 0 {
+        let first = pool.queue.get(pool.ahead_of(from))?.turn.of_product();
+        let (mut free, mut reserved) = (BTreeMap::new(), BTreeMap::new());
+        let mut free_in = |pool: &'a Pool, is_reserved: bool| {
+            *free.entry((&pool.name, is_reserved && pool.is_listed)).or_insert_with(|| {
+                let claims = self.claims(pool, first);
+                let is_bound = pool.is_listed && !is_reserved;
+                let claims = if is_bound { claims } else { claims.without_reservations() };
+                self.free(pool, &claims, Stage::Overdraft)
+            })
+        };
+        if free_in(pool, true) == 0 {
             return None;
         }
         let reuses_seats = self.counts_stations_in(pool) || !pool.lingering.is_empty();
         let mut headroom = Headroom::new(self, pool);
-        // Overlapping reservations make this figure expensive.
-        let mut reserved = BTreeMap::new();
-        let mut fits = |queued: &'a Queued| {
+        let mut fits = |here: &'a Pool, queued: &'a Queued| {
             let (ruling, count) = (queued.ruling.as_deref().unwrap_or(&NO_RULE), queued.count);
-            let reserved = *reserved.entry((&ruling.reservations, count)).or_insert_with(|| {
-                pool.quotas.reserved_against(ruling, &Sharing::Alone, count, count.into())
+            // Overlapping reservations make this figure expensive.
+            let key = (&here.name, &ruling.reservations, count);
+            let reserved = *reserved.entry(key).or_insert_with(|| {
+                here.quotas.reserved_against(ruling, &Sharing::Alone, count, count.into())
             });
-            u64::from(count) + reserved <= free
-                && pool.quotas.exceeded(ruling, &Sharing::Alone, count).is_none()
-                && !headroom.is_held((ruling, &Sharing::Alone, count), queued.turn)
+            u64::from(count) + reserved <= free_in(here, ruling.has_reservation())
+                && here.quotas.exceeded(ruling, &Sharing::Alone, count).is_none()
+                && !(here.name == pool.name
+                    && headroom.is_held((ruling, &Sharing::Alone, count), queued.turn))
         };
-        let mut blocked: Option<&Queued> = None;
+        let mut blocked = None;
         for queued in waiters {
+            let (own, wanted) = self.in_own_queue(queued).unwrap_or((pool, queued));
             // A batch of jobs is a run of equal requests.
-            let is_same =
-                |last: &Queued| (last.count, &last.ruling) == (queued.count, &queued.ruling);
-            if (!blocked.is_some_and(is_same) && fits(queued))
-                || (reuses_seats && self.may_reuse(pool, queued.lease))
+            let request = Some((&own.name, wanted.count, &wanted.ruling));
+            let pays_alone = || own.licenses.is_empty() && self.token_pools(own).count() == 1;
+            if (blocked != request
+                && fits(own, wanted)
+                && (queued.paid_for.is_none() || !pays_alone() || fits(pool, queued)))
+                || (reuses_seats && self.may_reuse(own, queued.lease))
             {
                 return Some(queued);
             }
-            blocked = Some(queued);
+            blocked = request;
         }
         None
+    }
+
+    /// Where a waiter in a token pool is in the queue of its product.
+    fn in_own_queue(&self, queued: &Queued) -> Option<(&Pool, &Queued)> {
+        let own = self.index.pools.get(queued.paid_for.as_ref()?)?;
+        Some((own, own.queued(queued.turn.of_product())?))
     }
 
     /// Whether a waiter for many products (level 3) certainly lacks seats of one. The search starts
@@ -204,7 +267,7 @@ impl Ledger {
             let demand = self.state.demand(member)?;
             let pool = self.index.pools.get(&demand.wanted.product)?;
             let (ruling, count) = (demand.wanted.ruling(), demand.count());
-            let is_short = self.room(pool).free() < count.into()
+            let is_short = self.free(pool, &Claims::default(), Stage::Overdraft) < count.into()
                 || pool.quotas.exceeded(ruling, &Sharing::Alone, count).is_some();
             Some(is_short && pool.lingering.is_empty() && !self.counts_stations_in(pool))
         };
@@ -220,19 +283,20 @@ impl Ledger {
     /// Whether a waiter has lingering seats, or may share its station's within its maximums.
     fn may_reuse(&self, pool: &Pool, id: LeaseId) -> bool {
         let Some(demand) = self.state.demand(id) else { return false };
-        let shares = |license: &LicenseId| {
-            let sharing = self.sharing(*license, demand);
-            pool.charges.iter().any(|(_, charge)| charge.is_shared_with(&sharing))
+        let charges = || self.payers(demand).flat_map(|(payer, _)| payer.charges.iter());
+        let shares = |license| {
+            let sharing = self.sharing(license, demand);
+            charges().any(|(_, charge)| charge.is_shared_with(&sharing))
                 && pool.quotas.exceeded(demand.wanted.ruling(), &sharing, demand.count()).is_none()
         };
-        pool.licenses.iter().any(shares) || !self.lingering_for(demand).leases.is_empty()
+        self.paying_licenses(pool).any(shares) || !self.lingering_for(demand).leases.is_empty()
     }
 
     /// Whether who is served there depends on who has a seat.
     fn counts_stations_in(&self, pool: &Pool) -> bool {
-        pool.licenses.iter().any(|id| {
-            self.service(*id) == Service::Serving
-                && self.rules(*id).is_some_and(Rules::counts_stations)
+        self.paying_licenses(pool).any(|id| {
+            self.service(id) == Service::Serving
+                && self.rules(id).is_some_and(Rules::counts_stations)
         })
     }
 

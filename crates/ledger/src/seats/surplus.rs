@@ -2,6 +2,7 @@
 //! deadlines, and a renewal moves them to a license with room.
 
 use std::collections::BTreeMap;
+use std::iter;
 
 use license::product::LicenseId;
 
@@ -11,9 +12,10 @@ use crate::level::Level;
 use crate::name::Subject;
 use crate::seats::charge::{Charge, Sharing};
 use crate::seats::claims::Claims;
+use crate::seats::payment::{Occasion, Payer, Payment};
 use crate::seats::placement::Placement;
 use crate::seats::pool::Pool;
-use crate::seats::requests::{Lease, RequestState};
+use crate::seats::requests::{Lease, RequestState, Wanted};
 use crate::usage::Fact;
 use crate::view::Service;
 
@@ -79,7 +81,7 @@ impl Ledger {
             let differs =
                 license != lease.charged && features.get(&license) != features.get(&lease.charged);
             if differs
-                || !terms.is_in(&lease.wanted.product)
+                || !(terms.is_in(&lease.wanted.product) || lease.wanted.payments.is_some())
                 || self.check_covers(terms, &lease.wanted).is_err()
             {
                 return Err(gone());
@@ -89,18 +91,28 @@ impl Ledger {
         if !lease.surplus {
             return Ok(());
         }
-        let demand = lease.wanted.by(subject);
-        let pool = self.index.pools.get(&lease.wanted.product).ok_or_else(gone)?;
-        let is_over = lease.parts().any(|(id, _)| {
-            self.room_on(pool, id).is_over()
-                || pool.charges.get(&id).exclusive_leases(&self.sharing(id, demand)) > 1
-        });
+        let (pool, demand) = self.first_payer(lease, subject).ok_or_else(gone)?;
         // The station's other leases may have moved before this one.
         let may_follow = self.quiet_until().is_none()
             && self.licenses_beside(lease, subject).any(|id| {
                 self.check_usable(pool, id, demand).is_ok() && !self.room_on(pool, id).is_over()
             });
+        let is_over = lease.parts().any(|(id, _)| self.is_over_on(lease, subject, id));
         if is_over || may_follow { Err(gone()) } else { Ok(()) }
+    }
+
+    /// Whether this license of a lease has more leases than it allows.
+    pub(crate) fn is_over_on(&self, lease: &Lease, subject: &Subject, id: LicenseId) -> bool {
+        self.payers(lease.wanted.by(subject)).any(|(pool, demand)| {
+            self.room_on(pool, id).is_over()
+                || pool.charges.get(&id).exclusive_leases(&self.sharing(id, demand)) > 1
+        })
+    }
+
+    /// The pool of the lease's first license.
+    fn first_payer<'a>(&'a self, lease: &'a Lease, subject: &'a Subject) -> Option<Payer<'a>> {
+        let mut payers = self.payers(lease.wanted.by(subject));
+        payers.find(|(_, demand)| demand.parts(lease.charged).next().is_some())
     }
 
     /// The other licenses on which the lease's station has seats that the lease could share.
@@ -109,10 +121,10 @@ impl Ledger {
         lease: &'a Lease,
         subject: &'a Subject,
     ) -> impl Iterator<Item = LicenseId> + 'a {
-        let demand = lease.wanted.by(subject);
-        let shares = matches!(self.sharing(lease.charged, demand), Sharing::Shared(_));
-        let pool = self.index.pools.get(&lease.wanted.product).filter(|_| shares);
-        pool.into_iter().flat_map(move |pool| {
+        let shares =
+            matches!(self.sharing(lease.charged, lease.wanted.by(subject)), Sharing::Shared(_));
+        let payer = shares.then(|| self.first_payer(lease, subject)).flatten();
+        payer.into_iter().flat_map(move |(pool, demand)| {
             let others = pool.licenses.iter().copied().filter(|id| *id != lease.charged);
             others.filter(move |id| self.cost_on(pool, *id, demand) == 0)
         })
@@ -147,9 +159,10 @@ impl Ledger {
                 );
             }
             let fact = Fact::Moved { seat: lease.held(subject), to: placement.license };
-            let cost = placement.cost;
+            let (cost, before) = (placement.cost, lease.wanted.clone());
             lease.charged = placement.license;
-            placement.store(&mut lease.wanted);
+            self.store(placement, &mut lease.wanted, subject);
+            entry.note_payments(lease.grant.token, &before, &lease.wanted);
             entry.note_with(fact, self.seat_note(lease, subject, cost));
             self.mark_seated(lease, subject, entry);
         });
@@ -181,19 +194,41 @@ impl Ledger {
         ending.sum()
     }
 
+    /// The lease as a request, with the token pools that it may move to. It keeps its prices, and does
+    /// not enter a pool that the policy denies to it.
+    fn with_offers(&self, lease: &Lease, subject: &Subject) -> Wanted {
+        let mut wanted = Wanted { payments: self.offers(&lease.wanted), ..lease.wanted.clone() };
+        if wanted.payments.is_some() {
+            wanted.ruling = self.rule(wanted.by(subject), iter::empty());
+        }
+        let offers = wanted.by(subject).in_each_pool().filter_map(|demand| {
+            let offer = demand.payment?;
+            let paid = lease.wanted.payments().iter().find(|it| it.pool == offer.pool);
+            let is_open = paid.is_some() || demand.ruling().denial.is_none();
+            let (price, stated_price) = (paid.unwrap_or(offer).price, lease.wanted.stated_price());
+            is_open.then(|| Payment { price, stated_price, ..offer.clone() })
+        });
+        let offers = Vec::from_iter(offers);
+        Wanted { payments: (!offers.is_empty()).then(|| offers.into()), ..wanted }
+    }
+
     /// The lease already has its seats, so neither the queue nor the policy applies.
     fn new_place(&self, lease: &Lease, subject: &Subject) -> Result<Placement, Refusal> {
         // The room on another license may be taken by seats that a restore forgot.
         self.check_not_quiet()?;
         let gone = || Refusal::LicenseGone { deadline: lease.deadline };
         let pool = self.index.pools.get(&lease.wanted.product).ok_or_else(gone)?;
-        let demand = lease.wanted.by(subject);
-        let placement = self.place_seats(pool, demand, &Claims::default(), Some(lease.charged))?;
+        let wanted = self.with_offers(lease, subject);
+        let demand = wanted.by(subject);
+        let placement =
+            self.pay(pool, demand, &Claims::default(), Occasion::Move(lease.charged))?;
         // On a self-issued license, a locked lease would leave its real seat free.
+        // A proof that counts tokens would overstate the seats under a product's own license.
         let may_move = demand.checkout().release_lock.is_none()
-            || placement
-                .licenses()
-                .all(|id| self.license_root(id) == self.license_root(lease.charged));
+            || (lease.wanted.stated_price() == 1 || placement.paid_seats() == demand.count())
+                && placement
+                    .licenses()
+                    .all(|id| self.license_root(id) == self.license_root(lease.charged));
         if may_move { Ok(placement) } else { Err(gone()) }
     }
 }

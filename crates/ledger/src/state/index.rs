@@ -18,6 +18,7 @@ use crate::licenses::watch::Watch;
 use crate::name::Subject;
 use crate::policy::Compiled;
 use crate::seats::charge::Rules;
+use crate::seats::checkout::Demand;
 use crate::seats::names::{NameIndex, NameList};
 use crate::seats::pool::{LicenseRules, Pool};
 use crate::seats::prices::Prices;
@@ -42,7 +43,7 @@ pub(crate) struct Index {
     pub(crate) seats: BTreeMap<Token, LeaseId>,
     /// Every live lease by its user and by its machine.
     pub(crate) names: NameIndex,
-    /// Every product with a license, a lease or a waiting request.
+    /// Every product with a license, a lease, a waiting request or, from level 5, a price.
     pub(crate) pools: BTreeMap<ProductName, Pool>,
     /// Every subject with a lease or a waiting request, and how many.
     pub(crate) subjects: BTreeMap<Subject, u32>,
@@ -99,7 +100,8 @@ impl Index {
     /// Rebuilds the pools after the policy, or the way a license counts, has changed.
     pub(crate) fn recount(&mut self, state: &State) {
         for (product, pool) in std::mem::take(&mut self.pools) {
-            pool_in(&mut self.pools, &self.policy, &product).licenses = pool.licenses;
+            let new = pool_in(&mut self.pools, &self.policy, &product);
+            (new.licenses, new.is_listed) = (pool.licenses, pool.is_listed);
         }
         self.subjects.clear();
         state.requests.iter().for_each(|(lease, request)| self.count(*lease, request));
@@ -117,7 +119,9 @@ impl Index {
             }
             if let RequestState::Live(live) = &request.state {
                 seats.push((live.grant.token, *lease));
-                pools.entry(&live.wanted.product).or_default().push((live.grant.token, *lease));
+                for demand in live.wanted.by(&request.subject).in_each_pool() {
+                    pools.entry(demand.pool()).or_default().push((live.grant.token, *lease));
+                }
                 names.push(live.wanted.by(&request.subject).requester(), live.grant.token);
             }
             self.accounts.count(request, 1);
@@ -153,23 +157,33 @@ impl Index {
     fn count(&mut self, lease: LeaseId, request: &Request) {
         self.count_unlisted(lease, request);
         if let RequestState::Live(live) = &request.state {
-            let pool = pool_in(&mut self.pools, &self.policy, &live.wanted.product);
-            pool.leases.insert(live.grant.token, lease);
-            self.names.insert(live.wanted.by(&request.subject).requester(), live.grant.token);
+            let demand = live.wanted.by(&request.subject);
+            self.each_pool(demand, |pool, _, _| _ = pool.leases.insert(live.grant.token, lease));
+            self.names.insert(demand.requester(), live.grant.token);
         }
     }
 
-    /// The same without the lists of leases by token.
+    /// Changes the pool of a request's product, and its token pools.
+    pub(crate) fn each_pool(
+        &mut self,
+        demand: Demand<'_>,
+        mut change: impl FnMut(&mut Pool, &LicenseRules, Demand<'_>),
+    ) {
+        for demand in demand.in_each_pool() {
+            change(pool_in(&mut self.pools, &self.policy, demand.pool()), &self.rules, demand);
+        }
+    }
+
+    /// [`Index::count`] without the lists of leases by token.
     fn count_unlisted(&mut self, lease: LeaseId, request: &Request) {
+        let Some(demand) = request.demand() else { return };
         match &request.state {
             RequestState::Live(live) => {
-                let pool = pool_in(&mut self.pools, &self.policy, &live.wanted.product);
-                pool.charge(&self.rules, lease, live, &request.subject);
+                self.each_pool(demand, |pool, rules, it| pool.charge(rules, lease, live, it));
             }
             RequestState::Waiting(waiting) => {
-                let pool = pool_in(&mut self.pools, &self.policy, &waiting.wanted.product);
-                pool.enqueue(lease, waiting, &request.subject);
-                self.queued.insert(waiting.wanted.product.clone());
+                self.each_pool(demand, |pool, _, it| pool.enqueue(lease, waiting, it));
+                self.queued.extend(demand.in_each_pool().map(|it| it.pool().clone()));
             }
             _ => return,
         }
@@ -188,27 +202,29 @@ impl Index {
             Due::Forgotten(time) => self.forgets.remove(&(time, lease)),
         };
         self.accounts.count(request, -1);
-        let product = match &request.state {
+        let Some(demand) = request.demand() else { return };
+        match &request.state {
             RequestState::Live(live) => {
                 self.seats.remove(&live.grant.token);
-                self.names.remove(live.wanted.by(&request.subject).requester(), live.grant.token);
-                let pool = pool_in(&mut self.pools, &self.policy, &live.wanted.product);
-                pool.leases.remove(&live.grant.token);
-                pool.discharge(&self.rules, lease, live, &request.subject);
-                &live.wanted.product
+                self.names.remove(demand.requester(), live.grant.token);
+                self.each_pool(demand, |pool, rules, it| {
+                    pool.leases.remove(&live.grant.token);
+                    pool.discharge(rules, lease, live, it);
+                });
             }
             RequestState::Waiting(waiting) => {
-                let pool = pool_in(&mut self.pools, &self.policy, &waiting.wanted.product);
-                pool.dequeue(waiting, &request.subject);
-                if pool.queue.is_empty() {
-                    self.queued.remove(&waiting.wanted.product);
-                }
-                &waiting.wanted.product
+                self.each_pool(demand, |pool, _, it| pool.dequeue(lease, waiting, it));
             }
             _ => return,
-        };
-        if self.pools.get(product).is_some_and(Pool::is_empty) {
-            self.pools.remove(product);
+        }
+        for name in demand.in_each_pool().map(Demand::pool) {
+            let Some(pool) = self.pools.get(name).filter(|it| it.queue.is_empty()) else {
+                continue;
+            };
+            self.queued.remove(name);
+            if pool.is_empty() {
+                self.pools.remove(name);
+            }
         }
         if let Some(count) = self.subjects.get_mut(&request.subject) {
             *count -= 1;
@@ -242,6 +258,7 @@ impl Index {
     pub(crate) fn arrange_license(&mut self, state: &State, id: LicenseId) {
         let installed = state.licenses.get(&id);
         let Some(known) = installed.or_else(|| state.tagged.removed.get(&id)) else { return };
+        let installed = installed.filter(|_| state.tagged.returned.get(&id).is_none());
         let terms = known.current.license.terms();
         let turn = |id: &LicenseId| turn(state, *id);
         self.accounts.update(terms.account(), |held| {
@@ -249,7 +266,9 @@ impl Index {
                 held.licenses.insert(place, id);
             }
         });
-        self.prices.update(terms, installed.is_some());
+        let left_out = state.tagged.left_out.get(&id).map_or(&[][..], |names| names);
+        let changed = self.prices.update(terms, installed.is_some(), left_out);
+        self.note_listed(state, changed);
         let product = terms.pool();
         let pool = pool_in(&mut self.pools, &self.policy, &product);
         pool.licenses.retain(|other| *other != id);
@@ -268,6 +287,17 @@ impl Index {
         let new = counting(&rules);
         if self.rules.0.insert(id, rules).is_some_and(|old| counting(&old) != new) {
             self.recount(state);
+        }
+    }
+
+    /// From level 5, a product has a pool for as long as a price list has it.
+    pub(crate) fn note_listed(&mut self, state: &State, products: Vec<ProductName>) {
+        for product in products.into_iter().filter(|_| state.scalars.level >= Level::FIVE) {
+            let pool = pool_in(&mut self.pools, &self.policy, &product);
+            pool.is_listed = self.prices.by_product.contains_key(&product);
+            if pool.is_empty() {
+                self.pools.remove(&product);
+            }
         }
     }
 
@@ -305,5 +335,6 @@ fn pool_in<'a>(
     policy: &Compiled,
     product: &ProductName,
 ) -> &'a mut Pool {
-    pools.entry(product.clone()).or_insert_with(|| Pool::new(Quotas::new(policy, product)))
+    let new = || Pool::new(product.clone(), Quotas::new(policy, product));
+    pools.entry(product.clone()).or_insert_with(new)
 }

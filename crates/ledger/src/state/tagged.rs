@@ -28,6 +28,7 @@ use crate::name::{Name, Subject};
 use crate::policy::StoredPolicy;
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
+use crate::seats::payment::Payment;
 use crate::seats::prices::Priced;
 use crate::seats::reclaim::Refused;
 use crate::seats::requests::BodyDigest;
@@ -175,6 +176,12 @@ tables! {
     66, Level::FIVE, removed_machines: Name => RemovedMachine;
     /// How many machines are known in each account, and outside them.
     67, Level::FIVE, machine_counts: Scope => u64;
+    /// The token pools that pay for each live request, or may pay for a queued one.
+    68, Level::FIVE, payments: LeaseId => Arc<Vec<Payment>>;
+    /// The names in each price list that belong to another firm here.
+    69, Level::FIVE, left_out: LicenseId => Vec<ProductName>;
+    /// Licenses that could not be installed here, and whose revocations are kept only for a receipt.
+    70, Level::FIVE, returned: LicenseId => ();
 }
 
 #[cfg(test)]

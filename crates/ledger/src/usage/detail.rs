@@ -14,7 +14,7 @@ use crate::name::{Name, Subject};
 use crate::state::codec::{self, CodecError};
 use crate::time::ClusterTime;
 use crate::usage::{Held, Page, Record};
-use crate::view::{Flags, Priced};
+use crate::view::{Flags, Payment, Priced};
 
 /// A page of either level, with its details.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -125,13 +125,21 @@ pub enum Detail {
     /// What the `UnitsConsumed` that follows is charged to (level 4).
     #[doc(hidden)]
     UnitsProject { project: Name },
-    /// What a lease of a token pool pays for. Precedes its `Granted`, `Carried` and `Ended` (level 4).
+    /// What a lease of a token pool pays for. Precedes its `Granted`, `Carried` and `Ended`, if it was
+    /// granted at level 4.
     #[doc(hidden)]
     Priced { seat: Token, priced: Priced },
     /// The machine and the station that a lease counts as, where they differ from its requester's
     /// and its subject. Precedes its `Granted`, `Carried` and `Ended` (level 5).
     #[doc(hidden)]
     Counted { seat: Token, machine: Name, station: Name },
+    /// The tokens that pay for a lease. Precedes its `Granted`, `Carried` and `Ended`. A `Moved` or
+    /// `Reduced` that changes them follows two of these: before and after (level 5).
+    #[doc(hidden)]
+    Paid { seat: Token, payments: Vec<Payment> },
+    /// The price list of a license. Follows its `Licensed` (level 5).
+    #[doc(hidden)]
+    Prices { license: LicenseId, prices: Vec<(ProductName, u32)> },
 }
 
 impl Detail {
@@ -145,7 +153,7 @@ impl Detail {
             | Self::UnitsCarriedOver { .. }
             | Self::Reclaimed { .. } => Level::THREE,
             Self::UnitsProject { .. } | Self::Priced { .. } => Level::FOUR,
-            Self::Counted { .. } => Level::FIVE,
+            Self::Counted { .. } | Self::Paid { .. } | Self::Prices { .. } => Level::FIVE,
             _ => Level::TWO,
         }
     }

@@ -17,7 +17,7 @@ use crate::limits::{
 use crate::name::Subject;
 use crate::reason::Reason;
 use crate::seats::charge::Sharing;
-use crate::seats::requests::{Lease, Waiting};
+use crate::seats::requests::{Lease, Waiting, Wanted};
 use crate::state::encoding;
 use crate::time::ClusterTime;
 use crate::usage::detail::{Detail, DetailedPage, LicenseDetail, SeatDetail};
@@ -86,6 +86,13 @@ impl Entry {
         self.records.push((None, Some(detail)));
     }
 
+    /// Notes that a lease's tokens change. A reader that has missed its grant needs the earlier ones too.
+    pub(crate) fn note_payments(&mut self, seat: Token, before: &Wanted, after: &Wanted) {
+        for wanted in [before, after].into_iter().filter(|_| before.payments != after.payments) {
+            self.note_detail(Detail::Paid { seat, payments: wanted.payments().to_vec() });
+        }
+    }
+
     pub(crate) fn note_purpose(&mut self, lease: &Lease, subject: &Subject) {
         self.records.extend(lease.purpose(subject).map(|detail| (None, Some(detail))));
     }
@@ -103,7 +110,7 @@ impl Lease {
         }
     }
 
-    /// The records of its project, of the product that it pays for, and of what it counts as.
+    /// The records of its project, of its tokens, and of what it counts as.
     fn purpose(&self, subject: &Subject) -> impl Iterator<Item = Detail> + use<> {
         let project = self
             .wanted
@@ -125,7 +132,9 @@ impl Lease {
             machine: it.machine.clone(),
             station: demand.station(),
         });
-        project.into_iter().chain(priced).chain(counted)
+        let paid = self.wanted.payments.as_deref().cloned();
+        let paid = paid.map(|payments| Detail::Paid { seat: self.grant.token, payments });
+        project.into_iter().chain(priced).chain(paid).chain(counted)
     }
 }
 
@@ -194,6 +203,7 @@ impl Ledger {
             emergency_end: self.state.emergency_end(license),
         });
         entry.note_with(fact, (self.level() >= Level::TWO).then_some(detail));
+        self.note_prices(license, entry);
     }
 
     /// The detail of a record that charged or freed `seats`; `None` at level 1.
@@ -295,7 +305,9 @@ impl Ledger {
         let Some((page, part)) = self.state.history_parts.iter().next_back() else { return false };
         let tells = history.pages > *page + u64::from(*page > 0);
         let is_day_over = self.clock().millis_since(part.time) > HISTORY_PART_MILLIS;
-        let for_licenses = self.state.licenses.len() * HISTORY_PART_BYTES_PER_LICENSE;
+        // From level 5, an opening also has each entry of each price list.
+        let prices = if self.level() >= Level::FIVE { self.index.prices.count } else { 0 };
+        let for_licenses = (self.state.licenses.len() + prices) * HISTORY_PART_BYTES_PER_LICENSE;
         let is_large =
             history.bytes - part.bytes > history.retention.part_bytes().max(for_licenses);
         tells && (is_day_over || is_large || history.set_back)

@@ -85,6 +85,8 @@ impl Renamer<'_> {
             | EmergencyEnded { .. }
             | UnitsCarriedOver { .. }
             | Priced { .. }
+            | Paid { .. }
+            | Prices { .. }
             | UnitsProject { .. } => {}
         }
     }

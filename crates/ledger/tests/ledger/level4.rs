@@ -4,6 +4,7 @@ mod access;
 mod jumps;
 mod machines;
 mod outages;
+mod payments;
 mod reclaim;
 mod tokens;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use license::product::ProductName;
 
-use super::gauge::{Charge, Clock, Gauge, Stations, hours};
+use super::gauge::{Charge, Clock, Gauge, HOUR_MS, Stations};
 use super::idle::IdleShare;
 use crate::report::Consumer;
 
@@ -42,6 +42,7 @@ pub(super) struct Account {
     pub(super) true_denials: u64,
     pub(super) units: u64,
     pub(super) idle: IdleShare,
+    pub(super) seat_ms: f64,
     seats: Gauge,
     stations: Stations,
 }
@@ -89,7 +90,8 @@ impl Accounts {
         let mut consumers = Vec::new();
         for ((_, product), names) in self.names.iter().filter(|(key, _)| key.0 == kind) {
             for (name, row) in names {
-                let Account { granted, waited, true_denials, units, seats, .. } = self.rows[*row];
+                let Account { granted, waited, true_denials, units, seats, seat_ms, .. } =
+                    self.rows[*row];
                 let (seats, idle_share) = (seats.at(now), self.rows[*row].idle.at(now));
                 // Records before the first date are in no month.
                 let is_listed = kind != Kind::Month || !name.is_empty();
@@ -99,11 +101,11 @@ impl Accounts {
                         name: name.to_string(),
                         granted,
                         peak_seats: seats.peak,
-                        seat_hours: hours(seats.total),
+                        seat_hours: seat_ms / HOUR_MS,
                         true_denials,
                         waited,
                         units,
-                        idle_hours: idle_share * hours(seats.total),
+                        idle_hours: idle_share * (seat_ms / HOUR_MS),
                         idle_share,
                     });
                 }

@@ -11,6 +11,7 @@ use ledger::usage::detail::Detail;
 use license::product::ProductName;
 
 use super::gauge::add;
+use super::pool::Pool;
 use super::{Caller, Tally};
 use crate::history::Lease;
 use crate::scan::{Moment, is_shortage, label};
@@ -51,10 +52,18 @@ struct Denial {
     /// Whether a possible substitute was granted. It is a true denial all the same, because
     /// the history does not say whether two products are related.
     has_fallback: bool,
-    /// Its share of the product's unmet demand. A retry takes it over.
-    unmet: u64,
+    /// Its share of the unmet demand of its product, and of a token pool. A retry takes it over.
+    unmet: Vec<(ProductName, u64)>,
     /// For the first of a caller's retries: the latest reason, and the accounts to count it in.
     first: Option<(String, Vec<usize>)>,
+}
+
+impl Denial {
+    fn withdraw(&self, pools: &mut BTreeMap<ProductName, Box<Pool>>) {
+        for (name, count) in &self.unmet {
+            pools.entry(name.clone()).or_default().demand.unmet -= count;
+        }
+    }
 }
 
 impl Tally<'_> {
@@ -68,7 +77,8 @@ impl Tally<'_> {
         if !self.wants_account(fact.subject().and_then(Subject::account)) {
             return;
         }
-        let has_room = self.pools.len() < self.products.len() + PRODUCTS_MAX;
+        let known = self.products.len() + self.prices.by_product.len();
+        let has_room = self.pools.len() < known + PRODUCTS_MAX;
         let product = fact.product().filter(|it| has_room || self.pools.contains_key(*it));
         let (Some(product), Some(subject), holder) = (product, fact.subject(), fact.holder())
         else {
@@ -98,7 +108,7 @@ impl Tally<'_> {
             times,
             is_repeats,
             has_fallback: false,
-            unmet: 0,
+            unmet: Vec::new(),
             first: None,
         };
         if !is_repeats {
@@ -110,10 +120,15 @@ impl Tally<'_> {
                 Some(earlier) => denial.unmet = std::mem::take(&mut earlier.unmet),
                 None => denial.first = Some((reason.to_owned(), accounts)),
             }
-            if denial.unmet == 0 && is_shortage(reason) {
-                denial.unmet = count;
-                pool.demand.unmet += count;
-                pool.demand.request(pool.demand.ahead(at.time, waited_ms.unwrap_or(0)));
+            if denial.unmet.is_empty() && is_shortage(reason) && count > 0 {
+                denial.unmet.push((product.clone(), count));
+                denial.unmet.extend(self.prices.tokens_for(product, count));
+                denial.unmet.retain(|(name, _)| self.pools.contains_key(name));
+                for (name, count) in &denial.unmet {
+                    let demand = &mut self.pools.entry(name.clone()).or_default().demand;
+                    demand.unmet += count;
+                    demand.request(demand.ahead(at.time, waited_ms.unwrap_or(0)));
+                }
             }
         }
         held.push_back(denial);
@@ -132,9 +147,9 @@ impl Tally<'_> {
                 continue;
             }
             self.denials.order.remove(&denial.id);
+            was_counted |= !denial.unmet.is_empty();
+            denial.withdraw(&mut self.pools);
             let Some(pool) = self.pools.get_mut(&denial.product) else { continue };
-            pool.demand.unmet -= denial.unmet;
-            was_counted |= denial.unmet > 0;
             match denial.has_fallback {
                 true => add(&mut pool.counts.served_by_another, denial.times),
                 false => add(&mut pool.counts.served_later, denial.times),
@@ -159,8 +174,8 @@ impl Tally<'_> {
             if held.is_empty() {
                 by_caller.remove(&key);
             }
+            denial.withdraw(&mut self.pools);
             let pool = self.pools.entry(denial.product).or_default();
-            pool.demand.unmet -= denial.unmet;
             match denial.has_fallback {
                 true => add(&mut pool.counts.served_by_another, denial.times),
                 false => add(&mut pool.counts.denied, denial.times),

@@ -88,11 +88,32 @@ impl Stations {
     }
 }
 
+/// Divides the seats of a station among its leases, in proportion to their counts.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Division {
+    /// The sum of the counts.
+    pub(super) asked: u64,
+    pub(super) taken: u64,
+    /// The seat milliseconds so far for each seat that was asked for.
+    pub(super) millis: f64,
+    since: u64,
+}
+
+impl Division {
+    pub(super) fn at(self, now: Clock) -> Self {
+        let passed =
+            (now.millis - self.since) as f64 * self.taken as f64 / self.asked.max(1) as f64;
+        Self { millis: self.millis + passed, since: now.millis, ..self }
+    }
+}
+
 /// Saturates, because a file can make up any number.
 pub(super) fn add(count: &mut u64, more: u64) {
     *count = count.saturating_add(more);
 }
 
+pub(super) const HOUR_MS: f64 = 3_600_000.0;
+
 pub(super) fn hours(millis: u64) -> f64 {
-    millis as f64 / 3_600_000.0
+    millis as f64 / HOUR_MS
 }

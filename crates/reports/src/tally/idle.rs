@@ -58,23 +58,26 @@ impl Tally<'_> {
     }
 
     pub(super) fn begin_idle(&mut self, token: Token, since: ClusterTime) {
-        if let Some(live) = self.live.get_mut(&token) {
+        for live in self.live.get_mut(&token).into_iter().flatten() {
             live.idleness.since.get_or_insert(since.max(live.idleness.credited));
         }
     }
 
     pub(super) fn end_idle(&mut self, token: Token, end: ClusterTime) {
-        let Some(live) = self.live.get_mut(&token) else { return };
-        let Some(since) = live.idleness.since.take() else { return };
-        live.idleness.credited = end;
-        for Span { time, month } in self.spans.iter().rev().take_while(|it| it.time.end > since.0) {
-            let millis = end.0.min(time.end).saturating_sub(since.0.max(time.start));
-            let seat_ms = millis.saturating_mul(seats(&live.charges).into());
-            add(&mut self.pools.entry(live.product.clone()).or_default().idle.idle_ms, seat_ms);
-            if let Some((_, others)) = live.accounts.split_last() {
-                let month = self.accounts.row(Kind::Month, &live.product, month);
-                for row in others.iter().chain([&month]) {
-                    add(&mut self.accounts.rows[*row].idle.idle_ms, seat_ms);
+        for live in self.live.get_mut(&token).into_iter().flatten() {
+            let Some(since) = live.idleness.since.take() else { return };
+            live.idleness.credited = end;
+            for Span { time, month } in
+                self.spans.iter().rev().take_while(|it| it.time.end > since.0)
+            {
+                let millis = end.0.min(time.end).saturating_sub(since.0.max(time.start));
+                let seat_ms = millis.saturating_mul(seats(&live.charges).into());
+                add(&mut self.pools.entry(live.product.clone()).or_default().idle.idle_ms, seat_ms);
+                if let Some((_, others)) = live.accounts.split_last() {
+                    let month = self.accounts.row(Kind::Month, &live.product, month);
+                    for row in others.iter().chain([&month]) {
+                        add(&mut self.accounts.rows[*row].idle.idle_ms, seat_ms);
+                    }
                 }
             }
         }

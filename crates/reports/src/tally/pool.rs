@@ -13,8 +13,9 @@ use license::terms::Counting;
 
 use super::chart::{Chart, Grid, Slot};
 use super::demand::Demand;
-use super::gauge::{Charge, Clock, Gauge, Stations, hours};
+use super::gauge::{Charge, Clock, Division, Gauge, Stations, hours};
 use super::idle::IdleShare;
+use super::tokens::Prices;
 use crate::history::Lease;
 use crate::report::Product;
 
@@ -32,6 +33,9 @@ pub(super) struct Pool {
     overdraft: Gauge,
     emergency: Gauge,
     stations: Stations,
+    divisions: BTreeMap<(LicenseId, Name), Division>,
+    /// The seats that token pools can pay for, as one license.
+    paid: Option<License>,
     chart: Option<Box<Chart>>,
     /// Whether it existed during the period.
     pub(super) is_listed: bool,
@@ -58,28 +62,74 @@ pub(super) struct Share {
     emergency: Gauge,
 }
 
-fn capacity<'a>(licenses: impl Iterator<Item = &'a License>) -> Option<u64> {
-    let valid = |it: &&License| !matches!(it.service, Service::Expired | Service::NotYetActive);
-    let seats = |it: &License| (it.counting != Counting::Unlimited).then_some(it.seats);
-    licenses.filter(valid).map(seats).sum()
-}
-
-impl Pool {
-    pub(super) fn license(&mut self, licensed: &Licensed, detail: Option<&Detail>, now: Clock) {
-        let Licensed { license, service, counting, seats, .. } = *licensed;
+impl License {
+    pub(super) fn new(licensed: &Licensed, detail: Option<&Detail>) -> Self {
+        let Licensed { service, counting, seats, .. } = *licensed;
         let (model, in_emergency) = match detail {
             Some(Detail::License(detail)) => (detail.model, detail.emergency_end.is_some()),
             _ => Default::default(),
         };
-        let known = self.licenses.get(&license).map(|it| (it.used, it.share));
-        let ((used, share), seats) = (known.unwrap_or_default(), seats.into());
-        let state = License { service, in_emergency, counting, model, seats, used, share };
-        self.licenses.insert(license, state);
+        let (seats, share) = (seats.into(), Share::default());
+        Self { service, in_emergency, counting, model, seats, used: 0, share }
+    }
+
+    /// The seats that some token pools pay for, given the licenses and the price of each.
+    pub(super) fn paid_by<'a>(pools: impl Iterator<Item = (Vec<&'a Self>, u32)>) -> Self {
+        let mut sum = Self {
+            service: Service::Serving,
+            in_emergency: false,
+            counting: Counting::PerInstance,
+            model: Model::default(),
+            seats: 0,
+            used: 0,
+            share: Share::default(),
+        };
+        for (licenses, price) in pools {
+            let Some(tokens) = capacity(licenses.iter().copied()) else {
+                sum.counting = Counting::Unlimited;
+                continue;
+            };
+            let limit =
+                tokens + licenses.iter().map(|it| u64::from(it.model.overdraft)).sum::<u64>();
+            let (seats, most) = (tokens / u64::from(price), limit / u64::from(price));
+            sum.seats += seats;
+            let overdraft = u64::from(sum.model.overdraft) + most - seats;
+            sum.model.overdraft = overdraft.try_into().unwrap_or(u32::MAX);
+            sum.in_emergency |= licenses.iter().any(|it| it.in_emergency);
+        }
+        sum
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        !matches!(self.service, Service::Expired | Service::NotYetActive)
+    }
+}
+
+fn capacity<'a>(licenses: impl Iterator<Item = &'a License>) -> Option<u64> {
+    let seats = |it: &License| (it.counting != Counting::Unlimited).then_some(it.seats);
+    licenses.filter(|it| it.is_valid()).map(seats).sum()
+}
+
+impl Pool {
+    pub(super) fn license(&mut self, licensed: &Licensed, detail: Option<&Detail>, now: Clock) {
+        let known = self.licenses.get(&licensed.license).map(|it| (it.used, it.share));
+        let (used, share) = known.unwrap_or_default();
+        self.licenses
+            .insert(licensed.license, License { used, share, ..License::new(licensed, detail) });
+        self.measure_excess(now);
+    }
+
+    pub(super) fn set_paid(&mut self, seats: License, now: Clock) {
+        self.paid = Some(seats);
         self.measure_excess(now);
     }
 
     /// How a lease's seats are spread over the licenses.
-    pub(super) fn charges(&self, Lease { seat, detail, .. }: &Lease) -> Vec<Charge> {
+    pub(super) fn charges(
+        &self,
+        Lease { seat, detail, .. }: &Lease,
+        prices: &Prices,
+    ) -> Vec<Charge> {
         let station = |license: &License| {
             let claimed = license.model.station.and_then(|station| match station {
                 Station::Machine => detail.requester.machine.clone(),
@@ -90,11 +140,21 @@ impl Pool {
         let own = detail.spill.iter().fold(detail.count, |own, part| own.saturating_sub(part.1));
         let parts = [(seat.license, own)].into_iter().chain(detail.spill.iter().copied());
         let charge = |(license, count)| {
-            let known = self.licenses.get(&license);
+            let known =
+                self.licenses.get(&license).or_else(|| Some(&prices.licenses.get(&license)?.1));
             let shared = known.filter(|known| known.counting == Counting::PerStation);
             Charge { license, count, station: shared.and_then(station) }
         };
-        parts.map(charge).collect()
+        parts.filter(|(_, count)| *count > 0).map(charge).collect()
+    }
+
+    /// A meter of the seat milliseconds of a live lease. Only its differences have a meaning.
+    pub(super) fn meter(&self, charges: &[Charge], now: Clock) -> f64 {
+        let meter = |Charge { license, count, station }: &Charge| {
+            let shared = station.clone().and_then(|it| self.divisions.get(&(*license, it)));
+            f64::from(*count) * shared.map_or(now.millis as f64, |it| it.at(now).millis)
+        };
+        charges.iter().map(meter).sum()
     }
 
     /// Adds a lease (`sign` 1) or removes it (-1).
@@ -104,6 +164,13 @@ impl Pool {
         for charge in charges {
             let change = self.stations.apply(charge, sign);
             self.seats.change(change, now);
+            if let Some(key) = charge.station.clone().map(|it| (charge.license, it)) {
+                let mut division = self.divisions.remove(&key).unwrap_or_default().at(now);
+                division.asked =
+                    division.asked.saturating_add_signed(sign * i64::from(charge.count));
+                division.taken = division.taken.saturating_add_signed(change);
+                self.divisions.extend((division.asked > 0).then_some((key, division)));
+            }
             if let Some(license) = self.licenses.get_mut(&charge.license) {
                 license.used = license.used.saturating_add_signed(change);
             }
@@ -115,7 +182,11 @@ impl Pool {
     /// Updates the overdraft and emergency seats.
     pub(super) fn measure_excess(&mut self, now: Clock) {
         let (mut emergency, mut allowed, mut used) = (0, 0, 0);
-        for license in self.licenses.values_mut() {
+        if let Some(paid) = &mut self.paid {
+            paid.used =
+                self.seats.value.saturating_sub(self.licenses.values().map(|it| it.used).sum());
+        }
+        for license in self.licenses.values_mut().chain(&mut self.paid) {
             let License { used: own, seats, in_emergency, ref mut share, .. } = *license;
             share.seats.set(own, now);
             share
@@ -129,7 +200,7 @@ impl Pool {
                 allowed += u64::from(license.model.overdraft);
             }
         }
-        let normal = || self.licenses.values().filter(|it| !it.in_emergency);
+        let normal = || self.licenses.values().chain(&self.paid).filter(|it| !it.in_emergency);
         // Seats beyond one license are no overdraft while another has as many free.
         let excess = capacity(normal()).map_or(0, |capacity| used.saturating_sub(capacity));
         let beyond_own = normal().map(|it| it.used.saturating_sub(it.seats)).sum();
@@ -138,8 +209,9 @@ impl Pool {
     }
 
     pub(super) fn close_slot(&mut self, slot: &Slot, grid: Grid, now: Clock, charts_unused: bool) {
-        (self.is_listed, self.counts.capacity) = (true, capacity(self.licenses.values()));
-        if !self.licenses.is_empty() {
+        (self.is_listed, self.counts.capacity) =
+            (true, capacity(self.licenses.values().chain(&self.paid)));
+        if !self.licenses.is_empty() || self.paid.is_some() {
             let seats = self.seats_in_slot.restart(now);
             if charts_unused || seats.peak > 0 || self.chart.is_some() {
                 self.chart.get_or_insert_default().add(slot, grid, seats, self.counts.capacity);

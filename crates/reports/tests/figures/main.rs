@@ -5,6 +5,7 @@ mod charge_back;
 mod site;
 #[path = "../../../ledger/tests/support/mod.rs"]
 mod support;
+mod tokens;
 
 use futures_util::FutureExt as _;
 use ledger::command::{Command, Consume, LeaseId, SetRetention, StartEmergency};
@@ -156,7 +157,9 @@ fn a_station_takes_its_largest_count_once() {
     site.at(HOUR).release(large);
     let report = site.at(3 * HOUR).report(&Query::default());
     assert_eq!((report.products[0].peak_seats, report.products[0].seat_hours), (5, 9.0));
-    assert_eq!(rows(&report.users), [("al", 2, 6.0), ("ana", 5, 5.0)]);
+    // The first hour's five seats are divided 2 to 5, so the users add up to the product.
+    let users = rows(&report.users).into_iter().map(|it| (it.0, it.1, (it.2 * 7.0).round()));
+    assert_eq!(Vec::from_iter(users), [("al", 2, 10.0 + 28.0), ("ana", 5, 25.0)]);
     assert_eq!(rows(&report.groups), [("alpha", 5, 9.0)]);
 }
 

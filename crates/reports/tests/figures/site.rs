@@ -17,7 +17,7 @@ use license::product::{ProductName, WallTime};
 use license::terms::Terms;
 use reports::{Extent, History, Period, Query, Report};
 
-use crate::support::{World, subject};
+use crate::support::{World, audit_bytes, ends, subject};
 
 pub(crate) const HOUR: u64 = 60;
 pub(crate) const DAY: u64 = 24 * HOUR;
@@ -45,7 +45,7 @@ pub(crate) fn requester(user: &str) -> Requester {
 }
 
 pub(crate) struct Site {
-    ledger: Ledger,
+    pub(crate) ledger: Ledger,
     world: World,
     pages: BTreeMap<u64, Vec<u8>>,
     requests: Vec<Subject>,
@@ -64,7 +64,7 @@ pub(crate) struct Site {
 impl Site {
     pub(crate) fn new(level: Level, terms: Terms) -> Self {
         let (ledger, mut world, time) = (Ledger::new(), World::new(1), ClusterTime(1));
-        (1..=3).for_each(|node| world.upgrade(node, Level::THREE));
+        (1..=3).for_each(|node| world.upgrade(node, level.max(Level::THREE)));
         let (pages, requests, minute, pages_read) = Default::default();
         let mut site = Self {
             ledger,
@@ -95,6 +95,11 @@ impl Site {
         let [one, other] = [1, 2].map(|node| self.world.attest(&issued, node));
         let sign = Command::SignTerm(self.world.sign(&issued, 1));
         [World::install(&issued), one, other, sign].into_iter().for_each(|it| self.must(it));
+    }
+
+    pub(crate) fn audit(&self) {
+        let pages = Vec::from_iter(self.pages.values().map(Vec::as_slice));
+        audit_bytes(ends(&self.ledger), &pages).unwrap();
     }
 
     pub(crate) fn apply(&mut self, commands: Vec<Command>) -> Option<Outcome> {

@@ -62,7 +62,10 @@ impl entitlements_server::Entitlements for Cluster {
         request: Request<v2::ListTermsRequest>,
     ) -> Result<Response<v2::ListTermsReply>, Status> {
         self.operator(&request)?;
-        let show = |ledger: &Ledger, id: &LicenseId| ledger.entitlement(*id).as_ref().map(terms);
+        let show = |ledger: &Ledger, id: &LicenseId| {
+            let left_out = ledger.left_out(*id).iter().map(|it| it.bare().to_string()).collect();
+            Some(v2::LicenseTerms { left_out, ..terms(&ledger.entitlement(*id)?) })
+        };
         let (as_of, licenses, next) = self.list(request.into_inner().page, show).await?;
         Ok(Response::new(v2::ListTermsReply { as_of, licenses, next }))
     }
@@ -186,15 +189,18 @@ impl Cluster {
 }
 
 pub(super) fn holder(holder: ledger::view::HolderView) -> v2::Holder {
+    let tokens =
+        holder.payments.iter().map(|it| (it.pool.bare().to_string(), it.tokens())).collect();
+    let checkout = checkout(
+        holder.requester,
+        holder.count,
+        holder.flags.borrowed,
+        holder.project,
+        holder.priced,
+    );
     v2::Holder {
         seat: Some(show::seat(holder.seat)),
-        checkout: Some(checkout(
-            holder.requester,
-            holder.count,
-            holder.flags.borrowed,
-            holder.project,
-            holder.priced,
-        )),
+        checkout: Some(v2::Checkout { tokens, ..checkout }),
         overdraft: holder.flags.overdraft,
         emergency: holder.flags.emergency,
         lingering: holder.flags.lingering,
@@ -221,6 +227,7 @@ fn checkout(
         borrowed,
         project: text(project),
         paid_for: text(priced.map(|it| it.product.bare())),
+        tokens: Default::default(),
     }
 }
 
@@ -231,6 +238,7 @@ fn terms(license: &Entitlement) -> v2::LicenseTerms {
         licensee,
         fields,
         prices,
+        left_out: Vec::new(),
         license: terms.license.to_string(),
         product: terms.pool().to_string(),
         display_name: terms.display_name(),

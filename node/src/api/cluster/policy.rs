@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ledger::Ledger;
+use ledger::level::Level;
 use ledger::name::Subject;
-use ledger::policy::{ENCODED_BYTES_MAX, Policy};
+use ledger::policy::{ENCODED_BYTES_MAX, Effect, Policy, Rule};
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 use wire::v2::site_policy_server::SitePolicyServer;
@@ -90,11 +91,19 @@ async fn apply(
     let (expected, operator) = (request.expected_revision, by.clone());
     let is_large = request.source.len() > 4_096 || request.directory.len() + groups.len() > 0;
     let commands = compute(is_large, move || {
-        build(request, groups).map(|policy| (policy.level(), policy.commands(expected, &operator)))
+        let policy = build(request, groups)?;
+        Ok::<_, String>((policy.commands(expected, &operator), policy))
     });
     let commands = commands.await.map_err(|_| interrupted(cluster))?;
-    let (needs, commands) = commands.map_err(|why| cluster.invalid(why))?;
-    let level = cluster.service.peek(Ledger::level);
+    let (commands, policy) = commands.map_err(|why| cluster.invalid(why))?;
+    // A sync of LDAP groups repeats the rules that are in force.
+    if policy.source != current.source {
+        cluster
+            .service
+            .peek(|ledger| check_enforced(ledger, &policy))
+            .map_err(|why| cluster.invalid(why))?;
+    }
+    let (needs, level) = (policy.level(), cluster.service.peek(Ledger::level));
     if needs > level {
         let too_low = NotAnswered::LevelTooLow { needs, level };
         return Err(cluster.answers.tell(error::not_answered(&too_low)));
@@ -106,6 +115,24 @@ async fn apply(
         cluster.service.peek(|ledger| ledger.stored_policy().map_or(0, |it| it.revision));
     tracing::info!(%by, revision = reply.revision, "policy applied");
     Ok(reply)
+}
+
+/// Below level 5, a product's seats cannot be set aside in a token pool.
+fn check_enforced(ledger: &Ledger, policy: &Policy) -> Result<(), String> {
+    let sets_aside = |it: &&Rule| matches!(it.effect, Effect::Reserve(_) | Effect::Unborrowable(_));
+    for rule in policy.rules.iter().filter(sets_aside).filter(|_| ledger.level() < Level::FIVE) {
+        for product in rule.products.iter().filter(|it| ledger.licenses_of(it).is_empty()) {
+            if let Some((pool, _)) = ledger.prices_of(product).pop_first() {
+                return Err(format!(
+                    "line {}: this rule cannot be enforced at feature level {}, because {pool} pays for {product}; \
+                     run `trine cluster upgrade`, or name {pool} and count its tokens",
+                    rule.line,
+                    ledger.level().number(),
+                ));
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Parses the file, and gives each LDAP group its new users or else its current ones.

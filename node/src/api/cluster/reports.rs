@@ -6,7 +6,7 @@ use common::dates::show_date;
 use ledger::Ledger;
 use ledger::command::{Action, Command, Refusal};
 use ledger::level::Level;
-use license::product::{ProductName, WallTime};
+use license::product::{LicenseId, ProductName, WallTime};
 use tonic::{Request, Response, Status};
 use wire::v2::{self, reports_server};
 
@@ -32,8 +32,12 @@ impl reports_server::Reports for Cluster {
         if from >= to {
             return Err(self.invalid("the period must start before it ends"));
         }
-        let (_, found) =
-            self.read(|ledger| signer(ledger, &product, &license).zip(ledger.wall())).await?;
+        // The product's figures are another vendor's if the license was given back.
+        let is_receipt = (from, to) == license::report::RECEIPT_PERIOD;
+        let find = |ledger: &Ledger| {
+            signer(ledger, &product, &license).filter(|it| is_receipt || !ledger.is_returned(it.0))
+        };
+        let (_, found) = self.read(|ledger| find(ledger).zip(ledger.wall())).await?;
         let Some((edition, now)) = found else {
             let unknown = Refusal::UnknownProduct { product };
             return Err(self.answers.tell(error::refused_here(&unknown)));
@@ -89,8 +93,10 @@ impl reports_server::Reports for Cluster {
 
 /// The product's license `wanted` or, if that is empty, the one with the most shares.
 fn signer(ledger: &Ledger, product: &ProductName, wanted: &str) -> Option<Edition> {
-    let licenses = ledger.licenses_of(product).iter();
-    let licenses = licenses.filter(|id| wanted.is_empty() || id.to_string() == wanted);
-    let editions = licenses.filter_map(|id| Some((*id, ledger.revision(*id)?)));
+    // The revocation of a ticket that was given back is in no pool.
+    let named = LicenseId::parse(wanted).ok().and_then(|id| ledger.entitlement(id));
+    let named = named.filter(|it| it.terms.pool() == *product).map(|it| it.terms.license);
+    let licenses = ledger.licenses_of(product).iter().copied().filter(|_| wanted.is_empty());
+    let editions = licenses.chain(named).filter_map(|id| Some((id, ledger.revision(id)?)));
     editions.max_by_key(|(license, serial)| (ledger.signers(*license, *serial).len(), *license))
 }

@@ -1,6 +1,6 @@
 //! `trine.v2.Cluster`: the paged status, license dates and removal, and the roots of firms.
 //! `trine.v2.Site`: their portals, and the maintenance window. `trine.v2.Freeze`: ending the
-//! grant freeze.
+//! grant freeze. `trine.v2.Preview`: whether a license would install.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use ledger::limits::MAINTENANCE_MILLIS_MAX;
 use license::key::fingerprint;
 use license::product::{FirmCode, LicenseId};
 use tonic::{Request, Response, Status};
-use wire::v2::{self, cluster_server, freeze_server, site_server};
+use wire::v2::{self, cluster_server, freeze_server, preview_server, site_server};
 
 use super::trust::unhex;
 use super::{Cluster, envelope};
@@ -133,6 +133,23 @@ impl site_server::Site for Cluster {
         self.operator(&request)?;
         let (as_of, window) = self.read(maintenance).await?;
         Ok(Response::new(v2::Maintenance { as_of, ..window }))
+    }
+}
+
+#[tonic::async_trait]
+impl preview_server::Preview for Cluster {
+    async fn get_installable(
+        &self,
+        request: Request<v2::GetInstallableRequest>,
+    ) -> Result<Response<v2::GetInstallableReply>, Status> {
+        self.operator(&request)?;
+        let v2::GetInstallableRequest { terms, root } = request.into_inner();
+        let (Ok(terms), Ok(root)) = (postcard::from_bytes(&terms), root.try_into()) else {
+            return Err(self.invalid("send a license's terms, and the digest of its root"));
+        };
+        let (_, checked) = self.read(|ledger| ledger.would_install(&terms, root)).await?;
+        checked.map_err(|why| self.answers.tell(crate::api::error::refused_here(&why)))?;
+        Ok(Response::new(v2::GetInstallableReply {}))
     }
 }
 

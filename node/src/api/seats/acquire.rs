@@ -50,12 +50,8 @@ impl Seats {
             && let Some(product) = holders::short_of(refusal)
         {
             let asker = (&origin.caller, &requester);
-            let held_by = self.service.peek(|ledger| holders::held_by(ledger, asker, product));
-            let [scoped, pool] = [&asked, product].map(|it| origin.caller.subject.pool(it));
-            let price = self.service.peek(|ledger| ledger.prices_of(&scoped).get(&pool).copied());
-            let price =
-                price.map(|it| format!("; a seat of {asked} takes {it}")).unwrap_or_default();
-            let mut message = format!("{refusal}{price}{}", held_by.unwrap_or_default());
+            let explain = |ledger: &Ledger| holders::explain(ledger, asker, product, &asked);
+            let mut message = format!("{refusal}{}", self.service.peek(explain));
             if !alternatives.is_empty() {
                 message += "; no alternative is available either";
             }

@@ -65,12 +65,39 @@ pub(in crate::api) fn short_of(refusal: &Refusal) -> Option<&ProductName> {
     }
 }
 
-/// The end of a refusal's message, such as `; held by ann on ws-1 (borrowed), and 3 more`.
-pub(in crate::api) fn held_by(
+/// The end of the message that refuses `asked` for a lack of `short`: its prices, and the holders.
+pub(in crate::api) fn explain(
     ledger: &Ledger,
     asker: (&Caller, &Requester),
-    product: &ProductName,
-) -> Option<String> {
+    short: &ProductName,
+    asked: &ProductName,
+) -> String {
+    let scoped = |name| asker.0.subject.pool(name);
+    let mut prices = ledger.prices_of(&scoped(short));
+    // The refusal names the pool at level 4, or if a rule for the pool is the cause.
+    let of_asked = ledger.prices_of(&scoped(asked)).into_iter();
+    let (product, short_of) = match prices.first_key_value() {
+        Some((pool, _)) => (short, pool.bare()),
+        None => {
+            prices.extend(of_asked.filter(|(pool, _)| pool.bare() == *short));
+            (asked, short.clone())
+        }
+    };
+    let price = |(pool, price): (&ProductName, u32)| {
+        let (total, taken, _) = ledger.occupancy(pool).unwrap_or_default();
+        let use_of = total.map(|total| format!(", where {taken} of {total} are in use"));
+        format!(
+            "; a seat of {product} takes {price} from {}{}",
+            pool.bare(),
+            use_of.unwrap_or_default()
+        )
+    };
+    let held_by = held_by(ledger, asker, short).or_else(|| held_by(ledger, asker, &short_of));
+    prices.into_iter().map(price).chain(held_by).collect()
+}
+
+/// Such as `; held by ann on ws-1 (borrowed), and 3 more`.
+fn held_by(ledger: &Ledger, asker: (&Caller, &Requester), product: &ProductName) -> Option<String> {
     // Operators have `trine seats`, so their refusals stay as they are.
     let as_application = Caller { subject: asker.0.subject.clone(), role: Role::Application };
     let listed = visible_holders(ledger, (&as_application, asker.1), product, NAMED_MAX)?;

@@ -1,5 +1,7 @@
 //! Compares a claim with this node's ledger, and the ledger with what the vendor signed.
 
+use std::collections::BTreeMap;
+
 use ledger::Ledger;
 use ledger::command::LeaseId;
 use ledger::name::{Name, Subject};
@@ -47,7 +49,6 @@ impl Facts<'_> {
         let (ledger, lease) = (self.ledger, lease_of(claim)?);
         let evidence = self.evidence(lease)?;
         let date = ledger.date_of(evidence.terms.license.firm)?;
-        let charged: u64 = evidence.split.iter().map(|(_, seats)| u64::from(*seats)).sum();
         let holds = evidence.token.0 == claim.token
             && subject(&evidence) == claim.subject
             && evidence.deadline.0 >= claim.deadline_ms
@@ -55,7 +56,7 @@ impl Facts<'_> {
             && ledger.release_lock(lease) == Some(claim.release_lock)
             && date.0.abs_diff(claim.date.0) <= DATE_SKEW_MILLIS_MAX
             && checkout(&evidence) == claim.checkout
-            && charged >= u64::from(claim.checkout.count)
+            && is_paid(&evidence, claim)
             // A license from another signer must not add seats to this vendor's proof.
             && evidence.split.iter().all(|(terms, _)| *terms == evidence.terms || self.others.contains(terms));
         let charges = evidence.split.iter().filter_map(|(terms, seats)| self.charge(terms, *seats));
@@ -76,6 +77,20 @@ impl Facts<'_> {
     }
 }
 
+/// Whether the seats and tokens that a lease takes pay for its claim. A holder checks the price only
+/// under the proof's own terms, and keeps it. Tokens of any other pool must meet their signed price.
+fn is_paid(evidence: &Evidence<'_>, claim: &Claim) -> bool {
+    let (product, seats) = claim.granted(evidence.terms);
+    let mut pools = BTreeMap::<_, (u64, u32)>::new();
+    for (terms, amount) in &evidence.split {
+        let (sum, price) = pools.entry(&terms.name).or_insert((0, u32::MAX));
+        (*sum, *price) = (*sum + u64::from(*amount), terms.price(product).unwrap_or(1).min(*price));
+    }
+    let covered: u64 = pools.values().map(|(sum, price)| sum / u64::from(*price).max(1)).sum();
+    let own = pools.get(&evidence.terms.name).map_or(0, |(sum, _)| *sum);
+    own >= u64::from(claim.checkout.count) || covered >= u64::from(seats)
+}
+
 /// The ledger's id of a claim's lease.
 pub(super) fn lease_of(claim: &Claim) -> Option<LeaseId> {
     Some(Subject::parse(claim.identity()).ok()?.scope(LeaseId(u128::from_be_bytes(claim.lease))))
@@ -83,7 +98,7 @@ pub(super) fn lease_of(claim: &Claim) -> Option<LeaseId> {
 
 /// Who holds this lease and, in a token pool, what it pays for.
 pub(crate) fn subject(evidence: &Evidence<'_>) -> String {
-    match evidence.priced {
+    match &evidence.priced {
         Some(it) => format!("{} {} {}", evidence.subject, it.product.bare(), it.count),
         None => evidence.subject.to_string(),
     }

@@ -89,7 +89,9 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
         }
         "trine.peer.v1.Peer" | "trine.peer.v2.Witness" => Listener::Peers,
         "trine.peer.v2.Reporter" | "trine.peer.v2.Forwarder" => Listener::Peers,
-        "trine.v2.Diagnostics" | "trine.v2.Freeze" | "trine.v2.Sources" => Listener::Clients,
+        "trine.v2.Diagnostics" | "trine.v2.Freeze" | "trine.v2.Preview" | "trine.v2.Sources" => {
+            Listener::Clients
+        }
         "trine.v2.Backups" | "trine.v2.Accounts" => Listener::Clients,
         "trine.v2.Credentials" | "trine.v2.Callers" | "trine.v2.Site" | "trine.v2.Joining" => {
             Listener::Clients

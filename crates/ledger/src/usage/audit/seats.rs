@@ -12,7 +12,7 @@ use crate::name::Name;
 use crate::time::ClusterTime;
 use crate::usage::detail::{Detail, LicenseDetail, SeatDetail};
 use crate::usage::{Held, Licensed};
-use crate::view::Service;
+use crate::view::{Payment, Service};
 
 /// What a history that holds comes to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,6 +56,7 @@ pub(super) struct Seats {
     by_product: BTreeMap<ProductName, BTreeSet<LicenseId>>,
     details: BTreeMap<Token, SeatDetail>,
     counted: BTreeMap<Token, (Name, Name)>,
+    payments: BTreeMap<Token, Vec<Payment>>,
     pub(super) live: BTreeMap<Token, Charged>,
     pub(super) report: Report,
 }
@@ -69,6 +70,7 @@ impl Seats {
             by_product: BTreeMap::new(),
             details: BTreeMap::new(),
             counted: BTreeMap::new(),
+            payments: BTreeMap::new(),
             live: opening,
             report: Report::default(),
         }
@@ -132,7 +134,8 @@ impl Seats {
                 detail: self.details.get(token),
                 counted: self.counted.get(token),
             };
-            for (_, count) in parts(seat.license, holder).filter(|(id, _)| *id == license) {
+            let parts = parts(seat, holder, self.payments.get(token));
+            for (.., count) in parts.filter(|(_, id, _)| *id == license) {
                 counted.change(holder, count, 1);
             }
         }
@@ -158,6 +161,14 @@ impl Seats {
             Detail::Counted { seat, machine, station } => {
                 self.count(*seat, -1);
                 self.counted.insert(*seat, (machine.clone(), station.clone()));
+                self.count(*seat, 1);
+            }
+            Detail::Paid { seat, payments } => {
+                if !payments.iter().all(Payment::adds_up) {
+                    return Err(format!("the tokens of seat {seat} do not match its price"));
+                }
+                self.count(*seat, -1);
+                self.payments.insert(*seat, payments.clone());
                 self.count(*seat, 1);
             }
             Detail::Lingering { seat, .. }
@@ -202,27 +213,29 @@ impl Seats {
             return Err(format!("token {} is not greater than {}", seat.token, self.last_token));
         }
         self.last_token = seat.token;
-        let before = self.taken(&seat.product);
+        let payments = self.payments.get(&seat.token).into_iter().flatten();
+        let pools = payments.map(|it| &it.pool).chain([&seat.product]);
+        let pools = Vec::from_iter(pools.map(|it| (it.clone(), self.taken(it))));
         self.charge(seat.token, seat.into(), detail)?;
         self.report.granted += 1;
-        let (taken, licensed) =
-            (self.taken(&seat.product), self.sum(&seat.product, LicenseUse::seats));
         let is_overdraft = detail.is_some_and(|detail| detail.flags.overdraft);
-        let limit =
-            if is_overdraft { self.sum(&seat.product, LicenseUse::limit) } else { licensed };
-        // In an account each license counts alone, which `charge` has checked.
-        if let Some(licensed) = limit.filter(|_| seat.product.account().is_none())
-            && taken > before
-            && taken > licensed
+        for (product, before) in pools.into_iter().filter(|it| self.by_product.contains_key(&it.0))
         {
-            return Err(format!(
-                "it brings the seats taken of {} to {taken}, but {licensed} are licensed",
-                seat.product
-            ));
-        }
-        let peak = self.report.products.entry(seat.product.clone()).or_default();
-        if taken > peak.seats {
-            *peak = Peak { seats: taken, time, licensed };
+            let (taken, licensed) = (self.taken(&product), self.sum(&product, LicenseUse::seats));
+            let limit = if is_overdraft { self.sum(&product, LicenseUse::limit) } else { licensed };
+            // In an account each license counts alone, which `charge` has checked.
+            if let Some(licensed) = limit.filter(|_| product.account().is_none())
+                && taken > before
+                && taken > licensed
+            {
+                return Err(format!(
+                    "it brings the seats taken of {product} to {taken}, but {licensed} are licensed"
+                ));
+            }
+            let peak = self.report.products.entry(product).or_default();
+            if taken > peak.seats {
+                *peak = Peak { seats: taken, time, licensed };
+            }
         }
         Ok(())
     }
@@ -240,6 +253,7 @@ impl Seats {
     pub(super) fn end(&mut self, seat: &Held, ending: Ending) -> Result<(), String> {
         self.discharge(seat)?;
         self.counted.remove(&seat.token);
+        self.payments.remove(&seat.token);
         match ending {
             Ending::Released => self.report.released += 1,
             Ending::Expired => self.report.expired += 1,
@@ -266,11 +280,16 @@ impl Seats {
         seat: Charged,
         detail: Option<&SeatDetail>,
     ) -> Result<(), String> {
-        let (product, counted) = (&seat.product, self.counted.get(&token).cloned());
+        let (counted, paid) =
+            (self.counted.get(&token).cloned(), self.payments.get(&token).cloned());
         let holder = Holder { subject: &seat.subject, detail, counted: counted.as_ref() };
-        let exclusive = self.of(product).filter(|known| known.is_exclusive());
-        let held = exclusive.map(|known| known.leases_of(holder)).sum::<u64>() + 1;
-        for (license, count) in parts(seat.license, holder) {
+        let held_in = |product| {
+            let exclusive = self.of(product).filter(|known| known.is_exclusive());
+            exclusive.map(|known| known.leases_of(holder)).sum::<u64>() + 1
+        };
+        let parts =
+            Vec::from_iter(parts(&seat, holder, paid.as_ref()).map(|it| (it, held_in(it.0))));
+        for ((product, license, count), held) in parts {
             let known = self.license_mut(&license)?;
             if known.terms.product != *product {
                 return Err(format!(
@@ -315,7 +334,7 @@ impl Seats {
             detail: self.details.get(&token),
             counted: self.counted.get(&token),
         };
-        for (license, count) in parts(seat.license, holder) {
+        for (_, license, count) in parts(seat, holder, self.payments.get(&token)) {
             if let Some(known) = self.licenses.get_mut(&license) {
                 known.change(holder, count, leases);
             }
@@ -336,11 +355,20 @@ impl Seats {
     }
 }
 
-/// The seats of a lease on each license.
-fn parts(own: LicenseId, holder: Holder<'_>) -> impl Iterator<Item = (LicenseId, u32)> {
+/// The seats or tokens of a lease on each license, with the license's pool.
+fn parts<'a>(
+    seat: &'a Charged,
+    holder: Holder<'a>,
+    payments: Option<&'a Vec<Payment>>,
+) -> impl Iterator<Item = (&'a ProductName, LicenseId, u32)> {
     let (count, spill) = holder.detail.map_or((1, &[][..]), |it| (it.count, &it.spill[..]));
-    let rest = spill.iter().fold(count, |rest, (_, seats)| rest.saturating_sub(*seats));
-    spill.iter().copied().chain([(own, rest)])
+    let payments = payments.map_or(&[][..], |it| it);
+    let elsewhere = spill.iter().map(|it| it.1).chain(payments.iter().map(|it| it.seats));
+    let rest = (seat.license, elsewhere.fold(count, u32::saturating_sub));
+    let own = spill.iter().copied().chain((rest.1 > 0 || payments.is_empty()).then_some(rest));
+    let paid =
+        payments.iter().flat_map(|it| it.licenses.iter().map(|part| (&it.pool, part.0, part.1)));
+    own.map(|(license, seats)| (&seat.product, license, seats)).chain(paid)
 }
 
 fn unlicensed(license: &LicenseId) -> String {

@@ -1,4 +1,4 @@
-//! Token pools.
+//! Token pools at level 4.
 
 use ledger::command::Command;
 use ledger::name::Name;
@@ -12,9 +12,9 @@ use crate::level3::requests::{DAY, ask, cad, product, short};
 use crate::level3::site::for_everyone;
 use crate::support::{golden, terms};
 
-const PRICES: [(&str, u32); 2] = [("cad", 10), ("solver", 25)];
+pub(super) const PRICES: [(&str, u32); 2] = [("cad", 10), ("solver", 25)];
 
-fn pool(serial: u64, seats: u32, prices: &[(&str, u32)]) -> Terms {
+pub(super) fn pool(serial: u64, seats: u32, prices: &[(&str, u32)]) -> Terms {
     let mut terms = terms("tokens", 9, 9, serial, seats);
     let mut addendum = terms.addendum();
     addendum.prices = prices.iter().map(|it| (it.0.to_owned(), it.1)).collect();
@@ -31,12 +31,12 @@ fn with_tokens(seats: u32) -> Cluster {
     cluster
 }
 
-fn rule(name: &str, effect: Effect) -> Rule {
+pub(super) fn rule(name: &str, effect: Effect) -> Rule {
     Rule { products: vec![product(name)], ..for_everyone(effect) }
 }
 
 impl Cluster {
-    fn used_and_free(&self, name: &str) -> (u64, u64) {
+    pub(super) fn used_and_free(&self, name: &str) -> (u64, u64) {
         let view = self.ledger.product_named(&product(name)).unwrap();
         (view.used, view.free.unwrap())
     }

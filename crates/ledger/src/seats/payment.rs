@@ -1,0 +1,309 @@
+//! Who pays for a product's seats: its own licenses, then token pools, then overdrafts (level 5).
+//!
+//! A request stays in its product's pool, where the policy, the queue and the history see it. It is
+//! also indexed in each token pool that pays for it or may do so, counted in tokens.
+
+use std::iter;
+
+use license::product::{LicenseId, ProductName};
+use serde::{Deserialize, Serialize};
+
+use crate::command::Refusal;
+use crate::ledger::Ledger;
+use crate::seats::charge::Rules;
+use crate::seats::checkout::Demand;
+use crate::seats::claims::Claims;
+use crate::seats::placement::{Placement, Stage, Within, keep_most_useful};
+use crate::seats::pool::{Pool, Room, Turn};
+use crate::seats::requests::Wanted;
+use crate::state::State;
+use crate::view::Service;
+
+/// The seats of a lease that one token pool pays for. A waiter has one for each pool that may pay,
+/// with all its seats and no licenses.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Payment {
+    /// The token pool.
+    pub pool: ProductName,
+    /// The tokens for one seat.
+    pub price: u32,
+    /// The price at which proofs count the lease's seats. It stays as it was at the grant, because
+    /// holders refuse a renewal with another count.
+    pub(crate) stated_price: u32,
+    /// The product's seats.
+    pub seats: u32,
+    /// The tokens on each license.
+    pub licenses: Vec<(LicenseId, u32)>,
+}
+
+impl Payment {
+    /// All its tokens.
+    pub fn tokens(&self) -> u32 {
+        self.seats.saturating_mul(self.price)
+    }
+
+    /// Whether its licenses have exactly the tokens that its seats cost.
+    pub(crate) fn adds_up(&self) -> bool {
+        let tokens: u64 = self.licenses.iter().map(|(_, tokens)| u64::from(*tokens)).sum();
+        self.tokens() > 0 && tokens == u64::from(self.tokens())
+    }
+}
+
+impl Wanted {
+    pub(crate) fn payments(&self) -> &[Payment] {
+        self.payments.as_ref().map_or(&[], |it| it)
+    }
+
+    /// Its product, and its token pools.
+    pub(crate) fn pools(&self) -> impl Iterator<Item = &ProductName> {
+        iter::once(&self.product).chain(self.payments().iter().map(|it| &it.pool))
+    }
+
+    /// What a proof counts for each seat. Under a token pool's terms, it counts tokens.
+    pub(crate) fn stated_price(&self) -> u32 {
+        self.payments().first().filter(|_| self.own_seats() == 0).map_or(1, |it| it.stated_price)
+    }
+
+    /// Whether proofs vouch for its tokens. Otherwise the nodes check them against the present prices.
+    pub(crate) fn states_its_tokens(&self) -> bool {
+        matches!(self.payments(), [only] if self.own_seats() == 0 && only.price >= only.stated_price)
+    }
+
+    /// The seats that no token pool pays for.
+    pub(crate) fn own_seats(&self) -> u32 {
+        self.payments().iter().fold(self.checkout().count, |own, it| own.saturating_sub(it.seats))
+    }
+}
+
+impl State {
+    /// Whether the stored payments can be counted.
+    pub(crate) fn payments_add_up(&self) -> bool {
+        self.tagged.payments.iter().all(|(id, payments)| match self.lease(*id) {
+            None => payments.iter().all(|it| it.tokens() > 0 && it.licenses.is_empty()),
+            Some((lease, _)) => {
+                let seats: u64 = payments.iter().map(|it| u64::from(it.seats)).sum();
+                payments.iter().all(Payment::adds_up)
+                    && seats <= lease.wanted.checkout().count.into()
+            }
+        })
+    }
+}
+
+/// Why seats are needed.
+#[derive(Clone, Copy)]
+pub(crate) enum Occasion {
+    Request(Turn),
+    /// A lease leaves this license.
+    Move(LicenseId),
+}
+
+/// A pool, and the request in that pool's unit.
+pub(crate) type Payer<'a> = (&'a Pool, Demand<'a>);
+
+/// The seats that one payer takes on, and where they go.
+type Share = Option<(u32, Placement)>;
+
+/// Checks a token pool's part against the rules that name the pool.
+type Allows<'a> = &'a mut dyn FnMut(Payer<'_>, &Placement) -> bool;
+
+impl Ledger {
+    /// The product's own pool, then the token pools of the request.
+    pub(crate) fn payers<'a>(&'a self, demand: Demand<'a>) -> impl Iterator<Item = Payer<'a>> {
+        demand.in_each_pool().filter_map(|it| Some((self.index.pools.get(it.pool())?, it)))
+    }
+
+    /// Chooses the licenses that pay for a request, or says why there are none.
+    pub(crate) fn pay(
+        &self,
+        pool: &Pool,
+        demand: Demand<'_>,
+        claims: &Claims,
+        occasion: Occasion,
+    ) -> Result<Placement, Refusal> {
+        let (turn, from) = match occasion {
+            Occasion::Request(turn) => (Some(turn), None),
+            Occasion::Move(from) => (None, Some(from)),
+        };
+        if demand.wanted.payments.is_none() && claims.reservation().is_none() {
+            return self.place_seats(pool, demand, claims, from, Within::ALL);
+        }
+        let (mut payers, mut refusal) = (Vec::new(), None);
+        for (payer, part) in self.payers(demand).filter(|(it, _)| !it.licenses.is_empty()) {
+            match turn.and(part.payment).map_or(Ok(()), |_| self.check_allowed(payer, part)) {
+                Ok(()) => payers.push((payer, part)),
+                Err(why) => keep_most_useful(&mut refusal, why),
+            }
+        }
+        let requester = &demand.checkout().requester;
+        payers.sort_by_key(|(it, _)| !it.licenses.iter().any(|id| self.is_named(*id, requester)));
+
+        let mut limit = None;
+        let mut allows = |(payer, part): Payer<'_>, placement: &Placement| {
+            let Some(turn) = turn.filter(|_| part.ruling_in_pool().is_some()) else { return true };
+            let free = self.room(payer).less(claims.of(payer)).free();
+            let checked = self.check_limits(payer, part, placement, (free, turn));
+            checked.map_err(|why| _ = limit.get_or_insert(why)).is_ok()
+        };
+        if let Some(placement) = self.divide(pool, &payers, (claims, from), &mut allows) {
+            return Ok(placement);
+        }
+        if let Some(why) = limit.or_else(|| claims.reservation().cloned()) {
+            let unreserved = (&claims.without_reservations(), from);
+            if self.divide(pool, &payers, unreserved, &mut |_, _| true).is_some() {
+                return Err(why);
+            }
+        }
+
+        let product = || pool.name.bare();
+        let capacity = self.seats_where(pool, |id| self.service(id) == Service::Serving).capacity;
+        for (payer, part) in payers {
+            let why = match self.place_seats(payer, part, claims, from, Within::ALL) {
+                Ok(_) | Err(Refusal::NoSeatFree { .. }) => Refusal::NoSeatFree {
+                    product: product(),
+                    capacity: capacity.unwrap_or(u64::MAX),
+                },
+                Err(why) => why,
+            };
+            keep_most_useful(&mut refusal, why);
+        }
+        Err(refusal.unwrap_or_else(|| Refusal::UnknownProduct { product: product() }))
+    }
+
+    /// Divides a request among its payers. Leases that are left over from an ended or shrunk license
+    /// of the product count against all of them, until they move or end.
+    fn divide(
+        &self,
+        pool: &Pool,
+        payers: &[Payer<'_>],
+        (claims, from): (&Claims, Option<LicenseId>),
+        allows: Allows<'_>,
+    ) -> Option<Placement> {
+        let count = payers.first()?.1.checkout().count;
+        let mut place = |at: usize, seats, within| {
+            let (payer, part) = (payers[at].0, payers[at].1.of_seats(seats));
+            let placement = self.place_seats(payer, part, claims, from, within).ok()?;
+            allows((payer, part), &placement).then_some((seats, placement))
+        };
+        let shares = match payers {
+            [_] => vec![Some(place(0, count, Within::ALL)?)],
+            _ => self.rounds(payers).into_iter().find_map(|last| {
+                let (mut shares, mut left) = (vec![None; payers.len()], count);
+                for stage in Stage::ALL.into_iter().filter(|stage| *stage <= last.stage) {
+                    for (at, share) in shares.iter_mut().enumerate() {
+                        left -=
+                            grow(share, left, |seats| place(at, seats, Within { stage, ..last }));
+                    }
+                }
+                (left == 0).then_some(shares)
+            })?,
+        };
+        let parts = payers.iter().zip(shares).filter_map(|((_, part), it)| Some((*part, it?)));
+        let parts = Vec::from_iter(parts);
+        // A station that has most of a price already needs no whole seat to be free.
+        let cost: u64 = parts.iter().map(|(part, it)| u64::from(it.1.cost / part.price())).sum();
+        let mut placement = Placement::sum(parts.into_iter())?;
+        if from.is_none() && (payers.len() > 1 || pool.taken() > 0) {
+            if cost > self.free(pool, claims, Stage::Overdraft) {
+                return None;
+            }
+            placement.overdraft |= cost > self.free(pool, &Claims::default(), Stage::Regular);
+        }
+        Some(placement)
+    }
+
+    /// The ways to divide a request, the best first. A lease has one set of features.
+    fn rounds(&self, payers: &[Payer<'_>]) -> Vec<Within<'_>> {
+        let licenses = || payers.iter().flat_map(|(payer, _)| &payer.licenses);
+        let has = |is: fn(&Rules) -> bool| licenses().filter_map(|id| self.rules(*id)).any(is);
+        let stages = [
+            has(Rules::counts_stations).then_some((Stage::Shared, true)),
+            has(|it| it.model.trial).then_some((Stage::Regular, false)),
+            Some((Stage::Regular, true)),
+            has(|it| it.model.overdraft > 0).then_some((Stage::Overdraft, true)),
+        ];
+        let mut features = Vec::new();
+        for feature in licenses().filter_map(|id| self.index.features.get(id)) {
+            if !features.contains(&Some(&**feature)) {
+                features.push(Some(&**feature));
+            }
+        }
+        let of = |(stage, with_trials)| {
+            features.iter().map(move |&feature| Within { stage, with_trials, feature })
+        };
+        stages.into_iter().flatten().flat_map(of).collect()
+    }
+
+    /// The product's seats that its payers have left. Excess on its own licenses counts against its
+    /// tokens, and so does a pool's overdraft against its own seats, as far as this product uses the pool.
+    pub(crate) fn free(&self, pool: &Pool, claims: &Claims, stage: Stage) -> u64 {
+        let left = |room: Room| i128::from(room.up_to(stage).limit()) - i128::from(room.taken);
+        let mut seats = left(self.room(pool).less(claims.of(pool)));
+        for (payer, price) in self.token_pools(pool) {
+            let serving =
+                self.listing(payer, pool).filter(|id| self.service(*id) == Service::Serving);
+            let listed = serving.map(|id| left(self.room_on(payer, id).less(claims.on(id))).max(0));
+            let tokens = left(self.room(payer).less(claims.of(payer))).min(listed.sum());
+            let room = self.room(payer);
+            let overdraft = (room.limit() - room.up_to(stage).limit()).div_ceil(price.into());
+            seats +=
+                tokens.div_euclid(price.into()).max(-i128::from(overdraft.min(pool.paid_seats())));
+        }
+        seats.clamp(0, u64::MAX.into()) as u64
+    }
+
+    /// The product's seats on some of the licenses that pay for it, with none taken.
+    pub(crate) fn seats_where(&self, pool: &Pool, counts: impl Fn(LicenseId) -> bool) -> Room {
+        let mut sum = self.sum_of(pool.licenses.iter().copied().filter(|id| counts(*id)));
+        for (payer, price) in self.token_pools(pool) {
+            let tokens = self.sum_of(self.listing(payer, pool).filter(|id| counts(*id)));
+            let seats = tokens.capacity.map(|it| it / u64::from(price));
+            sum.overdraft += seats.map_or(0, |seats| tokens.limit() / u64::from(price) - seats);
+            sum.capacity = sum.capacity.zip(seats).map(|(sum, seats)| sum + seats);
+        }
+        sum
+    }
+
+    /// The product's own licenses, then those of its token pools.
+    pub(crate) fn paying_licenses<'a>(&'a self, pool: &'a Pool) -> impl Iterator<Item = LicenseId> {
+        let of_pools = self.token_pools(pool).flat_map(|(payer, _)| self.listing(payer, pool));
+        pool.licenses.iter().copied().chain(of_pools)
+    }
+
+    /// The product's pool at a price of 1, then its token pools.
+    pub(crate) fn paying_pools<'a>(
+        &'a self,
+        pool: &'a Pool,
+    ) -> impl Iterator<Item = (&'a Pool, u32)> {
+        iter::once((pool, 1)).chain(self.token_pools(pool))
+    }
+
+    /// What a request must take from `pool` even when all other seats are free.
+    pub(crate) fn least_from(&self, pool: &Pool, demand: Demand<'_>) -> u32 {
+        match demand.wanted.payments() {
+            _ if demand.wanted.product == pool.name => demand.checkout().count,
+            [only] if only.pool == pool.name => {
+                let own = self.licenses_of(&demand.wanted.product).iter().copied();
+                let own = self.sum_of(own.filter(|id| self.is_current(*id))).limit();
+                let seats = u64::from(only.seats).saturating_sub(own) as u32;
+                seats.saturating_mul(only.price)
+            }
+            _ => 0,
+        }
+    }
+}
+
+/// Adds as many of `left` seats to a share as can be placed, and returns their number.
+fn grow(share: &mut Share, left: u32, mut place: impl FnMut(u32) -> Share) -> u32 {
+    let had = share.as_ref().map_or(0, |(seats, _)| *seats);
+    let (mut least, mut most, mut tried) = (0, left, left);
+    while least < most {
+        match place(had + tried) {
+            Some(placed) => (least, *share) = (tried, Some(placed)),
+            None => most = tried - 1,
+        }
+        tried = least + (most - least).div_ceil(2);
+    }
+    least
+}
