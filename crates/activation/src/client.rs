@@ -99,7 +99,7 @@ impl Portal {
             Ok(Roots { roots }) if !roots.is_empty() => {
                 Ok(roots.into_iter().map(|file| file.0).collect())
             }
-            Err(failure) if !lacks_route(&failure) => Err(failure),
+            Err(failure) if !has_status(&failure, &[401, 404]) => Err(failure),
             // Release 0.1.2 lacks the route, and shows its login page. A portal without a key says
             // so on the other route.
             _ => Ok(vec![self.vendor_root().await?]),
@@ -121,8 +121,11 @@ impl Portal {
     /// What [`activate_all`](Self::activate_all) would issue. Empty from a portal of release 0.1.3.
     #[doc(hidden)]
     pub async fn preview(&self, body: &Activate, root: &str) -> Result<Preview, Failure> {
-        let preview = self.call(self.post(&format!("preview?root={root}")).json(body)).await;
-        preview.or_else(|why| if lacks_route(&why) { Ok(Preview::default()) } else { Err(why) })
+        match self.call(self.post(&format!("preview?root={root}")).json(body)).await {
+            // An older portal answers an unknown route with its login page, or with its check of forms.
+            Err(failure) if has_status(&failure, &[401, 403, 404]) => Ok(Preview::default()),
+            reply => reply,
+        }
     }
 
     /// Posts a machine's request to `activate` or `trial`, with these further fields.
@@ -288,9 +291,9 @@ impl Portal {
     }
 }
 
-/// An older portal answers an unknown route with its login page, or with its check of forms.
-fn lacks_route(failure: &Failure) -> bool {
-    ["HTTP 401", "HTTP 403", "HTTP 404"].iter().any(|it| failure.message().contains(it))
+/// Whether the reply had one of these statuses, and none of the portal's messages.
+fn has_status(failure: &Failure, statuses: &[u16]) -> bool {
+    statuses.iter().any(|status| failure.message().contains(&format!("HTTP {status}")))
 }
 
 impl Target {
