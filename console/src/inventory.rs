@@ -120,6 +120,9 @@ impl Inventory {
             "serving" if product.total.is_some_and(|total| product.used > total) => {
                 Label::new("warn", "Over capacity")
             }
+            "serving" if product.free == Some(0) && Some(product.used) < product.total => {
+                Label::new("warn", "Held for the queue")
+            }
             "serving" if product.free == Some(0) => Label::new("warn", "Full"),
             "serving" => Label::new("good", "Available"),
             "term-unsigned" => Label::new("warn", "Starting"),

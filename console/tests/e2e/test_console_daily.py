@@ -206,6 +206,7 @@ class TestTokenPools(OnOwnCluster):
         names = tab.locator("#products tbody th a").all_inner_texts()
         assert names[:6] == ["credits", "flow", "mesh", "demo", "tokens", "tool-01"]
         expect(tab.locator("#product-tokens")).to_contain_text("80 of 100 tokens")
+        expect(tab.locator("#product-tokens")).to_contain_text("Held for the queue")
         expect(tab.locator("#product-tool-18")).to_contain_text("Too few tokens")
         expect(tab.locator("#product-flow")).to_contain_text("2 and room for 1 more")
         inspect(tab, "tokens-overview")

@@ -23,6 +23,11 @@ pub(super) fn assert_pool_machines_and_window_are_restored(user: &Caller) {
     assert!(run(user, "cluster maintenance")["left_ms"].as_u64() > Some(0));
     assert!(user.page(&["policy", "show"]).contains("[[min_ttl]]"));
     assert_eq!(user.refused(3, &["acquire", "mesh", "--wait", "30s"]).reason, "POLICY_DENIED");
+
+    let rule = "reserve = [{ products = 'mesh', users = 'erin', seats = 1 }]";
+    fs::write(user.dir().join("reserve.toml"), rule).unwrap();
+    let refusal = user.refused(2, &["policy", "apply", "reserve.toml", "--yes"]);
+    refusal.says(&["cannot be enforced at feature level 4", "trine cluster upgrade"]);
 }
 
 #[test]
