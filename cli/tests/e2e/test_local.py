@@ -234,6 +234,13 @@ def test_emergency_mode_lasts_ten_days_on_any_clock(vendor, user):
     assert user.refusal("plant:2") == "COUNT_TOO_HIGH"
 
 
+def test_a_step_between_two_impossible_dates_does_not_end_a_license(vendor, user):
+    vendor.license(user, "unset", "--expiration", day(365))
+    for year in (1990, 2000):
+        assert user.refusal("unset", via=at(f"@{year}-01-01 12:00:00")) == "CLOCK_SET_BACK"
+    user.uses("unset")
+
+
 def test_instances_are_counted_where_nothing_can_be_written(vendor, user):
     vendor.license(user, "sealed", "--seats", 2)
     read_only = {"via": ["bwrap", "--die-with-parent", "--ro-bind", "/", "/", "--dev", "/dev"]}

@@ -30,6 +30,11 @@ impl Entry {
             Some(date_ms) => seen_ms.max(date_ms),
             // The step from 1990 to a plausible date is a correction, and no time that has passed.
             None if self.is_impossible(last_ms) && !self.is_impossible(now_ms) => seen_ms,
+            // Only emergency mode serves on such a clock, so a jump can use up no more than that.
+            None if self.is_impossible(now_ms) => {
+                let left_ms = self.emergency.end_ms.saturating_sub(seen_ms);
+                seen_ms + now_ms.saturating_sub(last_ms).min(left_ms)
+            }
             None => seen_ms + now_ms.saturating_sub(last_ms),
         }
     }
