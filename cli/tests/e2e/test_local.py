@@ -241,6 +241,14 @@ def test_a_step_between_two_impossible_dates_does_not_end_a_license(vendor, user
     user.uses("unset")
 
 
+def test_a_clock_that_was_ahead_and_twice_in_1990_can_be_corrected(vendor, user):
+    vendor.license(user, "twice", "--expiration", day(365))
+    user.uses("twice", via=at("+30d"))
+    for date in ("1990-01-04", "1990-01-01"):
+        assert user.refusal("twice", via=at(f"@{date} 12:00:00")) == "CLOCK_SET_BACK"
+    user.uses("twice")
+
+
 def test_instances_are_counted_where_nothing_can_be_written(vendor, user):
     vendor.license(user, "sealed", "--seats", 2)
     read_only = {"via": ["bwrap", "--die-with-parent", "--ro-bind", "/", "/", "--dev", "/dev"]}

@@ -63,9 +63,11 @@ impl Entry {
 
     pub(super) fn set_date(&mut self, date_ms: u64, now_ms: u64) {
         let (old, latest_ms) = (self.lag, behind_ms(date_ms, now_ms));
+        // The lag of a clock in 1990 would put a corrected clock decades ahead.
+        let was_possible = !self.is_impossible(self.seen_ms.saturating_sub(old.latest_ms));
         let earlier_ms = match old.earlier_ms {
             _ if is_set_back(old.latest_ms, latest_ms) => 0,
-            0 if is_set_back(latest_ms, old.latest_ms) => old.latest_ms,
+            0 if was_possible && is_set_back(latest_ms, old.latest_ms) => old.latest_ms,
             earlier_ms => earlier_ms,
         };
         (self.seen_ms, self.lag) = (date_ms, Lag { latest_ms, earlier_ms });
