@@ -128,8 +128,9 @@ impl Ledger {
             // Clones of a virtual machine may differ in nothing else. A new adapter needs a restart.
             same_name && shares_trait() && !same_boot && is_idle()
         } else if same_system {
-            // Such clones may also differ in nothing but their names.
-            same_name || same_boot
+            // Such clones may also differ in nothing but their names. A container with its host's
+            // machine id has another name too, but lacks the host's adapters.
+            same_name || same_boot || known.id.has_unique_trait() != claim.id.has_unique_trait()
         } else {
             same_name
                 && (shares_trait() || !known.id.has_unique_trait())
@@ -185,6 +186,10 @@ impl Ledger {
         let (id, boot, used) = (claim.id.clone(), claim.boot, date);
         let mut new = Known { name, id, boot, earlier_boot: None, used, cloned: None, anonymous };
         if let Some(old) = &old {
+            // A container with its host's machine id does not see the host's adapters.
+            if old.id.has_unique_trait() && !new.id.has_unique_trait() && old.id.is_same(&new.id) {
+                new.id = old.id.clone();
+            }
             new.earlier_boot = if old.boot == boot { old.earlier_boot } else { Some(old.boot) };
             new.cloned = if old.earlier_boot == Some(boot) { Some(date) } else { old.cloned };
             new.anonymous = new.anonymous.or_else(|| old.anonymous.clone());

@@ -269,6 +269,17 @@ fn users_of_virtual_machines_that_look_alike_keep_their_devices() {
 }
 
 #[test]
+fn a_container_with_the_machine_id_is_its_host_after_a_restart() {
+    let inside = |name, boot| Pc { name, boot, adapter: 0, ..pc(1) };
+    let host = |boot| Pc { boot, ..pc(1) };
+    let mut cluster = site(named(1));
+    for (id, pc) in (1..).zip([inside(21, 1), host(2), inside(22, 3), inside(23, 4), host(5)]) {
+        assert_eq!(cluster.start(id, pc), "ok", "{pc:?}");
+        cluster.release(id);
+    }
+}
+
+#[test]
 fn the_name_that_stands_for_containers_is_a_device_below_level_5() {
     let mut cluster = selling([named(1)]);
     cluster.expect(ask(1, "ann@(containers)"), "ok");
