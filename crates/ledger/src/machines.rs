@@ -141,7 +141,7 @@ impl Ledger {
     /// Whether the machine that is counted under `name` may be this one after all.
     fn may_be(&self, scope: &Scope, name: &Name, claim: &MachineClaim) -> bool {
         self.known(scope, name).is_some_and(|Known { id, .. }| {
-            !id.has_unique_trait() && !id.is_other_hardware(&claim.id)
+            (!id.has_unique_trait() || id.is_same(&claim.id)) && !id.is_other_hardware(&claim.id)
         })
     }
 

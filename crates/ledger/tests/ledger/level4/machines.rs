@@ -280,6 +280,17 @@ fn a_container_with_the_machine_id_is_its_host_after_a_restart() {
 }
 
 #[test]
+fn a_restart_with_a_new_address_keeps_the_device_while_an_old_lease_lives() {
+    let restarted = |boot| Pc { boot, adapter: boot, ..pc(1) };
+    let mut cluster = site(named(1));
+    assert_eq!(cluster.start(1, pc(1)), "ok");
+    assert_eq!(cluster.start(2, restarted(2)), "ok");
+    cluster.release(1);
+    cluster.release(2);
+    assert_eq!(cluster.start(3, restarted(3)), "ok");
+}
+
+#[test]
 fn the_name_that_stands_for_containers_is_a_device_below_level_5() {
     let mut cluster = selling([named(1)]);
     cluster.expect(ask(1, "ann@(containers)"), "ok");
