@@ -2,9 +2,11 @@
 
 import os
 
+import pytest
 import test_serve
 from hosts import Machine
 from local_support import User, Vendor, at
+from test_joining import invite
 
 site, vendor_keys = test_serve.site, test_serve.vendor_keys
 
@@ -68,3 +70,18 @@ def test_both_are_one_station_and_share_a_borrow(site, tmp_path):
         borrower.run("borrow", "cam", "--for", "1d")
         other.uses("cam")
         other.run("return", "cam")
+
+
+def test_a_released_join_keeps_its_identity_and_its_borrow(site, tmp_path):
+    new, old = on_one_machine(tmp_path)
+    if "0.1.2" in old.run("--version").stdout:
+        pytest.skip("this release has no `trine join`")
+    site.set_up()
+    site.license("cam", "--seats", 1, "--borrow", "7d", "--hosting", "server")
+    subject = old.json("join", invite(site, "lab"))["subject"]
+    old.run("borrow", "cam", "--for", "1d")
+    assert new.json("join", invite(site, "lab"))["subject"] == subject
+    new.run("return", "cam")
+    for user in (old, new):
+        user.uses("cam")
+    assert len(site.json("machine", "list")["machines"]) == 1

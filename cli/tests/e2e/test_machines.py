@@ -13,6 +13,8 @@ from hosts import Machine
 from local_support import User, echoes
 from test_joining import apply, invite
 
+from conftest import eventually
+
 vendor_keys = test_serve.vendor_keys
 
 COLUMNS = {"by-machine", "joined", "open subnet", "named device", "code", "borrow", "node-locked"}
@@ -153,6 +155,29 @@ def test_the_same_machine_keeps_what_it_had_and_another_is_counted(site, tmp_pat
     assert is_same.keys() == COLUMNS
     assert {column for column, same in is_same.items() if not same} == expected
     site.run("usage", "verify")
+
+
+def test_a_job_reconnects_after_its_machine_has_joined_with_a_new_code(site, tmp_path):
+    pc = Desktop(site, tmp_path)
+    with pc.job("joined", *pc.pin) as job:
+        (before,) = site.json("seats", "joined")["seats"]
+        pc.run("join", invite(site, pc.name))
+        site.serve()
+        end = site.json("seats", "joined")["seats"][0]["until_ms"]
+        eventually(lambda: site.json("seats", "joined")["seats"][0]["until_ms"] > end + 2_000)
+        assert site.json("seats", "joined")["seats"][0]["seat"] == before["seat"] and echoes(job)
+
+
+def test_the_server_stores_a_machines_name_and_none_of_its_hardware_ids(site, tmp_path):
+    pc = Desktop(site, tmp_path)
+    assert pc.works("named")
+    stored = b"".join(it.read_bytes() for it in site.dir.rglob("*") if it.is_file()).lower()
+    assert pc.name.encode() in stored
+    for file in ("machine-id", "sys/block/nvme0n1/device/serial", "sys/class/net/eth0/address"):
+        text = (pc.machine.dir / file).read_text().strip()
+        digits = text.replace(":", "")
+        for form in (text.encode(), digits.encode(), bytes.fromhex(digits).lower()):
+            assert form not in stored, file
 
 
 def test_copies_of_a_credential_are_listed_and_removed_one_by_one(site, tmp_path):
