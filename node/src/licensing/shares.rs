@@ -77,6 +77,8 @@ pub(crate) struct Opened {
     delegations: [OnceLock<Delegation>; 3],
     /// The key that signed that file.
     pub(crate) firm_key: PublicKey,
+    /// The digest of the root that certified that key.
+    pub(crate) root: [u8; 32],
     /// Set if it has a device quota.
     pub(crate) device_chain: Option<Chain>,
     /// Or why it has none that can be used. That stays so: the license says it.
@@ -321,6 +323,7 @@ impl Shares {
             delegation: repaired.and_then(|share| Delegation::new(share, &hash, *own.key())),
             delegations: Default::default(),
             firm_key: *package.claimed_certificate().key(),
+            root: *package.claimed_certificate().issuer(),
             device_chain: Chain::of(&package),
             share,
             repairs,

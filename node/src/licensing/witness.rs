@@ -101,8 +101,8 @@ impl Witness {
         may_sign.then_some(opened)
     }
 
-    /// The signed terms of the other licenses that a claim draws seats from, if the same
-    /// firm key signed them for the same product, or with a price for it.
+    /// The signed terms of the other licenses that a claim draws seats from, if they are under
+    /// the same root, and for the same product or with a price for it.
     fn other_terms(&self, signing: &Opened, claim: &Claim) -> Vec<Terms> {
         if claim.checkout.count <= 1 {
             return Vec::new();
@@ -118,7 +118,7 @@ impl Witness {
         let pays =
             |terms: &Terms| terms.account() == own.account() && terms.price(product).is_some();
         opened
-            .filter(|other| other.firm_key == signing.firm_key)
+            .filter(|other| other.root == signing.root)
             .map(|other| other.license.terms().clone())
             .filter(|terms| terms.pool() == own.pool() || pays(terms))
             .collect()

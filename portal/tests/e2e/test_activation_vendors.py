@@ -1,4 +1,4 @@
-"""A second vendor whose firm code or product name is taken on the customer's server."""
+"""Two vendors with one firm code or product name, and two keys of one vendor, on one server."""
 
 import base64
 import subprocess
@@ -68,3 +68,23 @@ def test_the_second_vendors_ticket_stays_usable_on_a_second_server(tmp_path, cla
             office.run(*server, "run", "cad:2", "--vendor-root", root, "--", "true")
         (product,) = office.json(*first, "products")["products"]
         assert (product["total"], product["state"]) == (2, "serving")
+
+
+def test_a_pinned_job_spans_licenses_from_before_and_after_a_new_firm_key(tmp_path):
+    office = Office(tmp_path / "office")
+    with ExitStack() as stack:
+        server = office.serve(stack, "server")
+        _, portal, ticket = office.vendor(stack, "acme")
+        office.run(*server, "license", "activate", *ticket)
+        keys = office.home / "acme/keys"
+        office.run("vendor", "replace-key", "--dir", keys)
+        portal.run("import", keys, "--replace-key")
+
+        # An air-gapped site installs only the new ticket's file.
+        office.run(*server, "license", "request", "-o", "site.request")
+        request = base64.b64encode((office.home / "site.request").read_bytes()).decode()
+        more = portal.api.ticket(portal.api.get("products")["items"][0])
+        file = portal.api.post(f"tickets/{more['id']}/activate", request=request)["license"]
+        (office.home / "more.license").write_bytes(base64.b64decode(file))
+        office.run(*server, "license", "install", "more.license")
+        office.run(*server, "run", "cad:4", "--vendor-root", keys / "vendor.root", "--", "true")

@@ -57,7 +57,7 @@ impl Facts<'_> {
             && date.0.abs_diff(claim.date.0) <= DATE_SKEW_MILLIS_MAX
             && checkout(&evidence) == claim.checkout
             && is_paid(&evidence, claim)
-            // A license from another signer must not add seats to this vendor's proof.
+            // A license under another root must not add seats to this vendor's proof.
             && evidence.split.iter().all(|(terms, _)| *terms == evidence.terms || self.others.contains(terms));
         let charges = evidence.split.iter().filter_map(|(terms, seats)| self.charge(terms, *seats));
         holds.then(|| charges.collect())
@@ -70,7 +70,7 @@ impl Facts<'_> {
             && self.ledger.entitlement(terms.license).is_some_and(|it| it.emergency_end.is_some());
         let is_counted = !matches!(terms.counting, Counting::PerStation | Counting::Unlimited);
         (is_counted && !in_emergency).then(|| Charge {
-            account: (terms.license, self.signing.firm_key.digest()),
+            account: (terms.license, self.signing.root),
             seats: seats.into(),
             limit: u64::from(terms.seats) + u64::from(model.overdraft),
         })

@@ -10,7 +10,7 @@ use std::time::Duration;
 use license::product::{FirmCode, LicenseId, ProductCode, TmrId};
 use sha2::{Digest, Sha256};
 
-/// A license, and the digest of the firm key that signed it.
+/// A license, and the digest of its root.
 pub(super) type Account = (LicenseId, [u8; 32]);
 /// A release lock, which identifies a seat.
 type Lock = [u8; 32];
