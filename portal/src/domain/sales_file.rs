@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::io::{Read, Take};
 
 use common::dates::parse_date;
 use serde_json::{Map, Value, json};
@@ -25,6 +26,8 @@ pub(super) const SALE_COLUMNS: [&str; 10] = [
 pub(super) const COLUMNS_MAX: usize = 500;
 /// A title can stand above the header.
 const HEADER_ROW_MAX: usize = 20;
+/// How much the reader may take in for one row, or up to the header.
+const ROW_BYTES_MAX: u64 = 1 << 20;
 
 keywords!(
     /// Whether 03/04/2027 starts with the day or the month.
@@ -33,7 +36,7 @@ keywords!(
 
 /// The rows of a file, each with its line.
 pub(super) struct SalesFile<'a> {
-    records: csv::StringRecordsIntoIter<&'a [u8]>,
+    records: csv::StringRecordsIntoIter<Take<&'a [u8]>>,
     /// The offset and line of the last row.
     position: (usize, u64),
     text: &'a [u8],
@@ -73,7 +76,7 @@ impl<'a> SalesFile<'a> {
         for delimiter in *b",;\t|" {
             let mut builder = csv::ReaderBuilder::new();
             builder.delimiter(delimiter).has_headers(false).flexible(true);
-            let mut records = builder.from_reader(text).into_records();
+            let mut records = builder.from_reader(text.take(ROW_BYTES_MAX)).into_records();
             let names = |row: csv::StringRecord| {
                 Vec::from_iter(row.iter().take(COLUMNS_MAX).map(column_name))
             };
@@ -82,6 +85,7 @@ impl<'a> SalesFile<'a> {
             };
             if let Some(columns) =
                 records.by_ref().take(HEADER_ROW_MAX).flatten().map(names).find(is_header)
+                && records.reader().get_ref().limit() > 0
             {
                 check_columns(&columns)?;
                 return Ok(Self { records, position: (0, 1), text, columns, order });
@@ -144,7 +148,9 @@ impl<'a> SalesFile<'a> {
         if matches!(name, "activation" | "expiration" | "maintenance_until")
             && parse_date(text).is_err()
         {
-            return day(text, self.order).map(|it| json!(it));
+            // An end is exclusive, so a day that it reaches into must be included.
+            let is_included = name != "activation" && is_after_midnight(text);
+            return day(text, self.order).map(|it| json!(it.plus(is_included.into())));
         }
         // Three zeros could be a thousand.
         let whole = [".0", ".00", ",0", ",00"].iter().find_map(|it| text.strip_suffix(it));
@@ -180,9 +186,21 @@ impl Iterator for SalesFile<'_> {
     type Item = (u64, Result<SaleRow>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        // A flexible reader of valid UTF-8 in memory has no errors.
-        let record = self.records.by_ref().flatten().find(|it| !it.as_slice().trim().is_empty())?;
-        Some((self.line_at(record.position()?.byte() as usize), self.read(&record)))
+        while self.records.reader().get_ref().limit() > 0 {
+            let start = self.records.reader().position().byte() as usize;
+            self.records.reader_mut().get_mut().set_limit(ROW_BYTES_MAX);
+            let record = self.records.next();
+            if self.records.reader().get_ref().limit() == 0 {
+                let why = "It is longer than 1 MiB. Check its quotes.";
+                return Some((self.line_at(start), Err(Error::field("row", why))));
+            }
+            // A flexible reader of valid UTF-8 in memory has no errors.
+            let record = record?.ok()?;
+            if !record.as_slice().trim().is_empty() {
+                return Some((self.line_at(start), self.read(&record)));
+            }
+        }
+        None
     }
 }
 
@@ -261,6 +279,13 @@ fn day(text: &str, order: Option<DateOrder>) -> Result<Day, &'static str> {
     format!("{year}-{month:02}-{day:02}").parse()
 }
 
+/// Whether a date is followed by a time other than the start of its day.
+fn is_after_midnight(text: &str) -> bool {
+    let time = text.split_once([' ', 'T']).unwrap_or_default().1.trim().to_lowercase();
+    let time = time.strip_prefix("12").filter(|_| time.ends_with("am")).unwrap_or(&time);
+    time.split(['+', '-']).next().is_some_and(|it| it.contains(|it| matches!(it, '1'..='9')))
+}
+
 /// The lines whose keys have under 64 bits, or differ from a neighbor in under 32.
 pub(super) fn guessable_lines(lines_by_key: &BTreeMap<String, u64>) -> Vec<u64> {
     let keys = Vec::from_iter(lines_by_key.keys());
@@ -312,6 +337,30 @@ mod tests {
         }
         assert_eq!(day("3/4/2027", Some(DateOrder::DayFirst)), "2027-04-03".parse());
         assert_eq!(day("3/4/2027", Some(DateOrder::MonthFirst)), "2027-03-04".parse());
+    }
+
+    #[test]
+    fn an_end_with_a_time_of_day_includes_that_day() {
+        for (cell, end) in [
+            ("2027-06-30 23:59:59", "2027-07-01"),
+            ("30.06.2027 12:00", "2027-07-01"),
+            ("6/30/2027 11:59 PM", "2027-07-01"),
+            ("6/30/2027 12:00:00 AM", "2027-06-30"),
+            ("2027-06-30 00:00:00.000", "2027-06-30"),
+        ] {
+            let text = format!("key,customer,item,expiration,activation\n1,a,b,{cell},{cell}");
+            let row = SalesFile::new(&text, None).unwrap().next().unwrap().1.unwrap();
+            assert_eq!(json!(row.terms), json!({"expiration": end, "activation": "2027-06-30"}));
+        }
+    }
+
+    #[test]
+    fn reading_ends_with_an_error_at_a_row_that_is_too_long() {
+        for filling in [",", "ü", "\"\n\","] {
+            let text = format!("key,customer,item\n1,a,b\n{}\n2,a,b", filling.repeat(2 << 20));
+            let rows = SalesFile::new(&text, None).unwrap().map(|(line, row)| (line, row.is_ok()));
+            assert_eq!(Vec::from_iter(rows), [(2, true), (3, false)], "{filling}");
+        }
     }
 
     /// Near misses of valid cells, and arbitrary text.

@@ -49,6 +49,8 @@ pub(crate) struct SalesImported {
     pub skipped: usize,
     /// The lines whose keys could be guessed.
     pub guessable_lines: Vec<u64>,
+    /// The lines without a customer number that add another user to a customer of the same name.
+    pub namesake_lines: Vec<u64>,
     /// The file is not Unicode, and was read as Windows-1252.
     pub encoding_guessed: bool,
 }
@@ -111,6 +113,7 @@ impl Portal {
     ) -> Result<SalesImported> {
         let (mut tx, mut outcome) = (self.read(&Actor::portal()).await?, SalesImported::default());
         let (mut keys, mut customers, mut errors) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
+        let mut addresses = BTreeMap::new();
         for (count, (line, row)) in (1..).zip(rows) {
             if count > ROWS_MAX {
                 return Err(Error::field("file", "It has over a million rows. Split it."));
@@ -126,7 +129,14 @@ impl Portal {
                     return Err(Error::field("key", why));
                 }
                 let Some(sale) = tx.check_row(row, items).await? else { return Ok(false) };
-                let SaleRow { customer: name, customer_reference, .. } = sale.row;
+                let SaleRow { customer: name, customer_reference, user, .. } = sale.row;
+                if let Some(user) = user.filter(|_| customer_reference.is_none()) {
+                    let first =
+                        addresses.entry((sale.reseller_id, name.clone())).or_insert(user.clone());
+                    if *first != user || tx.has_only_other_users(sale.customer_id, &user).await? {
+                        outcome.namesake_lines.push(line);
+                    }
+                }
                 let identity = (sale.reseller_id, customer_reference.ok_or_else(|| name.clone()));
                 let (first, known) = customers.entry(identity).or_insert((line, name.clone()));
                 if *known != name {
@@ -201,6 +211,13 @@ impl Tx {
             return Err(Error::field("customer_reference", why));
         }
         Ok(Some(NewSale { row, terms, reseller_id, customer_id: ids.first().copied() }))
+    }
+
+    async fn has_only_other_users(&mut self, customer: Option<i64>, email: &str) -> Result<bool> {
+        let Some(customer) = customer else { return Ok(false) };
+        let sql =
+            "SELECT MAX(CASE WHEN email = $2 THEN id ELSE 0 END) FROM users WHERE customer_id = $1";
+        Ok(self.number(sql, json!([customer, email])).await? == Some(0))
     }
 
     /// Refuses a key whose ticket never had this customer and item.
@@ -340,12 +357,19 @@ impl fmt::Display for SalesImported {
             " New tickets: {tickets}. New customers: {customers}. Keys that the portal has already: {skipped}."
         )?;
         if !lines.is_empty() {
-            let first = Vec::from_iter(lines.iter().take(20).map(u64::to_string)).join(", ");
-            let (count, more) = (lines.len(), if lines.len() > 20 { " and more" } else { "" });
             write!(
                 f,
-                "\nKeys that could be guessed: {count} (line {first}{more}). Anyone who guesses \
-                 one can use its license, so give these tickets new codes."
+                "\nKeys that could be guessed: {}. Anyone who guesses \
+                 one can use its license, so give these tickets new codes.",
+                listed(lines)
+            )?;
+        }
+        if !self.namesake_lines.is_empty() {
+            write!(
+                f,
+                "\nRows with the same customer name and another user: {}. They count as one customer. \
+                 For different buyers, fill in customer_reference, or change the imported ticket's customer.",
+                listed(&self.namesake_lines)
             )?;
         }
         if self.encoding_guessed {
@@ -355,4 +379,10 @@ impl fmt::Display for SalesImported {
         }
         Ok(())
     }
+}
+
+/// Such as `2 (line 3, 7)`.
+fn listed(lines: &[u64]) -> String {
+    let first = Vec::from_iter(lines.iter().take(20).map(u64::to_string)).join(", ");
+    format!("{} (line {first}{})", lines.len(), if lines.len() > 20 { " and more" } else { "" })
 }

@@ -143,3 +143,14 @@ def test_a_killed_import_is_completed_by_repeating_it(tmp_path):
         assert outcome["skipped"] >= 250 and not outcome["guessable_lines"]
         assert export(portal).count(b"Customer") == 800
         assert len(portal.api.get("customers")["items"]) == 7
+
+
+def test_buyers_with_one_name_and_different_addresses_are_reported(shop):
+    def namesakes(*rows):
+        lines = [f"{uuid.uuid4()},J. Smith,CAD,none,{row}" for row in rows]
+        header = "key,customer,item,subscription,user,customer_reference"
+        return upload(shop, "\n".join([header, *lines]))["namesake_lines"]
+
+    assert namesakes("a@example.com", "A@example.com", "b@example.com", "c@example.com,7") == [4]
+    assert namesakes("d@example.com") == [2]
+    assert namesakes("a@example.com") == []
