@@ -61,7 +61,7 @@ enum Command {
     ImportSales(sales::Import),
     /// Write all tickets in the format of import-sales
     ExportSales(sales::Export),
-    /// Create or recover an administrator, without a second factor, and print a password link
+    /// Create or recover an administrator, and print a password link that also removes the second factor
     Admin {
         /// The address that the administrator signs in with
         email: String,
@@ -201,6 +201,9 @@ impl Cli {
                 self.print(&text, &json)
             }
             Command::Restore(restore) => {
+                if restore.in_place {
+                    self.require_existing()?;
+                }
                 let (text, json) = restore.run(&self.dir, self.database.as_deref()).await?;
                 self.print(&text, &json)
             }

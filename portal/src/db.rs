@@ -5,6 +5,7 @@ mod backup;
 mod bulk;
 mod connection;
 mod pool;
+mod postgres_url;
 mod tx;
 
 use std::path::Path;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use common::failure::Failure;
 use sqlx::migrate::MigrateError;
 
-pub(crate) use self::backup::{backup, restore};
+pub(crate) use self::backup::{backup, restore, restore_in_place};
 use self::connection::{Access, Source};
 use self::pool::{Manager, Pool, Transaction};
 pub(crate) use self::tx::Tx;
@@ -34,6 +35,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0010_unrestricted_keys.sql"),
     include_str!("../migrations/0011_whole_life.sql"),
     include_str!("../migrations/0012_switching.sql"),
+    include_str!("../migrations/0013_access.sql"),
 ];
 
 /// Allows for the largest report.

@@ -50,6 +50,7 @@ mod payments;
 mod places;
 mod query;
 mod refills;
+mod restored;
 mod sales;
 mod sales_export;
 mod sales_file;

@@ -144,6 +144,7 @@ fn private() -> Router<Portal> {
         .route("/keys", get(access::keys))
         .route("/keys/new", form(access::create_key))
         .route("/keys/{id}/delete", form(access::delete_key))
+        .route("/keys/{id}/reinstate", form(access::reinstate_key))
         .route("/webhooks", get(webhooks::list))
         .route("/webhooks/new", form(webhooks::edit))
         .route("/webhooks/{id}", get(webhooks::show))

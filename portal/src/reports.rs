@@ -103,7 +103,6 @@ pub(crate) struct Selection {
     /// An SQL pattern for the license id.
     pub license: Option<String>,
     pub customer_id: Option<i64>,
-    /// Only for the report of usage.
     pub ticket_id: Option<i64>,
     /// In lower case; empty for all. Only accesses have users.
     pub user: String,
@@ -220,8 +219,9 @@ impl Tx {
             "SELECT {NAMES}, t.id AS ticket_id, MAX(r.to_ms) AS until_ms{}, \
              CASE WHEN COUNT(r.id) = 0 THEN p.royalty ELSE r.royalty END AS royalty, \
              CASE WHEN COUNT(r.id) = 0 THEN p.currency ELSE r.currency END AS currency, \
-             (SELECT held FROM reports h WHERE h.ticket_id = t.id AND h.number IS NOT NULL \
-             AND h.to_ms <= $2 ORDER BY h.to_ms DESC LIMIT 1) AS held_by_stations \
+             (SELECT CAST(SUM((SELECT held FROM reports WHERE series = h.series AND to_ms <= $2 \
+             ORDER BY to_ms DESC LIMIT 1)) AS BIGINT) FROM (SELECT DISTINCT series FROM reports \
+             WHERE ticket_id = t.id AND number IS NOT NULL) h) AS held_by_stations \
              FROM tickets t LEFT JOIN reports r ON r.ticket_id = t.id \
              AND r.to_ms > $1 AND r.to_ms <= $2 AND (r.number IS NOT NULL \
              OR r.product IS NULL AND {} OR r.units > 0 AND r.product_id <> t.product_id) {OWNERS}",
@@ -270,8 +270,6 @@ impl Tx {
         let rest = "r.number IS NULL AND r.to_ms > $1 AND r.to_ms <= $2 \
                     GROUP BY c.id, p.id, r.product \
                     ORDER BY c.name, c.id, p.item, COALESCE(r.product, '')";
-        let rest =
-            &(selection.ticket_id.map(|id| format!("t.id = {id} AND ")).unwrap_or_default() + rest);
         let rows = self.report_rows(selection, &select, rest, json!(selection.period)).await?;
         let columns = "customer customer_reference item product leases peak_seats seat_seconds \
                        overdraft_seconds emergency_seconds units";
@@ -325,8 +323,9 @@ impl Tx {
         let customer = selection
             .customer_id
             .map_or("TRUE".into(), |id| format!("c.id = {id} AND t.customer_id = {id}"));
+        let ticket = selection.ticket_id.map_or("TRUE".into(), |id| format!("t.id = {id}"));
         let sql = format!(
-            "{select} WHERE ({visible}) AND {customer} \
+            "{select} WHERE ({visible}) AND {customer} AND {ticket} \
              AND ($3 = '' OR LOWER(c.name) = LOWER($3) OR c.reference = $3) \
              AND ($4 = '' OR LOWER($4) IN (LOWER(p.item), LOWER(p.name))) \
              AND ($5 = '' OR t.id IN (SELECT ticket_id FROM revisions WHERE license LIKE $5)) \

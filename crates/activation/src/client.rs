@@ -166,6 +166,8 @@ impl Portal {
         for _ in 0..PAGES_MAX {
             let route = format!("sync?root={root}&after={after}");
             let page: OfferPage = self.call(self.post(&route).json(contact)).await?;
+            all.added.extend(page.added.into_iter().take(page.licenses.len()));
+            all.replaced.extend(page.replaced.into_iter().take(page.licenses.len()));
             all.licenses.extend(page.licenses);
             if let Some(boundaries) = page.boundaries_ms {
                 all.boundaries_ms.get_or_insert_default().extend(boundaries);

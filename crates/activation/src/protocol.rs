@@ -127,6 +127,12 @@ pub struct OfferPage {
     /// such a time. Present if the portal takes reports by license.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boundaries_ms: Option<Vec<WallTime>>,
+    /// The licenses that tickets have gained with another item, and that have no receipt yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub added: Vec<String>,
+    /// The licenses that are revoked only because their tickets have another item.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub replaced: Vec<String>,
 }
 
 /// What the portal has of one license.

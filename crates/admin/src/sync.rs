@@ -1,5 +1,6 @@
 //! Installs a portal's updates, and sends it receipts and reports.
 
+mod item_change;
 mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,6 +99,10 @@ struct Round<'a> {
     reported: BTreeSet<String>,
     /// The times at which usage reports must end.
     boundaries: BTreeSet<WallTime>,
+    /// The licenses that are revoked only because their tickets have another item.
+    replaced: &'a [String],
+    /// Why a license of such an item could not be installed.
+    not_added: Option<Failure>,
     /// Whether a receipt has told the portal something that may change its offers.
     has_informed: bool,
 }
@@ -166,7 +171,7 @@ async fn round(
     let contact = Contact { cluster: status.cluster_id, containers, request };
     let page = portal.sync_under(&contact, &root.fingerprint).await?;
     let offers: BTreeMap<_, _> = page.licenses.iter().map(|it| (&it.license, it)).collect();
-    let installed = validity::fetch(connection).await.map_err(unread)?;
+    let mut installed = validity::fetch(connection).await.map_err(unread)?;
     let mut signer = Signer::new(connection);
     signer.by_license = page.boundaries_ms.is_some();
     let mut round = Round {
@@ -180,13 +185,24 @@ async fn round(
         now: WallTime(status.wall_floor_ms.unwrap_or(0)),
         reported: BTreeSet::new(),
         boundaries: page.boundaries_ms.iter().flatten().copied().collect(),
+        replaced: &page.replaced,
+        not_added: None,
         has_informed: false,
     };
+    let missing = page.added.iter().filter(|id| installed.iter().all(|own| own.license != **id));
+    let missing: Vec<_> = missing.filter_map(|id| offers.get(id).copied()).collect();
+    if !missing.is_empty() {
+        round.add(&missing).await?;
+        installed = validity::fetch(connection).await.map_err(unread)?;
+    }
 
     // A license that the operator removed stays removed.
     let managed =
         installed.iter().filter_map(|own| Some(Task::new(own, offers.get(&own.license)?)));
     let mut tasks: Vec<Task<'_>> = managed.collect();
+    for task in &mut tasks {
+        task.is_new = missing.iter().any(|it| it.license == task.own.license);
+    }
     each(call, "Checking licenses", &mut tasks, async |task| round.install(task).await).await;
     round.await_updates(&mut tasks).await?;
     let roots = operator.list_license_roots().await.map_err(unread)?.roots;
@@ -215,11 +231,11 @@ async fn round(
         activation::record(&operator, portal, firm, true).await;
     }
 
-    let failure = tasks.iter().find_map(|task| {
-        let failure = task.failure.clone()?;
+    let failure = tasks.iter().find_map(|it| Some(it.failure.clone()?.during(&it.own.product)));
+    let failure = failure.or(round.not_added).map(|failure| {
         // The command line is not at fault, so a service must keep running.
         let exit = Some(failure.exit()).filter(|exit| *exit != Exit::Usage);
-        Some(failure.with_exit(exit.unwrap_or(Exit::Failed)).during(&task.own.product))
+        failure.with_exit(exit.unwrap_or(Exit::Failed))
     });
     let licenses = tasks.into_iter().map(|task| task.synced).collect();
     Ok((Outcome { licenses, unknown, failure }, round.has_informed))
@@ -261,16 +277,18 @@ async fn each<'a>(
 }
 
 impl Round<'_> {
+    fn verify(&self, offer: &Offer, file: &[u8]) -> Result<Terms, Failure> {
+        let terms = self.root.verify(self.portal, file)?;
+        if terms.license.to_string() != offer.license || terms.cluster.to_string() != self.cluster {
+            return Err(self.portal.invalid_reply("it sent another license"));
+        }
+        Ok(terms)
+    }
+
     /// Installs the offered revision if it is newer.
     async fn install(&self, task: &mut Task<'_>) -> Result<(), Failure> {
         let Some(File(file)) = &task.offer.package else { return Ok(()) };
-        let terms = self.root.verify(self.portal, file)?;
-        if terms.license.to_string() != task.own.license
-            || terms.cluster.to_string() != self.cluster
-        {
-            return Err(self.portal.invalid_reply("it sent another license"));
-        }
-        let terms = task.offered.insert(terms);
+        let terms = task.offered.insert(self.verify(task.offer, file)?);
         let newest = task.own.pending.or(task.own.current).unwrap_or_default();
         let differs = (newest.seats, newest.expiration_ms.map(WallTime))
             != (u64::from(terms.seats), terms.expiration);
@@ -281,6 +299,10 @@ impl Round<'_> {
         }
         let has_expired = terms.expiration.is_some_and(|end| end <= self.now);
         if terms.serial.0 > newest.serial && (terms.is_revocation() || !has_expired) {
+            if self.postpones(terms).await? {
+                task.synced.status = "pending";
+                return Ok(());
+            }
             let reply = self.connection.operator().install_license(file.clone()).await;
             reply.map_err(|error| self.connection.failed(&error))?;
             task.is_new = true;

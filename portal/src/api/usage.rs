@@ -18,6 +18,7 @@ use super::{BODY_BYTES_MAX, Caller};
 use crate::body::read_json;
 use crate::domain::{Actor, Scope};
 use crate::error::{Error, Problem, Result};
+use crate::issuing::TMR_IDS;
 use crate::portal::Portal;
 use crate::reports::{Filter, ROWS_MAX, Selection};
 
@@ -62,8 +63,9 @@ struct UsageFilter {
     /// Must be 0: signed reports are not split by feature.
     feature_code: Option<u32>,
     /// The third number of the license id.
-    #[serde(alias = "ticketId")]
     ticket_license_id: Option<u32>,
+    /// The ticket's id. A number of ten digits is read as `ticketLicenseId`.
+    ticket_id: Option<u32>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -250,7 +252,10 @@ fn select(asked: UsageFilter) -> Result<Selection> {
         item: asked.item_identification,
     };
     let mut selection = filter.check().map_err(|error| error.at("filter"))?;
-    let parts = [asked.firm_code, asked.product_code, asked.ticket_license_id];
+    let mut ticket = asked.ticket_id.filter(|id| *id > 0);
+    let license = asked.ticket_license_id.or(ticket.take_if(|id| TMR_IDS.contains(id)));
+    selection.ticket_id = ticket.map(i64::from);
+    let parts = [asked.firm_code, asked.product_code, license];
     let parts = parts.map(|part| part.filter(|it| *it > 0).map_or("%".into(), |it| it.to_string()));
     selection.license = Some(parts.join(":"));
     selection.user = asked.user_identification.unwrap_or_default().trim().to_lowercase();

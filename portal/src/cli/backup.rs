@@ -7,8 +7,9 @@ use common::failure::Failure;
 use common::files::Existing;
 use serde_json::{Value, json};
 
-use crate::db;
+use crate::db::{self, Tx};
 use crate::domain::Actor;
+use crate::error::Error;
 use crate::portal::{Portal, system_clock};
 
 #[derive(Args)]
@@ -23,7 +24,14 @@ pub(crate) struct Backup {
 #[derive(Args)]
 pub(crate) struct Restore {
     /// A file from `trine-portal backup`
-    file: PathBuf,
+    #[arg(required_unless_present = "in_place")]
+    file: Option<PathBuf>,
+    /// Complete a restore by the database's own tools or provider, instead of reading a file
+    #[arg(long, conflicts_with = "file")]
+    pub in_place: bool,
+    /// Suspend all API keys, and disable staff, resellers and users with rights
+    #[arg(long)]
+    suspend_access: bool,
 }
 
 impl Backup {
@@ -36,7 +44,9 @@ impl Backup {
             db::backup(dir, url, &self.file, Existing::forced(self.force), system_clock()).await?;
         // Opening an older database would upgrade it under the portal that is serving it.
         if contents.has_current_schema()
-            && let Err(failure) = record(dir, url, "portal.backup", json!(contents)).await
+            && let Err(failure) =
+                record(dir, url, async |tx| tx.audit("portal.backup", 0, json!(contents)).await)
+                    .await
         {
             tracing::warn!(%failure, "the backup is complete, but not in the audit log");
         }
@@ -58,28 +68,57 @@ impl Restore {
         dir: &Path,
         url: Option<&str>,
     ) -> Result<(String, Value), Failure> {
-        let contents = db::restore(dir, url, &self.file, system_clock()).await?;
-        let recorded = record(dir, url, "portal.restore", json!(contents)).await;
-        recorded.map_err(|failure| {
+        let contents = match &self.file {
+            Some(file) => db::restore(dir, url, file, system_clock()).await?,
+            None => db::restore_in_place(dir, url, system_clock()).await?,
+        };
+        let recorded = record(dir, url, async |tx| {
+            tx.audit("portal.restore", 0, json!(contents)).await?;
+            tx.restored_access(self.suspend_access).await
+        });
+        let access = recorded.await.map_err(|failure| {
             Failure::failed(format!("the backup was restored, but: {}", failure.message()))
-                .next("correct that, and run `trine-portal serve`")
+                .next("correct that, and repeat this command with --in-place instead of the file")
         })?;
+        let rows =
+            self.file.as_ref().map_or("the database".into(), |_| format!("{} rows", contents.rows));
+        let mut lines = vec![
+            format!("Restored {rows} as of {}.", contents.created_at),
+            "These keys and users may have been removed since:".to_owned(),
+        ];
+        let state = |suspended| if suspended { ", suspended" } else { "" };
+        for key in &access.keys {
+            lines.push(format!("  key {} of {}{}", key.name, key.user, state(key.suspended)));
+        }
+        for user in &access.users {
+            lines.push(format!("  {} {}{}", user.role, user.email, state(user.suspended)));
+        }
+        lines.push(String::from(if self.suspend_access {
+            "Get back in with `trine-portal admin EMAIL`, then enable users and reinstate keys."
+        } else {
+            "To suspend the keys and sellers, run `trine-portal restore --in-place --suspend-access`."
+        }));
         let text = format!(
-            "Restored {} rows as of {}.\n\
-             Stop the old portal for good, then run `trine-portal serve` with the firm key's \
+            "{}\nStop the old portal for good, then run `trine-portal serve` with the firm key's \
              passphrase of that time. If you have replaced the firm key since, import it again.",
-            contents.rows, contents.created_at,
+            lines.join("\n"),
         );
-        Ok((text, json!(contents)))
+        let mut outcome = json!(contents);
+        outcome["access"] = json!(access);
+        Ok((text, outcome))
     }
 }
 
-/// Updates the schema and writes the audit log.
-async fn record(dir: &Path, url: Option<&str>, action: &str, detail: Value) -> Result<(), Failure> {
+/// Updates the schema, and runs one transaction.
+async fn record<T>(
+    dir: &Path,
+    url: Option<&str>,
+    write: impl AsyncFnOnce(&mut Tx) -> Result<T, Error>,
+) -> Result<T, Failure> {
     let portal = Portal::open(dir, url).await?;
     let mut tx = portal.write(&Actor::system("command line")).await?;
-    tx.audit(action, 0, detail).await?;
+    let outcome = write(&mut tx).await?;
     tx.commit().await?;
     portal.db.close().await;
-    Ok(())
+    Ok(outcome)
 }

@@ -49,17 +49,9 @@ pub(crate) async fn backup(
     files::must_be_new("backup", path, existing)?;
     let mut connection = Source::new(dir, url)?.open().await?;
     connection.begin_bulk(Access::Read).await.map_err(failed)?;
-    if !connection.tables().await.map_err(failed)?.iter().any(|it| it == MIGRATIONS_TABLE) {
-        return Err(
-            Failure::usage("the database holds no portal").next("check --dir or --database")
-        );
-    }
-    let sql = format!("SELECT MAX(version) FROM {MIGRATIONS_TABLE}");
-    let schema: i64 =
-        connection.fetch(&sql, &[]).await.map_err(failed)?[0].try_get(0).map_err(failed)?;
+    let schema = schema_of(&mut connection).await?;
     let created_at = show_date(now);
-    let mut contents =
-        Contents { created_at: created_at.clone(), schema: schema as usize, rows: 0 };
+    let mut contents = Contents { created_at: created_at.clone(), schema, rows: 0 };
     let tables = tables_of(contents.schema).await?;
 
     let writing = |error| Failure::writing("backup", path, &error);
@@ -111,7 +103,7 @@ pub(crate) async fn restore(
     connection.begin_bulk(Access::Write).await.map_err(failed)?;
     if !connection.tables().await.map_err(failed)?.is_empty() {
         return Err(Failure::usage("the target database is not empty; nothing was changed")
-            .next("restore into a new --dir, or into a --database that was just created"));
+            .next("restore into a new --dir, or into a --database that was just created; if its own tools have restored it, run `trine-portal restore --in-place`"));
     }
     connection.apply(&MIGRATIONS[..reader.schema]).await.map_err(failed)?;
     let foreign_keys = connection.suspend_foreign_keys().await.map_err(failed)?;
@@ -121,12 +113,48 @@ pub(crate) async fn restore(
     }
     let rows = load(&mut reader, &tables, &mut connection).await?;
     connection.resume_foreign_keys(&foreign_keys).await.map_err(failed)?;
-    let age_ms = parse_date(&reader.created_at).map_or(0, |then| (now.0 - then.0).max(0));
+    let contents = Contents { created_at: reader.created_at, schema: reader.schema, rows };
+    skip_ids_and_commit(connection, &tables, contents, now).await
+}
+
+/// Completes a restore by the database's own tools. Its state is as of its last recorded change.
+pub(crate) async fn restore_in_place(
+    dir: &Path,
+    url: Option<&str>,
+    now: WallTime,
+) -> Result<Contents, Failure> {
+    let mut connection = Source::new(dir, url)?.open().await?;
+    connection.begin_bulk(Access::Write).await.map_err(failed)?;
+    let schema = schema_of(&mut connection).await?;
+    let sql = "SELECT COALESCE(MAX(created_at), $1) FROM audit_log";
+    let last = connection.fetch(sql, &[show_date(now).into()]).await.map_err(failed)?;
+    let contents = Contents { created_at: last[0].try_get(0).map_err(failed)?, schema, rows: 0 };
+    skip_ids_and_commit(connection, &tables_of(schema).await?, contents, now).await
+}
+
+async fn schema_of(connection: &mut Connection) -> Result<usize, Failure> {
+    if !connection.tables().await.map_err(failed)?.iter().any(|it| it == MIGRATIONS_TABLE) {
+        return Err(
+            Failure::usage("the database holds no portal").next("check --dir or --database")
+        );
+    }
+    let sql = format!("SELECT MAX(version) FROM {MIGRATIONS_TABLE}");
+    let rows = connection.fetch(&sql, &[]).await.map_err(failed)?;
+    Ok(rows[0].try_get::<i64, _>(0).map_err(failed)? as usize)
+}
+
+async fn skip_ids_and_commit(
+    mut connection: Connection,
+    tables: &[String],
+    contents: Contents,
+    now: WallTime,
+) -> Result<Contents, Failure> {
+    let age_ms = parse_date(&contents.created_at).map_or(0, |then| (now.0 - then.0).max(0));
     let skipped = IDS_SKIPPED.0 + IDS_SKIPPED.1 * (age_ms / 1_000);
-    connection.advance_sequences(&tables, skipped).await.map_err(failed)?;
+    connection.advance_sequences(tables, skipped).await.map_err(failed)?;
     connection.execute("COMMIT").await.map_err(failed)?;
     connection.close().await;
-    Ok(Contents { created_at: reader.created_at, schema: reader.schema, rows })
+    Ok(contents)
 }
 
 async fn load(reader: &mut Reader, tables: &[String], to: &mut Connection) -> Result<u64, Failure> {

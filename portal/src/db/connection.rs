@@ -17,6 +17,8 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection as _, Executor, SqlSafeStr};
 
+use super::postgres_url;
+
 /// Includes SQLite's wait for a lock.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,13 +60,7 @@ impl Source {
             let options = SqliteConnectOptions::new().statement_cache_capacity(500);
             return Ok(Self::Sqlite(options.filename(absolute).into()));
         };
-        if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
-            return Err(Failure::usage("--database must be postgres://USER@HOST/DATABASE")
-                .next("for SQLite, omit it and choose a directory with --dir"));
-        }
-        let options: PgConnectOptions = url.parse().map_err(|error| {
-            Failure::failed(format!("cannot open the database: {error}")).next("check --database")
-        })?;
+        let options = postgres_url::parse(url)?;
         // PgBouncer refuses extra_float_digits. Without a cache, each statement is also planned
         // for its values; a generic plan would scan all tickets for a rare status.
         let options = options.extra_float_digits(None::<i8>).statement_cache_capacity(0);
@@ -79,7 +75,7 @@ impl Source {
     pub(super) async fn open(&self) -> Result<Connection, Failure> {
         self.connect().await.map_err(|error| {
             Failure::failed(format!("cannot open the database: {error}"))
-                .next("check --dir, or --database and its server")
+                .next(postgres_url::remedy(&error))
         })
     }
 

@@ -84,6 +84,27 @@ impl Product {
         checks.finish()
     }
 
+    /// The defaults, with the quantity and custom fields of a ticket where this item allows them.
+    pub(crate) fn terms_after(&self, earlier: &Terms) -> Terms {
+        let mut terms = self.defaults.clone();
+        let mut fields = terms.fields.clone().unwrap_or_default();
+        fields.extend(earlier.fields.clone().unwrap_or_default());
+        for (term, value) in [
+            ("seats", json!(earlier.seats)),
+            ("machines", json!(earlier.machines)),
+            ("fields", json!(earlier.fields.as_ref().and(Some(fields)))),
+        ] {
+            if !value.is_null()
+                && self.may_vary(term)
+                && let Ok(kept) = terms.patched([(term.to_owned(), value)].into_iter().collect())
+                && kept.check_as_defaults().is_ok()
+            {
+                terms = kept;
+            }
+        }
+        terms
+    }
+
     /// Whether a seller has a choice about this term.
     pub(crate) fn may_vary(&self, term: &str) -> bool {
         self.unrestricted || self.allowed.contains_key(term)

@@ -11,6 +11,8 @@ use utoipa::ToSchema;
 
 pub(super) const DAY_MS: i64 = 86_400_000;
 const EPOCH: Date = date(1970, 1, 1);
+/// A shop's dates can differ from a subscription's by so many days.
+const EXTRA_DAYS_MAX: i64 = 14;
 
 /// A day in UTC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
@@ -58,6 +60,18 @@ impl Schedule {
             }
         };
         next.plus(-1)
+    }
+
+    /// The last day to which a payment can extend the last of the periods with these starts. The
+    /// extra days are counted from the regular dates, so those of several periods do not add up.
+    pub(super) fn latest_end(self, starts: &[Day], first: Day) -> Option<Day> {
+        let regular = starts.iter().copied().reduce(|previous, start| {
+            let due = self.end(previous, first).plus(1);
+            // A shortened period or another item sets new regular dates.
+            let near = due.plus(-EXTRA_DAYS_MAX)..=due.plus(2 * EXTRA_DAYS_MAX);
+            if near.contains(&start) { due } else { start }
+        })?;
+        Some(self.end(regular, first).plus(EXTRA_DAYS_MAX).max(self.end(*starts.last()?, first)))
     }
 
     /// The first day of a period of full length that ends on `end`.
@@ -172,6 +186,21 @@ mod tests {
         assert_eq!(renewal("2027-01-01"), day("2027-12-02"));
         assert_eq!(renewal("2027-12-20"), day("2027-12-21"));
         assert_eq!(renewal("2027-12-31"), day("2027-12-31"));
+    }
+
+    #[test]
+    fn the_extra_days_of_several_periods_do_not_add_up() {
+        let schedule = Schedule { years: None, start_month: None, notice_days: 7 };
+        for (starts, end) in [
+            (&["2027-01-01"][..], "2027-02-14"),
+            (&["2027-01-01", "2027-02-12"], "2027-03-14"),
+            (&["2027-01-01", "2027-02-15", "2027-03-15"], "2027-04-14"),
+            (&["2027-01-01", "2027-01-06"], "2027-02-19"),
+            (&["2026-01-01", "2027-01-01"], "2027-02-14"),
+        ] {
+            let starts = Vec::from_iter(starts.iter().map(|it| day(it)));
+            assert_eq!(schedule.latest_end(&starts, starts[0]), Some(day(end)), "{starts:?}");
+        }
     }
 
     #[test]

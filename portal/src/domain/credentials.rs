@@ -68,6 +68,11 @@ impl Portal {
         let mut tx = self.write(&actor).await?;
         // Another request may have used the link meanwhile.
         tx.invited(token).await?;
+        let sql = "SELECT invitation_recovers_flag FROM users WHERE id = $1";
+        if actor.user.has_second_factor && tx.number(sql, json!([actor.user.id])).await? == Some(1)
+        {
+            tx.clear_second_factor(actor.user.id).await?;
+        }
         tx.commit_password(hash, removes_devices).await
     }
 
@@ -197,13 +202,16 @@ impl Tx {
 
     pub(super) async fn password_link(&mut self, user: i64, hours: i64) -> Result<Invitation> {
         let (token, expires_at) = (secret::random(), self.after(hours * HOUR));
-        let fields =
-            json!({"invitation_hash": secret::hash(&token), "invitation_expires_at": expires_at});
+        let fields = json!({
+            "invitation_hash": secret::hash(&token), "invitation_expires_at": expires_at,
+            "invitation_recovers": false,
+        });
         self.update("users", user, fields).await?;
         Ok(Invitation { path: format!("/invite?token={token}"), secret: token, expires_at })
     }
 
-    /// Invites an administrator, who is created or enabled if necessary, and loses any second factor.
+    /// Invites an administrator, who is created or enabled if necessary. Using the link removes any
+    /// second factor.
     pub(crate) async fn recover_admin(&mut self, email: &str) -> Result<Invitation> {
         let user = match self.seller_with(email).await? {
             Some(user) => self.managed_user(user.id).await?,
@@ -217,8 +225,9 @@ impl Tx {
         if user.disabled {
             self.save("user", Some(user.id), json!({"disabled": false})).await?;
         }
-        self.remove_second_factor(user.id).await?;
-        self.invite(user.id).await
+        let invitation = self.invite(user.id).await?;
+        self.update("users", user.id, json!({"invitation_recovers": true})).await?;
+        Ok(invitation)
     }
 
     pub(super) async fn enabled_actor(&mut self, user: i64) -> Result<Actor> {

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::{Filter, LineKind, List, NameInput, Named, Refill, Select, Ticket, permit};
+use super::{
+    Filter, LineKind, List, NameInput, Named, Refill, Select, Ticket, is_public_trial, permit,
+};
 use crate::db::Tx;
 use crate::error::{Checks, Result};
 
@@ -85,7 +87,12 @@ impl Tx {
     }
 
     fn filter_customers(&self, filter: &Filter) -> Select {
+        let has_only_trials = format!(
+            "COALESCE((SELECT MIN({}) FROM tickets k WHERE k.customer_id = t.id), 0) = ?",
+            is_public_trial("k")
+        );
         self.select_customers()
+            .and(&has_only_trials, filter.without_trials.then_some(0))
             .and("t.reseller_id = ?", filter.reseller_id)
             .and("t.reference = ?", &filter.reference)
     }

@@ -237,14 +237,16 @@ impl Tx {
         self.end_devices("t.user_id = $1", json!([user])).await
     }
 
-    /// Ends the access that a hosted ticket's code gave, when the ticket gets another owner.
+    /// Ends the access that a ticket's code gave, when the ticket gets another owner.
     pub(super) async fn reassign_devices(
         &mut self,
         ticket: &Ticket,
         to: &Assignment,
     ) -> Result<()> {
         let before = (ticket.user_id, ticket.group_id);
-        if ticket.terms.hosted.is_none() || before == (to.user_id, to.group_id) {
+        // With the code, a person could take the place of the successor's machine.
+        let is_personal = ticket.terms.is_node_locked() && ticket.user_id.is_some();
+        if !(ticket.terms.hosted.is_some() || is_personal) || before == (to.user_id, to.group_id) {
             return Ok(());
         }
         // The previous owners and users know the code.

@@ -20,8 +20,23 @@ struct Erasure {
 }
 
 impl Tx {
+    /// The user's node-locked tickets get new codes, because a code can replace a machine.
     pub(crate) async fn erase_user(&mut self, id: i64) -> Result<User> {
         self.require_right_to_erase()?;
+        let customer = self.user(id).await?.customer_id.unwrap_or(0);
+        let sql = "SELECT id FROM tickets WHERE customer_id = $1 AND status <> 'revoked' \
+                   AND (user_id = $2 OR group_id IN (SELECT group_id FROM members WHERE user_id = $2))";
+        let known: Vec<i64> = self.column(sql, json!([customer, id])).await?;
+        let erased = self.erase_person(id).await?;
+        for ticket in known {
+            if self.ticket(ticket).await?.terms.is_node_locked() {
+                self.replace_code(ticket).await?;
+            }
+        }
+        Ok(erased)
+    }
+
+    async fn erase_person(&mut self, id: i64) -> Result<User> {
         let user = self.user(id).await?;
         if id == self.actor.user.id {
             return Err(Error::Conflict("Another administrator must erase you.".into()));
@@ -63,7 +78,7 @@ impl Tx {
         let erasure = Erasure { names, pseudonym: format!("{ERASED_CUSTOMER}{id}") };
         self.update("customers", id, json!({"name": erasure.pseudonym, "metadata": {}})).await?;
         for user in self.column(&format!("SELECT id FROM users WHERE {own}"), json!([])).await? {
-            self.erase_user(user).await?;
+            self.erase_person(user).await?;
         }
         self.end_devices("t.customer_id = $1", json!([id])).await?;
         self.erase_records(&erasure, &subject, &own).await?;

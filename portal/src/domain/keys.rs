@@ -12,7 +12,7 @@ use crate::error::{Checks, Error, Result};
 use crate::portal::Portal;
 
 const IDEMPOTENCY_DAYS: i64 = 30;
-const SELECT: &str =
+pub(super) const SELECT: &str =
     "SELECT t.*, u.email AS \"user\" FROM api_keys t JOIN users u ON u.id = t.user_id";
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -23,6 +23,8 @@ pub(crate) struct Key {
     pub user: String,
     pub scopes: Vec<Scope>,
     pub created_at: String,
+    /// A restore has suspended it. An administrator reinstates it on its page.
+    pub suspended: bool,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -48,6 +50,10 @@ impl Portal {
         let key: Key = tx.first(&sql, json!([secret::hash(key)])).await?.ok_or_else(|| {
             Error::Unauthorized("Send a valid API key as `Authorization: Bearer KEY`.".into())
         })?;
+        if key.suspended {
+            let why = "This key was suspended in a restore. An administrator can reinstate it under API keys.";
+            return Err(Error::Unauthorized(why.into()));
+        }
         let name = format!("{} (key {})", key.user, key.name);
         Ok(Actor { name, scopes: key.scopes, is_key: true, ..tx.enabled_actor(key.user_id).await? })
     }
@@ -84,6 +90,12 @@ impl Tx {
     pub(crate) async fn expire_idempotency_keys(&mut self) -> Result<()> {
         let oldest = self.today().plus(-IDEMPOTENCY_DAYS);
         self.execute("DELETE FROM idempotency_keys WHERE created_on < $1", json!([oldest])).await
+    }
+
+    pub(crate) async fn reinstate_key(&mut self, id: i64) -> Result<()> {
+        let key = self.key(id).await?;
+        self.update("api_keys", id, json!({"suspended": false})).await?;
+        self.audit("key.reinstate", id, json!({"name": key.name})).await
     }
 
     pub(crate) async fn delete_key(&mut self, id: i64) -> Result<()> {

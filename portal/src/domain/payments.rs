@@ -8,8 +8,6 @@ use super::{Booking, Day, LineKind, Period, Right, Status, Ticket, permit};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 
-/// So many paid days after a period belong to it. A shop's dates can differ a little from ours.
-const EXTRA_DAYS_MAX: i64 = 14;
 const DAYS_AHEAD_MAX: i64 = 3_660;
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -128,16 +126,14 @@ impl Tx {
     ) -> Result<()> {
         while let Some(schedule) = ticket.terms.schedule().filter(|_| ticket.ends_on < Some(day)) {
             let start = ticket.ends_on.map(|end| end.plus(1)).filter(|it| *it > ticket.starts_on);
-            let whole = |start| schedule.end(start, ticket.starts_on);
-            let sql = "SELECT starts_on FROM periods WHERE ticket_id = $1 ORDER BY id DESC LIMIT 1";
-            let last = self.column::<Day>(sql, json!([ticket.id])).await?.pop();
-            if may_stretch
-                && start.and(last).is_some_and(|last| day <= whole(last).plus(EXTRA_DAYS_MAX))
+            let sql = "SELECT starts_on FROM periods WHERE ticket_id = $1 AND starts_on >= $2 ORDER BY id";
+            let starts = self.column::<Day>(sql, json!([ticket.id, ticket.starts_on])).await?;
+            if may_stretch && Some(day) <= start.and(schedule.latest_end(&starts, ticket.starts_on))
             {
                 return self.end_last_period(ticket, day).await;
             }
             let start = start.unwrap_or(ticket.starts_on);
-            let end = whole(start).min(day);
+            let end = schedule.end(start, ticket.starts_on).min(day);
             let period = self.add_period(ticket, schedule, start, Some(self.today())).await?;
             self.update("periods", period, json!({"payment": payment})).await?;
             self.end_last_period(ticket, end).await?;

@@ -27,6 +27,9 @@ pub(crate) struct Filter {
     pub group_id: Option<i64>,
     pub cluster_id: Option<i64>,
     pub status: Option<Status>,
+    /// Leaves out public trials, and the customers who have nothing else.
+    #[serde(skip)]
+    pub without_trials: bool,
 }
 
 impl Filter {

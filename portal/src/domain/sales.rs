@@ -105,7 +105,7 @@ impl Booking {
 
 impl Terms {
     /// How much these terms sell, and of what.
-    fn quantity(&self) -> (i64, &'static str) {
+    pub(crate) fn quantity(&self) -> (i64, &'static str) {
         match self.seats {
             _ if self.is_node_locked() && self.places.is_none() => {
                 (self.machines().into(), "machines")

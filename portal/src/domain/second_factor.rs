@@ -168,7 +168,7 @@ impl Tx {
         }
     }
 
-    async fn clear_second_factor(&mut self, id: i64) -> Result<()> {
+    pub(super) async fn clear_second_factor(&mut self, id: i64) -> Result<()> {
         let fields = json!({"totp_secret": null, "recovery_codes": [], "challenge_hash": null});
         self.update("users", id, fields).await?;
         self.audit("user.remove_second_factor", id, json!({})).await

@@ -11,7 +11,10 @@ use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 use vendor::directory::Sold;
 
-use super::{Booking, Borrowed, Day, Filter, Included, LineKind, List, Refill, Select, Terms};
+use super::{
+    Booking, Borrowed, Day, Filter, Included, LineKind, List, Refill, Select, Terms,
+    is_public_trial, normal_email,
+};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 
@@ -206,8 +209,8 @@ impl Tx {
         format!("t.reference = ? AND {}", self.actor.visible_customers("t.ordered_by"))
     }
 
-    /// Tickets with this code, or else this reference, or else this in their customer's name, or
-    /// else in a private field.
+    /// Tickets with this code, or else this reference, or else of this address's customers, or else
+    /// with this in their customer's name or in a private field.
     async fn search_tickets(&mut self, text: Option<&str>) -> Result<Select> {
         let select = self.select_tickets();
         let Some(text) = text else { return Ok(select) };
@@ -220,12 +223,19 @@ impl Tx {
         if self.number(&sql, json!([text])).await?.is_some() {
             return Ok(select.and(&self.has_order(), text));
         }
+        let sql = format!(
+            "SELECT id FROM customers WHERE id IN (SELECT customer_id FROM users WHERE email = $1) AND {}",
+            self.actor.visible_customers("id")
+        );
+        let mut buyers: Vec<i64> = self.column(&sql, json!([normal_email(text)])).await?;
+        buyers.retain(|_| self.actor.is_manager());
         let few = Filter { q: Some(text.into()), limit: Some(20), ..Filter::default() };
         let customers = self.customers_by_name(&few).await?;
-        Ok(if customers.items.is_empty() && self.actor.is_vendor() {
+        buyers.extend(customers.items.iter().map(|it| it.id));
+        Ok(if buyers.is_empty() && self.actor.is_vendor() {
             select.search_metadata(text)
         } else if customers.next.is_none() {
-            select.among("t.customer_id", customers.items.iter().map(|it| it.id))
+            select.among("t.customer_id", buyers.into_iter())
         } else {
             // With many customers, reading the newest tickets beats sorting all of theirs.
             let name = "(SELECT c.name || ' ' || COALESCE(c.reference, '') FROM customers c \
@@ -251,6 +261,7 @@ impl Tx {
             .and("t.group_id = ?", filter.group_id)
             .and(&self.has_order(), &filter.reference)
             .and(status, filter.status)
+            .and(&format!("{} = ?", is_public_trial("t")), filter.without_trials.then_some(0))
             .page(self, filter)
             .await
     }

@@ -22,6 +22,14 @@ use crate::error::{Checks, Error, Result};
 const BOUGHT: &str =
     r#"CASE WHEN t.terms_json LIKE '%"trial_days":%' THEN t.bought_id ELSE t.id END"#;
 
+/// An SQL expression: 1 for a public trial that has not become a full license, or else 0.
+pub(super) fn is_public_trial(ticket: &str) -> String {
+    format!(
+        "CASE WHEN {ticket}.public_trial_flag = 1 \
+         AND json({ticket}.terms_json) ->> 'trial_days' IS NOT NULL THEN 1 ELSE 0 END"
+    )
+}
+
 #[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Trial {
     /// Its ticket.

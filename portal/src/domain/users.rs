@@ -64,7 +64,7 @@ impl User {
         [&self.may_create[..], &self.may_cancel, &self.may_revoke].concat()
     }
 
-    fn is_privileged(&self) -> bool {
+    pub(super) fn is_privileged(&self) -> bool {
         self.customer_id.is_none() || !self.product_groups().is_empty()
     }
 }

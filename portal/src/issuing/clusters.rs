@@ -123,7 +123,11 @@ impl Tx {
             let reported = reported.map_or((0, 0), |it| (it.units, it.devices.max(0) as u64));
             let recorded = self.activation(earlier.activation_id).await?.spent;
             units += reported.0.max(recorded.units.unwrap_or(0));
-            devices += reported.1.max(recorded.devices.unwrap_or(0));
+            // Stations go on issuing what they have drawn.
+            let sql =
+                "SELECT held FROM reports WHERE series = $1 ORDER BY to_ms DESC, id DESC LIMIT 1";
+            let held = self.number(sql, json!([production])).await?.unwrap_or(0);
+            devices += reported.1.saturating_add_signed(held).max(recorded.devices.unwrap_or(0));
             emergencies += recorded.emergencies.unwrap_or(0);
         }
         Ok(Refill { units: Some(units), devices: Some(devices), emergencies: Some(emergencies) })

@@ -37,10 +37,7 @@ impl Tx {
         } else if ticket.terms.units.is_some() {
             self.spent_except(ticket, 0).await?.units
         } else {
-            let sql = "SELECT held FROM reports WHERE ticket_id = $1 AND number IS NOT NULL \
-                       ORDER BY to_ms DESC LIMIT 1";
-            let held = self.number(sql, json!([ticket.id])).await?.unwrap_or(0);
-            self.spent_except(ticket, 0).await?.devices.map(|it| it.saturating_add_signed(held))
+            self.spent_except(ticket, 0).await?.devices
         };
         let Some(used) = used else { return Ok(false) };
         let elsewhere = self.units_in_other_places(ticket).await?;

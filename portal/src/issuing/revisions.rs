@@ -22,7 +22,7 @@ use crate::table::Table;
 
 /// The TMR ids of tickets. They have ten digits and fit a signed 32-bit integer. Release 0.1.1
 /// and `trine vendor issue` use lower ones.
-const TMR_IDS: Range<u32> = 1_000_000_000..2_000_000_000;
+pub(crate) const TMR_IDS: Range<u32> = 1_000_000_000..2_000_000_000;
 
 #[derive(Deserialize)]
 pub(super) struct Revision {

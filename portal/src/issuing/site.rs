@@ -1,7 +1,7 @@
 //! The routes that `trine license` and `trine local` call. They need no login: a ticket's
 //! code, a cluster's identifiers or a signature authorizes each, except a public trial.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use axum::body::Body;
 use axum::extract::{Query, State};
@@ -218,9 +218,11 @@ async fn sync(
     // Usage covers a product, even if its tickets on this cluster have different customers.
     let mut products = BTreeMap::<String, (Option<WallTime>, WallTime)>::new();
     let (mut heard_from, mut boundaries) = (Vec::new(), BTreeSet::new());
-    for holding in holdings {
+    let mut holdings = VecDeque::from(holdings);
+    while let Some(holding) = holdings.pop_front() {
         let mut tx = portal.write(&site).await?;
         let Some(offer) = tx.offer(&holding, &caller).await? else { continue };
+        holdings.extend(tx.follow_item(&holding, root_key, &mut page).await?);
         let (until, first) =
             products.entry(holding.product.clone()).or_insert((None, offer.usage_from_ms));
         *until = tx.usage_reported(&holding).await?.max(*until);

@@ -22,8 +22,13 @@ pub(super) fn settings_tabs(visit: &Visit) -> Vec<(String, String, bool)> {
 
 pub(super) async fn keys(visit: Visit) -> Reply {
     let keys = visit.begin().await?.keys(&visit.filter).await?;
-    let columns =
-        &[("Name", "name"), ("Acts as", "user"), ("Scopes", "scopes"), ("Created", "created_at")];
+    let columns = &[
+        ("Name", "name"),
+        ("Acts as", "user"),
+        ("Scopes", "scopes"),
+        ("Created", "created_at"),
+        ("Suspended", "suspended"),
+    ];
     let table = Table::new(&visit, keys, columns, "/keys/{id}/delete");
     let mut view = View::list(&visit, "API keys", table);
     view.tabs = settings_tabs(&visit);
@@ -60,10 +65,24 @@ pub(super) async fn create_key(visit: Visit) -> Reply {
 
 pub(super) async fn delete_key(visit: Visit) -> Reply {
     let (mut tx, id) = (visit.begin().await?, visit.id()?);
-    let title = format!("Delete the key {}?", tx.key(id).await?.name);
-    Editor::new(&visit, &title, "/keys").confirm("Delete", "It stops working at once.")?;
+    let key = tx.key(id).await?;
+    let mut editor = Editor::new(&visit, &format!("Delete the key {}?", key.name), "/keys");
+    editor
+        .links
+        .extend(key.suspended.then(|| ("Reinstate instead", format!("/keys/{id}/reinstate"))));
+    editor.confirm("Delete", "It stops working at once.")?;
     tx.delete_key(id).await?;
     visit.commit(tx, "/keys", "Deleted the key.").await
+}
+
+pub(super) async fn reinstate_key(visit: Visit) -> Reply {
+    let (mut tx, id) = (visit.begin().await?, visit.id()?);
+    let title = format!("Reinstate the key {}?", tx.key(id).await?.name);
+    let effect =
+        "It works again while its user is enabled. Check that it was not deleted after the backup.";
+    Editor::new(&visit, &title, "/keys").ask("Reinstate", effect)?;
+    tx.reinstate_key(id).await?;
+    visit.commit(tx, "/keys", "Reinstated the key.").await
 }
 
 pub(super) async fn audit_log(visit: Visit) -> Reply {

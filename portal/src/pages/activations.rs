@@ -148,7 +148,7 @@ fn used(ticket: &Ticket) -> Vec<Field> {
     };
     let fields = [
         ticket.terms.units.map(|_| field("used.units", "Units used")),
-        ticket.terms.devices.map(|_| field("used.devices", "Devices used")),
+        ticket.terms.devices.map(|_| field("used.devices", "Devices issued or drawn")),
         ticket.terms.emergencies.map(|_| field("used.emergencies", "Emergency starts used")),
     ];
     fields.into_iter().flatten().collect()

@@ -19,20 +19,13 @@ pub(super) async fn item(visit: Visit) -> Reply {
     };
     let product = tx.product(product).await?;
     editor.button = "Change item";
-    editor.explanation = format!("The ticket becomes {}, with that item's terms.", product.item);
-    editor.initial = json!({"terms": product.defaults});
+    editor.explanation = format!("The ticket becomes {}.", product.item);
+    editor.initial = json!({"terms": product.terms_after(&ticket.terms)});
     editor.fixed = json!({"product_id": product.id});
     terms::add(&mut editor, &product, &[]);
     let input = editor.input()?;
-    let changed = editor.check(tx.change_item(ticket.id, input).await)?;
-    let had =
-        |code| ticket.includes.iter().any(|it| it.code == code) || ticket.product_code == code;
-    let gains = !had(changed.product_code) || changed.includes.iter().any(|it| !had(it.code));
-    let notice = match gains && ticket.site.is_some() {
-        true => "Saved. To install the new products, activate the ticket again on its cluster.",
-        false => UPDATED,
-    };
-    visit.commit(tx, &path(&ticket), notice).await
+    editor.check(tx.change_item(ticket.id, input).await)?;
+    visit.commit(tx, &path(&ticket), UPDATED).await
 }
 
 /// Asks for the customer, then for confirmation.
@@ -40,7 +33,7 @@ pub(super) async fn customer(visit: Visit) -> Reply {
     let (mut tx, ticket, mut editor) = open(&visit, "Transfer").await?;
     visit.actor.require_right(Right::Create, ticket.product_group_id)?;
     let Some(customer) = visit.filter.customer_id else {
-        let list = tx.customers(&visit.filter).await?;
+        let list = tx.customers(&visit.sales_filter()).await?;
         let table = Table::new(&visit, list, customers::COLUMNS, "?customer_id={id}");
         return View::list(&visit, &format!("Choose a new customer for {}", ticket.item), table)
             .reply();

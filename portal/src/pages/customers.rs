@@ -12,7 +12,7 @@ pub(super) const COLUMNS: Labels =
     &[("Name", "name"), ("Customer number", "reference"), ("Reseller", "reseller")];
 
 pub(super) async fn list(visit: Visit) -> Reply {
-    let customers = visit.begin().await?.customers(&visit.filter).await?;
+    let customers = visit.begin().await?.customers(&visit.sales_filter()).await?;
     View::list(&visit, "Customers", Table::new(&visit, customers, COLUMNS, "/customers/{id}"))
         .action(visit.actor.is_seller(), "Hosted accounts", "/accounts")
         .action(visit.actor.is_admin(), "Resellers", "/resellers")

@@ -16,7 +16,7 @@ pub(super) const UPDATED: &str = "Saved. The site receives the change at its nex
 pub(super) async fn create(visit: Visit) -> Reply {
     let mut tx = visit.begin().await?;
     let Some(customer) = visit.filter.customer_id.or(visit.actor.user.customer_id) else {
-        let customers = tx.customers(&visit.filter).await?;
+        let customers = tx.customers(&visit.sales_filter()).await?;
         let table = Table::new(&visit, customers, customers::COLUMNS, "?customer_id={id}");
         let view = View::list(&visit, "Choose a customer", table);
         return view.action(true, "New customer", "/customers/new").reply();
@@ -85,7 +85,18 @@ pub(super) async fn change_terms(visit: Visit) -> Reply {
         fixed.extend(["subscription", "notice_days", "fiscal_start_month", "years", "expiration"]);
     }
     editor.fixed = json!({"terms": {}});
-    terms::add(&mut editor, &tx.product(ticket.product_id).await?, &fixed);
+    let product = tx.product(ticket.product_id).await?;
+    if terms::TERMS.iter().all(|it| !product.may_vary(it.0) || fixed.contains(&it.0)) {
+        let title = format!("The terms of {} for {} are fixed", ticket.item, ticket.customer);
+        let mut view = View::new(&visit, &title);
+        view.notes.push("Change the ticket's item, or have an administrator give this item a rule for the term.".into());
+        return view
+            .action(true, "Back", &path(&ticket))
+            .action(visit.actor.is_admin(), "Edit the item", &format!("/products/{}", product.id))
+            .action(true, "Change item", &format!("{}/item", path(&ticket)))
+            .reply();
+    }
+    terms::add(&mut editor, &product, &fixed);
     let input = editor.input()?;
     editor.check(tx.change_terms(ticket.id, input).await)?;
     visit.commit(tx, &path(&ticket), UPDATED).await
@@ -96,7 +107,10 @@ pub(super) async fn refill(visit: Visit) -> Reply {
     let fields = [
         ticket.terms.devices.map(|_| Field::new(Kind::Number, "devices", "Devices to add")),
         ticket.terms.units.map(|_| Field::new(Kind::Number, "units", "Units to add")),
-        (!ticket.terms.is_node_locked() && ticket.terms.hosted.is_none())
+        ticket
+            .terms
+            .hosted
+            .is_none()
             .then(|| Field::new(Kind::Number, "emergencies", "Emergency starts to add")),
     ];
     editor.add("", fields.into_iter().flatten().collect());

@@ -9,9 +9,11 @@ use super::view::{Labels, Table, View, facts};
 use super::visit::{Reply, Visit};
 use crate::domain::{ActivationState, Actor, Delivery, Filter, List, Right, Status, Ticket};
 
-/// The list shows the first seven.
+/// The list shows the first nine.
 const FACTS: Labels = &[
     ("Item", "item"),
+    ("Number", "number"),
+    ("Quantity", "amount_sold"),
     ("Customer", "customer"),
     ("Order", "reference"),
     ("Status", "status"),
@@ -39,11 +41,17 @@ pub(super) fn may_sell(actor: &Actor) -> bool {
 
 pub(super) fn table(visit: &Visit, tickets: List<Ticket>) -> Table {
     let rows = List { items: tickets.items.iter().map(with_end).collect(), next: tickets.next };
-    Table::new(visit, rows, &FACTS[..7], "/tickets/{id}")
+    Table::new(visit, rows, &FACTS[..9], "/tickets/{id}")
 }
 
 fn with_end(ticket: &Ticket) -> Value {
     let mut row = json!(ticket);
+    row["number"] = ticket.id.to_string().into();
+    let devices = ticket.terms.devices.map(|total| (total as i64, "devices"));
+    row["amount_sold"] = match devices.unwrap_or(ticket.terms.quantity()) {
+        (1, unit) => format!("1 {}", unit.trim_end_matches('s')).into(),
+        (count, unit) => format!("{count} {unit}").into(),
+    };
     if ticket.status != Status::Revoked
         && let Ok((sold, model)) = ticket.sold()
     {
@@ -54,7 +62,7 @@ fn with_end(ticket: &Ticket) -> Value {
 
 pub(super) async fn list(visit: Visit) -> Reply {
     let mut tx = visit.begin().await?;
-    let tickets = tx.tickets(&visit.filter).await?;
+    let tickets = tx.tickets(&visit.sales_filter()).await?;
     let mut view = View::list(&visit, "Tickets", table(&visit, tickets));
     if tx.has_yet_to_sign_in().await? {
         let steps = "To use your license, sign in from the application or run the command below. \
@@ -64,7 +72,7 @@ pub(super) async fn list(visit: Visit) -> Reply {
         view.copies.push(("On your computer", command));
         view = view.action(true, "Sign in a device", "/device");
     }
-    view.search = "Ticket, order or customer";
+    view.search = "Ticket, order, customer or email";
     view.tabs.push(("all".into(), visit.with("status", ""), visit.filter.status.is_none()));
     for status in Status::ALL {
         let path = visit.with("status", &status.to_string());

@@ -96,6 +96,13 @@ pub(super) fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T> {
 }
 
 impl Visit {
+    /// The filter for tickets or customers. The vendor has a separate list of public trials.
+    pub(super) fn sales_filter(&self) -> Filter {
+        let is_default = self.filter.search_text().is_none()
+            && self.filter.customer_id.or(self.filter.product_id).is_none();
+        Filter { without_trials: is_default && self.actor.is_vendor(), ..self.filter.clone() }
+    }
+
     pub(super) fn id(&self) -> Result<i64> {
         self.id.ok_or(Error::NotFound("page"))
     }

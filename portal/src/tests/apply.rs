@@ -238,7 +238,8 @@ impl World {
             }
             NewCode(_) => ("POST /code", none),
             Assign(_, holder) => {
-                (sale.is_hosted() && std::mem::replace(&mut sale.holder, holder) != holder)
+                ((sale.is_hosted() || sale.kind == Kind::Machine)
+                    && std::mem::replace(&mut sale.holder, holder) != holder)
                     .then_some(())?;
                 let body = match holder {
                     Holder::Nobody => none,
@@ -269,7 +270,10 @@ impl World {
             sale.terms.trial_days = days;
         }
         self.was_transferred |= matches!(step, Transfer(_));
-        if matches!(step, Transfer(_) | NewCode(_) | Assign(..)) {
+        let was_personal = matches!(self.model.sales[index].holder, Holder::Person(_));
+        if matches!(step, Transfer(_) | NewCode(_))
+            || (matches!(step, Assign(..)) && (sale.is_hosted() || was_personal))
+        {
             self.model.end_code(index);
         }
         self.model.sales[index] = sale;
@@ -449,7 +453,23 @@ impl World {
         let id = self.user_ids.remove(&(customer, person))?;
         self.vendor().must(&format!("POST users/{id}/erase"), json!({})).await;
         self.model.users.remove(&(customer, person));
-        self.model.members.remove(&(customer, person));
+        let was_member = self.model.members.remove(&(customer, person));
+        for (index, sale) in self.model.sales.clone().into_iter().enumerate() {
+            let knew_code = sale.holder == Holder::Person(person)
+                || (was_member && sale.holder == Holder::Group);
+            if sale.customer == customer && sale.kind == Kind::Machine && knew_code && !sale.is_lost
+            {
+                let known = &self.tickets[index];
+                let now =
+                    self.vendor().must(&format!("GET tickets/{}", known["id"]), json!({})).await;
+                promise!(
+                    P4,
+                    sale.is_revoked || now["code"] != known["code"],
+                    "an erased person's code works"
+                );
+                self.model.end_code(index);
+            }
+        }
         self.model.devices.retain(|it| (it.customer, it.person) != (customer, Some(person)));
         for sale in &mut self.model.sales {
             // The ticket stays with the erased user. A later invitation makes a new one.

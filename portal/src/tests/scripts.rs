@@ -50,6 +50,9 @@ const SCRIPTS: &[(&str, &[Step])] = &[
     ("a new code ends the access by the old one", &[
         ANA, sell(Team), Activate(0, 0), RemoveUser(0, 0), NewCode(0),
     ]),
+    ("an erased person does not keep the code of a machine's ticket", &[
+        ANA, sell(Machine), Assign(0, Holder::Person(0)), Activate(0, 0), Erase(0, 0), Replace(0, 1),
+    ]),
     ("a new root interrupts nobody", &[
         sell(Team), sell(Server), sell(Machine), Activate(0, 0), Activate(1, 0), Activate(2, 1),
         ReplaceRoot, Seats(0, 3), Suspend(1), Sell(Team, Forever, 1, [Plain; 2]), Activate(3, 2),

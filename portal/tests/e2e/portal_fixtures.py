@@ -36,8 +36,8 @@ def psql(url, sql):
 
 
 @contextmanager
-def postgres_server():
-    """Runs PostgreSQL on a Unix socket, and yields a function that creates a database."""
+def postgres_server(port=None):
+    """Runs PostgreSQL on a Unix socket and any `port`. Yields a function that adds a database."""
     initdb = shutil.which("initdb") or max(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
     tools = Path(initdb).resolve().parent
     with tempfile.TemporaryDirectory(prefix="trine-pg-") as home:
@@ -47,7 +47,7 @@ def postgres_server():
             shutil.chown(home, "nobody")
         flags = ["-U", "portal", "-A", "trust", "--locale", "C.UTF-8", "--no-sync"]
         subprocess.run([initdb, *flags, "data"], check=True, **options)
-        url = f"postgres:///{{}}?user=portal&host={home}".format
+        url = f"postgres:///{{}}?user=portal&host={home}{f'&port={port}' if port else ''}".format
 
         def create():
             name = unique("portal")
@@ -55,6 +55,7 @@ def postgres_server():
             return url(name)
 
         command = [tools / "postgres", "-D", "data", "-k", home, "-h", ""]
+        command += ["-h", "127.0.0.1", "-p", str(port)] if port else []
         with subprocess.Popen([*command, "--log_min_messages=fatal"], **options) as server:
             try:
                 ready = [tools / "pg_isready", "-qd", url("postgres")]

@@ -340,3 +340,18 @@ def test_a_reinstalled_laptop_is_known_by_its_permanent_wifi_address(api, laptop
     connect("da:66:77:88:99:aa")
     user.run(*activate(api, ticket))
     assert len(machines(api, ticket)) == 1
+
+
+@pytest.mark.parametrize("is_erased", [True, False])
+def test_a_former_holder_cannot_replace_the_successors_machine(api, laptop, is_erased):
+    customer = api.customer()
+    holder = api.user("customer-user", customer_id=customer["id"])
+    ticket = api.ticket(customer=customer, user_id=holder["id"], terms={"hosting": "machine"})
+    if is_erased:
+        api.post(f"users/{holder['id']}/erase")
+    else:
+        api.put(f"tickets/{ticket['id']}/assignment")
+    laptop("successor").run(*activate(api, api.get(f"tickets/{ticket['id']}")))
+    refusal = laptop("former").error(*activate(api, ticket), "--replace", code=None)
+    assert refusal["code"] == "TICKET_UNKNOWN"
+    assert [it["state"] for it in machines(api, ticket)] == ["active"]

@@ -1,5 +1,6 @@
 """Suites, suspension and moves between two real clusters, on both databases."""
 
+import subprocess
 import tempfile
 import time
 from contextlib import ExitStack
@@ -9,7 +10,7 @@ from pathlib import Path
 import pytest
 from test_activation import Site, day, encoded
 
-from conftest import Cluster
+from conftest import Cluster, eventually
 
 pytest_plugins = ["portal_fixtures"]
 
@@ -145,3 +146,70 @@ def test_a_client_without_bundles_gets_a_suite_license_by_license(old):
     old.install(api.post(f"tickets/{ticket['id']}/license"))
     assert statuses(old, suite, viewer, solver) == ["revoked", "current", "current"]
     assert old.delivery(ticket) == "confirmed"
+
+
+def test_a_sync_installs_the_new_item_and_lets_a_job_on_the_old_one_finish(old):
+    standard, pro = old.api.product(), old.api.product()
+    ticket = old.sell(standard)
+    job = old.cluster.start("run", standard["name"], "--", "cat", stdin=subprocess.PIPE)
+    eventually(lambda: old.cluster.json("seats", standard["name"])["seats"])
+    old.api.post(f"tickets/{ticket['id']}/item", product_id=pro["id"])
+    assert statuses(old, standard, pro) == ["pending", "updated"]
+    old.cluster.run("run", pro["name"], "--vendor-root", old.vendor / "vendor.root", "--", "true")
+    assert old.shown(ticket)["serving"] and old.delivery(ticket) == "issued"
+    assert job.communicate("done\n", timeout=60)[0] == "done\n" and job.returncode == 0
+    assert statuses(old, standard, pro) == ["revoked", "current"]
+    assert old.delivery(ticket) == "confirmed"
+
+
+@pytest.mark.parametrize("cause", ["revoked", "overdue"])
+def test_a_job_delays_the_end_of_a_replaced_license_only_within_bounds(old, cause):
+    standard, pro = old.api.product(), old.api.product()
+    path = f"tickets/{old.sell(standard)['id']}"
+    try:
+        old.portal.start(at=day(-8 if cause == "overdue" else -6))
+        old.api.post(f"{path}/item", product_id=pro["id"])
+        old.api.post(f"{path}/license")
+    finally:
+        old.portal.start()
+    old.cluster.run("acquire", standard["name"], "--ttl", "10m")
+    if cause == "revoked":
+        assert statuses(old, standard) == ["pending"]
+        old.api.post(f"{path}/revoke")
+    assert statuses(old, standard) == ["revoked"]
+
+
+def test_devices_in_a_station_are_not_given_again_after_a_move(old, new, tmp_path):
+    ticket = old.sell(old.api.product(defaults={"devices": 10}))
+    product, station = ticket["product"], ("--station", tmp_path / "station")
+    for device in ("a1", "a2"):
+        old.write("device", "issue", product, "--id", device)
+    old.cluster.run("device", "station", "draw", product, "--count", 6, *station)
+    old.api.post(f"tickets/{ticket['id']}/move", used={"devices": 2})
+    old.run("sync", "--send-reports", "production", "--until-now")
+    new.activate(ticket)
+    for device in ("b1", "b2"):
+        new.write("device", "issue", product, "--id", device)
+    new.cluster.run("device", "issue", product, "--id", "b3", "-o", tmp_path / "b3", code=3)
+    new.run("sync", "--send-reports", "production", "--until-now")
+
+    def billed():
+        (row,) = old.api.get("reports/royalties", item=ticket["item"])["rows"]
+        return row["devices"], row["held_by_stations"]
+
+    assert billed() == (4, 6)
+    for number in range(6):
+        old.write("device", "issue", product, "--id", f"c{number}", "--offline", *station)
+    old.cluster.run("device", "station", "sync", *station)
+    old.run("sync", "--send-reports", "production", "--until-now")
+    assert billed() == (10, 0)
+
+
+def test_usage_is_filtered_by_a_tickets_id_or_license_number(old):
+    first, second = (old.sell(terms={"units": 9}) for _ in "ab")
+    for ticket in (first, second):
+        old.cluster.run("run", ticket["product"], "--", "true")
+    old.run("sync", "--send-reports", "usage", "--until-now")
+    for number in (first["id"], int(first["license"].split(":")[2])):
+        rows = old.api.post("reports/product-usage", filter={"ticketId": number})
+        assert [it["customer"] for it in rows["productUsageList"]] == [first["customer"]]

@@ -8,6 +8,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from hosts import Machine
 from local_support import User, Vendor, at, echoes
+from test_portal_roles import sign_in
 
 from conftest import eventually
 
@@ -139,3 +140,19 @@ def test_the_licensee_follows_a_new_name_and_is_erased(api, laptop, tmp_path):
     stored = (tmp_path / "backup").read_bytes()
     files = [base64.b64decode(it) for it in re.findall(rb'"((?:[A-Za-z0-9+/]{4}){40,})', stored)]
     assert files and b"Zelda" not in b"".join([stored, *files])
+
+
+def test_trials_stay_out_of_the_default_lists_until_they_are_bought(api, laptop):
+    item, address = api.product(defaults=TRIAL, public_trial=True), "unlisted@example.com"
+    laptop("a").run("local", "trial", item["name"], "--email", address)
+    session = sign_in(api.portal, api.user("admin"))
+
+    def listed(query=""):
+        pages = (session.get(f"{api.portal.url}/{it}{query}") for it in ("tickets", "customers"))
+        return [address in it.text for it in pages]
+
+    assert listed() == [False, False] and listed("?q=unlisted") == [True, True]
+    ticket = api.get("tickets")["items"][0]
+    full = api.product(name=item["name"], defaults={"hosting": "machine"})
+    api.post(f"tickets/{ticket['id']}/item", product_id=full["id"])
+    assert listed() == [True, True]

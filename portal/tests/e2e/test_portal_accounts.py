@@ -100,6 +100,7 @@ def test_staff_can_be_required_to_have_one(tmp_path):
         off = {"csrf": csrf(session.get(page.url)), "current": PASSWORD, "remove": "true"}
         assert session.post(page.url, off).status_code == 409
         link = portal.url + portal.json("admin", admin["email"])["path"]
+        assert not challenge(portal, admin)("000000").ok
         assert "You need a second factor" in http().post(link, {"password": PASSWORD}).text
 
 

@@ -10,6 +10,7 @@ from threading import Event
 
 import pytest
 from portal_fixtures import Api, Portal
+from test_portal_roles import sign_in
 
 pytest_plugins = ["portal_fixtures"]
 
@@ -132,3 +133,38 @@ def test_a_damaged_file_or_a_used_target_is_refused(portal, tmp_path, new_databa
     assert "not empty" in portal.run("restore", good, code=2).stderr
     assert portal.api.get("audit-log") == before
     target.run("restore", good)
+
+
+def test_a_restore_names_and_suspends_access_that_may_have_been_removed(tmp_path, new_database):
+    with Portal(tmp_path / "old") as old:
+        staff = old.api.user("staff")
+        buyer = old.api.user("customer-admin", customer_id=old.api.customer()["id"])
+        key = old.api.post("keys", name="shop", scopes=["tickets:read"])
+        old.run("backup", tmp_path / "backup")
+        old.api.call("DELETE", f"keys/{key['id']}")
+    new = Portal(tmp_path, new_database())
+    access = new.json("restore", tmp_path / "backup", "--suspend-access")["access"]
+    assert [it["name"] for it in access["keys"] if it["suspended"]] == ["tests", "shop"]
+    users = {it["email"]: it["suspended"] for it in access["users"]}
+    assert users == {"admin@localhost": True, staff["email"]: True, buyer["email"]: False}
+    new.run("admin", "admin@localhost")
+    with new:
+        shop = Api(new, key["secret"])
+        assert "suspended" in shop.get("tickets", 401)["message"]
+        assert new.api.get(f"users/{staff['id']}")["disabled"]
+        session = sign_in(new, new.api.user("admin"))
+        assert session.post(f"{new.url}/keys/{key['id']}/reinstate", {"csrf": session.csrf}).ok
+        shop.get("tickets")
+
+
+def test_a_database_that_its_provider_restored_repeats_no_id(tmp_path, new_database):
+    portal = Portal(tmp_path, new_database())
+    assert "no portal" in portal.run("restore", "--in-place", code=2).stderr
+    with portal:
+        ticket = portal.api.ticket()
+        portal.stop()
+        assert portal.json("restore", "--in-place")["access"]["keys"][0]["name"] == "tests"
+        portal.start()
+        assert portal.api.ticket()["id"] > ticket["id"] + 10_000
+        (entry,) = portal.api.get("audit-log", subject="portal/0")["items"]
+        assert entry["action"] == "portal.restore"

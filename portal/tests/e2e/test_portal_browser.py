@@ -14,6 +14,7 @@ from playwright.sync_api import expect
 from portal_fixtures import Portal
 from portal_receivers import Receiver, mail_server
 from standardwebhooks import Webhook
+from test_console_daily import inspect
 
 from conftest import eventually, free_port
 
@@ -355,3 +356,28 @@ def test_an_imported_key_activates_and_its_terms_can_change(chromium, cluster, s
         expect(fact(tab, "Offline stations")).to_have_text("no")
         cluster.run("license", "sync", "--portal", shop.url)
         assert not signed().get("borrow_content")
+
+
+def test_support_finds_a_ticket_and_changes_it_without_an_empty_form(shop, chromium):
+    api, local = shop.api, {"hosting": "machine", "emergencies": 1}
+    ticket = api.ticket(terms={"seats": 12, "fields": {"channels": "16"}})
+    buyer = api.user("customer-admin", customer_id=ticket["customer_id"])
+    pro, fixed = api.product(), api.ticket(api.product(defaults=local, unrestricted=False))
+    with new_tab(chromium, shop.url) as tab:
+        accept(tab, shop.json("admin", "support@example.com")["path"])
+        tab.goto(f"/tickets?q={buyer['email']}")
+        expect(tab.locator("tbody tr")).to_contain_text(re.compile(rf"{ticket['id']}\s*12 seats"))
+        inspect(tab, "support-tickets")
+        tab.goto(f"/tickets/{ticket['id']}/item?product_id={pro['id']}")
+        inspect(tab, "support-item")
+        press(tab, "Change item")
+        changed = api.get(f"tickets/{ticket['id']}")
+        assert (changed["item"], changed["terms"]) == (pro["item"], ticket["terms"])
+
+        tab.goto(f"/tickets/{fixed['id']}/refill")
+        inspect(tab, "support-emergency")
+        submit(tab, "Save", {"Emergency starts to add": "1"})
+        expect(fact(tab, "Emergency starts")).to_have_text("2")
+        press(tab, "Change terms")
+        expect(tab.get_by_role("link", name="Edit the item")).to_be_visible()
+        inspect(tab, "support-terms")

@@ -302,3 +302,20 @@ def test_renewal_on_payment_has_a_grace_period_and_survives_a_lapse(tmp_path, ne
             *("create", "suspend", "renew", "renew", "renew"),
             *("cancel", "reinstate", "expire", "renew"),
         ]
+
+
+def test_payments_for_42_days_at_a_time_get_the_extra_days_once(portal):
+    api, ticket = portal.api, portal.api.ticket(terms=ON_PAYMENT)
+    start = date.fromisoformat(ticket["starts_on"])
+    for days in range(42, 9 * 42, 42):
+        api.post(f"tickets/{ticket['id']}/renew", paid_through=str(start + timedelta(days - 1)))
+        months = len(api.get("reports/sales", item=ticket["item"])["rows"])
+        assert days <= 31 * months + 14
+
+
+def test_a_ticket_is_found_by_its_buyers_address(portal):
+    api, ticket = portal.api, portal.api.ticket()
+    address = api.user("customer-admin", customer_id=ticket["customer_id"])["email"]
+    assert [it["id"] for it in api.get("tickets", q=address.upper())["items"]] == [ticket["id"]]
+    other = api.acting_as(api.user("customer-admin", customer_id=api.ticket()["customer_id"]))
+    assert not other.get("tickets", q=address)["items"]
