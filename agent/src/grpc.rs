@@ -233,7 +233,7 @@ impl v2::sources_server::Sources for Grpc {
             status(crate::error::failure(Outcome::NotDone, Reason::Invalid, why.to_string()))
         };
         let sources = client.acquire_as(request).check().await.map_err(invalid)?;
-        Ok(Response::new(v2::CheckAcquireReply { sources }))
+        Ok(Response::new(v2::CheckAcquireReply { sources, features: None }))
     }
 
     async fn list_servers(

@@ -259,6 +259,7 @@ pub(crate) fn answer(
         configured: configured.to_owned(),
         reason: refusal.map(|it| it.reason.to_string()).unwrap_or_default(),
         message: refusal.map(|it| it.message.clone()).unwrap_or_default(),
+        features: None,
     }
 }
 

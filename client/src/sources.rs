@@ -87,9 +87,24 @@ impl Sources {
     /// What each source would answer to a request for one product, in their order.
     pub(crate) async fn check(self: &Arc<Self>, request: Arc<SeatRequest>) -> Vec<SourceAnswer> {
         let borrow = self.partial_borrow(&request).await;
+        let answers = self.check_beside(&request, borrow.as_ref()).await;
+        let offered =
+            answers.iter().find(|it| it.reason.is_empty()).and_then(|it| it.features.as_ref());
+        // A start goes on without a borrow that lacks features of the seats that it gets.
+        if borrow.zip(offered).is_some_and(|(borrow, it)| !borrow.has_features(it.map, &it.text)) {
+            return self.check_beside(&request, None).await;
+        }
+        answers
+    }
+
+    async fn check_beside(
+        self: &Arc<Self>,
+        request: &Arc<SeatRequest>,
+        borrow: Option<&Offer>,
+    ) -> Vec<SourceAnswer> {
         let check = |source: usize| {
             let (sources, request, borrow) =
-                (Arc::clone(self), Arc::clone(&request), borrow.clone());
+                (Arc::clone(self), Arc::clone(request), borrow.cloned());
             AbortOnDropHandle::new(tokio::spawn(async move {
                 let source = &*sources.all[source];
                 let request = match borrow {

@@ -87,7 +87,7 @@ impl Why {
 
 impl Source {
     fn of(product: &str, answer: SourceAnswer) -> Self {
-        let SourceAnswer { kind, name, configured, reason, message } = answer;
+        let SourceAnswer { kind, name, configured, reason, message, .. } = answer;
         let refusal = (!reason.is_empty()).then(|| Failure::refused(&reason, message));
         Self {
             product: product.to_owned(),

@@ -1,8 +1,8 @@
 //! Asks a server whether it would grant a request.
 
 use wire::seats::SeatRequest;
-use wire::v2::SourceAnswer;
 use wire::v2::sources_client::SourcesClient;
+use wire::v2::{CheckAcquireReply, SourceAnswer};
 
 use super::Server;
 use crate::connection::origin;
@@ -17,8 +17,10 @@ impl Server {
         let own = |result| answer("server", (core.address(), &core.configured), result);
         let patience = Patience::until(core.now() + core.patience.min(core.answer_within));
         match self.ask_to_check(request, patience).await {
-            Ok(behind) if behind.is_empty() => vec![own(Ok(()))],
-            Ok(mut behind) => {
+            Ok(CheckAcquireReply { sources, features }) if sources.is_empty() => {
+                vec![SourceAnswer { features, ..own(Ok(())) }]
+            }
+            Ok(CheckAcquireReply { sources: mut behind, .. }) => {
                 // An agent passes on proofs only from servers.
                 behind.retain(|it| core.roots.is_empty() || it.kind == "server");
                 let agent = format!("the agent at {}, from {}", core.address(), core.configured);
@@ -33,7 +35,7 @@ impl Server {
         &self,
         request: &SeatRequest,
         patience: Patience,
-    ) -> Result<Vec<SourceAnswer>, CallError> {
+    ) -> Result<CheckAcquireReply, CallError> {
         let product = &request.items[0].product;
         if !(self.may_hear_of(product).await && self.is_of_vendor(product, patience).await?) {
             return Err(unknown_product(product).into());
@@ -50,9 +52,9 @@ impl Server {
         };
         match self.core.call(patience, ask).await {
             Err(error) if matches!(error.reason(), Reason::UnknownCall | Reason::Invalid) => {
-                self.check_listing(request, patience).await.map(|()| Vec::new())
+                self.check_listing(request, patience).await.map(|()| CheckAcquireReply::default())
             }
-            reply => Ok(reply?.sources),
+            reply => reply,
         }
     }
 

@@ -1,6 +1,7 @@
 //! `trine.v2.Sources`: whether a request would be granted.
 
 use ledger::Ledger;
+use license::terms::Terms;
 use tonic::{Request, Response, Status};
 use wire::seats::SeatRequest;
 use wire::v2;
@@ -24,15 +25,22 @@ impl v2::sources_server::Sources for Catalog {
         let mut parsed = request::acquire(&origin, asked).map_err(|no| self.answers.tell(no))?;
         let check = |ledger: &Ledger| {
             request::drop_unused_traits(ledger, &parsed.acquire, &mut parsed.options);
-            ledger.would_grant(&parsed.acquire, &parsed.options).map_err(|refusal| {
+            let features = |terms: Option<&Terms>| {
+                let feature = &terms?.feature;
+                Some(v2::OfferedFeatures { map: feature.map, text: feature.text.clone() })
+            };
+            ledger.would_grant(&parsed.acquire, &parsed.options).map(features).map_err(|refusal| {
                 let asker = (&origin.caller, &parsed.requester);
                 let held_by = holders::short_of(&refusal)
                     .map(|short| holders::explain(ledger, asker, short, &parsed.acquire.product));
                 (refusal, held_by.unwrap_or_default())
             })
         };
-        let Err((refusal, held_by)) = self.service.peek(check) else {
-            return Ok(Response::new(v2::CheckAcquireReply::default()));
+        let (refusal, held_by) = match self.service.peek(check) {
+            Ok(features) => {
+                return Ok(Response::new(v2::CheckAcquireReply { features, sources: Vec::new() }));
+            }
+            Err(refused) => refused,
         };
         let cause = error::cause(&self.service, &refusal, None);
         // A check is not counted among the refused calls.

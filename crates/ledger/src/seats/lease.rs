@@ -1,5 +1,7 @@
 //! Taking, renewing, giving back and revoking a seat.
 
+use license::terms::Terms;
+
 use crate::command::{
     Acquire, AcquireOption, Bound, Cancel, Ending, LeaseId, LogId, Outcome, Refusal, Release,
     Renew, Revoke, RuleRefusal, Standing, Token,
@@ -166,21 +168,29 @@ impl Ledger {
         }
     }
 
-    /// Why a new request would be refused now. Products that share a token pool are checked
-    /// one by one, and the caller's lingering seats count only if they cover it.
+    /// The terms of a new request's first free seat, or why it would be refused now. Products
+    /// that share a token pool are checked one by one, and the caller's lingering seats count only
+    /// if they cover it.
     #[doc(hidden)]
-    pub fn would_grant(&self, body: &Acquire, options: &[AcquireOption]) -> Result<(), Refusal> {
+    pub fn would_grant(
+        &self,
+        body: &Acquire,
+        options: &[AcquireOption],
+    ) -> Result<Option<&Terms>, Refusal> {
         self.check_caller_not_removed(options::caller(body, options))?;
         let lines = self.lines(body, options);
         self.check_subject_room(&body.subject, &lines).map_err(|blocked| blocked.refusal)?;
         let mut refusals = Vec::new();
+        let mut terms = None;
         for Line { wanted, .. } in &lines {
             let demand = wanted.by(&body.subject);
-            match self.admit_line(demand, Turn::of(wanted, u64::MAX), false) {
+            let admitted = self.admit_line(demand, Turn::of(wanted, u64::MAX), false);
+            terms = terms.or(admitted.as_ref().ok().and_then(|it| self.terms(it.license)));
+            match admitted {
                 Err(blocked) if !(blocked.may_wait && self.lingering_for(demand).covers) => {
                     refusals.push(blocked);
                 }
-                _ if are_alternatives(&lines) => return self.check_not_quiet(),
+                _ if are_alternatives(&lines) => return self.check_not_quiet().and(Ok(terms)),
                 _ => {}
             }
         }
@@ -188,7 +198,7 @@ impl Ledger {
         let first = refusals.into_iter().min_by_key(|it| it.may_wait != are_alternatives(&lines));
         match first {
             Some(blocked) if !blocked.may_wait => Err(blocked.refusal),
-            first => self.check_not_quiet().and(first.map_or(Ok(()), |it| Err(it.refusal))),
+            first => self.check_not_quiet().and(first.map_or(Ok(terms), |it| Err(it.refusal))),
         }
     }
 

@@ -272,10 +272,8 @@ async fn a_borrowed_seat_adds_to_a_seat_whose_features_it_has() {
         assert!(site.borrow(PRODUCT, HOUR).await);
         site.sell(OURS, place, |terms, _| terms.feature.map = free).await;
         let client = site.client().await;
-        if place == LOCAL {
-            let answers = request(&client).count(2).check().await.unwrap();
-            assert_eq!(answers.iter().any(|it| it.reason.is_empty()), expected.is_some());
-        }
+        let answers = request(&client).count(2).check().await.unwrap();
+        assert_eq!(answers.iter().any(|it| it.reason.is_empty()), expected.is_some());
         let seat = request(&client).count(2).send().await;
         assert_eq!(seat.ok().map(|seat| seat.grant().feature_map), expected);
     }

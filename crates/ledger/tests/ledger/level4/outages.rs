@@ -189,7 +189,7 @@ fn a_check_gives_the_answer_of_an_acquire_and_takes_nothing() {
     for (id, ask) in (1..).zip(asks) {
         let command = cluster.command(ask);
         let Command::AcquireWith(body) = &command else { panic!("an acquire") };
-        let checked = cluster.ledger.would_grant(&body.acquire, &body.options);
+        let checked = cluster.ledger.would_grant(&body.acquire, &body.options).map(drop);
         assert_eq!(checked, cluster.apply(command).map(drop), "request {id}");
         if id == 3 {
             cluster.release(3);
