@@ -37,6 +37,13 @@ impl Job {
         }
     }
 
+    fn has_outlived_its_license(&self) -> bool {
+        matches!(
+            self.seat().map(Seat::standing),
+            Some(Standing::Overdue { why: Some(why), .. }) if why.reason == trine_client::Reason::LicenseGone
+        )
+    }
+
     fn runs(&self) -> bool {
         self.seat().is_some_and(|seat| seat.standing().is_usable())
     }
@@ -186,6 +193,11 @@ impl Run {
     }
 
     pub(super) async fn check(&mut self) -> Result<(), String> {
+        // A program stops a tenth of its hold before its lease ends. With a hold that a maintenance
+        // window has extended, that can be steps after its license ended.
+        if !self.had_window.is_empty() && self.jobs.iter().any(Job::has_outlived_its_license) {
+            sleep(TTL).await;
+        }
         while self.check_jobs().await? {
             sleep(SETTLE).await;
         }
@@ -268,6 +280,13 @@ impl Run {
             let borrowed = self.site.borrowed.status(PRODUCT).map_or(0, |it| it.count);
             require(seat.borrowed_count() <= borrowed, "P2: more seats than were borrowed")?;
         }
-        require(taken == in_use, &format!("P1: {taken} seats are taken for {in_use}"))
+        let shown = |job: &Job| {
+            (job.need, job.seat().map(|it| (it.current_grant().license, it.standing())))
+        };
+        let jobs = Vec::from_iter(self.jobs.iter().map(shown));
+        require(
+            taken == in_use,
+            &format!("P1: {taken} seats are taken for {in_use}: {used:?}, {jobs:?}"),
+        )
     }
 }
