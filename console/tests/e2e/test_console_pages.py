@@ -321,5 +321,5 @@ class TestTokens(OnOwnCluster):
             acquire(cluster, "cad", user)
         cluster.start("acquire", "cad", "--wait", "5m")
         tab.goto("/")
-        expect(tab.locator("dt:text-is('Seats in use') + dd")).to_have_text("11")
+        expect(tab.locator("dt:text-is('Seats in use') + dd")).to_have_text("2")
         expect(tab.locator("dt:text-is('Requests waiting') + dd")).to_have_text("1")
