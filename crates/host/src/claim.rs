@@ -33,22 +33,31 @@ pub fn claim() -> &'static MachineClaim {
             // These systems have no boot id. Their clones differ in a board or hardware id.
             false => MachineClaim::new(&traits, &[], false).encode(),
         };
-        MachineClaim::new(&traits, &boot, !has_id || has_id_of_image())
+        let origin = container_id();
+        let mut claim = MachineClaim::new(&traits, &boot, !has_id || origin == Some(IdOf::Image));
+        claim.has_host_id = has_id && origin == Some(IdOf::Host);
+        claim
     })
 }
 
-/// Whether this is a container whose machine id comes from its image. The file alone is not
-/// enough, because the disks of virtual machines are often built from containers.
-fn has_id_of_image() -> bool {
-    cfg!(target_os = "linux")
-        && CONTAINER_FILES.iter().any(|file| Path::new(file).exists())
-        && is_in_overlay(&std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default())
+#[derive(Debug, PartialEq)]
+enum IdOf {
+    Image,
+    Host,
 }
 
-fn is_in_overlay(mounts: &str) -> bool {
+/// Where the machine id comes from, if this is a container. The file alone is not enough, because
+/// the disks of virtual machines are often built from containers.
+fn container_id() -> Option<IdOf> {
+    let has_file = || CONTAINER_FILES.iter().any(|file| Path::new(file).exists());
+    (cfg!(target_os = "linux") && has_file()).then_some(())?;
+    id_in_overlay(&std::fs::read_to_string("/proc/self/mountinfo").ok()?)
+}
+
+fn id_in_overlay(mounts: &str) -> Option<IdOf> {
     let at = |path: &str| mounts.lines().rfind(|line| line.split(' ').nth(4) == Some(path));
-    let is_overlay = |line: &str| line.contains(" - overlay ") || line.contains("fuse-overlayfs");
-    at("/").is_some_and(is_overlay) && at("/etc/machine-id").is_none()
+    at("/").filter(|line| line.contains(" - overlay ") || line.contains("fuse-overlayfs"))?;
+    Some(if at("/etc/machine-id").is_some() { IdOf::Host } else { IdOf::Image })
 }
 
 #[cfg(test)]
@@ -59,8 +68,8 @@ mod tests {
     fn only_an_overlay_without_the_hosts_machine_id_is_an_image() {
         let overlay = "611 505 0:54 / / rw,relatime - overlay overlay rw,lowerdir=/l\n";
         let mounted = "620 611 8:1 /etc/machine-id /etc/machine-id ro - ext4 /dev/sda1 rw\n";
-        assert!(is_in_overlay(overlay));
-        assert!(!is_in_overlay(&[overlay, mounted].concat()));
-        assert!(!is_in_overlay("25 1 254:0 / / rw shared:1 - ext4 /dev/vda rw\n"));
+        assert_eq!(id_in_overlay(overlay), Some(IdOf::Image));
+        assert_eq!(id_in_overlay(&[overlay, mounted].concat()), Some(IdOf::Host));
+        assert_eq!(id_in_overlay("25 1 254:0 / / rw shared:1 - ext4 /dev/vda rw\n"), None);
     }
 }

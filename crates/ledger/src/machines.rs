@@ -41,6 +41,8 @@ pub(crate) enum Clue {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Known {
     name: Name,
+    /// The name is that of a container on it.
+    has_container_name: bool,
     id: MachineId,
     boot: [u8; 16],
     earlier_boot: Option<[u8; 16]>,
@@ -130,7 +132,10 @@ impl Ledger {
         } else if same_system {
             // Such clones may also differ in nothing but their names. A container with its host's
             // machine id has another name too, but lacks the host's adapters.
-            same_name || same_boot || known.id.has_unique_trait() != claim.id.has_unique_trait()
+            same_name
+                || same_boot
+                || known.id.has_unique_trait() != claim.id.has_unique_trait()
+                || ((claim.has_host_id || known.has_container_name) && is_idle())
         } else {
             same_name
                 && (shares_trait() || !known.id.has_unique_trait())
@@ -184,7 +189,16 @@ impl Ledger {
         let Some(date) = self.wall() else { return };
         let old = self.state.tagged.known_machines.get(&key).cloned();
         let (id, boot, used) = (claim.id.clone(), claim.boot, date);
-        let mut new = Known { name, id, boot, earlier_boot: None, used, cloned: None, anonymous };
+        let mut new = Known {
+            name,
+            has_container_name: claim.has_host_id,
+            id,
+            boot,
+            earlier_boot: None,
+            used,
+            cloned: None,
+            anonymous,
+        };
         if let Some(old) = &old {
             // A container with its host's machine id does not see the host's adapters.
             if old.id.has_unique_trait() && !new.id.has_unique_trait() && old.id.is_same(&new.id) {

@@ -19,20 +19,27 @@ pub struct MachineClaim {
     pub boot: [u8; 16],
     /// The program runs in a container, whose name is short-lived. The traits are its host's.
     pub is_container: bool,
+    /// The program runs in a container with its host's machine id, and counts as that host.
+    pub has_host_id: bool,
 }
 
 impl MachineClaim {
     /// The claim that stays on the machine. Send a server only [`Self::for_cluster`].
     pub fn new(traits: &Traits, boot: &[u8], is_container: bool) -> Self {
         let boot = short_hash(&[b"trine boot v1\0", boot]);
-        Self { id: MachineId::unsalted(&traits.counted(&[])), boot, is_container }
+        Self {
+            id: MachineId::unsalted(&traits.counted(&[])),
+            boot,
+            is_container,
+            has_host_id: false,
+        }
     }
 
     /// The claim for one cluster, which matches no other cluster's.
     #[must_use]
     pub fn for_cluster(&self, cluster: &[u8]) -> Self {
         let boot = short_hash(&[&self.boot, cluster]);
-        Self { id: self.id.salted(cluster), boot, is_container: self.is_container }
+        Self { id: self.id.salted(cluster), boot, ..*self }
     }
 
     /// Its bytes in a request.

@@ -29,10 +29,11 @@ struct Pc {
     disk: u32,
     adapter: u32,
     boot: u32,
+    has_host_id: bool,
 }
 
 fn pc(number: u32) -> Pc {
-    Pc { name: number, id: number, disk: number, adapter: number, boot: number }
+    Pc { name: number, id: number, disk: number, adapter: number, boot: number, has_host_id: false }
 }
 
 fn container(name: u32, host: Pc) -> Pc {
@@ -45,7 +46,9 @@ impl Pc {
         let shown = shown.zip([self.id, self.disk, self.adapter]).filter(|it| it.1 != 0);
         let traits =
             Traits::of(shown.map(|(kind, value)| Trait::new(kind, "", value.to_be_bytes())));
-        MachineClaim::new(&traits, &self.boot.to_be_bytes(), self.id == 0)
+        let mut claim = MachineClaim::new(&traits, &self.boot.to_be_bytes(), self.id == 0);
+        claim.has_host_id = self.has_host_id;
+        claim
     }
 
     fn ask(self, id: u128) -> Ask {
@@ -275,6 +278,19 @@ fn a_container_with_the_machine_id_is_its_host_after_a_restart() {
     let mut cluster = site(named(1));
     for (id, pc) in (1..).zip([inside(21, 1), host(2), inside(22, 3), inside(23, 4), host(5)]) {
         assert_eq!(cluster.start(id, pc), "ok", "{pc:?}");
+        cluster.release(id);
+    }
+}
+
+#[test]
+fn a_user_who_works_only_in_containers_keeps_one_device_over_restarts() {
+    let host = |boot| Pc { boot, adapter: 0, ..pc(1) };
+    let inside = |name, boot| Pc { name, has_host_id: true, ..host(boot) };
+    let mut cluster = site(named(1));
+    for (id, pc) in (1..).zip([inside(21, 1), inside(22, 2), host(3), inside(23, 4)]) {
+        assert_eq!(cluster.start(id, pc), "ok", "{pc:?}");
+        let on_clone = inside(30 + id as u32, 30 + id as u32);
+        assert_eq!(cluster.start(10 + id, on_clone), "too_many_devices");
         cluster.release(id);
     }
 }
