@@ -155,7 +155,7 @@ impl Consume {
                     let (_, error): &(_, CallError) = &errors[position];
                     let is_worth_it = (is_brief && error.reason().is_outage())
                         || (order::may_need_update(source.kind(), error.failure())
-                            && source.sync(vec![charge.product.clone()]).await);
+                            && source.sync(vec![charge.product.clone()], units).await);
                     if !is_worth_it {
                         continue;
                     }

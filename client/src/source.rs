@@ -59,8 +59,9 @@ pub(crate) trait Source: Send + Sync {
         None
     }
 
-    /// Fetches the vendor's updates for these products. True if the vendor answered.
-    fn sync(&self, _products: Vec<String>) -> Boxed<'_, bool> {
+    /// Fetches the vendor's updates for these products, which have refused so many units, if any.
+    /// True if the vendor answered.
+    fn sync(&self, _products: Vec<String>, _units: u64) -> Boxed<'_, bool> {
         Box::pin(async { false })
     }
 

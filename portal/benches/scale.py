@@ -126,11 +126,12 @@ def sales_reports(portal, size):
         portal.sql("VACUUM ANALYZE")
     june = {"from": "2020-06-01", "to": "2020-06-30"}
 
-    def report(caller, **params):
-        assert len(caller.get("reports/sales", **june, **params)["rows"]) == 1000
+    def report(caller, name="sales", **params):
+        assert len(caller.get(f"reports/{name}", **june, **params)["rows"]) == 1000
 
     return {
         "the month": lambda: report(api),
+        "the month's invoices": lambda: report(api, "invoice"),
         "a reseller's month": lambda: report(reseller),
         "a customer's month": lambda: report(api, customer="Acme"),
     }

@@ -42,6 +42,7 @@ struct Operation {
     filters: &'static [&'static str],
     input: Option<openapi::Describe>,
     output: Option<openapi::Describe>,
+    output_name: &'static str,
     run: for<'a> fn(&'a mut Tx, Call) -> BoxFuture<'a, Result<Value>>,
 }
 
@@ -116,7 +117,11 @@ impl Operation {
         {
             return Ok(reply);
         }
-        let reply = (self.run)(&mut tx, call).await?;
+        let mut reply = (self.run)(&mut tx, call).await?;
+        if let Some(id) = reply["id"].as_i64().filter(|_| self.output_name == "Ticket") {
+            tx.deliver_changes().await?;
+            reply = json!(tx.ticket(id).await?);
+        }
         if let Some(key) = key {
             key.store(&mut tx, &reply).await?;
         }

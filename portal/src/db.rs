@@ -36,6 +36,7 @@ const MIGRATIONS: &[&str] = &[
     include_str!("../migrations/0011_whole_life.sql"),
     include_str!("../migrations/0012_switching.sql"),
     include_str!("../migrations/0013_access.sql"),
+    include_str!("../migrations/0014_books.sql"),
 ];
 
 /// Allows for the largest report.
@@ -49,6 +50,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct Database {
     readers: Pool,
     writer: Pool,
+    /// PostgreSQL queues the writers of other processes. SQLite lets them poll.
+    pub queues_writers: bool,
 }
 
 impl Database {
@@ -67,6 +70,7 @@ impl Database {
         let manager = Manager::new(source);
         Ok(Self {
             readers: Pool::new(manager.clone(), 8, READ_TIMEOUT),
+            queues_writers: url.is_some(),
             writer: Pool::new(manager, 1, WRITE_TIMEOUT),
         })
     }

@@ -47,7 +47,9 @@ mod messages;
 mod metadata;
 mod overview;
 mod payments;
+mod periods;
 mod places;
+mod prices;
 mod query;
 mod refills;
 mod restored;
@@ -68,7 +70,7 @@ mod webhooks;
 pub(crate) use self::{
     activations::*, actor::*, audit::*, borrows::*, branding::*, calendar::*, catalog::*,
     changes::*, credentials::*, customers::*, devices::*, erasure::*, groups::*, keys::*,
-    lifecycle::*, mail::*, messages::*, metadata::*, overview::*, payments::*, places::*, query::*,
-    sales::*, sales_file::*, sales_import::*, second_factor::*, sign_in::*, subscriptions::*,
-    terms::*, tickets::*, trials::*, users::*, webhooks::*,
+    lifecycle::*, mail::*, messages::*, metadata::*, overview::*, payments::*, periods::*,
+    places::*, prices::*, query::*, restored::*, sales::*, sales_file::*, sales_import::*,
+    second_factor::*, sign_in::*, terms::*, tickets::*, trials::*, users::*, webhooks::*,
 };

@@ -11,6 +11,7 @@ mod hosted;
 mod import;
 mod item_change;
 mod keys;
+mod later_changes;
 mod machines;
 mod places;
 mod recovery;

@@ -1,6 +1,7 @@
 //! The billing reports. Each covers only what its actor sees.
 
 mod accesses;
+mod invoice;
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::db::Tx;
-use crate::domain::{Actor, Day};
+use crate::domain::{Actor, Day, has_term};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
 pub(crate) use crate::table::Table;
@@ -27,7 +28,7 @@ const TICKETS: &str = "tickets t JOIN customers c ON c.id = t.customer_id \
 const OWNERS: &str = "JOIN customers c ON c.id = COALESCE(r.customer_id, t.customer_id) \
                       JOIN products p ON p.id = COALESCE(r.product_id, t.product_id)";
 /// Each line of a subscription's periods.
-const PERIODS: &str = "period_lines l JOIN periods s ON s.id = l.period_id \
+const PERIODS: &str = "period_lines l \
                      JOIN tickets t ON t.id = l.ticket_id JOIN customers c ON c.id = l.customer_id \
                      JOIN products p ON p.id = l.product_id \
                      LEFT JOIN resellers r ON r.id = l.reseller_id";
@@ -42,11 +43,13 @@ pub(crate) enum Kind {
     Subscriptions,
     Royalties,
     Usage,
+    Invoice,
 }
 
 impl Kind {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Sales,
+        Self::Invoice,
         Self::Renewals,
         Self::Changes,
         Self::Subscriptions,
@@ -57,6 +60,7 @@ impl Kind {
     pub(crate) fn slug(self) -> &'static str {
         match self {
             Self::Sales => "sales",
+            Self::Invoice => "invoice",
             Self::Renewals => "renewals",
             Self::Changes => "changes",
             Self::Subscriptions => "subscriptions",
@@ -68,6 +72,7 @@ impl Kind {
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Sales => "Sales",
+            Self::Invoice => "To invoice",
             Self::Renewals => "Renewed subscriptions",
             Self::Changes => "Subscription changes",
             Self::Subscriptions => "Active subscriptions by reseller",
@@ -108,6 +113,13 @@ pub(crate) struct Selection {
     pub user: String,
 }
 
+impl Selection {
+    /// The first day, and the day after the last.
+    fn days(&self) -> [Day; 2] {
+        [self.period.0, self.period.1].map(Day::of)
+    }
+}
+
 impl Filter {
     pub(crate) fn check(&self) -> Result<Selection> {
         let given = |text: &Option<String>| text.as_deref().unwrap_or_default().trim().to_owned();
@@ -137,29 +149,29 @@ impl Filter {
 impl Portal {
     pub(crate) async fn report(&self, actor: &Actor, kind: Kind, filter: &Filter) -> Result<Table> {
         let selection = filter.check()?;
-        if matches!(kind, Kind::Royalties | Kind::Usage) {
+        if matches!(kind, Kind::Royalties | Kind::Usage | Kind::Invoice) {
             self.refresh_usage().await;
         }
         let mut tx = self.read(actor).await?;
-        match kind {
+        let mut table = match kind {
+            Kind::Invoice => tx.invoice(&selection).await,
             Kind::Sales => tx.sales(&selection).await,
             Kind::Renewals => tx.renewals(&selection).await,
             Kind::Changes => tx.changes(&selection).await,
             Kind::Subscriptions => tx.subscriptions(&selection).await,
             Kind::Royalties => tx.royalties(&selection).await,
             Kind::Usage => tx.usage(&selection).await,
+        }?;
+        if actor.is_vendor() && kind != Kind::Subscriptions {
+            table.notes.splice(0..0, tx.restore_notes(selection.period).await?);
         }
+        Ok(table)
     }
 }
 
 impl Tx {
     async fn sales(&mut self, selection: &Selection) -> Result<Table> {
-        let select = "SELECT l.* FROM sales l JOIN tickets t ON t.id = l.ticket_id \
-                      JOIN customers c ON c.id = l.customer_id JOIN products p ON p.id = l.product_id";
-        let rest = "l.booked_on >= $1 AND l.booked_on < $2 ORDER BY l.booked_on, l.id";
-        let days = json!([selection.period.0, selection.period.1].map(Day::of));
-        let mut rows =
-            self.rows_where(&self.actor.visible_sales(), selection, select, rest, days).await?;
+        let mut rows = self.sales_lines(selection, "TRUE").await?;
         if !self.actor.is_vendor() {
             rows.iter_mut().for_each(|row| row["actor"] = Value::Null);
         }
@@ -169,6 +181,22 @@ impl Tx {
         Ok(Table::new(columns, rows))
     }
 
+    async fn sales_lines(&mut self, selection: &Selection, condition: &str) -> Result<Vec<Value>> {
+        let select = "SELECT l.* FROM sales l JOIN tickets t ON t.id = l.ticket_id \
+                      JOIN customers c ON c.id = l.customer_id JOIN products p ON p.id = l.product_id";
+        let rest = format!(
+            "{condition} AND l.booked_on >= $1 AND l.booked_on < $2 ORDER BY l.booked_on, l.id"
+        );
+        self.rows_where(
+            &self.actor.visible_sales(),
+            selection,
+            select,
+            &rest,
+            json!(selection.days()),
+        )
+        .await
+    }
+
     async fn renewals(&mut self, selection: &Selection) -> Result<Table> {
         self.booked(selection, "l.kind = 'renewal'").await.map(period_table)
     }
@@ -176,14 +204,15 @@ impl Tx {
     async fn changes(&mut self, selection: &Selection) -> Result<Table> {
         let rows = self.booked(selection, "l.kind NOT IN ('sale', 'renewal')").await?;
         let columns = "booked_on kind reseller customer customer_reference item ticket_id \
-                       reference seats_before seats starts_on ends_on";
+                       reference seats_before seats starts_on ends_on quantity_before quantity unit";
         Ok(Table::new(columns, rows))
     }
 
     /// The periods that cover the day, each as of its latest line by then.
     async fn subscriptions(&mut self, selection: &Selection) -> Result<Table> {
-        let rest = "s.starts_on <= $1 AND s.ends_on >= $2 AND l.status <> 'revoked' \
-                    AND l.id = (SELECT MAX(id) FROM period_lines WHERE period_id = s.id AND booked_on <= $1) \
+        let rest = "l.starts_on <= $1 AND l.ends_on >= $2 AND l.status <> 'revoked' \
+                    AND l.id = (SELECT MAX(id) FROM period_lines WHERE ticket_id = l.ticket_id \
+                    AND starts_on = l.starts_on AND booked_on <= $1) \
                     ORDER BY COALESCE(r.name, ''), c.name, t.id";
         let day = selection.day.unwrap_or(self.today());
         self.lines(selection, rest, [day; 2]).await.map(period_table)
@@ -194,7 +223,7 @@ impl Tx {
         let rest = format!(
             "{kinds} AND l.booked_on >= $1 AND l.booked_on < $2 ORDER BY l.booked_on, l.id"
         );
-        self.lines(selection, &rest, [selection.period.0, selection.period.1].map(Day::of)).await
+        self.lines(selection, &rest, selection.days()).await
     }
 
     async fn lines(
@@ -205,7 +234,8 @@ impl Tx {
     ) -> Result<Vec<Value>> {
         let select = format!(
             "SELECT r.name AS reseller, {NAMES}, t.id AS ticket_id, l.booked_on, \
-             l.kind, l.status, l.seats, l.seats_before, s.starts_on, s.ends_on, s.renewed_on, \
+             l.kind, l.status, l.seats, l.seats_before, l.starts_on, l.ends_on, l.renewed_on, \
+             l.quantity, l.quantity_before, l.unit, \
              CASE WHEN {} THEN t.reference END AS reference FROM {PERIODS}",
             self.actor.visible_customers("t.ordered_by"),
         );
@@ -216,25 +246,28 @@ impl Tx {
     /// period.
     async fn royalties(&mut self, selection: &Selection) -> Result<Table> {
         let select = format!(
-            "SELECT {NAMES}, t.id AS ticket_id, MAX(r.to_ms) AS until_ms{}, \
+            "SELECT {NAMES}, t.id AS ticket_id, \
+             MAX(CASE WHEN r.corrects_id IS NULL THEN r.to_ms END) AS until_ms{}, \
              CASE WHEN COUNT(r.id) = 0 THEN p.royalty ELSE r.royalty END AS royalty, \
              CASE WHEN COUNT(r.id) = 0 THEN p.currency ELSE r.currency END AS currency, \
              (SELECT CAST(SUM((SELECT held FROM reports WHERE series = h.series AND to_ms <= $2 \
              ORDER BY to_ms DESC LIMIT 1)) AS BIGINT) FROM (SELECT DISTINCT series FROM reports \
-             WHERE ticket_id = t.id AND number IS NOT NULL) h) AS held_by_stations \
+             WHERE ticket_id = t.id AND number IS NOT NULL) h) AS held_by_stations, \
+             CAST(SUM(CASE WHEN r.booked_ms >= $2 THEN r.devices + r.units ELSE 0 END) AS BIGINT) AS late \
              FROM tickets t LEFT JOIN reports r ON r.ticket_id = t.id \
              AND r.to_ms > $1 AND r.to_ms <= $2 AND (r.number IS NOT NULL \
-             OR r.product IS NULL AND {} OR r.units > 0 AND r.product_id <> t.product_id) {OWNERS}",
+             OR r.product IS NULL AND (r.units <> 0 OR {}) \
+             OR r.units <> 0 AND r.product_id <> t.product_id) {OWNERS}",
             sums("devices development_devices units"),
-            sells("units"),
+            has_term("t", "units"),
         );
         let rest = format!(
             "(r.id IS NOT NULL OR t.cluster IS NOT NULL AND ({} OR {}) \
              AND t.status IN ('active', 'canceled', 'suspended')) \
              GROUP BY c.id, p.id, t.id, r.royalty, r.currency \
              ORDER BY c.name, p.item, t.id, MIN(r.id)",
-            sells("devices"),
-            sells("units"),
+            has_term("t", "devices"),
+            has_term("t", "units"),
         );
         let mut rows = self.report_rows(selection, &select, &rest, json!(selection.period)).await?;
         let (mut totals, shows_prices) = (BTreeMap::<_, i128>::new(), self.actor.is_seller());
@@ -256,14 +289,15 @@ impl Tx {
             notes.push(format!("{TOTAL}{currency}: {total}"));
         }
         let columns = "customer customer_reference item ticket_id devices development_devices \
-                       held_by_stations units royalty amount currency reported_until";
+                       held_by_stations units royalty amount currency reported_until late";
         Ok(Table { notes, ..Table::new(columns, rows) })
     }
 
     pub(crate) async fn usage(&mut self, selection: &Selection) -> Result<Table> {
         let select = format!(
             "SELECT {NAMES}, COALESCE(r.product, p.name) AS product, \
-             MAX(r.peak_seats) AS peak_seats{} FROM tickets t \
+             MAX(r.peak_seats) AS peak_seats{}, \
+             CAST(SUM(CASE WHEN r.booked_ms >= $2 THEN r.units ELSE 0 END) AS BIGINT) AS late FROM tickets t \
              JOIN reports r ON r.ticket_id = t.id {OWNERS}",
             sums("leases seat_seconds overdraft_seconds emergency_seconds units"),
         );
@@ -272,7 +306,7 @@ impl Tx {
                     ORDER BY c.name, c.id, p.item, COALESCE(r.product, '')";
         let rows = self.report_rows(selection, &select, rest, json!(selection.period)).await?;
         let columns = "customer customer_reference item product leases peak_seats seat_seconds \
-                       overdraft_seconds emergency_seconds units";
+                       overdraft_seconds emergency_seconds units late";
         Ok(Table { notes: self.findings(selection, "usage/%").await?, ..Table::new(columns, rows) })
     }
 
@@ -336,7 +370,7 @@ impl Tx {
         let args = json!([bounds[0], bounds[1], selection.customer, selection.item, license]);
         let rows: Vec<Value> = self.all(&sql, args).await?;
         if rows.len() > ROWS_MAX {
-            return Err(Error::field("item", "There are over 100,000 rows. Narrow the filter."));
+            return Err(too_many_rows());
         }
         Ok(rows)
     }
@@ -352,7 +386,7 @@ fn period_table(rows: Vec<Value>) -> Table {
         format!("{}: subscriptions {count}, seats {seats}", reseller.unwrap_or("Direct sales"))
     });
     let columns = "reseller customer customer_reference item ticket_id reference seats \
-                   starts_on ends_on renewed_on status";
+                   starts_on ends_on renewed_on status quantity unit";
     Table { notes: notes.collect(), ..Table::new(columns, rows) }
 }
 
@@ -362,9 +396,8 @@ fn sums(columns: &str) -> String {
     columns.split(' ').map(sum).collect()
 }
 
-/// An SQL condition: the ticket has this term. The databases share no JSON operator on text.
-fn sells(term: &str) -> String {
-    format!(r#"t.terms_json LIKE '%"{term}":%'"#)
+fn too_many_rows() -> Error {
+    Error::field("item", "There are over 100,000 rows. Narrow the filter.")
 }
 
 fn number(row: &Value, column: &str) -> u64 {

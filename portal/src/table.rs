@@ -18,6 +18,14 @@ impl Table {
         Self { rows: objects.into_iter().map(row).collect(), columns, notes: Vec::new() }
     }
 
+    /// Removes these columns.
+    pub(crate) fn hide(&mut self, names: &[&str]) {
+        while let Some(index) = self.columns.iter().position(|it| names.contains(it)) {
+            self.columns.remove(index);
+            self.rows.iter_mut().for_each(|row| _ = row.remove(index));
+        }
+    }
+
     pub(crate) fn objects(&self) -> impl Iterator<Item = Value> {
         self.rows.iter().map(|row| self.columns.iter().copied().zip(row.iter().cloned()).collect())
     }

@@ -91,6 +91,7 @@ impl Store {
                 packages: packages.collect(),
                 other_ids: others.take(8).map(|root| host.id(root)).collect(),
                 deactivating: Vec::new(),
+                wanted: Default::default(),
             })
         })
     }

@@ -1,5 +1,6 @@
 //! Activates, synchronizes and deactivates at the vendor's portal.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use common::code::Code;
@@ -176,7 +177,7 @@ impl Store {
         let name = product.to_owned();
         let path = self.run(move |store| store.only_file_with(&name)).await?;
         // Offline, or if no place would be freed, this fails while the license is still usable.
-        self.check_in_before(&path, portal, Some(product.to_owned())).await?;
+        self.check_in_with(&path, portal, Some(product.to_owned()), BTreeMap::new()).await?;
         let (file, name) = (path.clone(), product.to_owned());
         self.run(move |store| store.end(&file, &name)).await?;
         self.check_in(&path, portal).await.map(drop).map_err(|failure| {
@@ -228,20 +229,21 @@ impl Store {
         if paths.is_empty() { Err(failure) } else { Ok(paths) }
     }
 
-    pub(super) async fn check_in(
+    async fn check_in(
         &self,
         path: &Path,
         portal: Option<&Portal>,
     ) -> Result<Vec<License>, Failure> {
-        self.check_in_before(path, portal, None).await
+        self.check_in_with(path, portal, None, BTreeMap::new()).await
     }
 
-    /// A check-in that announces the deactivation of a product or license.
-    async fn check_in_before(
+    /// A check-in that announces the deactivation of a product or license, or asks for units.
+    pub(super) async fn check_in_with(
         &self,
         path: &Path,
         portal: Option<&Portal>,
         ending: Option<String>,
+        wanted: BTreeMap<String, u64>,
     ) -> Result<Vec<License>, Failure> {
         let file = path.to_owned();
         let saved = self.run(move |store| {
@@ -254,7 +256,7 @@ impl Store {
         });
         let (saved, deactivating) = saved.await?;
         let portal = portal.cloned().or(saved).ok_or_else(no_portal)?;
-        let (answer, portal) = self.ask(path, &portal, deactivating).await?;
+        let (answer, portal) = self.ask(path, &portal, deactivating, wanted).await?;
         self.receive(path, answer, &portal).await
     }
 
@@ -264,10 +266,11 @@ impl Store {
         path: &Path,
         portal: &Portal,
         deactivating: Vec<String>,
+        wanted: BTreeMap<String, u64>,
     ) -> Result<(File, Portal), Failure> {
         let file = path.to_owned();
         let request = self.run(move |store| store.request_of(&file, &[])).await?;
-        let (check_in, client) = (CheckIn { deactivating, ..request }, portal.client()?);
+        let (check_in, client) = (CheckIn { deactivating, wanted, ..request }, portal.client()?);
         let answer = client.check_in(&check_in).await.map_err(failed)?.license;
         Ok((answer, portal.at(client.moved_to())))
     }
@@ -285,7 +288,7 @@ impl Store {
         };
         // If this fails, the next sync reports it.
         if accept(answer).await?
-            && let Ok((answer, _)) = self.ask(path, portal, Vec::new()).await
+            && let Ok((answer, _)) = self.ask(path, portal, Vec::new(), BTreeMap::new()).await
         {
             let _ = accept(answer).await;
         }

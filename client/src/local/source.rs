@@ -159,7 +159,7 @@ impl Licenses {
             if ended.is_none() {
                 tokio::time::sleep(SYNC_DELAY).await;
             }
-            check_in(&store, &file, &portal).await;
+            check_in(&store, &file, &portal, BTreeMap::new()).await;
         });
         syncs.insert(path.to_owned(), (now, sync));
     }
@@ -249,8 +249,13 @@ fn shares(
     Err(shortage(&request.items[0].product, offer.count, seats, &instances))
 }
 
-async fn check_in(store: &Store, path: &Path, portal: &Portal) -> bool {
-    let synced = store.check_in(path, Some(portal)).await;
+async fn check_in(
+    store: &Store,
+    path: &Path,
+    portal: &Portal,
+    wanted: BTreeMap<String, u64>,
+) -> bool {
+    let synced = store.check_in_with(path, Some(portal), None, wanted).await;
     synced
         .inspect_err(|failure| tracing::info!(%failure, "cannot sync the node-locked licenses"))
         .is_ok()
@@ -303,7 +308,9 @@ impl Source for Licenses {
         })
     }
 
-    fn sync(&self, products: Vec<String>) -> Boxed<'_, bool> {
+    fn sync(&self, products: Vec<String>, units: u64) -> Boxed<'_, bool> {
+        let wanted = products.iter().filter(|_| units > 0).map(|it| (it.clone(), units));
+        let wanted = BTreeMap::from_iter(wanted);
         let files = move |licenses: &Self| {
             let paths =
                 products.iter().flat_map(|product| licenses.store.files_with(product)).flatten();
@@ -316,7 +323,7 @@ impl Source for Licenses {
         Box::pin(async move {
             let mut has_answer = false;
             for (path, portal) in self.run(files).await {
-                let synced = check_in(&self.store, &path, &portal);
+                let synced = check_in(&self.store, &path, &portal, wanted.clone());
                 has_answer |=
                     tokio::time::timeout(2 * self.core.answer_within, synced).await == Ok(true);
             }

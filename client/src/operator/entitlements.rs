@@ -35,8 +35,15 @@ impl Operator {
     /// # Errors
     /// No answer before the retry deadline, or not allowed.
     pub async fn list_terms(&self) -> Result<v2::ListTermsReply, CallError> {
-        let request = |page| v2::ListTermsRequest { page: Some(page) };
+        let request = |page| v2::ListTermsRequest { page: Some(page), short_only: false };
         self.pages(|page| async move { call!(self, service.list_terms(request(page))) }).await
+    }
+
+    /// The licenses that lacked units in the last minute. It needs feature level 5.
+    #[doc(hidden)]
+    pub async fn list_shortages(&self) -> Result<Vec<v2::LicenseTerms>, CallError> {
+        let request = v2::ListTermsRequest { page: None, short_only: true };
+        Ok(call!(self, service.list_terms(request))?.licenses)
     }
 
     /// Starts emergency mode for a license (FIRM:PRODUCT:TMR). Does nothing while it is on.

@@ -175,7 +175,7 @@ impl Search<'_> {
             attempt.lines.contains(line) && order::may_need_update(all[*source].kind(), cause)
         })?;
         let products = request::lines(&attempt.rest).map(|item| item.product.clone());
-        std::mem::take(&mut self.may_sync).then(|| all[*source].sync(products.collect()))
+        std::mem::take(&mut self.may_sync).then(|| all[*source].sync(products.collect(), 0))
     }
 
     /// `None` if an offer is gone.

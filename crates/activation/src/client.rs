@@ -168,6 +168,7 @@ impl Portal {
             let page: OfferPage = self.call(self.post(&route).json(contact)).await?;
             all.added.extend(page.added.into_iter().take(page.licenses.len()));
             all.replaced.extend(page.replaced.into_iter().take(page.licenses.len()));
+            all.refill_below.extend(page.refill_below.into_iter().take(page.licenses.len()));
             all.licenses.extend(page.licenses);
             if let Some(boundaries) = page.boundaries_ms {
                 all.boundaries_ms.get_or_insert_default().extend(boundaries);
@@ -180,6 +181,12 @@ impl Portal {
             }
         }
         Err(self.invalid_reply("its list of licenses does not end"))
+    }
+
+    /// Asks for an automatic refill. True if the next sync brings one.
+    #[doc(hidden)]
+    pub async fn refill(&self, stock: &crate::LowStock) -> Result<bool, Failure> {
+        self.call(self.post("refill").json(stock)).await
     }
 
     /// Sends receipts or reports.

@@ -1,5 +1,6 @@
 //! The JSON messages under `/site/v1`. Both sides ignore fields that they do not know.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -81,6 +82,21 @@ pub struct CheckIn {
     /// The licenses that it is about to give up. The portal refuses if that would free no place.
     #[serde(default)]
     pub deactivating: Vec<String>,
+    /// The units that a refused request has asked for, by product.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub wanted: BTreeMap<String, u64>,
+}
+
+/// The body of `POST /site/v1/refill`. The reply is `true` if the license is due more than it has.
+#[doc(hidden)]
+#[derive(Serialize, Deserialize)]
+pub struct LowStock {
+    /// For the revision in force.
+    pub receipt: File,
+    /// Its units or devices.
+    pub left: u64,
+    /// How many more a refused request needed.
+    pub missing: u64,
 }
 
 /// The body of `POST /site/v1/deactivate`.
@@ -133,6 +149,9 @@ pub struct OfferPage {
     /// The licenses that are revoked only because their tickets have another item.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<String>,
+    /// The threshold of each license that the portal would refill.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub refill_below: BTreeMap<String, u64>,
 }
 
 /// What the portal has of one license.

@@ -1,6 +1,7 @@
 //! Installs a portal's updates, and sends it receipts and reports.
 
 mod item_change;
+mod refills;
 mod reports;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,8 @@ use serde::Serialize;
 use trine_activation::{Contact, File, Offer, Portal, printable};
 use wire::v2::Validity;
 
+#[doc(hidden)]
+pub use self::refills::StockWatch;
 pub use self::reports::ReportArgs;
 use crate::activation::{self, Root};
 use crate::call::Call;
@@ -220,6 +223,7 @@ async fn round(
         .collect();
     if !is_last {
         round.announce(&unknown).await;
+        round.ask_for_refills(&page.refill_below, &mut tasks).await?;
     }
     if is_last || !round.has_informed {
         each(call, "Sending reports", &mut tasks, async |task| round.finish(task).await).await;

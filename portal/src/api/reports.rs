@@ -55,7 +55,7 @@ async fn get_report(
     actor.require(Scope::ReportsRead)?;
     let kind = parse(json!(uri.path().rsplit('/').next())).map_err(|_| {
         Error::NotFound(
-            "report; choose sales, renewals, changes, subscriptions, royalties or usage",
+            "report; choose invoice, sales, renewals, changes, subscriptions, royalties or usage",
         )
     })?;
     let mut query = Map::new();

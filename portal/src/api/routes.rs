@@ -31,6 +31,7 @@ macro_rules! operations {
             filters: &[$("after", "limit", $(stringify!($filter)),*)?],
             input: operations!(@schema $($input)?),
             output: operations!(@schema $($output)?),
+            output_name: stringify!($($output)?),
             run: |tx, $call| Box::pin(async move {
                 let _ = &$call; // Some routes take no parameter.
                 Ok(json!(tx.$run($($arg,)* $(parse::<$input>($call.body)?)?).await?))

@@ -4,6 +4,7 @@
 //! column `x_flag` if it is a boolean, and in `x_json` if it is an object or an array.
 //! SQL text is built from constants, integers and days only; all other values are bound.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use license::product::WallTime;
@@ -27,6 +28,10 @@ pub(crate) struct Tx {
     pub mailer: Option<Arc<Mailer>>,
     /// Whether entries in the audit log also go to webhooks.
     pub sends_events: bool,
+    /// The tickets whose licenses may have to change. [`Self::commit`] sees to that.
+    pub changed_tickets: BTreeSet<i64>,
+    /// The same for the customers' hosted accounts.
+    pub changed_customers: BTreeSet<i64>,
 }
 
 impl Tx {
@@ -43,6 +48,8 @@ impl Tx {
             signer: portal.signer.clone(),
             mailer: portal.mailer.clone(),
             sends_events: true,
+            changed_tickets: BTreeSet::new(),
+            changed_customers: BTreeSet::new(),
         }
     }
 
@@ -50,7 +57,8 @@ impl Tx {
         Day::of(self.now)
     }
 
-    pub(crate) async fn commit(self) -> Result<()> {
+    pub(crate) async fn commit(mut self) -> Result<()> {
+        Box::pin(self.deliver_changes()).await?;
         Ok(self.transaction.commit().await?)
     }
 

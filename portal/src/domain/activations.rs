@@ -64,6 +64,9 @@ pub(crate) struct Activation {
     pub spent: Refill,
     #[serde(skip_serializing)]
     pub spent_before: Refill,
+    /// The units that automatic refills gave to this machine alone, or to one that it replaces.
+    #[serde(skip_serializing)]
+    pub refills: u64,
     #[serde(skip_serializing)]
     pub first_serial: u64,
     #[serde(skip_serializing)]
@@ -200,7 +203,7 @@ impl Tx {
 
     pub(crate) async fn start_move(
         &mut self,
-        mut ticket: Ticket,
+        ticket: Ticket,
         cluster: Activation,
         input: MoveInput,
         by_vendor: bool,
@@ -216,7 +219,7 @@ impl Tx {
             let fields = json!({"state": ActivationState::Leaving, "uses_move": !by_vendor});
             self.update("activations", cluster.id, fields).await?;
             self.audit("ticket.move", ticket.id, json!({"cluster": cluster.cluster})).await?;
-            self.update_delivery(&mut ticket).await?;
+            self.changed_tickets.insert(ticket.id);
         }
         self.ticket(ticket.id).await
     }
@@ -247,7 +250,7 @@ impl Tx {
             }
             activation.uses_move = !by_vendor;
             self.end_activation(&mut activation, ActivationState::Freed).await?;
-            self.summarize_delivery(ticket.id).await?;
+            self.changed_tickets.insert(ticket.id);
         }
         self.shown_activation(id).await
     }

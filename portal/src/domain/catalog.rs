@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use common::dates::show_date;
 use common::text::parse_product;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
 use super::allowed::{check_allowed, check_rules};
-use super::{Filter, List, Right, Select, Terms};
+use super::{Filter, List, Price, Right, Select, Terms};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 
@@ -96,6 +97,10 @@ pub(crate) struct ProductInput {
     pub royalty: Option<u32>,
     /// Such as `EUR`.
     pub currency: Option<String>,
+    /// The past day or time from which this royalty applies; by default now. Use that is booked
+    /// already gets a correction.
+    #[serde(skip_serializing)]
+    pub royalty_since: Option<String>,
     /// Gives its defaults to any machine once, without a ticket. If omitted, it stays.
     pub public_trial: Option<bool>,
     /// Stops new sales. Existing subscriptions still renew.
@@ -254,7 +259,18 @@ impl Tx {
         input.unrestricted_keys.get_or_insert(true);
         input.includes.get_or_insert_default();
         input.public_trial.get_or_insert(false);
-        let id = self.save("product", id, json!(input)).await?;
+        let since = self.past_time("royalty_since", input.royalty_since.as_deref())?;
+        let (from, id) =
+            (id.and(since.or(Some(self.now))), self.save("product", id, json!(input)).await?);
+        let price = Price { royalty: input.royalty, currency: input.currency };
+        if since.is_some() || self.price_before(id, self.now.plus_millis(1)).await? != price {
+            self.book_price(id, &price, from).await?;
+        }
+        if let Some(since) = since {
+            self.audit("product.backdate", id, json!({"price": price, "since": show_date(since)}))
+                .await?;
+            self.correct_prices(id, since).await?;
+        }
         let product = self.product(id).await?;
         self.check_suite(&product).await?;
         product.check_prices(&product.defaults).map_err(|it| it.at("defaults"))?;

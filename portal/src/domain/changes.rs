@@ -1,5 +1,6 @@
 //! Gives a ticket another item, another customer or a new code.
 
+use common::dates::show_date;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
@@ -22,6 +23,9 @@ pub(crate) struct ItemInput {
 #[serde(deny_unknown_fields)]
 pub(crate) struct TransferInput {
     pub customer_id: i64,
+    /// The past day or time from which use belongs to this customer; by default now. Use that is
+    /// booked already gets a correction. Administrators only.
+    pub since: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -32,15 +36,22 @@ struct Line {
 impl Tx {
     /// Replaces the item and the terms. A running period keeps its dates.
     pub(crate) async fn change_item(&mut self, id: i64, input: ItemInput) -> Result<Ticket> {
-        let before = self.ticket_to(Right::Create, id).await?;
+        let before = self.unrevoked_ticket(Right::Create, id).await?;
         let product = self.product_for_sale(input.product_id).await?;
         let mut terms = product.defaults.patched(input.terms).map_err(|it| it.at("terms"))?;
         let mut checks = Checks::default();
         let message = "The ticket has this item. Change its terms instead.";
         checks.require("product_id", product.id != before.product_id, message);
-        let stays = before.ends_on.is_none() || terms.subscription.is_some();
-        let message = "A subscription can change only to another. Cancel it and create a ticket.";
-        checks.require("terms.subscription", stays, message);
+        if before.ends_on.is_some() && terms.subscription.is_some() {
+            self.ticket_to(Right::Create, id).await?;
+        } else if before.ends_on.is_some() {
+            let is_perpetual = terms.expiration.is_none()
+                && terms.trial_days.is_none()
+                && terms.usage_period.is_none();
+            let message =
+                "A subscription can change only to another, or to an item without an end.";
+            checks.require("terms.subscription", is_perpetual, message);
+        }
         checks.finish()?;
         self.check_sale(&product, &terms, None, before.starts_on).map_err(|it| it.at("terms"))?;
 
@@ -56,8 +67,9 @@ impl Tx {
         carry_totals(&earlier, &mut terms).map_err(|it| it.at("terms"))?;
         if product.code != before.product_code {
             // The licenses of another product count from zero.
-            let sql = "UPDATE activations SET spent_json = '{}', spent_before_json = '{}' \
-                       WHERE ticket_id = $1";
+            let sql = "UPDATE activations SET spent_json = '{}', spent_before_json = '{}', \
+                       refills = 0 WHERE ticket_id = $1";
+            self.update("tickets", id, json!({"machine_refills": 0})).await?;
             self.execute(sql, json!([id])).await?;
         }
         let includes = self.included_products(&product).await?;
@@ -68,6 +80,7 @@ impl Tx {
         });
         self.audit("ticket.change_item", id, detail).await?;
         let after = Ticket { terms, ..self.ticket(id).await? };
+        self.book_owner(&before, &after, self.now).await?;
         self.apply_change(&before, after, added).await
     }
 
@@ -79,28 +92,39 @@ impl Tx {
         if customer.id == before.customer_id {
             return Err(Error::field("customer_id", "This customer has the ticket already."));
         }
+        let since = self.past_time("since", to.since.as_deref())?;
+        if let Some(since) = since {
+            self.actor.require_admin()?;
+            let sql = "SELECT id FROM former_owners WHERE ticket_id = $1 AND until_at > $2 AND customer_id IS NOT NULL";
+            if self.number(sql, json!([id, show_date(since)])).await?.is_some() {
+                return Err(Error::field(
+                    "since",
+                    "Enter a time after the ticket's last change of customer.",
+                ));
+            }
+        }
         let fields = json!({
             "customer_id": customer.id, "reseller_id": customer.reseller_id, "code": new_code()?,
             "user_id": null, "group_id": null, "admins_only": false,
         });
         self.update("tickets", id, fields).await?;
-        let sql = "UPDATE periods SET reseller_id = (SELECT reseller_id FROM tickets WHERE id = $1) \
-                   WHERE ticket_id = $1 AND ends_on >= $2";
-        self.execute(sql, json!([id, self.today()])).await?;
         if before.public_trial {
             // The trial's own customer only stood in for the buyer.
             let sql = "UPDATE activations SET owner_id = $2 WHERE ticket_id = $1 AND owner_id = \
                        (SELECT customer_id FROM sales WHERE ticket_id = $1 ORDER BY id LIMIT 1)";
             self.execute(sql, json!([id, customer.id])).await?;
         }
-        let detail = json!({"before": before.customer_id, "customer_id": customer.id});
+        let detail = json!({"before": before.customer_id, "customer_id": customer.id, "since": since.map(show_date)});
         self.audit("ticket.transfer", id, detail).await?;
         let after = self.ticket(id).await?;
         self.end_access_by_code(&before).await?;
-        self.host_ticket(&before).await?;
-        self.host_ticket(&after).await?;
+        self.changed_customers.insert(before.customer_id);
+        self.changed_tickets.insert(id);
+        self.book_owner(&before, &after, since.unwrap_or(self.now)).await?;
+        if let Some(since) = since {
+            self.correct_customer(id, since).await?;
+        }
         self.book_difference(LineKind::Transfer, &before, &after, Refill::default()).await?;
-        self.book_periods(&after, LineKind::Transfer).await?;
         self.announce_ticket(&after).await?;
         Ok(after)
     }
@@ -113,7 +137,7 @@ impl Tx {
         self.audit("ticket.replace_code", id, json!({})).await?;
         let ticket = self.ticket(id).await?;
         self.end_access_by_code(&ticket).await?;
-        self.host_ticket(&ticket).await?;
+        self.changed_tickets.insert(id);
         self.announce_ticket(&ticket).await?;
         Ok(ticket)
     }

@@ -123,15 +123,12 @@ impl Tx {
         let id = self.save("customer", id, json!(input)).await?;
         self.store_metadata("customers", id, metadata).await?;
         if before.as_ref().is_some_and(|before| before.name != input.name) {
-            self.request_sync(id).await?;
+            self.changed_customers.insert(id);
         }
         if let Some(before) = before.filter(|before| before.reseller_id != input.reseller_id) {
             let sql = "UPDATE tickets SET reseller_id = \
                        (SELECT reseller_id FROM customers WHERE id = $1) WHERE customer_id = $1";
             self.execute(sql, json!([id])).await?;
-            let sql = "UPDATE periods SET reseller_id = t.reseller_id FROM tickets t \
-                       WHERE t.id = ticket_id AND t.customer_id = $1 AND periods.starts_on >= $2";
-            self.execute(sql, json!([id, self.today()])).await?;
             let sql = "SELECT id FROM tickets WHERE customer_id = $1 \
                        AND status NOT IN ('expired', 'revoked') ORDER BY id";
             for ticket in self.column(sql, json!([id])).await? {
@@ -139,7 +136,6 @@ impl Tx {
                 let (reseller_id, reseller) = (before.reseller_id, before.reseller.clone());
                 let old = Ticket { reseller_id, reseller, ..ticket.clone() };
                 self.book_difference(LineKind::Transfer, &old, &ticket, Refill::default()).await?;
-                self.book_periods(&ticket, LineKind::Transfer).await?;
             }
         }
         self.customer(id).await

@@ -121,7 +121,7 @@ impl Tx {
     pub(super) async fn personal_places(&mut self, ticket: &Ticket) -> Result<usize> {
         let sql = r#"SELECT COUNT(*) FROM tickets WHERE customer_id = $1 AND user_id = $2
             AND product_id = $3 AND status IN ('active', 'canceled')
-            AND terms_json LIKE '%"hosted":"personal"%'"#;
+            AND json(terms_json) ->> 'hosted' = 'personal'"#;
         let args = json!([ticket.customer_id, ticket.user_id.unwrap_or(0), ticket.product_id]);
         Ok(PERSONAL_DEVICES_MAX * self.number(sql, args).await?.unwrap_or(0).max(1) as usize)
     }
@@ -280,6 +280,7 @@ impl Tx {
     pub(crate) async fn end_device(&mut self, device: &Device) -> Result<()> {
         self.update("devices", device.id, json!({"removed_at": show_date(self.now)})).await?;
         self.audit("device.remove", device.id, json!(device)).await?;
-        self.request_sync(device.customer_id).await
+        self.changed_customers.insert(device.customer_id);
+        Ok(())
     }
 }

@@ -121,7 +121,8 @@ impl Tx {
              line_json = REPLACE(line_json, $2, '') WHERE {named}"
         );
         self.execute(&sql, json!([customer, field])).await?;
-        self.request_sync(customer).await
+        self.changed_customers.insert(customer);
+        Ok(())
     }
 
     /// An erasure changes the audit log.

@@ -105,7 +105,7 @@ impl Tx {
         input: MemberInput,
     ) -> Result<()> {
         let customer = self.check_membership(group, user).await?;
-        self.request_sync(customer).await?;
+        self.changed_customers.insert(customer);
         let sql = "INSERT INTO members (group_id, user_id, admin_flag) VALUES ($1, $2, $3) \
                    ON CONFLICT (user_id, group_id) DO UPDATE SET admin_flag = $3";
         self.execute(sql, json!([group, user, input.admin])).await?;
@@ -115,7 +115,7 @@ impl Tx {
 
     pub(crate) async fn remove_member(&mut self, group: i64, user: i64) -> Result<()> {
         let customer = self.check_membership(group, user).await?;
-        self.request_sync(customer).await?;
+        self.changed_customers.insert(customer);
         let sql = "DELETE FROM members WHERE group_id = $1 AND user_id = $2";
         self.execute(sql, json!([group, user])).await?;
         self.audit("customer_group.remove_member", group, json!({"user_id": user})).await

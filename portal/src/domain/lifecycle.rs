@@ -51,15 +51,11 @@ impl Tx {
         if ticket.first_period().is_some() {
             ticket.starts_on = ticket.starts_on.max(today);
         }
+        self.end_subscription(before, &mut ticket).await?;
         self.book_difference(LineKind::Change, before, &ticket, added).await?;
         if ticket.ends_on.is_none() {
             return self.start_ticket(ticket).await;
         }
-        // A running period keeps its highest number of seats. NULL is unlimited.
-        let sql = "UPDATE periods SET seats = NULLIF($2, 0) WHERE ticket_id = $1 AND \
-                   (starts_on >= $3 OR (ends_on >= $3 AND ($2 = 0 OR seats < $2)))";
-        self.execute(sql, json!([ticket.id, ticket.terms.seats.unwrap_or(0), today])).await?;
-        self.book_periods(&ticket, LineKind::Change).await?;
         let dates = |it: &Terms| (it.schedule(), it.renew_on_payment == Some(true), it.grace_days);
         if dates(&before.terms) != dates(&ticket.terms) {
             ticket.reschedule(today);
@@ -118,7 +114,7 @@ impl Tx {
             ticket.due_on = None;
             self.audit("ticket.revoke", id, json!({})).await?;
             self.book(&ticket, Booking::of(LineKind::Revocation, &ticket, -1)).await?;
-            self.book_periods(&ticket, LineKind::Revocation).await?;
+            self.book_periods(LineKind::Revocation, &ticket, &ticket).await?;
         }
         self.advance(ticket).await
     }

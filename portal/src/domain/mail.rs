@@ -229,9 +229,13 @@ impl Tx {
         self.audit("ticket.expiring", id, json!({"last_day": last_day})).await?;
         let Some(mailer) = self.mailer.clone() else { return Ok(()) };
         let vendor = self.vendor_name().await?;
+        let (what, keep) = match ticket.terms.perpetual_fallback {
+            Some(true) => ("subscription", "get later versions"),
+            _ => ("license", "keep using it"),
+        };
         let text = format!(
-            "The license for {item} of {} ends on {last_day} (UTC), and will not renew by \
-             itself.\n\nTo keep using it, contact {}.\n\n{}/tickets/{id}\n",
+            "The {what} for {item} of {} ends on {last_day} (UTC), and will not renew by \
+             itself.\n\nTo {keep}, contact {}.\n\n{}/tickets/{id}\n",
             ticket.customer,
             ticket.reseller.as_ref().unwrap_or(&vendor),
             mailer.portal_url,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use utoipa::ToSchema;
 
-use super::{Booking, Day, LineKind, Period, Right, Status, Ticket, permit};
+use super::{Booking, Day, LineKind, Right, Status, Ticket, permit};
 use crate::db::Tx;
 use crate::error::{Checks, Error, Result};
 
@@ -38,18 +38,14 @@ impl Tx {
             return self.correct_end(ticket, payment.paid_through, reason).await;
         }
         let has_lapsed = ticket.status == Status::Expired;
-        let paid = "SELECT MIN(id) FROM periods WHERE ticket_id = $1 AND payment = $2";
-        let is_known = match (payment.paid_through, &payment.reference) {
-            // A payment that is sent again must not undo its correction.
-            (Some(day), reference) => {
-                let detail = json!({"ends_on": day, "reference": reference});
-                day <= end
-                    || (has_lapsed && day < today)
-                    || (reference.is_some()
-                        && self.is_in_audit_log("ticket.renew", id, &detail).await?)
-            }
-            (None, Some(reference)) => self.number(paid, json!([id, reference])).await?.is_some(),
-            (None, None) => false,
+        // A payment that is sent again must not undo its correction.
+        let sql = "SELECT ends_on FROM payments WHERE ticket_id = $1 AND reference = $2 \
+                   UNION SELECT ends_on FROM periods WHERE ticket_id = $1 AND payment = $2";
+        let paid: Vec<Day> =
+            self.column(sql, json!([id, payment.reference.as_deref().unwrap_or("")])).await?;
+        let is_known = match payment.paid_through {
+            Some(day) => day <= end || (has_lapsed && day < today) || paid.contains(&day),
+            None => !paid.is_empty(),
         };
         if is_known {
             return Ok(ticket);
@@ -67,6 +63,7 @@ impl Tx {
         let day = payment.paid_through.unwrap_or(next);
         let is_dated = payment.paid_through.is_some();
         self.extend_periods(&mut ticket, (day, is_dated), payment.reference.as_deref()).await?;
+        self.book_payment(&ticket, payment.reference.as_deref(), false).await?;
         self.audit("ticket.renew", id, json!({"ends_on": day, "reference": payment.reference}))
             .await?;
         self.advance(ticket).await
@@ -91,6 +88,7 @@ impl Tx {
         self.audit("ticket.correct_end", ticket.id, detail).await?;
         ticket.status = ticket.running_status();
         self.set_last_day(&mut ticket, day, None).await?;
+        self.book_payment(&ticket, None, true).await?;
         self.advance(ticket).await
     }
 
@@ -101,18 +99,8 @@ impl Tx {
         day: Day,
         payment: Option<&str>,
     ) -> Result<()> {
-        let later = "FROM periods WHERE ticket_id = $1 AND starts_on > $2";
-        let args = json!([ticket.id, day]);
-        for period in self.all::<Period>(&format!("SELECT * {later}"), args.clone()).await? {
-            let mut line = Booking::of(LineKind::Correction, ticket, -1);
-            line.period = Some((period.starts_on, period.ends_on));
-            self.book(ticket, line).await?;
-        }
-        let sql = format!("DELETE FROM period_lines WHERE period_id IN (SELECT id {later})");
-        self.execute(&sql, args.clone()).await?;
-        self.execute(&format!("DELETE {later}"), args).await?;
         if ticket.ends_on > Some(day) {
-            return self.end_last_period(ticket, day).await;
+            return self.end_periods(ticket, day).await;
         }
         self.extend_periods(ticket, (day, true), payment).await
     }
@@ -130,25 +118,28 @@ impl Tx {
             let starts = self.column::<Day>(sql, json!([ticket.id, ticket.starts_on])).await?;
             if may_stretch && Some(day) <= start.and(schedule.latest_end(&starts, ticket.starts_on))
             {
-                return self.end_last_period(ticket, day).await;
+                return self.end_periods(ticket, day).await;
             }
             let start = start.unwrap_or(ticket.starts_on);
             let end = schedule.end(start, ticket.starts_on).min(day);
-            let period = self.add_period(ticket, schedule, start, Some(self.today())).await?;
-            self.update("periods", period, json!({"payment": payment})).await?;
-            self.end_last_period(ticket, end).await?;
             let mut line = Booking::of(LineKind::Renewal, ticket, 1);
-            (line.period, line.reference) = (Some((start, end)), payment.map(Into::into));
-            self.book(ticket, line).await?;
+            line.reference = payment.map(Into::into);
+            self.add_period(ticket, (start, end), Some((self.today(), line))).await?;
+            ticket.reschedule(self.today());
         }
         Ok(())
     }
 
-    pub(super) async fn end_last_period(&mut self, ticket: &mut Ticket, day: Day) -> Result<()> {
-        ticket.ends_on = Some(day);
-        ticket.reschedule(self.today());
-        let sql = "UPDATE periods SET ends_on = $2 \
-                   WHERE id = (SELECT MAX(id) FROM periods WHERE ticket_id = $1)";
-        self.execute(sql, json!([ticket.id, day])).await
+    async fn book_payment(
+        &mut self,
+        ticket: &Ticket,
+        reference: Option<&str>,
+        is_correction: bool,
+    ) -> Result<()> {
+        let row = json!({
+            "ticket_id": ticket.id, "booked_on": self.today(), "booked_ms": self.now,
+            "ends_on": ticket.ends_on, "reference": reference, "correction": is_correction,
+        });
+        self.insert("payments", row).await.map(drop)
     }
 }

@@ -112,7 +112,7 @@ impl Tx {
             if site.account.is_some() && ticket.terms.hosted.is_none() {
                 self.update("activations", site.id, json!({"state": ActivationState::Leaving}))
                     .await?;
-                self.request_sync(site.owner_id).await?;
+                self.changed_customers.insert(site.owner_id);
             } else if site.account.is_none() && !ticket.terms.fits(&site) {
                 site.uses_move = false;
                 self.end_activation(&mut site, ActivationState::Freed).await?;

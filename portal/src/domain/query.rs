@@ -139,3 +139,10 @@ impl Tx {
         other.map_or(Ok(()), |_| Err(Error::field(field, "This is already in use.")))
     }
 }
+
+/// An SQL condition: the row of this table has a term. The pattern spares most rows the parsing.
+pub(crate) fn has_term(table: &str, term: &str) -> String {
+    format!(
+        r#"({table}.terms_json LIKE '%"{term}":%' AND json({table}.terms_json) ->> '{term}' IS NOT NULL)"#
+    )
+}

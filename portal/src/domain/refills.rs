@@ -5,7 +5,7 @@
 use license::model::DeviceQuota;
 use serde_json::json;
 
-use super::{Actor, Booking, Refill, Terms, Ticket};
+use super::{Activation, Actor, Booking, Refill, Terms, Ticket};
 use crate::db::Tx;
 use crate::error::{Checks, Result};
 
@@ -32,22 +32,44 @@ impl Terms {
         }
     }
 
-    fn refill_due(&self, used: u64) -> Option<Refill> {
-        let (total, step) = (self.units.or(self.devices)?, self.refill_by?);
-        // A machine states its own use, and cannot have used more than it had.
-        let missing = (used.min(total) + self.refill_below?).saturating_sub(total);
-        let amount = missing.next_multiple_of(step).min(self.refill_max?.saturating_sub(total));
-        let [units, devices] = [self.units, self.devices].map(|it| it.and(Some(amount)));
-        (amount > 0).then_some(Refill { units, devices, emergencies: None })
+    /// The refill that restores the threshold, and serves a request if the cap allows that.
+    fn refill_due(&self, left: u64, wanted: u64) -> Option<u64> {
+        let room = self.refill_max?.saturating_sub(self.units.or(self.devices)?);
+        let missing = Some(wanted.saturating_sub(left)).filter(|it| *it <= room).unwrap_or(0);
+        let missing = missing.max(self.refill_below?.saturating_sub(left));
+        Some(missing.next_multiple_of(self.refill_by?).min(room)).filter(|it| *it > 0)
+    }
+}
+
+impl Ticket {
+    /// Each machine has all the units, except the automatic refills of the others.
+    pub(crate) fn units_at(&self, site: &Activation) -> Option<u64> {
+        let others = self.machine_refills.saturating_sub(site.refills);
+        Some(self.terms.units?.saturating_sub(if site.kind.is_local() { others } else { 0 }))
     }
 }
 
 impl Tx {
-    /// Sells what is due after so much use, and returns whether anything was.
-    pub(crate) async fn sell_refill(&mut self, ticket: &mut Ticket, used: u64) -> Result<bool> {
-        let Some(added) = ticket.terms.refill_due(used) else { return Ok(false) };
+    /// Sells what a site is due that has so much left, and returns the amount.
+    pub(crate) async fn sell_refill(
+        &mut self,
+        ticket: &mut Ticket,
+        site: &Activation,
+        left: u64,
+        wanted: u64,
+    ) -> Result<u64> {
+        let Some(amount) = ticket.terms.refill_due(left, wanted) else { return Ok(0) };
+        let [units, devices] =
+            [ticket.terms.units, ticket.terms.devices].map(|it| it.and(Some(amount)));
+        let added = Refill { units, devices, emergencies: None };
         added.add_to(&mut ticket.terms)?;
-        self.update("tickets", ticket.id, json!({"terms": ticket.terms})).await?;
+        if ticket.terms.machines() > 1 {
+            ticket.machine_refills += amount;
+            self.update("activations", site.id, json!({"refills": site.refills + amount})).await?;
+        }
+        let fields = json!({"terms": ticket.terms, "machine_refills": ticket.machine_refills});
+        self.update("tickets", ticket.id, fields).await?;
+        self.changed_tickets.insert(ticket.id);
         let total = ticket.terms.units.or(ticket.terms.devices);
         let detail = json!({
             "units": added.units, "devices": added.devices, "total": total,
@@ -56,7 +78,7 @@ impl Tx {
         self.audit_as(Actor::portal().name, "ticket.auto_refill", ticket.id, detail).await?;
         let mut line = Booking::refill(ticket, added);
         line.is_automatic = true;
-        self.book(ticket, line).await.map(|()| true)
+        self.book(ticket, line).await.map(|()| amount)
     }
 }
 
@@ -66,18 +88,21 @@ mod tests {
 
     #[test]
     fn whole_refills_restore_the_threshold_up_to_the_cap() {
-        for (total, used, added) in [
-            (100, 75, None),
-            (100, 76, Some(10)),
-            (100, 100, Some(30)),
-            (100, u64::MAX, Some(30)),
-            (196, 196, Some(4)),
-            (300, 300, None),
+        for (total, left, wanted, added) in [
+            (100, 25, 0, None),
+            (100, 24, 0, Some(10)),
+            (100, 0, 0, Some(30)),
+            (196, 0, 0, Some(4)),
+            (300, 0, 0, None),
+            (100, 30, 45, Some(20)),
+            (100, 30, 130, Some(100)),
+            (100, 30, 131, None),
+            (100, 0, u64::MAX, Some(30)),
         ] {
             let terms =
                 json!({"devices": total, "refill_below": 25, "refill_by": 10, "refill_max": 200});
-            let due = crate::error::parse::<Terms>(terms).unwrap().refill_due(used);
-            assert_eq!(due.map(|it| (it.units, it.devices)), added.map(|it| (None, Some(it))));
+            let due = crate::error::parse::<Terms>(terms).unwrap().refill_due(left, wanted);
+            assert_eq!(due, added);
         }
     }
 }

@@ -1,11 +1,16 @@
-//! The access that a restore brings back. No site knows which of it was removed after the backup.
+//! What no site can tell a restored portal: which access was removed, and which prices changed.
 
-use serde::Serialize;
+use common::dates::{parse_date, show_date};
+use license::product::WallTime;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{Filter, Key, Role, keys};
 use crate::db::Tx;
 use crate::error::Result;
+
+/// The actor of what a restored portal learns from its sites.
+pub(crate) const RECOVERY: &str = "recovery";
 
 #[derive(Serialize)]
 pub(crate) struct RestoredAccess {
@@ -23,6 +28,38 @@ pub(crate) struct RestoredUser {
 }
 
 impl Tx {
+    /// `backup` is the time as of which the portal was restored.
+    pub(crate) async fn record_restore(&mut self, backup: &str) -> Result<()> {
+        let row = json!({"backup_ms": parse_date(backup).unwrap_or(WallTime(0)), "restored_ms": self.now});
+        self.insert("restores", row).await.map(drop)
+    }
+
+    pub(crate) async fn was_restored_since(&mut self, time: WallTime) -> Result<bool> {
+        Ok(self.number("SELECT MAX(restored_ms) FROM restores", json!([])).await? > Some(time.0))
+    }
+
+    /// A warning for each restore that has lost a part of this period.
+    pub(crate) async fn restore_notes(
+        &mut self,
+        period: (WallTime, WallTime),
+    ) -> Result<Vec<String>> {
+        #[derive(Deserialize)]
+        struct Restore {
+            backup_ms: WallTime,
+            restored_ms: WallTime,
+        }
+        let sql = "SELECT * FROM restores WHERE restored_ms >= $1 AND backup_ms < $2 ORDER BY id";
+        let note = |it: Restore| {
+            format!(
+                "A restore lost the records from {} to {}. Sales, prices, changes of customer and all \
+                 that no site reports again are missing, unless they were entered again.",
+                show_date(it.backup_ms),
+                show_date(it.restored_ms)
+            )
+        };
+        Ok(self.all(sql, json!(period)).await?.into_iter().map(note).collect())
+    }
+
     /// With `suspends`, no key works, and sellers and users with rights are disabled. Customers'
     /// other users stay, because their hosted seats would stop.
     pub(crate) async fn restored_access(&mut self, suspends: bool) -> Result<RestoredAccess> {

@@ -27,6 +27,18 @@ keywords!(
     }
 );
 
+keywords!(
+    /// What a line counts.
+    Unit {
+        Seats = "seats",
+        Machines = "machines",
+        Licenses = "licenses",
+        Units = "units",
+        Devices = "devices",
+        Emergencies = "emergencies",
+    }
+);
+
 /// One line of the ledger.
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 pub(crate) struct SaleLine {
@@ -67,7 +79,7 @@ pub(super) struct Booking {
     pub reference: Option<String>,
     pub period: Option<(Day, Day)>,
     pub is_automatic: bool,
-    quantity: (i64, &'static str),
+    pub quantity: (i64, Unit),
     added: Refill,
 }
 
@@ -92,26 +104,26 @@ impl Booking {
 
     pub(super) fn refill(ticket: &Ticket, added: Refill) -> Self {
         let amounts = [
-            (added.devices, "devices"),
-            (added.units, "units"),
-            (added.emergencies.map(u64::from), "emergencies"),
+            (added.devices, Unit::Devices),
+            (added.units, Unit::Units),
+            (added.emergencies.map(u64::from), Unit::Emergencies),
         ];
         let first =
             amounts.into_iter().find_map(|(it, unit)| Some((it.filter(|it| *it > 0)?, unit)));
-        let quantity = first.map_or((0, "units"), |(amount, unit)| (amount as i64, unit));
+        let quantity = first.map_or((0, Unit::Units), |(amount, unit)| (amount as i64, unit));
         Self { quantity, added, ..Self::of(LineKind::Refill, ticket, 0) }
     }
 }
 
 impl Terms {
     /// How much these terms sell, and of what.
-    pub(crate) fn quantity(&self) -> (i64, &'static str) {
+    pub(crate) fn quantity(&self) -> (i64, Unit) {
         match self.seats {
             _ if self.is_node_locked() && self.places.is_none() => {
-                (self.machines().into(), "machines")
+                (self.machines().into(), Unit::Machines)
             }
-            Some(seats) => (seats.into(), "seats"),
-            None => (1, "licenses"),
+            Some(seats) => (seats.into(), Unit::Seats),
+            None => (1, Unit::Licenses),
         }
     }
 }
@@ -133,14 +145,14 @@ impl Tx {
             "quantity": line.quantity.0, "unit": line.quantity.1, "units": line.added.units,
             "devices": line.added.devices, "emergencies": line.added.emergencies,
             "starts_on": line.period.map(|it| it.0), "ends_on": line.period.map(|it| it.1),
-            "terms": ticket.terms, "actor": actor,
+            "terms": ticket.terms, "actor": actor, "booked_ms": self.now,
         });
         self.insert("sales", row).await.map(drop)
     }
 
     /// Books the difference between two states of a ticket. With another item, customer,
-    /// reseller or unit, or a first period, one line takes back the old quantity and one adds
-    /// the new.
+    /// reseller or unit, at the start or end of a subscription, and for a bought public trial, one
+    /// line takes back the old quantity and one adds the new.
     pub(crate) async fn book_difference(
         &mut self,
         kind: LineKind,
@@ -148,10 +160,13 @@ impl Tx {
         after: &Ticket,
         added: Refill,
     ) -> Result<()> {
-        let account =
-            |it: &Ticket| (it.product_id, it.customer_id, it.reseller_id, it.terms.quantity().1);
+        self.book_periods(kind, before, after).await?;
+        let account = |it: &Ticket| {
+            let plan = (it.terms.subscription.is_some(), it.is_public_trial());
+            (it.product_id, it.customer_id, it.reseller_id, it.terms.quantity().1, plan)
+        };
         let mut line = Booking::of(kind, after, 1).adding(added);
-        if account(before) != account(after) || line.period.is_some() {
+        if account(before) != account(after) {
             self.book(before, Booking::of(kind, before, -1)).await?;
         } else if before.terms == after.terms {
             return Ok(());

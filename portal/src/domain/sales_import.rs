@@ -101,7 +101,9 @@ impl Portal {
             }
             tx.commit().await?;
             progress(format!("Imported {done} of {} tickets", outcome.tickets));
-            tokio::time::sleep(PAUSE).await;
+            if !self.db.queues_writers {
+                tokio::time::sleep(PAUSE).await;
+            }
         }
     }
 

@@ -259,7 +259,8 @@ impl Tx {
         self.supersede_devices(&device).await?;
         self.require_license(&device, ticket).await?;
         self.audit("device.sign_in", id, json!(device)).await?;
-        self.request_sync(customer).await
+        self.changed_customers.insert(customer);
+        Ok(())
     }
 
     async fn require_room_for_device(&mut self, customer: i64, user: Option<i64>) -> Result<()> {

@@ -1,44 +1,14 @@
 //! The periods of a subscription: renewal, cancellation and expiry.
-//!
-//! `periods` holds the present state. Reports read `period_lines`, to which lines are added. Only a
-//! correction takes a period back.
 
 use common::dates::{parse_date, show_date};
 use license::product::WallTime;
-use serde::{Deserialize, Serialize};
 use serde_json::json;
-use utoipa::ToSchema;
 
-use super::{
-    Activation, Actor, Booking, Day, Filter, LineKind, List, Right, Schedule, Select, Status,
-    Ticket, cluster_spelling,
-};
+use super::{Actor, Booking, Day, LineKind, Right, Schedule, Status, Ticket};
 use crate::db::Tx;
 use crate::error::{Error, Result};
 
-/// One period of a subscription. Both days are inclusive.
-#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
-pub(crate) struct Period {
-    pub id: i64,
-    pub starts_on: Day,
-    pub ends_on: Day,
-    /// Null for the first period.
-    pub renewed_on: Option<Day>,
-    /// The most that the ticket had in this period.
-    pub seats: Option<u32>,
-}
-
 impl Tx {
-    pub(crate) async fn periods(&mut self, ticket: i64, filter: &Filter) -> Result<List<Period>> {
-        self.ticket(ticket).await?;
-        // A ticket's new customer does not see the periods that ended under the previous one.
-        let customers = self.actor.visible_customers("customer_id");
-        let visible =
-            format!("EXISTS (SELECT 1 FROM period_lines WHERE period_id = t.id AND {customers})");
-        let select = Select::new("SELECT * FROM periods t", &visible);
-        select.and("ticket_id = ?", ticket).page(self, filter).await
-    }
-
     /// Lets a subscription run out. After the deadline it has renewed, and runs out a period later.
     pub(crate) async fn cancel_ticket(&mut self, id: i64) -> Result<Ticket> {
         let mut ticket = self.ticket_to(Right::Cancel, id).await?;
@@ -88,9 +58,9 @@ impl Tx {
     /// Sets the dates of a ticket that has no subscription period yet.
     pub(crate) async fn start_ticket(&mut self, mut ticket: Ticket) -> Result<Ticket> {
         ticket.status = ticket.running_status();
-        if let Some(schedule) = ticket.terms.schedule() {
-            let start = ticket.starts_on;
-            self.add_period(&mut ticket, schedule, start, None).await?;
+        if let Some(period) = ticket.first_period() {
+            self.add_period(&mut ticket, period, None).await?;
+            ticket.reschedule(period.0.min(self.today()));
         } else {
             ticket.due_on = ticket.expiry_day()?;
         }
@@ -104,9 +74,9 @@ impl Tx {
         period: Option<(Day, Day)>,
     ) -> Result<()> {
         ticket.due_on = ticket.expiry_day()?;
-        if let Some((schedule, (start, end))) = ticket.terms.schedule().zip(period) {
-            self.add_period(&mut ticket, schedule, start, None).await?;
-            self.end_last_period(&mut ticket, end).await?;
+        if let Some(period) = period {
+            self.add_period(&mut ticket, period, None).await?;
+            ticket.reschedule(self.today());
         }
         let renews = period.is_some() && ticket.renews_automatically();
         if matches!(ticket.status, Status::Expired | Status::Revoked) {
@@ -114,8 +84,8 @@ impl Tx {
         } else if !renews && ticket.due_on.is_some_and(|due| due <= self.today()) {
             (ticket.status, ticket.due_on) = (Status::Expired, None);
         }
-        self.store_ticket(&mut ticket).await?;
-        self.host_ticket(&ticket).await
+        self.changed_tickets.extend(ticket.terms.hosted.map(|_| ticket.id));
+        self.store_ticket(&mut ticket).await
     }
 
     /// Applies all that is due and stores the ticket. A late renewal gets the date on which
@@ -125,11 +95,11 @@ impl Tx {
         let schedule = ticket.terms.schedule().filter(|_| ticket.renews_automatically());
         while let Some(due) = ticket.due_on.filter(|due| *due <= today) {
             let action = if let Some((schedule, end)) = schedule.zip(ticket.ends_on) {
-                self.add_period(&mut ticket, schedule, end.plus(1), Some(due)).await?;
+                let period = (end.plus(1), schedule.end(end.plus(1), ticket.starts_on));
                 let mut line = Booking::of(LineKind::Renewal, &ticket, 1);
-                line.period = ticket.ends_on.map(|new_end| (end.plus(1), new_end));
-                (line.day, line.is_automatic) = (Some(ticket.booking_day(due)), true);
-                self.book(&ticket, line).await?;
+                line.is_automatic = true;
+                self.add_period(&mut ticket, period, Some((due, line))).await?;
+                ticket.reschedule(period.0.min(today));
                 "ticket.renew"
             } else {
                 (ticket.status, ticket.due_on) = (Status::Expired, None);
@@ -138,7 +108,7 @@ impl Tx {
             let detail = json!({"due_on": due, "ends_on": ticket.ends_on});
             self.audit_as(Actor::portal().name, action, ticket.id, detail).await?;
         }
-        let trial_end = self.hosted_trial_end(&ticket).await?;
+        let trial_end = self.trial_end(&ticket).await?;
         if let Some(end) = trial_end.filter(|end| *end <= self.now) {
             (ticket.status, ticket.due_on) = (Status::Expired, None);
             let detail = json!({"due_on": Day::of(end), "ends_on": null});
@@ -148,7 +118,7 @@ impl Tx {
         let ends = ticket.borrowed.iter().filter_map(|it| parse_date(&it.until).ok());
         ticket.due_ms = ends.chain(trial_end.filter(|end| *end > self.now)).min();
         self.store_ticket(&mut ticket).await?;
-        self.update_delivery(&mut ticket).await?;
+        self.changed_tickets.insert(ticket.id);
         Ok(ticket)
     }
 
@@ -164,68 +134,25 @@ impl Tx {
         self.update("tickets", ticket.id, fields).await
     }
 
-    /// When the usage period of a running hosted ticket ends, once each of its products was used.
-    pub(crate) async fn hosted_trial_end(&mut self, ticket: &Ticket) -> Result<Option<WallTime>> {
-        if ticket.terms.hosted.is_none()
-            || matches!(ticket.status, Status::Expired | Status::Revoked)
-        {
-            return Ok(None);
-        }
-        let Some(period) = ticket.sold()?.1.usage_period_ms else { return Ok(None) };
-        let sql = "SELECT * FROM activations WHERE ticket_id = $1 ORDER BY id DESC LIMIT 1";
-        let site: Option<Activation> = self.first(sql, json!([ticket.id])).await?;
-        let first_use = |name: &String| site.as_ref()?.used.get(&cluster_spelling(name))?.first_use;
-        let starts: Option<Vec<_>> = ticket.products().map(first_use).collect();
-        Ok(starts.into_iter().flatten().max().map(|start| start.plus_millis(period as i64)))
-    }
-
-    /// Returns the period's id.
-    pub(super) async fn add_period(
+    /// Makes a subscription a one-off sale from today, and credits the rest of its periods.
+    pub(crate) async fn end_subscription(
         &mut self,
-        ticket: &mut Ticket,
-        schedule: Schedule,
-        start: Day,
-        renewed_on: Option<Day>,
-    ) -> Result<i64> {
-        ticket.ends_on = Some(schedule.end(start, ticket.starts_on));
-        ticket.reschedule(start.min(self.today()));
-        let period = json!({
-            "ticket_id": ticket.id, "reseller_id": ticket.reseller_id, "seats": ticket.terms.seats,
-            "starts_on": start, "ends_on": ticket.ends_on, "renewed_on": renewed_on,
-        });
-        let period = self.insert("periods", period).await?;
-        let (kind, day) = match renewed_on {
-            Some(day) => (LineKind::Renewal, ticket.booking_day(day)),
-            None => (LineKind::Sale, self.today()),
-        };
-        let line = json!({
-            "booked_on": day, "kind": kind, "ticket_id": ticket.id, "period_id": period,
-            "product_id": ticket.product_id, "customer_id": ticket.customer_id,
-            "reseller_id": ticket.reseller_id, "status": ticket.status, "seats": ticket.terms.seats,
-        });
-        self.insert("period_lines", line).await?;
-        Ok(period)
+        before: &Ticket,
+        after: &mut Ticket,
+    ) -> Result<()> {
+        if before.ends_on.is_some() && after.terms.subscription.is_none() {
+            if before.ends_on >= Some(self.today()) {
+                self.end_periods(&mut before.clone(), self.today().plus(-1)).await?;
+            }
+            (after.ends_on, after.canceled_on) = (None, None);
+        }
+        Ok(())
     }
 
     /// Books a change of status, which sells nothing.
     pub(super) async fn book_status(&mut self, ticket: &Ticket, kind: LineKind) -> Result<()> {
         self.book(ticket, Booking::of(kind, ticket, 0)).await?;
-        self.book_periods(ticket, kind).await
-    }
-
-    /// Adds a line for each running or future period that differs from its latest line.
-    pub(super) async fn book_periods(&mut self, ticket: &Ticket, kind: LineKind) -> Result<()> {
-        let sql = "INSERT INTO period_lines (booked_on, kind, ticket_id, period_id, product_id, \
-                   customer_id, reseller_id, status, seats, seats_before) \
-                   SELECT $1, $2, s.ticket_id, s.id, $5, $6, s.reseller_id, $3, s.seats, l.seats \
-                   FROM periods s JOIN period_lines l \
-                   ON l.id = (SELECT MAX(id) FROM period_lines WHERE period_id = s.id) \
-                   WHERE s.ticket_id = $4 AND s.ends_on >= $1 AND (l.status <> $3 \
-                   OR l.product_id <> $5 OR l.customer_id <> $6 \
-                   OR l.seats IS DISTINCT FROM s.seats \
-                   OR l.reseller_id IS DISTINCT FROM s.reseller_id) ORDER BY s.id";
-        let Ticket { id, status, product_id, customer_id, .. } = ticket;
-        self.execute(sql, json!([self.today(), kind, status, id, product_id, customer_id])).await
+        self.book_periods(kind, ticket, ticket).await
     }
 }
 
@@ -264,7 +191,7 @@ impl Ticket {
     }
 
     /// The renewals of a backdated sale do not enter reports from before the sale.
-    fn booking_day(&self, renewed_on: Day) -> Day {
+    pub(super) fn booking_day(&self, renewed_on: Day) -> Day {
         let created_on = self.created_at.get(..10).and_then(|day| day.parse::<Day>().ok());
         renewed_on.max(created_on.unwrap_or(renewed_on))
     }

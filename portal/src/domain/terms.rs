@@ -113,6 +113,8 @@ optional_terms! {
     renew_on_payment: bool,
     /// How long the license outlasts a period whose renewal is not paid: 0 to 90.
     grace_days: u32,
+    /// After the subscription has lapsed, the versions released by its last paid day keep working.
+    perpetual_fallback: bool,
     hosting: Hosting,
     hosted: Hosted,
     /// Where the customer may take the ticket. It is in one of these places at a time.
@@ -391,6 +393,13 @@ impl Terms {
         let on_payment = self.renew_on_payment == Some(true);
         let stray = on_payment && self.subscription.is_none();
         refuse("renew_on_payment", stray, "This applies only to a subscription.");
+        let falls_back = self.perpetual_fallback == Some(true);
+        let stray = self.subscription.is_none() || self.hosted.is_some();
+        refuse(
+            "perpetual_fallback",
+            falls_back && stray,
+            "This applies only to a subscription that is not hosted.",
+        );
         let stray = self.grace_days.is_some() && !on_payment;
         refuse("grace_days", stray, "This applies only to renewal on payment.");
         refuse(

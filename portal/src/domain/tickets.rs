@@ -82,7 +82,7 @@ pub(crate) struct Ticket {
     pub revoked_on: Option<Day>,
     /// The day on which it renews or expires.
     pub due_on: Option<Day>,
-    /// When a borrow or a hosted trial ends.
+    /// When a borrow, a hosted trial or a public trial ends.
     #[serde(skip_serializing)]
     pub due_ms: Option<WallTime>,
     /// `cluster`, whoever may see it.
@@ -92,6 +92,9 @@ pub(crate) struct Ticket {
     pub ordered_by: i64,
     #[serde(skip_serializing)]
     pub adopted_ms: WallTime,
+    /// The part of `units` that automatic refills gave to single machines.
+    #[serde(skip_serializing)]
+    pub machine_refills: u64,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -131,13 +134,19 @@ pub(crate) struct Assignment {
 impl Ticket {
     /// The present terms of its license, apart from revocation.
     pub(crate) fn sold(&self) -> Result<(Sold, Model)> {
-        let (mut sold, model) = self.terms.sold()?;
+        let (mut sold, mut model) = self.terms.sold()?;
         // Only a later start enters the license: a cluster's date may lag behind the portal's.
         if show_date(self.starts_on.start()) > self.created_at {
             sold.activation_ms = sold.activation_ms.max(Some(self.starts_on.start()));
         }
         let end = self.ends_on.map(|end| end.plus(1 + self.grace_days()).start());
-        sold.expiration_ms = end.or(sold.expiration_ms);
+        if self.terms.perpetual_fallback == Some(true) {
+            let paid = self.ends_on.map(|end| end.plus(1).start());
+            let end = if self.status == Status::Expired { paid } else { end };
+            model.maintenance_until = end.into_iter().chain(model.maintenance_until).min();
+        } else {
+            sold.expiration_ms = end.or(sold.expiration_ms);
+        }
         Ok((sold, model))
     }
 
@@ -149,16 +158,29 @@ impl Ticket {
     /// Whether it may be activated.
     pub(crate) fn is_valid(&self) -> bool {
         matches!(self.status, Status::Active | Status::Canceled)
+            || (self.terms.perpetual_fallback == Some(true) && !self.is_stopped())
     }
 
     /// The refusal of a ticket that is not valid.
     pub(crate) fn ended(&self) -> Error {
         let (code, remedy) = match self.status {
             Status::Suspended => (Code::LicenseSuspended, "to reinstate it"),
+            Status::Expired if self.is_public_trial() => {
+                let why = format!(
+                    "The trial of {} on this machine has ended. Ask the vendor for a license.",
+                    self.product
+                );
+                return Error::conflict(Code::TrialEnded, why);
+            }
             Status::Expired => (Code::LicenseExpired, "to renew it"),
             _ => (Code::LicenseRevoked, "for a new one"),
         };
         Error::conflict(code, format!("This ticket is {}. Ask the vendor {remedy}.", self.status))
+    }
+
+    /// Whether it is a public trial that has not become a full license.
+    pub(crate) fn is_public_trial(&self) -> bool {
+        self.public_trial && self.terms.trial_days.is_some()
     }
 
     /// Whether its sites are due a revocation.
@@ -360,7 +382,7 @@ impl Tx {
         ticket.terms.check_group(to.group_id, "group_id")?;
         self.update("tickets", id, json!(to)).await?;
         self.audit("ticket.assign", id, json!(to)).await?;
-        self.host_ticket(&ticket).await?;
+        self.changed_tickets.insert(id);
         self.reassign_devices(&ticket, &to).await?;
         self.ticket(id).await
     }

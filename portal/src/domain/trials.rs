@@ -20,7 +20,7 @@ use crate::error::{Checks, Error, Result};
 /// An SQL expression on `tickets t`: the ticket that a trial led to. That is itself once it has
 /// the terms of a full license.
 const BOUGHT: &str =
-    r#"CASE WHEN t.terms_json LIKE '%"trial_days":%' THEN t.bought_id ELSE t.id END"#;
+    "CASE WHEN json(t.terms_json) ->> 'trial_days' IS NULL THEN t.id ELSE t.bought_id END";
 
 /// An SQL expression: 1 for a public trial that has not become a full license, or else 0.
 pub(super) fn is_public_trial(ticket: &str) -> String {
@@ -65,6 +65,27 @@ fn first_use<'a>(used: impl IntoIterator<Item = &'a BTreeMap<String, Used>>) -> 
 }
 
 impl Tx {
+    /// When the usage period of a running hosted ticket or public trial ends, once each of its
+    /// products was used. A machine that has reported no use may have begun at its activation.
+    pub(crate) async fn trial_end(&mut self, ticket: &Ticket) -> Result<Option<WallTime>> {
+        let is_public = ticket.is_public_trial() && ticket.terms.machines() == 1;
+        if !(is_public || ticket.terms.hosted.is_some())
+            || matches!(ticket.status, Status::Expired | Status::Revoked)
+        {
+            return Ok(None);
+        }
+        let Some(period) = ticket.sold()?.1.usage_period_ms else { return Ok(None) };
+        let sql = "SELECT * FROM activations WHERE ticket_id = $1 ORDER BY opened_ms DESC, id DESC LIMIT 1";
+        let Some(site) = self.first::<Activation>(sql, json!([ticket.id])).await? else {
+            return Ok(None);
+        };
+        let activated = parse_date(&site.activated_at).ok().filter(|_| is_public);
+        let first_use = |name: &String| site.used.get(&cluster_spelling(name))?.first_use;
+        let starts: Option<Vec<_>> =
+            ticket.products().map(|it| first_use(it).or(activated)).collect();
+        Ok(starts.into_iter().flatten().max().map(|start| start.plus_millis(period as i64)))
+    }
+
     async fn trial_items(&mut self, name: &str) -> Result<Vec<i64>> {
         let sql = "SELECT id FROM products WHERE public_trial_flag = 1 AND archived_flag = 0 \
                    AND LOWER(REPLACE(name, '*', '.')) = $1";

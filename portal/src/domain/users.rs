@@ -220,7 +220,7 @@ impl Tx {
         };
         self.audit(action, id, json!(input)).await?;
         if let Some(customer) = input.customer_id {
-            self.request_sync(customer).await?;
+            self.changed_customers.insert(customer);
         }
         if input.disabled {
             self.end_devices_of(id).await?;

@@ -5,7 +5,7 @@ use serde_json::json;
 use utoipa::ToSchema;
 
 use crate::db::Tx;
-use crate::domain::{Filter, List, Select, Ticket, permit};
+use crate::domain::{Actor, Filter, List, Select, Ticket, permit};
 use crate::error::{Error, Result};
 
 #[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
@@ -117,8 +117,26 @@ impl Tx {
         self.first(sql, json!([customer])).await
     }
 
+    /// Brings deliveries, automatic refills and hosted accounts up to this transaction's changes.
+    pub(crate) async fn deliver_changes(&mut self) -> Result<()> {
+        // The change may have taken a ticket out of its actor's sight.
+        let system = Actor::system(&self.actor.name);
+        let actor = std::mem::replace(&mut self.actor, system);
+        while let Some(&id) = self.changed_tickets.first() {
+            let mut ticket = self.ticket(id).await?;
+            self.update_delivery(&mut ticket).await?;
+            self.host_ticket(&ticket).await?;
+            self.changed_tickets.remove(&id);
+        }
+        while let Some(customer) = self.changed_customers.pop_first() {
+            self.request_sync(customer).await?;
+        }
+        self.actor = actor;
+        Ok(())
+    }
+
     /// Has a hosted ticket installed or updated. A customer's first one opens the account.
-    pub(crate) async fn host_ticket(&mut self, ticket: &Ticket) -> Result<()> {
+    async fn host_ticket(&mut self, ticket: &Ticket) -> Result<()> {
         if ticket.terms.hosted.is_none() {
             return Ok(());
         }

@@ -24,6 +24,7 @@ const REFRESH_MS: i64 = 3_600_000;
 const USAGE_MS: i64 = 300_000;
 const EXPIRY_WARNING_MS: i64 = 14 * 24 * 3_600_000;
 const LEVEL_MIN: u32 = 3;
+const SHORTAGES_LEVEL: u32 = 5;
 
 impl Cluster {
     /// Whether its settings are new, and could lead to another cluster.
@@ -82,6 +83,12 @@ impl Portal {
             && let Err(error) = self.collect_usage(cluster.id).await
         {
             warning = Some(format!("The portal cannot read its usage: {}", describe(error)));
+        }
+        if status.level >= SHORTAGES_LEVEL
+            && let Err(error) =
+                self.refill_shortages(&status.cluster_id, &connection.operator()).await
+        {
+            warning = Some(format!("The portal cannot refill its licenses: {}", describe(error)));
         }
         if cluster.certificate_ends_at < show_date(self.now().plus_millis(EXPIRY_WARNING_MS)) {
             let end = &cluster.certificate_ends_at;

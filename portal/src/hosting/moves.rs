@@ -67,8 +67,7 @@ impl Claim<'_> {
         };
         for mut site in tx.hosted_activations(&account.name).await? {
             tx.end_activation(&mut site, end).await?;
-            let mut ticket = tx.ticket(site.ticket_id).await?;
-            tx.update_delivery(&mut ticket).await?;
+            tx.changed_tickets.insert(site.ticket_id);
         }
         let moved = json!({
             "cluster_id": target, "next_cluster_id": null, "leaving": false, "cluster_gone": false,

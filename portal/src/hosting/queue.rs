@@ -121,8 +121,7 @@ impl Claim<'_> {
 }
 
 impl Tx {
-    /// Call it with each change to what a customer's account should have.
-    pub(crate) async fn request_sync(&mut self, customer: i64) -> Result<()> {
+    pub(super) async fn request_sync(&mut self, customer: i64) -> Result<()> {
         self.request_syncs(&format!("customer_id = {customer}")).await
     }
 

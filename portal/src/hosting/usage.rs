@@ -1,6 +1,6 @@
 //! Copies the usage of hosted accounts from each cluster's history into the billing reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use license::hosting::Used;
@@ -9,6 +9,7 @@ use license::report::Usage;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
+use trine_client::Operator;
 
 use super::Cluster;
 use crate::db::Tx;
@@ -85,6 +86,24 @@ impl Portal {
         Ok(())
     }
 
+    /// Refills the licenses that have just refused a request for lack of units.
+    pub(super) async fn refill_shortages(&self, cluster: &str, operator: &Operator) -> Result<()> {
+        let mut refilled = BTreeSet::new();
+        for short in operator.list_shortages().await? {
+            // A request can take its units from any license of the account's product.
+            let Some(total) = short.units.filter(|_| !refilled.contains(&short.product)) else {
+                continue;
+            };
+            let stock = (total.saturating_sub(short.units_used), short.units_missing);
+            let mut tx = self.write(&Actor::portal()).await?;
+            if tx.refill_license((cluster, &short.license), total, stock).await? {
+                refilled.insert(short.product);
+                tx.commit().await?;
+            }
+        }
+        Ok(())
+    }
+
     async fn next_usage_step(
         &self,
         id: i64,
@@ -133,7 +152,8 @@ impl Tx {
         if self.number(sql, json!([whole, series, period.1])).await?.is_some() {
             return Ok(());
         }
-        self.add_unsigned_usage(&series, (ticket_id, &product), period, usage.clone()).await
+        let payer = self.payer(ticket_id, (&product, &product), period, None).await?;
+        self.add_unsigned_usage(&series, &payer, period, usage.clone()).await
     }
 }
 

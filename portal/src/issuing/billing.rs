@@ -1,103 +1,85 @@
 //! Books use to its ticket, with the customer, item and price of that time.
 
-use common::dates::{parse_date, show_date};
+use common::dates::parse_date;
 use license::product::WallTime;
 use license::report::{Body, Statement, Usage};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::upload::refuse;
 use crate::db::Tx;
-use crate::domain::{Activation, AuditEntry, Day, cluster_spelling};
+use crate::domain::{Activation, Day, Owner, Price, cluster_spelling};
 use crate::error::Result;
 
 /// Keeps figures exact in JSON.
 const FIGURE_MAX: u64 = 10_u64.pow(15);
-/// An SQL condition on the audit log: the entry may change who pays how much.
-const SALE_CHANGES: &str = "action IN ('ticket.change_item', 'ticket.transfer', 'product.update')";
-const SALE_COLUMNS: [&str; 4] = ["royalty", "currency", "product_id", "customer_id"];
+
+/// Who pays how much for a row of use.
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(crate) struct Payer {
+    ticket_id: i64,
+    #[serde(flatten)]
+    owner: Owner,
+    reseller_id: Option<i64>,
+    #[serde(flatten)]
+    price: Price,
+    /// The product, unless it is the item's own.
+    product: Option<String>,
+    /// The use may have been booked before a restore.
+    recovered: bool,
+}
+
+impl Payer {
+    /// A row of `reports` with these further columns.
+    pub(super) fn row(&self, mut columns: Value, now: WallTime) -> Value {
+        for (name, value) in json!(self).as_object().into_iter().flatten() {
+            columns[name] = value.clone();
+        }
+        columns["booked_ms"] = json!(now);
+        columns
+    }
+}
 
 impl Tx {
-    /// Adds the ticket's customer, item and price just before `end`. The audit log has their history.
-    pub(super) async fn add_sale_columns(
+    /// The payer at the end of a period in which a product was used. `item` replaces that time's.
+    pub(crate) async fn payer(
         &mut self,
-        row: &mut Value,
-        ticket: i64,
+        ticket_id: i64,
         (product, display_name): (&str, &str),
-        end: WallTime,
-    ) -> Result<()> {
-        let sql = "SELECT product_id, customer_id FROM tickets WHERE id = $1";
-        let mut sale: Value = self.first(sql, json!([ticket])).await?.unwrap_or_default();
-        let is_later = |entry: &AuditEntry| parse_date(&entry.created_at).is_ok_and(|it| it >= end);
-        for entry in self
-            .sale_entries(&format!("ticket/{ticket}"))
-            .await?
-            .iter()
-            .rev()
-            .filter(|it| is_later(it))
-        {
-            match &entry.detail["before"] {
-                customer @ Value::Number(_) => sale["customer_id"] = customer.clone(),
-                before => sale["product_id"] = before["product_id"].clone(),
-            }
+        (from, to): (WallTime, WallTime),
+        item: Option<i64>,
+    ) -> Result<Payer> {
+        let mut owner = self.owner_before(ticket_id, to).await?;
+        let sql = "SELECT name FROM products WHERE id = $1";
+        let item = item.unwrap_or(owner.product_id);
+        let names: Vec<String> = self.column(sql, json!([item])).await?;
+        let mut own = names.iter().any(|it| cluster_spelling(it) == product).then_some(item);
+        if own.is_none() {
+            // A replaced product serves until its jobs have finished, as the item that it was.
+            let sql = "SELECT p.id FROM former_owners o JOIN products p ON p.id = o.product_id \
+                       WHERE o.ticket_id = $1 AND LOWER(REPLACE(p.name, '*', '.')) = $2 \
+                       AND (SELECT includes_json FROM products WHERE id = $3) = '[]' \
+                       ORDER BY o.id DESC LIMIT 1";
+            own = self.number(sql, json!([ticket_id, product, item])).await?;
         }
-        let sql = "SELECT name, royalty, currency FROM products WHERE id = $1";
-        let item: Value = self.first(sql, json!([sale["product_id"]])).await?.unwrap_or_default();
-        let prices = self.sale_entries(&format!("product/{}", sale["product_id"])).await?;
-        let price = match prices.iter().position(is_later) {
-            Some(later) => &prices[later.saturating_sub(1)].detail,
-            None => &item,
-        };
-        (row["royalty"], row["currency"]) = (price["royalty"].clone(), price["currency"].clone());
-        (row["product_id"], row["customer_id"]) =
-            (sale["product_id"].take(), sale["customer_id"].take());
-        row["ticket_id"] = ticket.into();
-        if item["name"].as_str().map(cluster_spelling).as_deref() != Some(product) {
-            row["product"] = json!(display_name);
-        }
-        Ok(())
-    }
-
-    async fn sale_entries(&mut self, subject: &str) -> Result<Vec<AuditEntry>> {
-        let sql = format!(
-            "SELECT * FROM audit_log WHERE subject = $1 \
-             AND ({SALE_CHANGES} OR action = 'product.create') ORDER BY id"
-        );
-        self.all(&sql, json!([subject])).await
-    }
-
-    /// The times after `from` at which a ticket's customer, item or price changed.
-    pub(super) async fn sale_changes(
-        &mut self,
-        ticket: i64,
-        from: WallTime,
-    ) -> Result<Vec<WallTime>> {
-        let mut entries = self.sale_entries(&format!("ticket/{ticket}")).await?;
-        let sql = "SELECT DISTINCT product_id FROM sales WHERE ticket_id = $1";
-        for product in self.column::<i64>(sql, json!([ticket])).await? {
-            let mut prices = self.sale_entries(&format!("product/{product}")).await?;
-            prices.dedup_by_key(|it| [it.detail["royalty"].clone(), it.detail["currency"].clone()]);
-            entries.extend(prices.into_iter().skip(1));
-        }
-        let times = entries.iter().filter_map(|it| parse_date(&it.created_at).ok());
-        Ok(times.filter(|time| *time > from).collect())
-    }
-
-    /// The first such time of any ticket.
-    pub(crate) async fn next_sale_change(&mut self, from: WallTime) -> Result<Option<WallTime>> {
-        let sql = format!(
-            "SELECT MIN(created_at) FROM audit_log WHERE {SALE_CHANGES} AND created_at > $1"
-        );
-        let next: Vec<Option<String>> = self.column(&sql, json!([show_date(from)])).await?;
-        Ok(next.into_iter().flatten().find_map(|it| parse_date(&it).ok()))
+        owner.product_id = own.unwrap_or(item);
+        let sql = "SELECT reseller_id FROM customers WHERE id = $1";
+        Ok(Payer {
+            ticket_id,
+            owner,
+            reseller_id: self.number(sql, json!([owner.customer_id])).await?,
+            price: self.price_before(owner.product_id, to).await?,
+            product: own.is_none().then(|| display_name.into()),
+            recovered: self.was_restored_since(from).await?,
+        })
     }
 
     /// A machine reports only its total, so new units get the price at the time of its contact,
-    /// or of its activation's end.
+    /// or of its activation's end. Their item is that of the revision that it has.
     pub(super) async fn add_machine_units(
         &mut self,
         site: &Activation,
-        product: &str,
+        (product, serial): (&str, u64),
         units: u64,
     ) -> Result<()> {
         if units == 0 {
@@ -106,14 +88,25 @@ impl Tx {
         let ended = site.ended_at.as_deref().and_then(|it| parse_date(it).ok());
         let (series, time) = (format!("machine/{}/{product}", site.id), ended.unwrap_or(self.now));
         let (period, usage) = ((time, time.plus_millis(1)), Usage { units, ..Usage::default() });
-        self.add_unsigned_usage(&series, (site.ticket_id, product), period, usage).await
+        let history = self.history(site, product).await?;
+        let item = match history.iter().rfind(|it| it.line.entry.serial == serial) {
+            Some(held) if held.product_id.is_none() => {
+                let issued = WallTime(held.line.entry.issued_ms + 1);
+                Some(self.owner_before(site.ticket_id, issued).await?.product_id)
+            }
+            held => held.and_then(|it| it.product_id),
+        };
+        let contact = site.contact_at.as_deref().and_then(|it| parse_date(it).ok());
+        let since = (contact.unwrap_or(WallTime(0)), period.1);
+        let payer = self.payer(site.ticket_id, (product, product), since, item).await?;
+        self.add_unsigned_usage(&series, &payer, period, usage).await
     }
 
-    /// Adds use within one day to the last row of `series`, or starts a row for a new day or sale.
+    /// Adds use within one day to the last row of `series`, or starts a row for a new day or payer.
     pub(crate) async fn add_unsigned_usage(
         &mut self,
         series: &str,
-        (ticket, product): (i64, &str),
+        payer: &Payer,
         (mut from, to): (WallTime, WallTime),
         mut sum: Usage,
     ) -> Result<()> {
@@ -121,21 +114,23 @@ impl Tx {
         struct Row {
             id: i64,
             file_id: i64,
+            booked_ms: WallTime,
+            correction: Option<i64>,
             statement: Statement,
             #[serde(flatten)]
-            columns: Value,
+            payer: Payer,
         }
-        let sql = "SELECT * FROM reports WHERE series = $1 ORDER BY to_ms DESC, id DESC LIMIT 1";
-        let (mut last, mut row) =
-            (self.first::<Row>(sql, json!([series])).await?, json!({"series": series}));
-        self.add_sale_columns(&mut row, ticket, (product, product), to).await?;
-        row["file_id"] = match &last {
-            Some(last) => last.file_id.into(),
-            None => self.insert("report_files", json!({"content": ""})).await?.into(),
+        let sql = "SELECT r.*, (SELECT MAX(id) FROM reports WHERE corrects_id = r.id) AS correction \
+                   FROM reports r WHERE series = $1 ORDER BY to_ms DESC, id DESC LIMIT 1";
+        let mut last = self.first::<Row>(sql, json!([series])).await?;
+        let file = match &last {
+            Some(last) => last.file_id,
+            None => self.insert("report_files", json!({"content": ""})).await?,
         };
         last.take_if(|it| {
-            Day::of(it.statement.from) != Day::of(from)
-                || SALE_COLUMNS.iter().any(|column| it.columns[column] != row[column])
+            [it.statement.from, it.booked_ms].map(Day::of) != [from, self.now].map(Day::of)
+                || it.payer != *payer
+                || it.correction.is_some()
         });
         if let Some(Statement { from: start, body: Body::Usage(old), .. }) =
             last.as_ref().map(|it| &it.statement)
@@ -152,9 +147,8 @@ impl Tx {
         }
         let statement =
             Statement { from, to, epoch: 0, incomplete_before: None, body: Body::Usage(sum) };
-        for (column, figure) in figures(&statement.body)?.as_object().into_iter().flatten() {
-            row[column] = figure.clone();
-        }
+        let mut row = payer.row(figures(&statement.body)?, self.now);
+        (row["series"], row["file_id"]) = (series.into(), file.into());
         (row["from_ms"], row["to_ms"], row["statement"]) =
             (json!(from), json!(to), json!(statement));
         match last {

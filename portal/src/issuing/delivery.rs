@@ -61,8 +61,8 @@ impl Ticket {
         }
         let ((mut sold, mut model), spent) = (self.sold()?, site.spent_before);
         let rest = |total: u64, spent: Option<u64>| total.saturating_sub(spent.unwrap_or(0)).max(1);
-        model.units = model
-            .units
+        model.units = self
+            .units_at(site)
             .filter(|total| Some(*total) > spent.units)
             .map(|total| rest(total, spent.units));
         if let Some(quota) = &mut model.devices {
@@ -137,7 +137,7 @@ impl Tx {
             self.check_receipts(ticket, site).await?;
         }
         ticket.delivery = self.summarize_delivery(ticket.id).await?;
-        self.host_ticket(ticket).await
+        Ok(())
     }
 
     /// Updates one site's delivery. The receipts of a leaving cluster complete its move.
@@ -171,7 +171,7 @@ impl Tx {
     }
 
     /// Stores the ticket's delivery, which is that of its least advanced site.
-    pub(crate) async fn summarize_delivery(&mut self, ticket: i64) -> Result<Delivery> {
+    pub(super) async fn summarize_delivery(&mut self, ticket: i64) -> Result<Delivery> {
         let sql = format!(
             "SELECT MAX(CASE WHEN delivery = 'confirmed' THEN 0 ELSE id END) \
              FROM activations WHERE ticket_id = $1 AND {IN_USE}"

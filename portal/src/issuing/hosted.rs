@@ -12,7 +12,9 @@ use trine_activation::File;
 use vendor::directory::LogLine;
 
 use crate::db::Tx;
-use crate::domain::{Activation, ActivationState, Delivery, Hosting, IN_USE, Status, Ticket};
+use crate::domain::{
+    Activation, ActivationState, Delivery, Hosting, IN_USE, Status, Ticket, has_term,
+};
 use crate::error::{Error, Result};
 
 /// A license as its cluster has it.
@@ -84,8 +86,10 @@ impl Tx {
         let sql = "UPDATE activations SET state = 'leaving' WHERE account = $1 AND state = 'active' \
                    AND (SELECT customer_id FROM tickets WHERE id = ticket_id) <> $2";
         self.execute(sql, json!([account, customer])).await?;
-        let sql = r#"SELECT id FROM tickets WHERE customer_id = $1 AND cluster IS NULL
-            AND terms_json LIKE '%"hosted":%' ORDER BY id"#;
+        let sql = &format!(
+            "SELECT id FROM tickets t WHERE customer_id = $1 AND cluster IS NULL AND {} ORDER BY id",
+            has_term("t", "hosted")
+        );
         let cluster = request.cluster().to_string();
         for id in self.column(sql, json!([customer])).await? {
             let ticket = self.current_ticket(id).await?;
@@ -210,7 +214,7 @@ impl Tx {
             } else if own.used.first_use.is_some() {
                 let ticket = self.ticket(license.ticket_id).await?;
                 if self
-                    .hosted_trial_end(&ticket)
+                    .trial_end(&ticket)
                     .await?
                     .is_some_and(|end| ticket.due_ms.is_none_or(|it| end < it))
                 {
@@ -251,7 +255,7 @@ impl Tx {
             self.check_receipts(&ticket, site.clone()).await?;
             self.summarize_delivery(ticket.id).await?;
             if !self.activation(site.id).await?.is_in_use() {
-                self.host_ticket(&ticket).await?;
+                self.changed_tickets.insert(ticket.id);
             }
         }
         Ok(())

@@ -9,7 +9,7 @@ use common::code::Code;
 use common::dates::{parse_date, show_date};
 use license::hosting::Used;
 use license::local::{LicenseState, Machine, MachineId};
-use license::product::{LicenseSerial, WallTime};
+use license::product::LicenseSerial;
 use license::request::ClusterRequest;
 use license::traits::Tolerance;
 use serde_json::json;
@@ -17,7 +17,7 @@ use trine_activation::{CheckIn, File};
 
 use super::copies;
 use crate::db::Tx;
-use crate::domain::{Activation, ActivationState, Hosting, IN_USE, Ticket};
+use crate::domain::{Activation, ActivationState, Hosting, IN_USE, Ticket, cluster_spelling};
 use crate::error::{Error, Result};
 
 /// Keeps serials, which a machine states, within what the database stores.
@@ -25,7 +25,7 @@ const SERIAL_MAX: u64 = u32::MAX as u64;
 /// How many ids under other roots count, and how many traits each may have.
 const OTHER_IDS_MAX: (usize, usize) = (8, 64);
 /// An SQL condition on `revisions`.
-const IS_TRIAL: &str = "line_json LIKE '%\"trial\":true%'";
+const IS_TRIAL: &str = "CAST(json(line_json) -> 'model' -> 'trial' AS TEXT) = 'true'";
 
 impl Tx {
     /// The activation for the machine that sent `request`. Without `reactivate`, a request
@@ -89,11 +89,7 @@ impl Tx {
             site.first_serial = own.iter().map(|it| it.serial.0).fold(signed, u64::max) + 1;
         }
         if is_new_installation || is_reopened {
-            let stated = match ticket.public_trial {
-                true => self.stated_trial_start(&site.cluster, &own).await?,
-                false => None,
-            };
-            self.inherit_use(ticket, &mut site, ids, (is_reopened, stated)).await?;
+            self.inherit_use(ticket, &mut site, ids, is_reopened).await?;
             self.deduct_other_places(ticket, &mut site).await?;
             self.note_conversion(ticket, ids).await?;
         }
@@ -140,7 +136,7 @@ impl Tx {
     pub(super) async fn check_in(
         &mut self,
         request: &ClusterRequest,
-        deactivating: &[String],
+        body: &CheckIn,
     ) -> Result<Option<Vec<u8>>> {
         let (machine, mut sites) = (machine_of(request)?, Vec::new());
         let known = self.installations(&request.cluster().to_string()).await?;
@@ -148,11 +144,19 @@ impl Tx {
             let why = "The portal knows no license of this machine. Activate a ticket on it.";
             return Err(Error::conflict(Code::NotActivated, why));
         }
+        let mut wanted = body.wanted.clone();
         for site in known {
-            let ticket = self.current_ticket(site.ticket_id).await?;
+            let mut ticket = self.current_ticket(site.ticket_id).await?;
             let (site, _) = self.hear_from(&ticket, site, request).await?;
-            self.check_deactivation(&ticket, &site, deactivating).await?;
+            self.check_deactivation(&ticket, &site, &body.deactivating).await?;
             if !site.is_in_use() || self.admit_copy(&ticket, &site, machine).await? {
+                let product = cluster_spelling(&ticket.product);
+                if let Some(&units) = wanted.get(&product) {
+                    let elsewhere = self.units_in_other_places(&ticket).await?;
+                    if self.refill_site(&mut ticket, &site, elsewhere, units).await? {
+                        wanted.remove(&product);
+                    }
+                }
                 sites.push(site);
             }
         }
@@ -196,7 +200,10 @@ impl Tx {
         let (machine, mut packages, mut states) = (machine_of(request)?, Vec::new(), Vec::new());
         for site in sites {
             self.refill_after_use(site.ticket_id).await?;
+            let site =
+                &Activation { refills: self.activation(site.id).await?.refills, ..site.clone() };
             let ticket = self.current_ticket(site.ticket_id).await?;
+            let ticket = self.date_trial(ticket).await?;
             let latest = self.latest_revisions(site).await?;
             for product in self.products_at(&ticket, site).await? {
                 let used = site.used.get(&product).copied().unwrap_or_default();
@@ -242,7 +249,7 @@ impl Tx {
             let stated = state.used.units.min(sold.unwrap_or(0));
             let units = stated.saturating_sub(used.units);
             *used = used.merge(Used::new(stated, first_use));
-            self.add_machine_units(&site, &last.product, units).await?;
+            self.add_machine_units(&site, (&last.product, state.serial.0), units).await?;
             // An older deactivation was followed by another activation.
             given_up |= state.deactivated && state.serial.0 >= site.first_serial;
             kept |= !state.deactivated && !last.revoked;
@@ -446,27 +453,13 @@ impl Tx {
         self.end_activation(&mut own, ActivationState::Freed).await
     }
 
-    /// A restored portal may have lost the ticket of a public trial that the machine still has.
-    /// The first use of a bought license does not count.
-    async fn stated_trial_start(
-        &mut self,
-        cluster: &str,
-        licenses: &[&LicenseState],
-    ) -> Result<Option<WallTime>> {
-        let issued = "SELECT license FROM revisions WHERE cluster = $1";
-        let sql = format!("{issued} EXCEPT {issued} AND {IS_TRIAL}");
-        let bought = self.column::<String>(&sql, json!([cluster])).await?;
-        let trials = licenses.iter().filter(|it| !bought.contains(&it.license.to_string()));
-        Ok(trials.filter_map(|it| it.used.first_use).min())
-    }
-
     /// Neither a reinstall, nor a move, nor another trial ticket restarts a trial or its units.
     async fn inherit_use(
         &mut self,
         ticket: &Ticket,
         site: &mut Activation,
         ids: &[&MachineId],
-        (is_reopened, stated): (bool, Option<WallTime>),
+        is_reopened: bool,
     ) -> Result<()> {
         let mut earlier = vec![site.clone()];
         // Each of the ticket's machines has its own trial and units. Once all are given out, a
@@ -482,6 +475,8 @@ impl Tx {
             );
             if let Some(left) = self.first::<Activation>(&sql, json!([ticket.id, site.id])).await? {
                 self.update("activations", left.id, json!({"has_successor": true})).await?;
+                site.refills = site.refills.max(left.refills);
+                self.update("activations", site.id, json!({"refills": site.refills})).await?;
                 earlier.push(left);
             }
         }
@@ -498,9 +493,7 @@ impl Tx {
             };
             // A new activation has no fingerprint yet, and nothing to pass on.
             let sources = earlier.iter().chain(&trials).filter(|it| it.machine.is_some());
-            let merged = sources
-                .map(|it| it.use_of(&product))
-                .fold(Used::new(0, stated.map(|it| it.min(self.now))), Used::merge);
+            let merged = sources.map(|it| it.use_of(&product)).fold(Used::default(), Used::merge);
             let period = due.model.usage_period_ms.filter(|_| due.model.trial);
             ends.push(merged.first_use.zip(period).map(|(start, ms)| start.plus_millis(ms as i64)));
             used.insert(product, merged);

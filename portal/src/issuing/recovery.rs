@@ -16,14 +16,12 @@ use vendor::directory::LogLine;
 
 use crate::db::Tx;
 use crate::domain::{
-    Activation, ActivationState, Actor, AuditEntry, Borrowed, Day, Hosting, LineKind, Refill,
-    Status, Terms, Ticket, cluster_spelling,
+    Activation, ActivationState, Actor, Borrowed, Day, Hosting, LineKind, RECOVERY, Refill, Status,
+    Terms, Ticket, cluster_spelling,
 };
 use crate::error::Result;
 use crate::portal::Portal;
 
-/// The name in the audit log.
-const ACTOR: &str = "recovery";
 const PACKAGES_MAX: usize = 64;
 const TAG_BYTES: usize = 16;
 
@@ -32,8 +30,10 @@ const TAG_BYTES: usize = 16;
 struct Note {
     ticket: i64,
     created_at: String,
-    /// The ticket's latest entry in the audit log.
-    audit: i64,
+    /// When it got this item, unless that is its first.
+    since: Option<WallTime>,
+    /// The automatic refills of all its machines, and of this one.
+    refills: Option<(u64, u64)>,
     /// The id and code.
     product: (i64, u32),
     /// Without `text`, `fields` and `prices`, which the license has.
@@ -80,11 +80,11 @@ impl Tx {
     ) -> Result<Vec<u8>> {
         let sql = "SELECT payment FROM periods WHERE ticket_id = $1 ORDER BY id DESC LIMIT 1";
         let payment = self.column::<Option<String>>(sql, json!([ticket.id])).await?.pop().flatten();
-        let sql = "SELECT MAX(id) FROM audit_log WHERE subject = $1";
         let note = Note {
             ticket: ticket.id,
             created_at: ticket.created_at.clone(),
-            audit: self.number(sql, json!([format!("ticket/{}", ticket.id)])).await?.unwrap_or(0),
+            since: self.item_since(ticket.id).await?,
+            refills: (ticket.machine_refills > 0).then_some((ticket.machine_refills, site.refills)),
             product: (ticket.product_id, ticket.product_code),
             terms: Terms { text: None, fields: None, prices: None, ..ticket.terms.clone() },
             starts_on: ticket.starts_on,
@@ -122,7 +122,7 @@ impl Tx {
         file: &[u8],
         machine: Option<(&ClusterRequest, &CheckIn)>,
     ) -> Result<()> {
-        let actor = std::mem::replace(&mut self.actor, Actor::system(ACTOR));
+        let actor = std::mem::replace(&mut self.actor, Actor::system(RECOVERY));
         let outcome = self.adopt(file, machine).await;
         self.actor = actor;
         outcome
@@ -201,7 +201,11 @@ impl Tx {
         let signed = json!({
             "revoked": terms.is_revocation(), "firm_key_id": key.id, "request": request,
             "package": File(file.to_vec()),
+            "product_id": (ticket.product_id == note.product.0).then_some(ticket.product_id),
         });
+        if let Some((_, own)) = note.refills {
+            self.update("activations", site.id, json!({"refills": site.refills.max(own)})).await?;
+        }
         self.update("revisions", id, signed).await?;
         if site.account.is_none() {
             self.adopt_activation(&ticket, site, &note, &line).await?;
@@ -215,23 +219,11 @@ impl Tx {
     async fn adopt_state(&mut self, note: &Note, line: &LogLine) -> Result<()> {
         let (before, issued) =
             (self.current_ticket(note.ticket).await?, WallTime(line.entry.issued_ms));
-        // A database that was restored by other means repeats ids, so the time counts too.
-        let sql = "SELECT * FROM audit_log WHERE subject = $1 AND actor <> $2 \
-                   AND (id > $3 OR created_at > $4) ORDER BY id";
-        let args = json!([
-            format!("ticket/{}", before.id),
-            ACTOR,
-            note.audit,
-            common::dates::show_date(issued)
-        ]);
-        let since: Vec<AuditEntry> = self.all(sql, args).await?;
-        let has =
-            |verbs: &[&str]| since.iter().any(|it| verbs.contains(&&it.action["ticket.".len()..]));
+        let since = self.changes_since(before.id, issued).await?;
         let product =
             self.product(note.product.0).await.ok().filter(|it| it.code == note.product.1);
-        let is_open = issued > before.adopted_ms
-            && before.status != Status::Revoked
-            && !has(&["change_item"]);
+        let is_open =
+            issued > before.adopted_ms && before.status != Status::Revoked && !since.has_new_item;
         let Some(product) = product.filter(|_| is_open) else { return Ok(()) };
 
         let (text, lists) = match line
@@ -245,10 +237,12 @@ impl Tx {
             }
             None => (before.terms.text.clone(), before.terms.addendum()),
         };
-        let terms = with_changes(Terms { text, ..note.terms.clone().with_lists(lists) }, &since);
+        let terms = since.apply_to(Terms { text, ..note.terms.clone().with_lists(lists) });
         let Ok(terms) = terms.and_then(|it| it.sold().map(|_| it)) else { return Ok(()) };
         let mut fields =
             json!({"adopted_ms": issued, "moves_used": before.moves_used.max(note.moves_used)});
+        fields["machine_refills"] =
+            before.machine_refills.max(note.refills.unwrap_or_default().0).into();
         if product.id != before.product_id {
             fields["product_id"] = product.id.into();
             fields["includes"] = json!(self.included_products(&product).await?);
@@ -258,10 +252,13 @@ impl Tx {
         }
         self.update("tickets", before.id, fields).await?;
         let mut ticket = Ticket { terms, ..self.ticket(before.id).await? };
-        if !has(&["suspend", "reinstate"]) {
+        if product.id != before.product_id {
+            self.book_owner(&before, &ticket, note.since.unwrap_or(issued)).await?;
+        }
+        if !since.has(&[LineKind::Suspension, LineKind::Reinstatement]) {
             ticket.suspended_on = note.suspended_on;
         }
-        if !has(&["cancel", "resume"]) {
+        if !since.has(&[LineKind::Cancellation, LineKind::Resumption]) {
             ticket.canceled_on = note.canceled_on;
         }
         // If the portal has lost the earlier site too, that names its borrows with its next receipt.
@@ -280,12 +277,14 @@ impl Tx {
         ticket.starts_on = ticket.starts_on.max(note.starts_on);
         ticket.status = ticket.running_status();
         let added = Refill::of(&ticket.terms).less(Refill::of(&before.terms));
+        self.end_subscription(&before, &mut ticket).await?;
         self.book_difference(LineKind::Import, &before, &ticket, added).await?;
+        if ticket.ends_on.is_none() {
+            ticket = self.start_ticket(ticket).await?;
+        }
         let ends_on = match note.ends_on {
-            _ if has(&["correct_end"]) => ticket.ends_on,
-            noted if has(&["renew", "change"]) && noted.is_none() || has(&["renew"]) => {
-                noted.max(ticket.ends_on)
-            }
+            _ if since.is_corrected || ticket.terms.subscription.is_none() => ticket.ends_on,
+            noted if since.is_paid || since.has(&[LineKind::Renewal]) => noted.max(ticket.ends_on),
             noted => noted,
         };
         if let Some(day) = ends_on.filter(|day| *day >= ticket.starts_on).or(ticket.ends_on) {
@@ -294,8 +293,6 @@ impl Tx {
                 ticket.reschedule(self.today());
             }
             self.advance(ticket).await?;
-        } else {
-            self.start_ticket(ticket).await?;
         }
         if note.revoked {
             self.revoke_ticket(before.id).await?;
@@ -315,9 +312,10 @@ impl Tx {
         let is_new = self.number(sql, json!([site.id])).await? == Some(1);
         let is_reopened = is_new || note.opened_ms > site.opened_ms;
         if is_reopened {
+            let owner = self.owner_before(ticket.id, note.opened_ms.plus_millis(1)).await?;
             let mut fields = json!({
                 "state": ActivationState::Active, "ended_at": null, "opened_ms": note.opened_ms,
-                "spent_before": note.spent_before,
+                "spent_before": note.spent_before, "owner_id": owner.customer_id,
             });
             if site.kind.is_local() {
                 let used = site.used.entry(line.entry.product.clone()).or_default();
@@ -355,25 +353,4 @@ impl Tx {
         }
         self.summarize_delivery(ticket.id).await.map(drop)
     }
-}
-
-/// `terms` with the changes and refills of these entries.
-fn with_changes(mut terms: Terms, entries: &[AuditEntry]) -> Result<Terms> {
-    for AuditEntry { action, detail, .. } in entries {
-        if action == "ticket.refill" {
-            crate::error::parse::<Refill>(detail.clone())?.add_to(&mut terms)?;
-        } else if action == "ticket.auto_refill" {
-            // The license may have the same refill already.
-            for total in [&mut terms.units, &mut terms.devices].into_iter().flatten() {
-                *total = detail["total"].as_u64().unwrap_or(0).max(*total);
-            }
-        } else if action == "ticket.change" {
-            let (before, after) = (&detail["before"], &detail["terms"]);
-            let named = [before, after].into_iter().filter_map(Value::as_object).flatten();
-            let changed = named.filter(|(name, _)| before[name] != after[name]);
-            terms = terms
-                .patched(changed.map(|(name, _)| (name.clone(), after[name].clone())).collect())?;
-        }
-    }
-    Ok(terms)
 }

@@ -1,46 +1,105 @@
-//! Finds out from the sites' reports whether a ticket is due an automatic refill.
+//! Finds out from the sites' reports and requests whether a ticket is due an automatic refill.
 
+use license::model::Model;
 use serde_json::json;
 
+use super::revisions::Holding;
 use crate::db::Tx;
-use crate::domain::{ActivationState, Ticket, cluster_spelling};
+use crate::domain::{Activation, ActivationState, Ticket, cluster_spelling, has_term};
 use crate::error::Result;
 
+/// A license's units or devices.
+pub(super) fn total_of(model: &Model) -> Option<u64> {
+    model.units.or(model.devices.map(|quota| quota.total.into()))
+}
+
 impl Tx {
+    /// The ticket, if it is valid and has automatic refills.
+    async fn refilled_ticket(&mut self, id: i64) -> Result<Option<Ticket>> {
+        let (refills, visible) = (has_term("t", "refill_by"), self.actor.visible_tickets());
+        let sql = format!("SELECT id FROM tickets t WHERE id = $1 AND {refills} AND {visible}");
+        match self.number(&sql, json!([id])).await? {
+            Some(_) => Ok(Some(self.current_ticket(id).await?).filter(Ticket::is_valid)),
+            None => Ok(None),
+        }
+    }
+
     pub(super) async fn refill_after_use(&mut self, id: i64) -> Result<()> {
-        let sql = format!(
-            r#"SELECT id FROM tickets t WHERE id = $1 AND terms_json LIKE '%"refill_by":%' AND {}"#,
-            self.actor.visible_tickets()
-        );
-        if self.number(&sql, json!([id])).await?.is_some() {
-            let mut ticket = self.current_ticket(id).await?;
-            if self.refill_if_low(&mut ticket).await? {
-                self.update_delivery(&mut ticket).await?;
+        match self.refilled_ticket(id).await? {
+            Some(mut ticket) => self.refill_if_low(&mut ticket).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Only a valid ticket that is active somewhere is refilled.
+    pub(super) async fn refill_if_low(&mut self, ticket: &mut Ticket) -> Result<()> {
+        if ticket.terms.refill_by.is_some() {
+            let elsewhere = self.units_in_other_places(ticket).await?;
+            for site in self.activations_in_use(ticket.id).await? {
+                self.refill_site(ticket, &site, elsewhere, 0).await?;
             }
         }
         Ok(())
     }
 
-    /// Only a valid ticket that is active somewhere is refilled.
-    pub(super) async fn refill_if_low(&mut self, ticket: &mut Ticket) -> Result<bool> {
-        if ticket.terms.refill_by.is_none() || !ticket.is_valid() {
+    /// Sells what a site needs by the portal's records, and for a request of `wanted` units.
+    /// Returns whether the site then has these.
+    pub(super) async fn refill_site(
+        &mut self,
+        ticket: &mut Ticket,
+        site: &Activation,
+        elsewhere: u64,
+        wanted: u64,
+    ) -> Result<bool> {
+        if site.state != ActivationState::Active || !ticket.is_valid() {
             return Ok(false);
         }
-        let mut sites = self.activations_in_use(ticket.id).await?;
-        sites.retain(|it| it.state == ActivationState::Active);
-        let used = if sites.is_empty() {
-            None
-        } else if ticket.terms.is_node_locked() || ticket.terms.hosted.is_some() {
-            // Each machine has all the units.
-            let product = cluster_spelling(&ticket.product);
-            sites.iter().map(|it| it.used.get(&product).map_or(0, |it| it.units)).max()
+        let used = if site.kind.is_local() || site.account.is_some() {
+            site.used.get(&cluster_spelling(&ticket.product)).map(|it| it.units)
         } else if ticket.terms.units.is_some() {
             self.spent_except(ticket, 0).await?.units
         } else {
             self.spent_except(ticket, 0).await?.devices
         };
-        let Some(used) = used else { return Ok(false) };
-        let elsewhere = self.units_in_other_places(ticket).await?;
-        self.sell_refill(ticket, used.saturating_add(elsewhere)).await
+        let total = ticket.units_at(site).or(ticket.terms.devices).unwrap_or(0);
+        let left = total.saturating_sub(used.unwrap_or(0)).saturating_sub(elsewhere);
+        Ok(left + self.sell_refill(ticket, site, left, wanted).await? >= wanted)
+    }
+
+    /// The threshold of a license that can still be refilled.
+    pub(super) async fn refill_threshold(&mut self, holding: &Holding) -> Result<Option<u64>> {
+        let Some(Ticket { terms, product, site, .. }) =
+            self.refilled_ticket(holding.ticket_id).await?
+        else {
+            return Ok(None);
+        };
+        let is_own = cluster_spelling(&product) == holding.product
+            && site.as_ref() == Some(&holding.cluster);
+        Ok(terms
+            .refill_below
+            .filter(|_| is_own && terms.units.or(terms.devices) < terms.refill_max))
+    }
+
+    /// Sells what a cluster's license needs whose revision in force has the total `installed`.
+    /// Returns whether it is due more than that. A repeated call therefore sells nothing.
+    pub(crate) async fn refill_license(
+        &mut self,
+        (cluster, license): (&str, &str),
+        installed: u64,
+        (left, missing): (u64, u64),
+    ) -> Result<bool> {
+        let Some(holding) = self.holding(cluster, license).await? else { return Ok(false) };
+        let Some(mut ticket) = self.refilled_ticket(holding.ticket_id).await? else {
+            return Ok(false);
+        };
+        let site = self.activation(holding.activation_id).await?;
+        let due = ticket.due_at(&site)?.into_iter().find(|it| it.product() == holding.product);
+        match due.and_then(|it| total_of(&it.model)) {
+            Some(due) if due == installed => {
+                Ok(self.sell_refill(&mut ticket, &site, left, left.saturating_add(missing)).await?
+                    > 0)
+            }
+            due => Ok(due > Some(installed)),
+        }
     }
 }

@@ -29,6 +29,8 @@ pub(super) struct Revision {
     pub id: i64,
     /// As clusters spell it.
     pub product: String,
+    /// The ticket's item when it was signed. Releases before 0.1.4 did not record it.
+    pub product_id: Option<i64>,
     pub line: LogLine,
     pub package: Option<File>,
     pub confirmed_at: Option<String>,
@@ -226,7 +228,7 @@ impl Tx {
         let package = File(package.encode());
         let id = self.add_revision(site, product, &line).await?;
         let signed = json!({
-            "revoked": revoked, "firm_key_id": key.id,
+            "revoked": revoked, "firm_key_id": key.id, "product_id": ticket.product_id,
             "request": File(request.encode()), "package": package,
         });
         self.update("revisions", id, signed).await?;

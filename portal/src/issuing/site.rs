@@ -73,6 +73,7 @@ pub(crate) fn routes() -> Router<Portal> {
         .route("/site/v1/check-in", post(check_in))
         .route("/site/v1/deactivate", post(deactivate))
         .route("/site/v1/sync", post(sync))
+        .route("/site/v1/refill", post(refill))
         .route("/site/v1/upload", post(upload))
 }
 
@@ -136,7 +137,7 @@ async fn check_in(
     let request = read_request(&body.request, portal.now())?;
     portal.recover_from_machine(&request, &body).await?;
     let mut tx = portal.write(&actor(client)).await?;
-    let answer = tx.check_in(&request, &body.deactivating).await?;
+    let answer = tx.check_in(&request, &body).await?;
     tx.commit().await?;
     Ok(Json(Activated { license: File(answer.ok_or_else(super::copies::too_many)?) }))
 }
@@ -184,6 +185,10 @@ fn check_containers(containers: &[String]) -> Result<()> {
     Ok(())
 }
 
+async fn refill(State(portal): State<Portal>, body: Body) -> Result<Json<bool>> {
+    portal.refill(&read_json(body, REQUEST_BYTES_MAX).await?).await.map(Json)
+}
+
 async fn upload(State(portal): State<Portal>, body: Body) -> Result<Json<Uploaded>> {
     let file = axum::body::to_bytes(body, license::report::LENGTH_MAX).await;
     let file = file.map_err(|_| Error::field("file", "Send at most 8 MiB."))?;
@@ -223,6 +228,8 @@ async fn sync(
         let mut tx = portal.write(&site).await?;
         let Some(offer) = tx.offer(&holding, &caller).await? else { continue };
         holdings.extend(tx.follow_item(&holding, root_key, &mut page).await?);
+        let threshold = tx.refill_threshold(&holding).await?;
+        page.refill_below.extend(threshold.map(|it| (offer.license.clone(), it)));
         let (until, first) =
             products.entry(holding.product.clone()).or_insert((None, offer.usage_from_ms));
         *until = tx.usage_reported(&holding).await?.max(*until);

@@ -1,7 +1,9 @@
 //! Gives a machine its one public trial, and notices when it buys.
 
 use common::code::Code;
-use license::local::MachineId;
+use license::hosting::Used;
+use license::local::{Machine, MachineId};
+use license::package::Package;
 use license::traits::Tolerance;
 use serde_json::json;
 use trine_activation::{Activated, CheckIn};
@@ -9,7 +11,7 @@ use trine_activation::{Activated, CheckIn};
 use super::machines::{ids_of, machine_of};
 use super::{read_request, site};
 use crate::db::Tx;
-use crate::domain::{Activation, Ticket, cluster_spelling};
+use crate::domain::{Activation, Status, Ticket, cluster_spelling};
 use crate::error::{Checks, Error, Result};
 use crate::portal::{Client, Portal};
 
@@ -49,6 +51,11 @@ impl Portal {
         // Only the code gives a site to the ticket's new customer.
         site.owner_id = earlier.map_or(site.owner_id, |it| it.owner_id);
         tx.update("activations", site.id, json!({"owner_id": site.owner_id})).await?;
+        tx.continue_lost_trial(&mut site, machine_of(&request)?, body).await?;
+        let ticket = tx.date_trial(ticket).await?;
+        if !ticket.is_valid() {
+            return Err(ticket.ended());
+        }
         let activated = tx.license_file(&site, Some(&request), false).await?;
         tx.commit().await.map(|()| activated)
     }
@@ -59,6 +66,39 @@ impl Tx {
         let condition = "EXISTS (SELECT 1 FROM revisions r JOIN tickets t ON t.id = r.ticket_id \
                          WHERE r.activation_id = a.id AND r.product = $1 AND t.public_trial_flag = 1)";
         self.same_machines((ids, Tolerance::Medium), condition, cluster_spelling(product)).await
+    }
+
+    /// A restored portal may have lost the ticket of a trial that the machine still has. Only the
+    /// machine's license files tell that from a lost bought license.
+    async fn continue_lost_trial(
+        &mut self,
+        site: &mut Activation,
+        machine: &Machine,
+        body: &CheckIn,
+    ) -> Result<()> {
+        for package in body.packages.iter().filter_map(|it| Package::decode(&it.0).ok()) {
+            let terms = package.claimed_terms();
+            if let Some(used) = site.used.get_mut(terms.name.as_str())
+                && let Some(state) = machine.licenses.iter().find(|it| it.license == terms.license)
+                && terms.model().trial
+            {
+                *used = used.merge(Used::new(0, state.used.first_use.map(|it| it.min(self.now))));
+            }
+        }
+        self.update("activations", site.id, json!({"used": site.used})).await
+    }
+
+    /// Sets the end of a public trial. A late report of its first use can revive it.
+    pub(super) async fn date_trial(&mut self, ticket: Ticket) -> Result<Ticket> {
+        if !ticket.is_public_trial() || ticket.is_stopped() {
+            return Ok(ticket);
+        }
+        let end = self.trial_end(&Ticket { status: Status::Active, ..ticket.clone() }).await?;
+        let is_outdated = match ticket.status {
+            Status::Expired => end > Some(self.now) && ticket.terms.expiration.is_none(),
+            _ => end != ticket.due_ms,
+        };
+        if is_outdated { self.start_ticket(ticket).await } else { Ok(ticket) }
     }
 
     /// Records that this machine's public trials led to a bought ticket.

@@ -10,13 +10,13 @@ use license::report::{self, Body, Report, Statement, Usage};
 use license::trust::VendorRoot;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use trine_activation::{File, RECEIPT_PERIOD, Uploaded};
+use trine_activation::{File, LowStock, RECEIPT_PERIOD, Uploaded};
 use utoipa::ToSchema;
 
 use super::billing::figures;
 use super::revisions::{Holding, Revision};
 use crate::db::Tx;
-use crate::domain::{Actor, cluster_spelling};
+use crate::domain::{Actor, cluster_spelling, has_term};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
 
@@ -76,6 +76,21 @@ impl Portal {
         tx.commit().await?;
         Ok(uploaded)
     }
+
+    /// The receipt shows that the request comes from the cluster, and which total it has.
+    pub(super) async fn refill(&self, stock: &LowStock) -> Result<bool> {
+        let site = Actor::system("site");
+        let roots = self.read(&site).await?.vendor_roots().await?;
+        let Verified { reports, .. } = Verified::new(&stock.receipt.0, &roots)?;
+        let [receipt] = &reports[..] else { return Err(refuse("Send one receipt.")) };
+        let mut tx = self.write(&site).await?;
+        let (cluster, license) =
+            (tx.signer(receipt).await?.cluster, receipt.terms.license.to_string());
+        let installed = super::refills::total_of(&receipt.terms.model()).unwrap_or(0);
+        let is_due =
+            tx.refill_license((&cluster, &license), installed, (stock.left, stock.missing)).await?;
+        tx.commit().await.map(|()| is_due)
+    }
 }
 
 impl Tx {
@@ -127,9 +142,9 @@ impl Tx {
                 self.audit("ticket.report", ticket, row.clone()).await?;
                 (row["file_id"], row["series"]) = (json!(file_id), json!(own));
                 row["statement_json"] = json!(is_first.then_some(statement)).to_string().into();
-                self.add_sale_columns(&mut row, ticket, (&holding.product, &name), statement.to)
-                    .await?;
-                self.insert("reports", row).await?;
+                let period = (statement.from, statement.to);
+                let payer = self.payer(ticket, (&holding.product, &name), period, None).await?;
+                self.insert("reports", payer.row(row, self.now)).await?;
                 used.insert(ticket);
                 if started.insert(own.clone()) {
                     grown.insert(own, (ticket, report));
@@ -168,8 +183,10 @@ impl Tx {
         let (mut shares, own) = (Vec::new(), report.terms.license.to_string());
         for (license, holding) in self.licenses_beside(signer, report).await? {
             // A row without use shows that a counted license is reported up to here.
-            let sql = r#"SELECT id FROM tickets WHERE id = $1 AND cluster = $2
-                AND terms_json LIKE '%"units":%'"#;
+            let sql = &format!(
+                "SELECT id FROM tickets t WHERE id = $1 AND cluster = $2 AND {}",
+                has_term("t", "units")
+            );
             let is_listed = license == own
                 || self.number(sql, json!([holding.ticket_id, holding.cluster])).await?.is_some();
             if let Some(usage) = used.remove(&license).or(is_listed.then(Usage::default)) {

@@ -50,7 +50,7 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
     editor.explanation = "The terms here are the defaults of a new ticket. A seller may change \
         only those that have allowed values, such as `5, 30, 60..90, none` or `any`."
         .into();
-    let fields = vec![
+    let mut fields = vec![
         Field::text("item", "Item").hint("Its title or number in your catalog"),
         Field::text("name", "License name").hint("What applications request, such as cad-pro"),
         Field::row("product_group_id", "Product group", &tx.product_groups(&menu(None)).await?),
@@ -61,6 +61,13 @@ pub(super) async fn edit_product(visit: Visit) -> Reply {
             .hint("Any machine gets this item once, without a ticket"),
         Field::new(Kind::Flag, "archived", "Archived").hint("Stops sales, but not renewals"),
     ];
+    if visit.id.is_some() {
+        let since = Field::text("royalty_since", "Price applies since");
+        fields.insert(
+            6,
+            since.hint("By default now. An earlier day or time in UTC corrects booked use"),
+        );
+    }
     editor.add("", fields);
     let mut defaults = TERMS.iter().map(|term| match terms::field("defaults.", term, None) {
         field if term.0 == "grace_days" && visit.id.is_none() => {

@@ -20,6 +20,9 @@ pub(super) async fn item(visit: Visit) -> Reply {
     let product = tx.product(product).await?;
     editor.button = "Change item";
     editor.explanation = format!("The ticket becomes {}.", product.item);
+    if ticket.ends_on.is_some() && product.defaults.subscription.is_none() {
+        editor.explanation.push_str(" Its subscription ends, and later periods are credited.");
+    }
     editor.initial = json!({"terms": product.terms_after(&ticket.terms)});
     editor.fixed = json!({"product_id": product.id});
     terms::add(&mut editor, &product, &[]);
@@ -45,6 +48,13 @@ pub(super) async fn customer(visit: Visit) -> Reply {
         customer.name
     );
     editor.fixed = json!({"customer_id": customer.id});
+    if visit.actor.is_admin() && ticket.terms.units.or(ticket.terms.devices).is_some() {
+        let since = Field::text("since", "Bill use to them since");
+        editor.add(
+            "",
+            vec![since.hint("By default now. An earlier day or time in UTC corrects booked use")],
+        );
+    }
     let input = editor.input()?;
     editor.check(tx.transfer_ticket(ticket.id, input).await)?;
     visit.commit(tx, &path(&ticket), "Transferred the ticket. It has a new code.").await

@@ -33,12 +33,27 @@ const SALES: Labels = &[
     ("Remarks", "remarks"),
 ];
 
+const INVOICE: Labels = &[
+    ("Customer", "customer"),
+    ("Reseller", "reseller"),
+    ("Ticket", "ticket_id"),
+    ("Day", "booked_on"),
+    ("Kind", "kind"),
+    ("Item", "item"),
+    ("Quantity", "quantity"),
+    ("Of", "unit"),
+    ("From", "starts_on"),
+    ("Through", "ends_on"),
+    ("Amount", "amount"),
+    ("Remarks", "remarks"),
+];
+
 pub(super) async fn show(Path(slug): Path<String>, visit: Visit) -> Reply {
     let kind: Kind = parse(slug.as_str().into()).map_err(|_| Error::NotFound("report"))?;
     // All time is soon more than a report holds.
-    if kind == Kind::Sales && visit.uri.query().is_none() {
+    if matches!(kind, Kind::Sales | Kind::Invoice) && visit.uri.query().is_none() {
         let month = &Day::of(visit.portal.now()).to_string()[..7];
-        return Ok(Redirect::to(&format!("{FIRST}?from={month}-01")).into_response());
+        return Ok(Redirect::to(&format!("/reports/{slug}?from={month}-01")).into_response());
     }
     let mut parameters: BTreeMap<String, String> = query(&visit.uri)?;
     let format = parameters.remove("format").unwrap_or_default();
@@ -86,7 +101,11 @@ pub(super) async fn show(Path(slug): Path<String>, visit: Visit) -> Reply {
     let table = if kind == Kind::Sales {
         let lines = List { items: report.objects().map(with_remarks).collect(), next: None };
         Table::new(&visit, lines, SALES, if visit.actor.is_admin() { "/sales/{id}" } else { "" })
+    } else if kind == Kind::Invoice {
+        let lines = List { items: report.objects().map(with_remarks).collect(), next: None };
+        Table::new(&visit, lines, INVOICE, "")
     } else {
+        report.hide(&["seats", "seats_before"]);
         Table::of_report(&report)
     };
     view.action(true, "CSV", &visit.with("format", "csv"))
@@ -106,6 +125,9 @@ fn with_remarks(mut line: Value) -> Value {
         if line["unit"] != total {
             remarks[total] = line[total].clone();
         }
+    }
+    if line["recovered"] == true {
+        remarks["recovered"] = true.into();
     }
     line["remarks"] = remarks;
     line

@@ -38,6 +38,12 @@ pub(super) const TERMS: &[Term] = &[
     ("fiscal_start_month", Number, "First fiscal month", "1 to 12"),
     ("devices", Number, "Devices", "A production quota"),
     ("years", Number, "Years in a period", "By default 1"),
+    (
+        "perpetual_fallback",
+        Flag,
+        "Perpetual fallback",
+        "A lapsed subscription keeps its last paid version",
+    ),
     ("moves", Number, "Moves", "How often the customer may move it alone; by default 1"),
     ("binding", Text, "Binding", "To a machine's hardware; by default medium"),
     ("contact_every", Text, "Contact every", "For a machine or drive, such as 30d"),

@@ -7,7 +7,7 @@ use super::activations;
 use super::terms::TERMS;
 use super::view::{Labels, Table, View, facts};
 use super::visit::{Reply, Visit};
-use crate::domain::{ActivationState, Actor, Delivery, Filter, List, Right, Status, Ticket};
+use crate::domain::{ActivationState, Actor, Delivery, Filter, List, Right, Status, Ticket, Unit};
 
 /// The list shows the first nine.
 const FACTS: Labels = &[
@@ -47,9 +47,9 @@ pub(super) fn table(visit: &Visit, tickets: List<Ticket>) -> Table {
 fn with_end(ticket: &Ticket) -> Value {
     let mut row = json!(ticket);
     row["number"] = ticket.id.to_string().into();
-    let devices = ticket.terms.devices.map(|total| (total as i64, "devices"));
+    let devices = ticket.terms.devices.map(|total| (total as i64, Unit::Devices));
     row["amount_sold"] = match devices.unwrap_or(ticket.terms.quantity()) {
-        (1, unit) => format!("1 {}", unit.trim_end_matches('s')).into(),
+        (1, unit) => format!("1 {}", unit.to_string().trim_end_matches('s')).into(),
         (count, unit) => format!("{count} {unit}").into(),
     };
     if ticket.status != Status::Revoked
@@ -113,6 +113,12 @@ pub(super) async fn show(visit: Visit) -> Reply {
         view.notes.push(steps.into());
     }
     view.notes.extend(ticket.borrowed.iter().map(ToString::to_string));
+    if ticket.status == Status::Expired && ticket.is_valid() {
+        view.notes.push(
+            "The subscription has lapsed. Versions released by its last paid day keep working."
+                .into(),
+        );
+    }
     let mut sale = with_end(&ticket);
     sale["products"] = json!(Vec::from_iter(ticket.products()));
     if ticket.terms.renew_on_payment == Some(true) {
@@ -202,7 +208,7 @@ fn with_actions<'a>(
         .action(valid && terms.places.is_some() && actor.is_manager(), "Change place", &at("place"))
         .action(may_refill && !counts && allows_emergency, "Allow emergency", &at("refill"))
         .grouped("Installation")
-        .action(may_change, "Change item", &at("item"))
+        .action(may(Right::Create), "Change item", &at("item"))
         .action(may(Right::Create) && actor.is_seller(), "Change customer", &at("customer"))
         .action(actor.is_vendor(), "Private fields", &at("metadata"))
         .action(actor.is_admin(), "History", &format!("/audit?subject=ticket/{id}"))
@@ -211,7 +217,7 @@ fn with_actions<'a>(
         .action(actor.is_manager() && *status != Status::Revoked, "New code", &at("code"))
         .grouped("Code")
         .action(may_cancel && !is_canceled, "Cancel subscription", &at("cancel"))
-        .action(may(Right::Revoke) && runs && !is_suspended, "Suspend", &at("suspend"))
+        .action(may(Right::Revoke) && (runs || valid) && !is_suspended, "Suspend", &at("suspend"))
         .danger(may(Right::Revoke), "Revoke", &at("revoke"))
         .grouped("End or pause")
         .action(may(Right::Revoke) && is_suspended, "Reinstate", &at("reinstate"))

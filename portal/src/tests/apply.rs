@@ -11,10 +11,12 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
+use super::exemptions::Exemption;
 use trine_activation::File;
 
 use super::model::{
-    ACCOUNTS, CONTACT_DAYS, Device, GRACE_DAYS, REFILL_BELOW, REFILL_BY, REFILL_MAX, SERVERS, Sale,
+    ACCOUNTS, CAM, CONTACT_DAYS, Device, GRACE_DAYS, REFILL_BELOW, REFILL_BY, REFILL_MAX, SERVERS,
+    Sale,
 };
 use super::steps::{Extra, Holder, Kind, Plan, Step};
 use super::time::{is_leap_free, show_day};
@@ -28,8 +30,16 @@ impl World {
     pub(super) async fn apply(&mut self, step: Step) -> Option<Vec<usize>> {
         use Step::*;
         // The portal dates a change of price, item or customer to the second.
-        let is_dated = matches!(step, Price(..) | ChangeItem(_) | Transfer(_) | Restore(..));
+        let is_dated =
+            matches!(step, Price(..) | ChangeItem(_) | BuyOut(_) | Transfer(_) | Restore(..));
         sleep(Duration::from_secs(is_dated.into())).await;
+        // These would lose or copy the units that a machine has not reported.
+        if matches!(step, Reinstall(_) | CloneMachine(_) | Free(..) | Replace(..) | Backup) {
+            for (_, site, ..) in self.model.unreported.clone() {
+                self.bring_online(site).await;
+                self.settle(false).await;
+            }
+        }
         let known: Vec<_> =
             (0..self.tickets.len()).filter(|it| !self.model.sales[*it].is_lost).collect();
         let touched = match step {
@@ -49,6 +59,8 @@ impl World {
             | Reinstate(it)
             | Revoke(it)
             | ChangeItem(it)
+            | ChangeProduct(it)
+            | BuyOut(it)
             | Transfer(it)
             | Extend(it, _)
             | NewCode(it)
@@ -62,6 +74,9 @@ impl World {
             | Free(it, _)
             | Move(it)
             | Consume(it, ..)
+            | ConsumeOffline(it, ..)
+            | Produce(it, _)
+            | ByFile(it, _)
             | Borrow(it, _) => {
                 let sale = pick(&known, it)?;
                 self.use_ticket(sale, step).await.map(|()| vec![sale])?
@@ -78,14 +93,13 @@ impl World {
             _ => self.other(step).await.map(|()| known)?,
         };
         self.settle(matches!(step, Days(_) | Resync(_) | ReplaceRoot)).await;
-        // No site learns of these, so a restore would forget them.
-        let is_private = is_dated
-            || matches!(step, Assign(..) | NewCode(_) | Invite(..) | RemoveUser(..) | Erase(..))
-            || matches!(
-                step,
-                JoinOrLeave(..) | MoveAccount(_) | ReplaceKey | ReplaceRoot | ChangeOver(_)
-            );
-        if is_private && self.backup.is_some() && !matches!(step, Restore(..)) {
+        let moves_hosted = matches!(step, MoveAccount(_))
+            || matches!(step, Transfer(_))
+                && touched.iter().any(|it| {
+                    self.model.sales[*it].is_hosted() || self.model.sales[*it].has_places
+                });
+        if Exemption::HostingNeedsBackup.covers(moves_hosted && self.backup.is_some()) {
+            self.keep_books().await;
             self.back_up().await;
         }
         Some(touched)
@@ -104,7 +118,7 @@ impl World {
         self.start_vendor(sale.vendor()).await;
         if (sale.is_hosted() || sale.has_places) && self.hosting.is_empty() {
             self.add_hosting_cluster().await;
-            if self.backup.is_some() {
+            if Exemption::HostingNeedsBackup.covers(self.backup.is_some()) {
                 self.back_up().await;
             }
         }
@@ -120,6 +134,8 @@ impl World {
             (json!(1 << index), json!(sale.terms.trial_days));
         terms["fields"] = json!({"sale": index.to_string()});
         terms["prices"] = json!(sale.has_prices.then(|| json!({"solver": 2})));
+        terms["devices"] = json!(sale.has_quota.then_some(1_000));
+        terms["perpetual_fallback"] = json!(sale.terms.falls_back.then_some(true));
         terms["binding"] = json!(sale.is_tight.then_some("tight"));
         if sale.has_places {
             terms["places"] = json!(["hosted", "server", "machine"]);
@@ -136,7 +152,10 @@ impl World {
             terms["refill_max"] = json!(REFILL_MAX);
         }
         match sale.plan {
-            Plan::Paid | Plan::Auto => terms["subscription"] = json!("anniversary"),
+            Plan::Paid | Plan::Auto => {
+                terms["subscription"] =
+                    json!(if sale.is_monthly { "monthly" } else { "anniversary" })
+            }
             _ => terms["expiration"] = json!(sale.terms.end.map(show_day)),
         }
         if sale.plan == Plan::Paid {
@@ -149,6 +168,8 @@ impl World {
             "reference": format!("order-of-customer-{customer}"),
         });
         let vendor = &self.vendors[&sale.vendor()];
+        terms["reseller"] =
+            json!((sale.vendor() == 0 && self.model.resold.contains(&customer)).then_some("shop"));
         sale.file = extras.contains(&Extra::Imported).then(|| as_csv(index, &sale, terms));
         let ticket = if let Some(file) = sale.file.clone() {
             vendor.must("POST import", json!({"file": File(file.into())})).await;
@@ -170,7 +191,7 @@ impl World {
         use Step::*;
         let (today, ticket) = (self.model.today, &self.tickets[index]);
         let (mut sale, none) = (self.model.sales[index].clone(), json!({}));
-        let was_valid = sale.is_valid(today);
+        let was_valid = sale.is_running(today);
         let (route, body) = match step {
             Seats(_, seats) => {
                 sale.terms.seats = seats;
@@ -226,8 +247,28 @@ impl World {
                 (sale.terms.is_stopped, sale.is_revoked) = (true, true);
                 ("POST /revoke", none)
             }
-            ChangeItem(_) => {
-                let mut terms = ticket["terms"].clone();
+            ChangeProduct(_) => {
+                let counts = sale.terms.units.is_some()
+                    || sale.has_quota
+                    || sale.has_prices
+                    || sale.plan == Plan::Trial;
+                (!counts && self.model.borrows.is_empty()).then_some(())?;
+                sale.item = if sale.item == CAM { 0 } else { CAM };
+                sale.had_both_products = true;
+                ("POST /item", json!({"product_id": sale.item + 1, "terms": ticket["terms"]}))
+            }
+            ChangeItem(_) | BuyOut(_) => {
+                let mut terms = Some(ticket["terms"].clone()).filter(|_| sale.item != CAM)?;
+                if matches!(step, BuyOut(_)) {
+                    sale.is_subscription().then_some(())?;
+                    for term in
+                        ["subscription", "renew_on_payment", "grace_days", "perpetual_fallback"]
+                    {
+                        terms[term] = Value::Null;
+                    }
+                    (sale.plan, sale.terms.end, sale.terms.falls_back) =
+                        (Plan::Forever, None, false);
+                }
                 terms["units"] = json!(sale.terms.units.map(|_| 50));
                 (sale.item, sale.terms.units) = (1 - sale.item, sale.terms.units.map(|it| it + 50));
                 ("POST /item", json!({"product_id": sale.item + 1, "terms": terms}))
@@ -255,7 +296,7 @@ impl World {
         let route = route.replace(' ', &format!(" tickets/{}", ticket["id"]));
         let outcome = self.seller(index).call(STAFF, &route, body).await;
         let is_payment = matches!(step, Renew(_) | PayThrough(..)) && sale.plan == Plan::Paid;
-        let must = was_valid && (is_payment || matches!(step, Refill(_)));
+        let must = was_valid && (is_payment || matches!(step, Refill(_) | BuyOut(_)));
         promise!(P1, outcome.is_ok() || !must, "a payment is refused: {outcome:?}");
         let days = outcome.ok()?["terms"]["trial_days"].as_i64();
         if let Extend(_, added) = step {
@@ -269,6 +310,8 @@ impl World {
             );
             sale.terms.trial_days = days;
         }
+        sale.is_stop_unsigned = sale.terms.is_stopped
+            && (sale.is_stop_unsigned || self.model.is_borrowed_elsewhere(index));
         self.was_transferred |= matches!(step, Transfer(_));
         let was_personal = matches!(self.model.sales[index].holder, Holder::Person(_));
         if matches!(step, Transfer(_) | NewCode(_))
@@ -297,6 +340,24 @@ impl World {
                     .must(&format!("PUT products/{}", item + 1), Vendor::item(item, royalty))
                     .await;
                 self.model.prices[0][item] = royalty;
+            }
+            Resell(customer) => {
+                let joins = !self.model.resold.contains(&customer);
+                let body = json!({"name": format!("customer-{customer}"), "reseller_id": joins.then_some(1)});
+                vendor.must(&format!("PUT customers/{}", customer + 1), body).await;
+                _ = self.model.resold.insert(customer) || self.model.resold.remove(&customer);
+            }
+            NewShopKey => {
+                // The reply has a secret, and cannot be repeated.
+                vendor.replies_until_loss.store(0, Ordering::Relaxed);
+                let key = vendor
+                    .must("POST keys", json!({"name": "shop", "scopes": ["tickets:write"]}))
+                    .await;
+                if let Some(old) = self.shop_keys.last() {
+                    let _ =
+                        vendor.call(STAFF, &format!("DELETE keys/{}", old["id"]), json!({})).await;
+                }
+                self.shop_keys.push(key);
             }
             Invite(customer, person) => {
                 let route = self
@@ -442,6 +503,7 @@ impl World {
                 if matches!(step, RestoreServer(_)) {
                     return self.restore_server(site).await;
                 }
+                self.saved_use.insert(Some(site), self.model.used.clone());
                 self.server_backups.insert(site, self.servers[&site].backup().await);
             }
             _ => unreachable!(),

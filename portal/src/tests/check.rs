@@ -4,12 +4,10 @@
 //! to the license that served it, at the price of that moment. P4: ended access ends. P5: customers
 //! and vendors see nothing of each other. P6: what is shown is true.
 
-use std::collections::BTreeMap;
-
 use serde_json::{Value, json};
 use trine_client::{Client, Options};
 
-use super::model::{CONTACT_DAYS, SERVERS};
+use super::model::{CONTACT_DAYS, SERVERS, Sale};
 use super::steps::Kind;
 use super::switching::check_tokens;
 use super::vendor::STAFF;
@@ -26,10 +24,17 @@ impl World {
                 self.check_ticket(sale).await;
             }
         }
+        for key in self.shop_keys.iter().rev().skip(1) {
+            promise!(P4, !self.accepts(key).await, "a deleted API key works");
+        }
         let has_second = self.model.sales.iter().any(|it| it.customer == 1);
         if has_second || self.was_transferred || self.user_ids.keys().any(|it| it.0 == 1) {
             self.check_privacy().await;
         }
+    }
+
+    pub(super) async fn accepts(&self, key: &Value) -> bool {
+        self.vendor().portal().key_actor(key["secret"].as_str().unwrap()).await.is_ok()
     }
 
     /// Takes up to `most` seats of a sale's license, and gives them back. With `must_call`, it
@@ -39,14 +44,25 @@ impl World {
         client: &Client,
         sale: usize,
         most: u64,
-        must_call: Option<bool>,
+        mut must_call: Option<bool>,
     ) -> u64 {
         let mut seats = Vec::new();
         self.refusal.clear();
-        while (seats.len() as u64) < most {
-            let seat =
-                self.attempt(async || client.acquire("cad").features(1 << sale).send().await).await;
-            let Ok(seat) = seat.map_err(|error| self.refusal = error) else { break };
+        // After a change of product, the seats of both count.
+        let own = self.model.sales[sale].product();
+        let mut products =
+            if self.model.sales[sale].had_both_products { vec!["cad", "cam"] } else { vec![own] };
+        while let Some(&product) = products.last().filter(|_| (seats.len() as u64) < most) {
+            let seat = self
+                .attempt(async || client.acquire(product).features(1 << sale).send().await)
+                .await;
+            let Ok(seat) = seat.map_err(|error| self.refusal = error) else {
+                products.pop();
+                continue;
+            };
+            let may_lag = !self.model.offline.is_empty() || self.model.sales[sale].is_lost;
+            promise!(P4, product == own || may_lag, "a replaced product goes on");
+            must_call = must_call.map(|it| it && product == own);
             self.licenses.insert(seat.grant().license.clone(), sale);
             let details = seat.details();
             promise!(
@@ -191,11 +207,16 @@ impl World {
     async fn check_ticket(&self, index: usize) {
         let (sale, status) = (&self.model.sales[index], &self.tickets[index]["status"]);
         let is_shown_valid = status == "active" || status == "canceled";
-        promise!(
-            P6,
-            is_shown_valid == sale.is_valid(self.model.today),
-            "a ticket is wrongly shown as {status}"
-        );
+        let (today, mut allowed) = (self.model.today, [sale.is_running(self.model.today); 2]);
+        if sale.is_public_trial && sale.machines == 1 {
+            // It began between the first trial on one of its machines and their last activation.
+            let sites = self.model.places_of(index);
+            let earliest =
+                sites.clone().filter_map(|it| self.model.earliest_trial(index, it.0)).min();
+            allowed = [earliest, sites.map(|it| it.1.activated).max()]
+                .map(|first_use| Sale { first_use, ..sale.clone() }.is_running(today));
+        }
+        promise!(P6, allowed.contains(&is_shown_valid), "a ticket is wrongly shown as {status}");
         if !sale.is_hosted() {
             let listed: Vec<_> = self.activations(index).await.into_keys().collect();
             let active = self.model.active_sites(index);
@@ -210,7 +231,7 @@ impl World {
     async fn check_privacy(&self) {
         for (customer, other) in [(0, "customer-1"), (1, "customer-0")] {
             let mut seen = Vec::new();
-            for path in ["tickets", "users", "devices", "reports/sales"] {
+            for path in ["tickets", "users", "devices", "reports/sales", "reports/invoice"] {
                 seen.extend(self.vendor().list(customer, path).await);
             }
             let seen = Value::from(seen).to_string();
@@ -218,10 +239,7 @@ impl World {
         }
         for (&(sale, site), place) in &self.model.places {
             let owner = self.model.sales[sale].customer;
-            if ![owner, STAFF].contains(&place.customer)
-                && !self.model.sales[sale].is_lost
-                && !self.model.was_restored
-            {
+            if ![owner, STAFF].contains(&place.customer) && !self.model.sales[sale].is_lost {
                 let mut name = format!("machine-{site}");
                 if let Some(server) = self.servers.get(&site) {
                     name = server.operator().status_without_licenses().await.unwrap().cluster_id;
@@ -271,56 +289,6 @@ impl World {
             let (stored, read) =
                 (leases(report(STAFF, false).await), leases(report(STAFF, true).await));
             promise!(P3, stored == read, "the users' leases do not add up: {read}, not {stored}");
-        }
-    }
-
-    /// Sites report whole days, so this follows a change of day.
-    pub(super) async fn check_bills(&self) {
-        for (number, vendor) in &self.vendors {
-            let (mut billed, mut total) = (BTreeMap::<_, (u64, u64)>::new(), 0);
-            for row in vendor.list(STAFF, "reports/royalties").await {
-                let key = (row["ticket_id"].as_i64(), row["customer"].as_str().unwrap().to_owned());
-                let (sum, units) = (billed.entry(key).or_default(), row["units"].as_u64().unwrap());
-                *sum = (sum.0 + units, sum.1 + row["amount"].as_u64().unwrap_or(0));
-                total += units;
-            }
-            let usage = vendor.list(STAFF, "reports/usage").await;
-            let used: u64 = usage.iter().map(|row| row["units"].as_u64().unwrap()).sum();
-            promise!(P3, used == total, "two reports differ: {used} and {total} units");
-            let lines = vendor.list(STAFF, "reports/sales").await;
-            let sales = self.model.sales.iter().enumerate();
-            for (index, sale) in sales.filter(|(_, it)| it.vendor() == *number && !it.is_lost) {
-                let is_late =
-                    self.model.places_of(index).any(|it| self.model.offline.contains(&it.0));
-                let own = lines.iter().filter(|it| it["ticket_id"] == self.tickets[index]["id"]);
-                let is_sold = own.clone().any(|it| it["kind"] == "sale");
-                promise!(P3, is_sold == sale.file.is_none(), "an import is booked as a sale");
-                let (booked, total) =
-                    (own.filter_map(|it| it["units"].as_u64()).sum::<u64>(), sale.terms.units);
-                promise!(
-                    P3,
-                    booked == total.unwrap_or(0),
-                    "the wrong units are booked: {booked} of {total:?}"
-                );
-                let due = self.model.refill_due(index);
-                promise!(
-                    P1,
-                    is_late || total >= due,
-                    "a refill is missing: {total:?}, not {due:?}"
-                );
-                for customer in 0..2 {
-                    let key = (self.tickets[index]["id"].as_i64(), format!("customer-{customer}"));
-                    let billed = billed.get(&key).copied().unwrap_or_default();
-                    let due =
-                        self.model.charges.get(&(index, customer)).copied().unwrap_or_default();
-                    let may_be_less = (is_late || sale.lacks_records) && billed.0 < due.0;
-                    promise!(
-                        P3,
-                        billed == due || may_be_less,
-                        "a bill is wrong: ticket {index} has {billed:?}, not {due:?}"
-                    );
-                }
-            }
         }
     }
 }

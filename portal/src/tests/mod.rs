@@ -1,8 +1,11 @@
 //! The model test of a license's life. CONTRIBUTING.md says how to run more seeds.
 
 mod apply;
+mod books;
 mod check;
 mod cluster;
+mod exemptions;
+mod factory;
 mod model;
 mod restore;
 mod scripts;
@@ -49,6 +52,7 @@ fn run(script: &[Step], coverage: &Mutex<Coverage>) -> Result<(), (String, usize
                 world.settle(false).await;
             }
             world.check().await;
+            world.keep_books().await;
             if matches!(step, Step::Days(_)) && touched.is_some() {
                 world.check_bills().await;
             }
@@ -132,6 +136,7 @@ fn random_lives_keep_the_six_promises() {
     let seconds = (usage.user_time() + usage.system_time()).num_milliseconds() as f64 / 1_000.0;
     let years = customer_days as f64 / 365.0;
     println!("{years:.0} customer years, {:.2} CPU seconds each", seconds / years);
+    println!("exemptions: {:?}", exemptions::APPLIED.lock().unwrap());
     let names = BTreeSet::from_iter(range.flat_map(steps::script).map(|it| it.name()));
     for first in &names {
         let counts = names

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use super::steps::{Extra, Holder, Kind, Plan};
+use super::time::month_after;
 
 /// Sites 0 to 3 are machines. Servers follow, and then the accounts of the two customers.
 pub(super) const SERVERS: usize = 4;
@@ -17,6 +18,8 @@ pub(super) const GRACE_DAYS: i64 = 10;
 pub(super) const REFILL_BELOW: u64 = 600;
 pub(super) const REFILL_BY: u64 = 400;
 pub(super) const REFILL_MAX: u64 = 2_000;
+/// The item whose product is `cam`. All others are for `cad`.
+pub(super) const CAM: usize = 3;
 const YEAR: i64 = 365;
 const NOTICE_DAYS: i64 = 30;
 
@@ -29,6 +32,8 @@ pub(super) struct Terms {
     pub end: Option<i64>,
     pub trial_days: Option<i64>,
     pub is_stopped: bool,
+    /// It serves its last version after its end.
+    pub falls_back: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -45,6 +50,15 @@ pub(super) struct Sale {
     pub has_prices: bool,
     pub has_places: bool,
     pub is_tight: bool,
+    pub is_monthly: bool,
+    /// It was stopped while all its seats were borrowed elsewhere, so no license changed.
+    pub is_stop_unsigned: bool,
+    pub had_both_products: bool,
+    pub has_quota: bool,
+    /// The units that automatic refills gave to one of several machines.
+    pub single_refills: u64,
+    /// The first day of a subscription.
+    pub first: i64,
     pub is_public_trial: bool,
     /// The file from which it was imported.
     pub file: Option<String>,
@@ -57,8 +71,8 @@ pub(super) struct Sale {
     pub first_use: Option<i64>,
     /// It was sold after the backup from which the portal was restored.
     pub is_lost: bool,
-    /// A restore has taken records of its use that nothing else has.
-    pub lacks_records: bool,
+    /// The units that a restore may have given back, or taken from its site.
+    pub forgotten: u64,
 }
 
 /// A ticket on a machine or server.
@@ -117,17 +131,25 @@ pub(super) struct Model {
     pub members: BTreeSet<(usize, usize)>,
     pub borrows: Vec<Borrow>,
     /// By vendor and item.
-    pub prices: [[u64; 2]; 2],
+    pub prices: [[u64; 4]; 2],
     /// Units by sale and site.
     pub used: BTreeMap<(usize, usize), u64>,
     /// Units and their price, by sale and customer.
     pub charges: BTreeMap<(usize, usize), (u64, u64)>,
+    /// The sale, site, item and units of each use that a machine has yet to report.
+    pub unreported: Vec<(usize, usize, usize, u64)>,
+    /// By sale, the use whose booking a restore may have lost.
+    pub doubtful: BTreeMap<usize, u64>,
+    /// The largest request for units that was refused.
+    pub refused: u64,
+    /// The customers of the first vendor's reseller.
+    pub resold: BTreeSet<usize>,
     pub was_restored: bool,
 }
 
 impl Terms {
     fn serves(&self, today: i64) -> bool {
-        !self.is_stopped && self.end.is_none_or(|end| today < end)
+        !self.is_stopped && (self.falls_back || self.end.is_none_or(|end| today < end))
     }
 
     fn trial_is_over(&self, start: Option<i64>, today: i64) -> bool {
@@ -154,6 +176,7 @@ impl Sale {
             end: (plan == Plan::Fixed).then_some(today + 100),
             trial_days: (plan == Plan::Trial).then_some(30),
             is_stopped: false,
+            falls_back: false,
         };
         let has_places = extras.contains(&Extra::Places)
             && plan != Plan::Trial
@@ -172,23 +195,55 @@ impl Sale {
                 && matches!(kind, Kind::Server | Kind::Team),
             has_places,
             is_tight: false,
+            is_monthly: extras.contains(&Extra::Monthly),
+            has_quota: extras.contains(&Extra::Quota)
+                && kind == Kind::Server
+                && terms.units.is_none()
+                && !has_places,
+            single_refills: 0,
+            is_stop_unsigned: false,
+            had_both_products: false,
+            first: today,
             is_public_trial: false,
             file: None,
             is_revoked: false,
             is_canceled: false,
-            paid: today + YEAR - 1,
+            paid: today - 1,
             renewal: 0,
             first_use: None,
             is_lost: false,
-            lacks_records: false,
+            forgotten: 0,
         };
         if sale.is_local() && !has_places {
             sale.is_tight = extras.contains(&Extra::Tight);
             sale.machines += usize::from(extras.contains(&Extra::TwoMachines));
             sale.needs_contact = extras.contains(&Extra::Contact);
         }
+        if extras.contains(&Extra::Cam) && plan != Plan::Trial {
+            sale.item = CAM;
+        }
+        sale.terms.falls_back =
+            extras.contains(&Extra::Fallback) && sale.is_subscription() && !sale.is_hosted();
+        sale.paid = sale.next_end();
         sale.schedule(today);
         sale
+    }
+
+    pub(super) fn product(&self) -> &'static str {
+        if self.item == CAM { "cam" } else { "cad" }
+    }
+
+    pub(super) fn is_subscription(&self) -> bool {
+        matches!(self.plan, Plan::Paid | Plan::Auto)
+    }
+
+    /// Valid, and not merely by its fallback.
+    pub(super) fn is_running(&self, today: i64) -> bool {
+        self.is_valid(today) && self.terms.end.is_none_or(|end| today < end)
+    }
+
+    fn next_end(&self) -> i64 {
+        if self.is_monthly { month_after(self.paid + 1, self.first) - 1 } else { self.paid + YEAR }
     }
 
     pub(super) fn vendor(&self) -> usize {
@@ -209,23 +264,24 @@ impl Sale {
 
     /// Sets a subscription's end and its next renewal.
     pub(super) fn schedule(&mut self, today: i64) {
-        if matches!(self.plan, Plan::Paid | Plan::Auto) {
+        if self.is_subscription() {
+            let notice = if self.is_monthly { 7 } else { NOTICE_DAYS };
             let has_grace = self.plan == Plan::Paid && !self.is_canceled;
             self.terms.end = Some(self.paid + 1 + GRACE_DAYS * i64::from(has_grace));
-            self.renewal = ((self.paid - NOTICE_DAYS).max(today) + 1).min(self.paid);
+            self.renewal = ((self.paid - notice).max(today) + 1).min(self.paid);
         }
     }
 
-    /// A payment for one more year, or through a day.
+    /// A payment for one more period, or through a day.
     pub(super) fn pay(&mut self, through: Option<i64>, today: i64) {
         let has_lapsed = self.terms.end <= Some(today);
         if has_lapsed && through.is_some_and(|day| day < today) {
             return;
         }
         if has_lapsed {
-            (self.paid, self.is_canceled) = (today - 1, false);
+            (self.first, self.paid, self.is_canceled) = (today, today - 1, false);
         }
-        self.paid = through.map_or(self.paid + YEAR, |day| day.max(self.paid));
+        self.paid = through.map_or(self.next_end(), |day| day.max(self.paid));
         self.schedule(today);
         self.renew_if_due(today);
     }
@@ -233,7 +289,7 @@ impl Sale {
     pub(super) fn renew_if_due(&mut self, today: i64) {
         let renews = self.plan == Plan::Auto && !self.is_canceled && !self.is_revoked;
         while renews && !self.is_lost && self.renewal <= today {
-            self.paid += YEAR;
+            self.paid = self.next_end();
             self.schedule(self.renewal);
         }
     }
@@ -251,6 +307,11 @@ impl Model {
     /// A site has exchanged news with the portal.
     pub(super) fn synced(&mut self, site: usize) {
         self.borrows.retain(|it| !(it.is_returned && it.site == site));
+        for (index, _, item, units) in
+            Vec::from_iter(self.unreported.extract_if(.., |it| it.1 == site))
+        {
+            self.charge(index, item, units);
+        }
         for (&(index, at), place) in &mut self.places {
             let sale = &self.sales[index];
             if at == site && place.held.is_some() && !sale.is_lost {
@@ -304,7 +365,7 @@ impl Model {
     }
 
     /// A machine gets one trial of a vendor's product, whichever ticket it is on.
-    fn earliest_trial(&self, index: usize, site: usize) -> Option<i64> {
+    pub(super) fn earliest_trial(&self, index: usize, site: usize) -> Option<i64> {
         let is_trial = |other: &Sale| {
             other.terms.trial_days.is_some() && other.vendor() == self.sales[index].vendor()
         };
@@ -347,6 +408,11 @@ impl Model {
         let (least, most) =
             self.less_borrowed(index, site, sale.terms.seats, elsewhere.count() as u64);
         if sale.is_valid(self.today) { least..=most } else { 0..=0 }
+    }
+
+    pub(super) fn is_borrowed_elsewhere(&self, index: usize) -> bool {
+        let (sale, own) = (&self.sales[index], self.borrows.iter().filter(|it| it.sale == index));
+        own.filter(|it| it.site != ACCOUNTS + sale.customer).count() as u64 >= sale.terms.seats
     }
 
     pub(super) fn device_on(&self, machine: usize) -> Option<&Device> {
@@ -448,21 +514,35 @@ impl Model {
     /// Whether the use so far can explain automatic refills up to `total`.
     pub(super) fn allows_refill(&self, index: usize, total: u64) -> bool {
         let used: u64 = self.used.range((index, 0)..(index + 1, 0)).map(|it| it.1).sum();
-        total <= REFILL_MAX && total < used + REFILL_BELOW + REFILL_BY
+        total <= REFILL_MAX && total < used + REFILL_BELOW.max(self.refused) + REFILL_BY
     }
 
     /// The total that a ticket must have once its sites have reported.
     pub(super) fn refill_due(&self, index: usize) -> Option<u64> {
         let sale = &self.sales[index];
-        (sale.refills && sale.is_valid(self.today) && !sale.lacks_records).then_some(())?;
+        (sale.refills && sale.is_valid(self.today)).then_some(())?;
         let sites = if sale.is_hosted() { vec![ACCOUNTS] } else { self.active_sites(index) };
-        sites.iter().map(|it| (self.units_used(index, *it) + REFILL_BELOW).min(REFILL_MAX)).max()
+        sites
+            .iter()
+            .map(|it| {
+                (self.units_used(index, *it).saturating_sub(sale.forgotten) + REFILL_BELOW)
+                    .min(REFILL_MAX)
+            })
+            .max()
     }
 
     pub(super) fn consumed(&mut self, index: usize, site: usize, units: u64) {
-        let sale = &self.sales[index];
+        let item = self.sales[index].item;
         *self.used.entry((index, site)).or_default() += units;
+        match site < SERVERS {
+            true => self.unreported.push((index, site, item, units)),
+            false => self.charge(index, item, units),
+        }
+    }
+
+    fn charge(&mut self, index: usize, item: usize, units: u64) {
+        let sale = &self.sales[index];
         let charge = self.charges.entry((index, sale.customer)).or_default();
-        *charge = (charge.0 + units, charge.1 + units * self.prices[sale.vendor()][sale.item]);
+        *charge = (charge.0 + units, charge.1 + units * self.prices[sale.vendor()][item]);
     }
 }

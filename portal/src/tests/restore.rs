@@ -1,10 +1,11 @@
 //! Restores of the portal and of a server. The model forgets only what no surviving part knows.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::model::{ACCOUNTS, Sale, Terms};
+use super::model::{ACCOUNTS, SERVERS, Sale, Terms};
 use super::steps::{Kind, Plan, Step};
 use super::time::parse_day;
 use super::vendor::STAFF;
@@ -12,7 +13,9 @@ use super::world::{World, promise};
 
 impl World {
     pub(super) async fn back_up(&mut self) {
-        self.vendor().backup().await;
+        self.vendors.get_mut(&0).unwrap().backup().await;
+        self.books.values_mut().for_each(|it| it.has_changed = false);
+        self.saved_use.insert(None, self.model.used.clone());
         let accounts = self.vendor().list(STAFF, "accounts").await;
         let customers = accounts.iter().map(|it| it["customer_id"].clone()).collect();
         self.backup = Some((self.tickets.len(), customers));
@@ -24,7 +27,21 @@ impl World {
         self.clones.keys().for_each(|machine| self.remove_clones(*machine));
         self.clones.clear();
         self.settle(false).await;
-        self.vendors.get_mut(&0)?.restore().await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let named = self.vendors.get_mut(&0)?.restore().await;
+        for key in &self.shop_keys {
+            let is_named = named.iter().any(|id| key["id"] == *id);
+            promise!(
+                C6,
+                is_named || !self.accepts(key).await,
+                "a restore brings back a key without naming it"
+            );
+        }
+        let notes = self.vendor().must("GET reports/invoice", json!({})).await["notes"].to_string();
+        promise!(C6, notes.contains("A restore lost"), "the reports do not name a restore");
+        let ids = self.vendor().repeat_changes().await;
+        self.user_ids.values_mut().for_each(|id| *id = *ids.get(id).unwrap_or(id));
+        self.past = None;
         self.model.was_restored = true;
         self.model.sales[sold..].iter_mut().for_each(|it| it.is_lost |= it.vendor() == 0);
         self.model.devices.retain(|it| with_account.contains(&json!(it.customer + 1)));
@@ -48,18 +65,31 @@ impl World {
         // What one site tells the portal reaches the others in the second round.
         self.settle(true).await;
         self.settle(false).await;
-        for sale in kept {
-            self.reread(sale).await;
+        let mut witnessed = Vec::new();
+        for &sale in &kept {
+            witnessed.push(self.reread(sale).await);
+        }
+        self.keep_books().await;
+        for (sale, is_witnessed) in kept.into_iter().zip(witnessed) {
+            self.compare_restored_books(sale, is_witnessed).await;
         }
         (0..ACCOUNTS).for_each(|site| self.model.synced(site));
         self.reread_devices().await;
         Some(())
     }
 
-    async fn reread(&mut self, index: usize) {
+    /// The use of a ticket at a site since a backup.
+    fn use_since(&self, backup: Option<usize>, key: (usize, usize)) -> u64 {
+        self.model.used.get(&key).unwrap_or(&0) - self.saved_use[&backup].get(&key).unwrap_or(&0)
+    }
+
+    /// Returns whether a site has a license that shows the ticket's state.
+    async fn reread(&mut self, index: usize) -> bool {
         let (before, today) = (self.model.sales[index].clone(), self.model.today);
         let mut after = read(&before, &self.tickets[index], today);
-        let is_witnessed = before.is_hosted()
+        let is_witnessed = (before.is_hosted()
+            && !before.is_stop_unsigned
+            && !self.model.is_borrowed_elsewhere(index))
             || self
                 .model
                 .places_of(index)
@@ -77,7 +107,17 @@ impl World {
         {
             promise!(P4, !after.is_valid(today), "a restore lifts a suspension or revocation");
         }
-        after.lacks_records |= before.is_local() || before.has_places;
+        for site in 0..=ACCOUNTS {
+            let (used, place) =
+                (self.use_since(None, (index, site)), self.model.places.get(&(index, site)));
+            let has_left = place.map_or(!before.is_hosted(), |it| {
+                !it.is_active || it.held.is_none() || it.was_reinstalled
+            });
+            if site < SERVERS || before.forgotten > 0 || before.has_places && has_left {
+                *self.model.doubtful.entry(index).or_default() += used;
+                after.forgotten += if has_left { used } else { 0 };
+            }
+        }
         if !before.is_hosted() || before.has_places {
             let listed = self.activations(index).await;
             for (&(_, site), place) in self.model.places.range_mut((index, 0)..(index + 1, 0)) {
@@ -100,6 +140,7 @@ impl World {
             }
         }
         self.model.sales[index] = after;
+        is_witnessed && before.is_running(today) && !before.is_canceled
     }
 
     /// A cluster does not know how a device signed in, so it keeps just the licenses that it has.
@@ -136,7 +177,9 @@ impl World {
         let here: Vec<_> =
             self.model.places.keys().filter(|it| it.1 == site).map(|it| it.0).collect();
         for &sale in &here {
-            self.model.sales[sale].lacks_records = true;
+            let used = self.use_since(Some(site), (sale, site));
+            self.model.sales[sale].forgotten += used;
+            *self.model.doubtful.entry(sale).or_default() += used;
             self.model.places.get_mut(&(sale, site))?.may_be_missing = true;
         }
         self.sync(site).await;
@@ -167,7 +210,15 @@ fn read(before: &Sale, ticket: &Value, today: i64) -> Sale {
             end: parse_day(&terms["expiration"]),
             trial_days: terms["trial_days"].as_i64(),
             is_stopped: is_revoked || !ticket["suspended_on"].is_null(),
+            falls_back: terms["perpetual_fallback"] == true,
         },
+        item: ticket["product_id"].as_u64().filter(|it| *it != 3).map_or(0, |it| it as usize - 1),
+        plan: match (terms["subscription"].is_string(), terms["renew_on_payment"] == true) {
+            (false, _) => before.plan,
+            (true, true) => Plan::Paid,
+            (true, false) => Plan::Auto,
+        },
+        first: parse_day(&ticket["starts_on"]).unwrap(),
         machines: terms["machines"].as_u64().unwrap_or(1) as usize,
         is_canceled: !ticket["canceled_on"].is_null(),
         paid: parse_day(&ticket["ends_on"]).unwrap_or(0),

@@ -144,6 +144,38 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         Sell(Server, Paid, 0, [Imported, Tokens]), Sell(Team, Paid, 0, [Tokens; 2]), Activate(0, 0), Activate(1, 0),
         Backup, Borrow(0, 0), Seats(0, 3), Renew(1), Restore(1, 3), Days(400),
     ]),
+    ("added machines are billed in each period, and a refund is a credit to who paid", &[
+        Resell(0), Sell(Machine, Paid, 0, [Monthly; 2]), Days(9), Machines(0, 3), Renew(0), Machines(0, 10),
+        Days(9), Resell(0), Machines(0, 2), Correct(0, 5), Days(25),
+    ]),
+    ("a price, a customer and a deleted key are repeated after a restore", &[
+        Sell(Server, Forever, 0, [Units; 2]), Activate(0, 0), NewShopKey, Backup, Consume(0, 0, 100), Price(0, 200),
+        Consume(0, 0, 500), Transfer(0), NewShopKey, ReplaceKey, Consume(0, 0, 1), Days(1), Restore(0, 2),
+    ]),
+    ("free units stay free when they are reported after a purchase", &[
+        Sell(Machine, Trial, 0, [Units, Gratis]), Activate(0, 0), ConsumeOffline(0, 0, 300), ChangeItem(0), Days(1),
+        Consume(0, 0, 1),
+    ]),
+    ("an automatic refill goes to one machine", &[
+        Sell(Machine, Forever, 0, [Refills, TwoMachines]), Activate(0, 0), Activate(0, 1), Backup, Consume(0, 0, 900),
+        Restore(0, 1), Consume(0, 0, 900), Consume(0, 1, 900), Consume(0, 1, 900),
+    ]),
+    ("a request above the threshold is refilled", &[
+        Sell(Machine, Forever, 0, [Refills; 2]), Activate(0, 0), Consume(0, 0, 300), Consume(0, 0, 900),
+    ]),
+    ("also on a server", &[Sell(Server, Forever, 0, [Refills; 2]), Activate(0, 0), Consume(0, 0, 300), Consume(0, 0, 900)]),
+    ("and when hosted", &[Sell(Team, Forever, 0, [Refills; 2]), Activate(0, 0), Consume(0, 0, 300), Consume(0, 0, 900)]),
+    ("a subscription becomes perpetual", &[
+        Sell(Machine, Auto, 0, [Monthly; 2]), Sell(Machine, Paid, 0, [Monthly, Fallback]), Activate(0, 0), Days(25),
+        Backup, BuyOut(0), Restore(0, 1), Days(40), Activate(1, 1), Renew(1),
+    ]),
+    ("an air-gapped factory changes its seats and its product", &[
+        Sell(Server, Auto, 0, [Quota; 2]), sell(Server), Activate(0, 0), Activate(1, 0), Produce(0, 0), ByFile(0, 0),
+        Seats(0, 3), ByFile(0, 1), ChangeProduct(1), ByFile(1, 2), Price(0, 70), Produce(0, 0),
+    ]),
+    ("a bought license that a restore has lost does not shorten a trial", &[
+        Backup, sell(Machine), Activate(0, 2), Days(40), Replace(0, 0), Restore(0, 1), PublicTrial(0),
+    ]),
     ("payments and corrections", &[
         Sell(Machine, Paid, 0, [Plain; 2]), Activate(0, 0), PayThrough(0, 729), PayThrough(0, 364),
         Correct(0, 5), Cancel(0), Resume(0), Days(25), PayThrough(0, 90), Revoke(0),
@@ -154,14 +186,14 @@ const SCRIPTS: &[(&str, &[Step])] = &[
 const EXEMPT: &[(&str, &str)] = &[
     (
         "They change names and settings, and not who may work or what is billed.",
-        "PUT /v1/product-groups/{}, POST /v1/resellers, PUT /v1/resellers/{}, PUT /v1/customers/{}, \
+        "PUT /v1/product-groups/{}, PUT /v1/resellers/{}, \
          PUT /v1/groups/{}, DELETE /v1/groups/{}, PUT /v1/branding, PUT /v1/clusters/{}, \
          DELETE /v1/clusters/{}, DELETE /v1/modules/{}, POST /v1/sales/{}/corrections, \
          PUT /v1/tickets/{}/metadata",
     ),
     (
-        "They manage access to the portal itself, which test_portal_roles.py checks.",
-        "POST /v1/keys, DELETE /v1/keys/{}, POST /v1/users/{}/invitation",
+        "It makes a password link, which test_portal_roles.py checks.",
+        "POST /v1/users/{}/invitation",
     ),
     (
         "They manage the second factor, which test_portal_accounts.py checks.",
@@ -174,11 +206,6 @@ const EXEMPT: &[(&str, &str)] = &[
         "POST /v1/webhooks, PUT /v1/webhooks/{}, DELETE /v1/webhooks/{}, POST /v1/webhooks/{}/secret, \
          POST /v1/webhooks/{}/replay, POST /v1/messages/{}/replay, POST /v1/users/{}/mail, \
          POST /v1/tickets/{}/mail",
-    ),
-    (
-        "They take the files of an air-gapped site to the code that its online routes use.",
-        "POST /v1/tickets/{}/activate, POST /v1/tickets/{}/license, POST /v1/activations/{}/license, \
-         POST /v1/signed-files",
     ),
 ];
 

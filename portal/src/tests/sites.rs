@@ -13,7 +13,7 @@ use trine_client::borrow;
 
 use super::apply::pick;
 use super::cluster::Cluster;
-use super::model::{ACCOUNTS, BORROW_DAYS, Borrow, Device, SERVERS, Sale};
+use super::model::{ACCOUNTS, BORROW_DAYS, Borrow, Device, REFILL_MAX, SERVERS, Sale};
 use super::steps::{Holder, Kind, Step};
 use super::vendor::STAFF;
 use super::world::{CLONES, World, promise, sale_of};
@@ -30,6 +30,9 @@ impl World {
         | Free(_, number)
         | Borrow(_, number)
         | Move(number)
+        | Produce(_, number)
+        | ByFile(_, number)
+        | ConsumeOffline(_, number, _)
         | Consume(_, number, _)) = step
         else {
             unreachable!()
@@ -45,6 +48,9 @@ impl World {
             }
             _ => pick(&self.model.active_sites(index), number)?,
         };
+        if let ByFile(..) = step {
+            return self.exchange_files(index, site, number).await;
+        }
         // A lost machine is freed while it is offline.
         if !(sale.is_hosted() || sale.is_local() && matches!(step, Free(..))) {
             self.bring_online(site).await;
@@ -52,10 +58,16 @@ impl World {
         let place = self.model.places.get(&(index, site)).cloned().unwrap_or_default();
         let has_move = ticket["moves_used"].as_u64() < ticket["terms"]["moves"].as_u64();
         let (code, used) = (ticket["code"].as_str()?, self.model.used.get(&(index, site)));
-        let used = json!({"used": {"units": used.map(|it| *it.min(&sale.terms.units.unwrap()))}});
+        let used = json!({"used": {"units": used.copied().min(sale.terms.units)}});
         let portal = trine_activation::Portal::new(&self.seller(index).url, None).unwrap();
         match step {
             Consume(.., units) => return self.consume(index, site, units).await,
+            ConsumeOffline(.., units) => {
+                self.consume(index, site, units).await?;
+                self.model.offline.extend((!sale.is_hosted()).then_some(site));
+                return Some(());
+            }
+            Produce(..) => return self.produce(index, site).await,
             Borrow(..) => return self.borrow(index, site).await,
             Activate(..) if sale.is_hosted() => {
                 let person = if let Holder::Person(it) = sale.holder { Some(it) } else { None };
@@ -66,7 +78,11 @@ impl World {
             _ if sale.is_hosted() || place.may_be_missing => return None,
             Deactivate(..) if sale.is_local() => {
                 let (store, installed) = (self.store(site, 0), place.held.and(Some(())));
-                let mut own = store.status().into_iter().map(|it| it.license);
+                let mut own = store
+                    .status()
+                    .into_iter()
+                    .filter(|it| it.product == sale.product())
+                    .map(|it| it.license);
                 let license =
                     installed.and(own.find(|it| self.licenses.get(it) == Some(&index)))?;
                 let done = self.attempt(async || store.deactivate(&license, None).await).await;
@@ -81,7 +97,7 @@ impl World {
                     activation::deactivate(&self.call, connection, &portal, code.into()).await
                 };
                 let done = self.attempt(deactivate).await;
-                let must = has_move && sale.terms.units.is_none();
+                let must = has_move && sale.terms.units.is_none() && !sale.has_quota;
                 promise!(P1, done.is_ok() || !must, "a server cannot give up its ticket: {done:?}");
                 done.ok()?;
             }
@@ -230,14 +246,38 @@ impl World {
     async fn consume(&mut self, index: usize, site: usize, units: u64) -> Option<()> {
         let (sale, before) = (self.model.sales[index].clone(), self.counters(index, site).await);
         let left = sale.terms.units?.saturating_sub(self.model.units_used(index, site));
-        let done = self.client(index, site).await.consume("cad", units).send().await;
+        let mut done = self
+            .client(index, site)
+            .await
+            .consume(sale.product(), units)
+            .send()
+            .await
+            .map_err(|it| it.to_string());
         let is_certain = match self.model.places.get(&(index, site)) {
             Some(place) => !place.is_successor && *self.model.seats_at(index, site).start() > 0,
             None => sale.kind == Kind::Team && *self.model.hosted_seats(index).start() > 0,
         };
-        let must = is_certain && units <= left && !sale.lacks_records;
+        let must = is_certain && units + sale.forgotten + sale.single_refills <= left;
         promise!(P1, done.is_ok() || !must, "{units} of {left} units left are refused: {done:?}");
-        done.ok()?;
+        if done.is_err() {
+            self.model.refused = self.model.refused.max(units);
+            let room =
+                REFILL_MAX.saturating_sub(sale.terms.units? + sale.forgotten + sale.single_refills);
+            let is_alone =
+                self.model.sales.iter().filter(|it| it.terms.units.is_some()).count() == 1;
+            (sale.refills && is_certain && is_alone && room > 0 && units <= left + room)
+                .then_some(())?;
+            // A machine fetches its refill within the request. A server needs a moment.
+            self.settle(true).await;
+            self.syncs_by_itself = true;
+            let client = self.client(index, site).await;
+            self.syncs_by_itself = false;
+            done = self.attempt(async || client.consume(sale.product(), units).send().await).await;
+            promise!(P1, done.is_ok(), "a request gets no refill: {done:?}");
+            self.model.consumed(index, if sale.is_hosted() { ACCOUNTS } else { site }, units);
+            self.settle(true).await;
+            return Some(());
+        }
         for cluster in self.hosting.values().chain(self.servers.values()) {
             for license in cluster.operator().list_licenses().await.unwrap().licenses {
                 self.licenses.insert(license.id, sale_of(&json!(license.feature_map)));
@@ -254,12 +294,13 @@ impl World {
             if sale.is_hosted() {
                 self.model.sales[index].first_use.get_or_insert(today);
             }
-            let fits = Some(self.model.units_used(index, site)) <= sale.terms.units;
-            promise!(
-                P2,
-                fits || sale.lacks_records || sale.is_lost,
-                "more units are used than were sold"
-            );
+            // Each machine has the units that were sold, but only one has an automatic refill.
+            let each = sale.terms.units? - sale.single_refills;
+            let sites = if sale.single_refills > 0 { (0..SERVERS).collect() } else { vec![site] };
+            let beyond: u64 =
+                sites.iter().map(|it| self.model.units_used(index, *it).saturating_sub(each)).sum();
+            let fits = beyond <= sale.single_refills + sale.forgotten;
+            promise!(P2, fits || sale.is_lost, "more units are used than were sold");
             promise!(P4, sale.is_valid(today) || sale.is_lost, "an ended ticket gives units");
         }
         promise!(P3, total == units, "{units} units were taken, and {total} counted");
@@ -268,7 +309,8 @@ impl World {
 
     async fn borrow(&mut self, sale: usize, site: usize) -> Option<()> {
         let (kind, customer) = (self.model.sales[sale].kind, self.model.sales[sale].customer);
-        matches!(kind, Kind::Server | Kind::Team).then_some(())?;
+        (matches!(kind, Kind::Server | Kind::Team) && self.model.sales[sale].product() == "cad")
+            .then_some(())?;
         let dir = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
         let (client, store) =
             (self.client(sale, site).await, borrow::Store::at(dir).clock(self.time.clone()));
@@ -278,8 +320,12 @@ impl World {
         // A borrow never outlasts its license.
         let Sale { terms, first_use, .. } = &self.model.sales[sale];
         let trial_end = terms.trial_days.map(|days| first_use.unwrap_or(self.model.today) + days);
-        let end =
-            terms.end.into_iter().chain(trial_end).fold(self.model.today + BORROW_DAYS, i64::min);
+        let end = terms
+            .end
+            .filter(|_| !terms.falls_back)
+            .into_iter()
+            .chain(trial_end)
+            .fold(self.model.today + BORROW_DAYS, i64::min);
         self.model.borrows.push(Borrow {
             sale,
             site,

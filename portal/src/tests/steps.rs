@@ -51,6 +51,13 @@ pub(super) enum Extra {
     /// It may be hosted, on a server or on a machine.
     Places,
     Tight,
+    Monthly,
+    /// The item with a second product name.
+    Cam,
+    /// 1,000 devices.
+    Quota,
+    /// A lapsed subscription keeps its version.
+    Fallback,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,6 +86,10 @@ pub(super) enum Step {
     Reinstate(usize),
     Revoke(usize),
     ChangeItem(usize),
+    /// To an item with the other product name.
+    ChangeProduct(usize),
+    /// A subscription becomes perpetual.
+    BuyOut(usize),
     Transfer(usize),
     NewCode(usize),
     ImportAgain(usize),
@@ -95,11 +106,20 @@ pub(super) enum Step {
     Deactivate(usize, usize),
     Free(usize, usize),
     Consume(usize, usize, u64),
+    /// The site goes offline before it reports.
+    ConsumeOffline(usize, usize, u64),
+    Produce(usize, usize),
+    /// A server gets its update by file, and is offline afterward.
+    ByFile(usize, usize),
     /// One seat, for 30 days.
     Borrow(usize, usize),
     Return(usize),
     /// An item's royalty.
     Price(usize, u64),
+    /// A customer joins or leaves the reseller.
+    Resell(usize),
+    /// The shop gets a new API key, and its old one is deleted.
+    NewShopKey,
     // A customer, a person and perhaps a machine.
     Invite(usize, usize),
     RemoveUser(usize, usize),
@@ -175,7 +195,12 @@ fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, S
     let (seats, days) = (random.random_range(1..4), any(random, &[1, 1, 2, 9, 25, 40, 100, 190]));
     let plan = any(random, &[Forever, Fixed, Trial, Paid, Paid, Auto]);
     let extras = [Plain, Units, Units, Gratis, NoMoves, TwoMachines, Contact, Refills, Imported];
-    let more = [&extras[..], &[Tokens, Tokens, Places, Places, Places, Tight]].concat();
+    let more = [
+        &extras[..],
+        &[Tokens, Tokens, Places, Places, Places, Tight, Cam, Cam, Quota, Quota, Fallback],
+    ]
+    .concat();
+    let extras = [&extras[..], &[Monthly; 3]].concat();
     let extras = [any(random, &extras), any(random, &more)];
     let holder = any(random, &[Holder::Nobody, Holder::Person(person), Holder::Group]);
     let shared = (hosted + server).min(1);
@@ -232,5 +257,12 @@ fn choices(random: &mut StdRng, kinds: &[Kind], wanted: [u32; 4]) -> Vec<(u32, S
         (4, Restore(ticket, seats)),
         (2 * server, BackupServer(site)),
         (2 * server, RestoreServer(site)),
+        (2, ChangeProduct(ticket)),
+        (1, BuyOut(ticket)),
+        (3, ConsumeOffline(ticket, site, 300)),
+        (4 * server, Produce(ticket, site)),
+        (3 * server, ByFile(ticket, site)),
+        (2, Resell(customer)),
+        (1, NewShopKey),
     ]
 }

@@ -18,7 +18,7 @@ impl World {
             (here.filter(|it| self.model.sales[*it].is_public_trial), self.tickets.len());
         let index = match Vec::from_iter(earlier)[..] {
             [] if new < SALES_MAX => new,
-            [index] if !self.model.was_restored => index,
+            [index] if !self.model.sales[index].is_lost => index,
             _ => return None,
         };
         self.bring_online(site).await;
@@ -94,8 +94,7 @@ impl World {
         let may_be_empty = self.was_transferred || self.model.sales[index].is_public_trial;
         let is_right = self.licensee == format!("customer-{customer}")
             || (may_be_empty && self.licensee.is_empty());
-        let is_known = !(self.was_transferred && self.model.was_restored);
-        promise!(P5, is_right || !is_known, "a license has the wrong name: {:?}", self.licensee);
+        promise!(P5, is_right, "a license has the wrong name: {:?}", self.licensee);
     }
 
     /// Tries a copy of a working machine with another disk.

@@ -57,6 +57,14 @@ pub(super) fn show_day(day: i64) -> String {
     common::dates::show_date(WallTime(START_MS + day * DAY_MS))[..10].to_owned()
 }
 
+/// The same day of the next month. After a short month it returns to the day of `first`.
+pub(super) fn month_after(day: i64, first: i64) -> i64 {
+    let [date, first] = [day, first].map(|it| show_day(it).parse::<jiff::civil::Date>().unwrap());
+    let rest = date.days_in_month() - date.day();
+    let wanted = if rest == 0 { date.day().max(first.day()) } else { date.day() };
+    day + i64::from(rest + wanted.min(date.last_of_month().tomorrow().unwrap().days_in_month()))
+}
+
 pub(super) fn parse_day(date: &serde_json::Value) -> Option<i64> {
     let midnight = common::dates::parse_date(&date.as_str()?[..10]).unwrap();
     Some((midnight.0 + DAY_MS / 2 - START_MS) / DAY_MS)

@@ -1,7 +1,7 @@
 //! A vendor's directory and its real portal on SQLite, which listens on loopback.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -24,6 +24,7 @@ use tower::ServiceExt as _;
 use trine_activation::File;
 use vendor::directory::VendorDir;
 
+use super::model::CAM;
 use super::time::{self, Time};
 use crate::domain::{Actor, KeyInput, Scope};
 use crate::functions::Functions;
@@ -59,13 +60,36 @@ pub(super) struct Vendor {
     /// Counts replies down. The one that takes it to 0 is lost.
     pub replies_until_loss: Arc<AtomicI64>,
     counter: AtomicI64,
+    /// The changes since the backup that no site learns of.
+    private: Mutex<Vec<Call>>,
+    /// The newest root in the backup.
+    saved_root: usize,
 }
+
+/// Its caller, route and body, and the id in its reply.
+type Call = (usize, String, Value, Value);
+
+/// The routes of those changes, and their fields for a past time.
+const PRIVATE: [(&str, Option<&str>); 12] = [
+    ("PUT products/{}", Some("royalty_since")),
+    ("POST tickets/{}/customer", Some("since")),
+    ("POST tickets/{}/code", None),
+    ("PUT tickets/{}/assignment", None),
+    ("PUT customers/{}", None),
+    ("POST users", None),
+    ("PUT users/{}", None),
+    ("POST users/{}/erase", None),
+    ("PUT groups/{}/members/{}", None),
+    ("DELETE groups/{}/members/{}", None),
+    ("DELETE keys/{}", None),
+    ("POST accounts/{}/root", None),
+];
 
 /// Who calls the API, besides customers 0 and 1.
 pub(super) const STAFF: usize = 2;
 
 impl Vendor {
-    /// With the items 1 to 3, and the customers 1 and 2, each with a group of that id.
+    /// With the items 1 to 4, a reseller, and the customers 1 and 2, each with a group of that id.
     pub(super) async fn start(dir: PathBuf, firm: u32, time: &Arc<Time>) -> Self {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
@@ -81,12 +105,14 @@ impl Vendor {
             keys: vec![String::new(); 3],
             replies_until_loss: Arc::default(),
             counter: 0.into(),
+            private: Mutex::default(),
+            saved_root: 0,
         };
         it.serve(it.dir.join("data")).await;
         it.new_root(firm).await;
         it.add_key(STAFF, json!({"email": "staff@example.com", "role": "admin"})).await;
         it.must("POST product-groups", json!({"name": "CAD"})).await;
-        for (item, royalty) in [(0, 100), (1, 0), (2, 0)] {
+        for (item, royalty) in [(0, 100), (1, 0), (2, 0), (CAM, 30)] {
             it.must("POST products", Self::item(item, royalty)).await;
         }
         for (customer, id) in [(0, 1), (1, 2)] {
@@ -100,13 +126,17 @@ impl Vendor {
             .await;
         }
         let module = File(include_bytes!("../../examples/functions/example.wat").to_vec());
-        it.must("POST modules", json!({"product": "cad", "content": module})).await;
+        for product in ["cad", "cam"] {
+            it.must("POST modules", json!({"product": product, "content": module})).await;
+        }
+        it.must("POST resellers", json!({"name": "shop"})).await;
         it
     }
 
     pub(super) fn item(item: usize, royalty: u64) -> Value {
         json!({
-            "product_group_id": 1, "item": format!("item-{item}"), "name": "cad",
+            "product_group_id": 1, "item": format!("item-{item}"),
+            "name": if item == CAM { "cam" } else { "cad" },
             "unrestricted": true, "royalty": royalty, "currency": "EUR",
         })
     }
@@ -170,17 +200,17 @@ impl Vendor {
         dir.create_at(Cost::Minimal, "ACME", FirmCode(firm), PASSPHRASE, Existing::Keep).unwrap();
         let file = std::fs::read(dir.root_file()).unwrap();
         self.roots.push((VendorRoot::decode(&file).unwrap(), file));
-        self.import().await;
+        self.import(self.roots.len() - 1).await;
     }
 
     pub(super) async fn new_firm_key(&self) {
         let dir = VendorDir::new(self.key_dir(self.roots.len() - 1));
         dir.replace_key(Cost::Minimal, &dir.root_key(), (PASSPHRASE, PASSPHRASE)).unwrap();
-        self.import().await;
+        self.import(self.roots.len() - 1).await;
     }
 
-    async fn import(&self) {
-        let dir = self.key_dir(self.roots.len() - 1);
+    async fn import(&self, root: usize) {
+        let dir = self.key_dir(root);
         let import: Import = self.flags(&[dir.to_str().unwrap(), "--replace-key"]);
         import.run(self.portal(), &Actor::portal()).await.unwrap();
     }
@@ -189,26 +219,68 @@ impl Vendor {
         std::fs::canonicalize(self.dir.join("data")).unwrap()
     }
 
-    pub(super) async fn backup(&self) {
+    pub(super) async fn backup(&mut self) {
+        (self.private, self.saved_root) = (Mutex::default(), self.roots.len() - 1);
         let (_hold, file) = (time::hold(), self.dir.join("backup"));
         crate::db::backup(&self.data(), None, &file, Existing::Replace, self.time.date())
             .await
             .unwrap();
     }
 
-    pub(super) async fn restore(&mut self) {
+    /// Returns the ids of the API keys that the restore names.
+    pub(super) async fn restore(&mut self) -> Vec<i64> {
         // This ends only when no transaction is left, which `close` would sleep for.
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         let (hold, data) = (time::hold(), self.data());
         self.running.take().unwrap().0.db.close().await;
         std::fs::remove_dir_all(&data).unwrap();
-        crate::db::restore(&data, None, &self.dir.join("backup"), self.time.date()).await.unwrap();
+        let contents = crate::db::restore(&data, None, &self.dir.join("backup"), self.time.date())
+            .await
+            .unwrap();
         drop(hold);
         self.serve(data).await;
         // As the command does.
         let mut tx = self.portal().write(&Actor::portal()).await.unwrap();
         tx.audit("portal.restore", 0, json!({})).await.unwrap();
+        tx.record_restore(&contents.created_at).await.unwrap();
+        let access = tx.restored_access(false).await.unwrap();
         tx.commit().await.unwrap();
+        access.keys.iter().map(|it| it.id).collect()
+    }
+
+    /// The manual's steps after a restore. Returns the new id of each user who was added again.
+    pub(super) async fn repeat_changes(&self) -> BTreeMap<i64, i64> {
+        for root in self.saved_root..self.roots.len() {
+            self.import(root).await;
+        }
+        let (calls, mut ids) =
+            (std::mem::take(&mut *self.private.lock().unwrap()), BTreeMap::new());
+        for (caller, mut route, mut body, id) in calls {
+            for (old, new) in &ids {
+                for parent in ["users", "members"] {
+                    route = format!("{route}/")
+                        .replace(&format!("{parent}/{old}/"), &format!("{parent}/{new}/"));
+                    route.pop();
+                }
+                if body["user_id"] == *old {
+                    body["user_id"] = json!(new);
+                }
+            }
+            // This fails for what was created after the backup. The checks show any other failure.
+            let reply = self.call(caller, &route, body).await.unwrap_or_default();
+            ids.extend(id.as_i64().zip(reply["id"].as_i64()).filter(|_| route == "POST users"));
+        }
+        ids
+    }
+
+    fn note_if_private(&self, (caller, route, mut body, id): Call) {
+        let Some((_, since)) = PRIVATE.iter().find(|it| it.0 == without_ids(&route)) else {
+            return;
+        };
+        if let Some(field) = since.filter(|it| body[it].is_null()) {
+            body[field] = common::dates::show_date(self.time.date()).into();
+        }
+        self.private.lock().unwrap().push((caller, route, body, id));
     }
 
     /// Calls a route such as `POST tickets/1/renew`, and repeats the call if its reply is lost.
@@ -229,11 +301,15 @@ impl Vendor {
             let request = request.body(Body::from(body.to_string())).unwrap();
             let reply = self.running.as_ref().unwrap().1.clone().oneshot(request).await.unwrap();
             let status = reply.status();
-            let body = axum::body::to_bytes(reply.into_body(), usize::MAX).await.unwrap();
+            let (asked, body) =
+                (&body, axum::body::to_bytes(reply.into_body(), usize::MAX).await.unwrap());
             let body: Value = serde_json::from_slice(&body).unwrap_or_default();
             match status {
                 StatusCode::BAD_GATEWAY => {}
-                _ if status.is_success() => return Ok(body),
+                _ if status.is_success() => {
+                    self.note_if_private((caller, route.into(), asked.clone(), body["id"].clone()));
+                    return Ok(body);
+                }
                 _ if status.is_client_error() => {
                     return Err(format!("{route}: {}", body["message"]));
                 }

@@ -16,7 +16,9 @@ use tempfile::TempDir;
 use trine_activation::File;
 use trine_client::{Client, Options, borrow, local, sign_in};
 
+use super::books::Books;
 use super::cluster::Cluster;
+use super::exemptions::Exemption;
 use super::model::{ACCOUNTS, Model, SERVERS};
 use super::time::Time;
 use super::vendor::{STAFF, Vendor};
@@ -49,7 +51,16 @@ pub(super) struct World {
     pub time: Arc<Time>,
     pub dir: TempDir,
     pub call: Call,
-    reports: ReportArgs,
+    pub reports: ReportArgs,
+    /// By sale.
+    pub books: BTreeMap<usize, Books>,
+    /// A day, and the reports up to it as they were on the next.
+    pub past: Option<(i64, Vec<Value>)>,
+    /// The shop's API keys. All but the last are deleted.
+    pub shop_keys: Vec<Value>,
+    /// The model's use when the portal (`None`) or a server was backed up.
+    pub saved_use: BTreeMap<Option<usize>, BTreeMap<(usize, usize), u64>>,
+    pub syncs_by_itself: bool,
     pub vendors: BTreeMap<usize, Vendor>,
     /// By site.
     pub servers: BTreeMap<usize, Cluster>,
@@ -85,12 +96,17 @@ impl World {
             },
         );
         let mut world = Self {
-            model: Model { prices: [[100, 0]; 2], ..Model::default() },
+            model: Model { prices: [[100, 0, 0, 30]; 2], ..Model::default() },
             time: Arc::new(Time::new()),
             // A disk's syncs would take most of the time.
             dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap(),
             call: Call { global, console, world },
             reports,
+            books: BTreeMap::new(),
+            past: None,
+            shop_keys: Vec::new(),
+            saved_use: BTreeMap::new(),
+            syncs_by_itself: false,
             vendors: BTreeMap::new(),
             servers: BTreeMap::new(),
             server_backups: BTreeMap::new(),
@@ -170,8 +186,10 @@ impl World {
     pub(super) async fn application(&self, vendor: usize, options: Options) -> Client {
         let roots = self.vendors[&vendor].roots.iter().map(|it| it.0.clone());
         let options = roots.fold(options, Options::vendor_root).clock(self.time.clone());
-        let options =
-            options.auto_sync(false).borrowed_seats(None).patience(Duration::from_secs(2));
+        let options = options
+            .auto_sync(self.syncs_by_itself)
+            .borrowed_seats(None)
+            .patience(Duration::from_secs(2));
         Client::connect(options).await.unwrap()
     }
 
@@ -233,7 +251,10 @@ impl World {
                 self.attempt(async || self.store(site, 0).sync(None, None).await).await.map(drop)
             }
         };
-        let is_excused = site < SERVERS && self.model.was_restored;
+        let is_excused = Exemption::LostMachine.covers(
+            is_lost.contains(&true)
+                && synced.as_ref().is_err_and(|it| it.contains("knows no license")),
+        );
         promise!(P1, synced.is_ok() || is_excused, "a site cannot sync: {synced:?}");
         self.model.synced(site);
         if self.clones.contains_key(&site) {
@@ -263,12 +284,16 @@ impl World {
                 if known.refills && total > known.terms.units {
                     let is_due = self.model.allows_refill(sale, total.unwrap());
                     promise!(P3, is_due, "a refill is sold without need: up to {total:?}");
+                    if known.machines > 1 {
+                        self.model.sales[sale].single_refills +=
+                            total.unwrap() - known.terms.units.unwrap();
+                    }
                     (self.model.sales[sale].terms.units, was_refilled) = (total, true);
                 }
                 self.tickets[sale] = ticket;
             }
         }
-        // A server reports its use at the end of a sync, and gets the refill with the next.
+        // Other sites of the ticket get the refill with their next sync.
         if was_refilled {
             Box::pin(self.settle(false)).await;
         }

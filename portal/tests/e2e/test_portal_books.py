@@ -100,30 +100,32 @@ INSERT INTO audit_log (created_at, actor, action, subject, detail_json) VALUES
 """
 
 
-def create_released_database(portal):
-    """The schema of release 0.1.1, as its migrator left it, with a few rows."""
+def create_released_database(portal, rows):
+    """A schema as its migrator left it. `rows` has the statements that follow some versions."""
     script = """CREATE TABLE _sqlx_migrations (version BIGINT PRIMARY KEY,
         description TEXT NOT NULL, installed_on TIMESTAMPTZ NOT NULL DEFAULT CURRENT_TIMESTAMP,
         success BOOLEAN NOT NULL, checksum BYTEA NOT NULL, execution_time BIGINT NOT NULL);"""
-    for version, name in enumerate(("0001_core", "0002_issuing"), 1):
-        sql = (Path(__file__).parents[2] / f"migrations/{name}.sql").read_text()
+    files = sorted(Path(__file__).parents[2].glob("migrations/*.sql"))
+    for version, file in enumerate(files[: max(rows)], 1):
+        sql = file.read_text()
         if not portal.database:
             sql = sql.replace("BIGSERIAL PRIMARY KEY", "INTEGER PRIMARY KEY AUTOINCREMENT")
         digest = hashlib.sha384(sql.encode()).hexdigest()
         checksum = f"'\\x{digest}'" if portal.database else f"x'{digest}'"
         script += f"""{sql} INSERT INTO _sqlx_migrations
             VALUES ({version}, 'trine-portal', CURRENT_TIMESTAMP, TRUE, {checksum}, 0);"""
+        script += rows.get(version, "")
     if portal.database:
-        psql(portal.database, script + RELEASED_ROWS)
+        psql(portal.database, script)
         return
     portal.dir.mkdir(mode=0o700)
     with closing(sqlite3.connect(portal.dir / "portal.sqlite")) as db:
-        db.executescript(script + RELEASED_ROWS)
+        db.executescript(script)
 
 
 def test_a_released_database_keeps_its_reports(tmp_path, new_database):
     portal = Portal(tmp_path, new_database())
-    create_released_database(portal)
+    create_released_database(portal, {2: RELEASED_ROWS})
     with portal:
         api = portal.api
         portal.start(at="2032-12-05")
@@ -153,3 +155,45 @@ def test_a_released_database_keeps_its_reports(tmp_path, new_database):
         (site,) = api.get("tickets/1/activations")["items"]
         assert (site["cluster"], site["state"]) == ("c", "active")
         assert api.get("products/1")["unrestricted"]
+
+
+# What release 0.1.3 kept only in its audit log, and a ticket whose 3 machines became 10.
+LATER_ROWS = """
+INSERT INTO customers (name) VALUES ('Former Ltd');
+UPDATE tickets SET status = 'active', canceled_on = NULL, terms_json =
+  '{"subscription":"anniversary","renew_on_payment":true,"hosting":"machine","machines":10}'
+  WHERE id = 1;
+UPDATE sales SET unit = 'machines', terms_json =
+  CASE WHEN booked_on < '2032-07-01' THEN '{"machines":3}' ELSE '{"machines":10}' END
+  WHERE ticket_id = 1;
+DELETE FROM period_lines WHERE kind = 'cancellation';
+INSERT INTO audit_log (created_at, actor, action, subject, detail_json) VALUES
+  ('2031-01-01T09:00:00Z', 'ann', 'product.create', 'product/1', '{"royalty":null}'),
+  ('2031-02-01T09:00:00Z', 'ann', 'product.update', 'product/1',
+   '{"royalty":150,"currency":"EUR"}'),
+  ('2031-07-02T09:00:00Z', 'ann', 'ticket.transfer', 'ticket/3', '{"before":2}'),
+  ('2031-07-03T09:00:00Z', 'ann', 'ticket.change_item', 'ticket/3', '{"before":{"product_id":1}}'),
+  ('2032-11-01T09:00:00Z', 'ann', 'ticket.renew', 'ticket/1',
+   '{"ends_on":"2034-06-09","reference":"refunded"}');
+"""
+
+
+def test_the_books_take_over_what_the_audit_log_knew(tmp_path, new_database):
+    portal = Portal(tmp_path, new_database())
+    create_released_database(portal, {2: RELEASED_ROWS, 12: LATER_ROWS})
+    with portal:
+        api = portal.api
+        portal.start(at="2032-12-05")
+        again = api.post("tickets/1/renew", paid_through="2034-06-09", reference="refunded")
+        assert again["ends_on"] == "2033-06-09"
+        assert report(api, "renewals", "seats", "quantity", "unit") == [(10, 3, "machines")]
+        api.call("PATCH", "tickets/1", json={"terms": {"machines": 12}})
+        assert report(api, "invoice", "quantity", **{"from": "2032-12-01"}) == [(2,)]
+        assert report(api, "invoice", "amount", to="1970-01-01") == [(1050,)]
+        for rows in [
+            "prices WHERE id = 2 AND from_at = '' AND royalty IS NULL",
+            "prices WHERE id = 3 AND from_at = '2031-02-01T09:00:00Z' AND royalty = 150",
+            "former_owners WHERE id = 1 AND customer_id = 2 AND product_id IS NULL",
+            "former_owners WHERE id = 2 AND customer_id IS NULL AND product_id = 1",
+        ]:
+            assert "found" in portal.sql(f"SELECT 'found' FROM {rows}"), rows

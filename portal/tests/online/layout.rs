@@ -17,12 +17,11 @@ const LAYERS: [&str; 10] = [
     "cli main",
 ];
 
-/// The exceptions. `Portal` and `Tx` hold the state of later layers, a changed ticket has its
-/// delivery checked in the same transaction, and sign-in and the overview read accounts.
-const UPWARD: [(&str, &str); 5] = [
+/// The exceptions. `Portal` and `Tx` hold the state of later layers, a commit first delivers
+/// its changes, and sign-in and the overview read accounts.
+const UPWARD: [(&str, &str); 4] = [
     ("portal.rs", "issuing functions hosting"),
-    ("db/tx.rs", "issuing"),
-    ("", "update_delivery summarize_delivery host_ticket request_sync"),
+    ("db/tx.rs", "issuing deliver_changes"),
     ("domain/sign_in.rs", "location root_of ticket_with_code"),
     ("domain/overview.rs", "hosting failed_accounts clusters_with_problems"),
 ];
@@ -85,6 +84,7 @@ fn sql_the_clock_and_large_dependencies_stay_in_their_modules() {
         ("wasmi::", "functions/runtime.rs"),
         ("askama::", "pages"),
         ("Timestamp::now", "portal.rs"),
+        ("FROM audit_log", "domain/audit.rs domain/erasure.rs db/backup.rs"),
         ("SELECT ", storing),
         ("tx.insert(", storing),
     ] {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use admin::connection::Connection;
 use admin::context::Purpose;
 use admin::summary;
-use admin::sync::{self, Outcome, RETRY_AFTER, ReportArgs, Synced, Unknown};
+use admin::sync::{self, Outcome, RETRY_AFTER, ReportArgs, StockWatch, Synced, Unknown};
 use admin::terminal::Page;
 use clap::Args;
 use common::dates::parse_short_duration;
@@ -64,6 +64,7 @@ impl SyncLicenses {
             call.console.progress("The service trine-sync now keeps the licenses current.");
             return Ok(Exit::Done);
         }
+        let mut watch = StockWatch::default();
         loop {
             let outcome = self.once(call, given.as_ref()).await;
             if let Some(url) = given.as_ref().and_then(Portal::moved_to) {
@@ -78,7 +79,8 @@ impl SyncLicenses {
                 }
                 call.console.failure(&failure);
             }
-            tokio::time::sleep(pause.max(Duration::from_secs(1))).await;
+            let connection = Connection::find(&call.global, Purpose::Operator).await;
+            watch.pause(connection.ok(), pause.max(Duration::from_secs(1))).await;
         }
     }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{Bound, Consume, LeaseId, Refusal, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::{
     ACCOUNT_CONSUMPTIONS_MIN, CONSUMPTION_MEMORY_MILLIS, CONSUMPTIONS_MAX, FORGETS_PER_ENTRY,
 };
@@ -29,7 +30,38 @@ pub(crate) struct Consumption {
     outcome: Result<u64, Box<Refusal>>,
 }
 
+/// A refused request, from which an automatic refill learns how much is needed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Shortage {
+    missing: u64,
+    /// The units of the license's pool at that time.
+    sold: u64,
+    at: ClusterTime,
+}
+
 impl Ledger {
+    /// How many more units the latest refused request needed. 0 if it is older than `age_ms`, or if
+    /// the product was refilled since.
+    #[doc(hidden)]
+    pub fn units_missing(&self, license: LicenseId, age_ms: u64) -> u64 {
+        let is_open = |it: &&Shortage| {
+            self.clock().millis_since(it.at) <= age_ms && it.sold == self.units_in_pool(license)
+        };
+        self.state.tagged.shortages.get(&license).filter(is_open).map_or(0, |it| it.missing)
+    }
+
+    /// The licenses that have ever refused a request for lack of units.
+    #[doc(hidden)]
+    pub fn short_licenses(&self) -> impl Iterator<Item = &LicenseId> {
+        self.state.tagged.shortages.iter().map(|it| it.0)
+    }
+
+    fn units_in_pool(&self, license: LicenseId) -> u64 {
+        let pool = self.terms(license).and_then(|terms| self.index.pools.get(&terms.pool()));
+        let licenses = pool.into_iter().flat_map(|pool| &pool.licenses);
+        licenses.filter_map(|id| self.rules(*id)?.model.units).fold(0, u64::saturating_add)
+    }
+
     /// The product's units that were left right after this consumption, if it succeeded.
     pub fn consumed(&self, id: LeaseId) -> Option<u64> {
         self.state.tagged.consumptions.get(&id)?.outcome.as_ref().ok().copied()
@@ -132,7 +164,7 @@ impl Ledger {
 
     /// The units left on each license that the caller may use, if they are enough.
     fn balances(
-        &self,
+        &mut self,
         body: &Consume,
         project: Option<&Name>,
         counted: Option<&Counted>,
@@ -169,6 +201,15 @@ impl Ledger {
             if units <= left {
                 balances.sort_by_key(|(id, _)| !self.is_named(*id, &body.requester));
                 return Ok(balances);
+            }
+            if self.level() >= Level::FIVE {
+                let (sold, at) = (self.units_in_pool(balances[0].0), self.clock());
+                for (id, _) in balances {
+                    self.state
+                        .tagged
+                        .shortages
+                        .insert(id, Shortage { missing: units - left, sold, at });
+                }
             }
             let exhausted = RuleRefusal::UnitsExhausted { product: product.clone(), units, left };
             keep_most_useful(&mut refusal, exhausted.into());

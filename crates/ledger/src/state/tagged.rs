@@ -21,7 +21,7 @@ use crate::devices::{Account, StationDraw};
 use crate::level::Level;
 use crate::licenses::named::Assignment;
 use crate::licenses::period::Used;
-use crate::licenses::units::Consumption;
+use crate::licenses::units::{Consumption, Shortage};
 use crate::machines::counted::Counted;
 use crate::machines::{Clue, Known, Scope};
 use crate::name::{Name, Subject};
@@ -182,6 +182,8 @@ tables! {
     69, Level::FIVE, left_out: LicenseId => Vec<ProductName>;
     /// Licenses that could not be installed here, and whose revocations are kept only for a receipt.
     70, Level::FIVE, returned: LicenseId => ();
+    /// The latest request for more units than each license and its pool had left.
+    71, Level::FIVE, shortages: LicenseId => Shortage;
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use admin::call::Call;
 use admin::connection::Connection;
 use admin::context::Target;
-use admin::sync::{self, RETRY_AFTER, ReportArgs};
+use admin::sync::{self, RETRY_AFTER, ReportArgs, StockWatch};
 use admin::terminal::Console;
 use clap::Args;
 use common::dates::parse_short_duration;
@@ -32,13 +32,14 @@ impl SyncArgs {
         }
         // Progress lines would break the format of the log.
         let call = Call { console: Console::of_process(true), ..call.clone() };
+        let mut watch = StockWatch::default();
         loop {
             let mut pause = self.sync_every.max(Duration::from_secs(1));
             if let Err(failure) = self.sync(&call, target).await {
                 tracing::warn!(%failure, "cannot sync the licenses");
                 pause = pause.min(RETRY_AFTER);
             }
-            tokio::time::sleep(pause).await;
+            watch.pause(Connection::to(target.clone()).await.ok(), pause).await;
         }
     }
 

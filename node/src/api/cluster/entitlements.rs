@@ -64,8 +64,18 @@ impl entitlements_server::Entitlements for Cluster {
         self.operator(&request)?;
         let show = |ledger: &Ledger, id: &LicenseId| {
             let left_out = ledger.left_out(*id).iter().map(|it| it.bare().to_string()).collect();
-            Some(v2::LicenseTerms { left_out, ..terms(&ledger.entitlement(*id)?) })
+            let units_missing = ledger.units_missing(*id, 86_400_000);
+            Some(v2::LicenseTerms { left_out, units_missing, ..terms(&ledger.entitlement(*id)?) })
         };
+        if request.get_ref().short_only {
+            let short = |ledger: &Ledger| {
+                let recent =
+                    ledger.short_licenses().filter(|id| ledger.units_missing(**id, 60_000) > 0);
+                recent.filter_map(|id| show(ledger, id)).take(1_000).collect()
+            };
+            let (as_of, licenses) = self.read(short).await?;
+            return Ok(Response::new(v2::ListTermsReply { as_of, licenses, next: String::new() }));
+        }
         let (as_of, licenses, next) = self.list(request.into_inner().page, show).await?;
         Ok(Response::new(v2::ListTermsReply { as_of, licenses, next }))
     }
@@ -239,6 +249,7 @@ fn terms(license: &Entitlement) -> v2::LicenseTerms {
         fields,
         prices,
         left_out: Vec::new(),
+        units_missing: 0,
         license: terms.license.to_string(),
         product: terms.pool().to_string(),
         display_name: terms.display_name(),

@@ -1,0 +1,135 @@
+//! Asks for automatic refills, and notices between two syncs that one may be due.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use common::failure::Failure;
+use tokio::time::{Instant, sleep, timeout};
+use trine_activation::{File, LowStock};
+
+use super::{Round, Task};
+use crate::connection::Connection;
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(5);
+/// At a site with many licenses, watching takes at most one part in so many of the time.
+const REST_FACTOR: u32 = 100;
+
+/// A license's units or devices.
+#[derive(Debug, Clone, Copy)]
+struct Stock {
+    left: u64,
+    /// How many more a refused request needed.
+    missing: u64,
+}
+
+/// By license id.
+type Stocks = BTreeMap<String, Stock>;
+
+async fn stocks(connection: &Connection) -> Result<Stocks, Failure> {
+    let (operator, unread) = (connection.operator(), |error| connection.unread(&error));
+    let licenses = operator.list_terms().await.map_err(unread)?.licenses;
+    let units = licenses.into_iter().filter_map(|it| {
+        let left = it.units?.saturating_sub(it.units_used);
+        Some((it.license, Stock { left, missing: it.units_missing }))
+    });
+    let quotas = operator.device_quotas(None).await.map_err(unread)?;
+    let devices =
+        quotas.into_iter().map(|it| (it.license, Stock { left: it.remaining.into(), missing: 0 }));
+    Ok(units.chain(devices).collect())
+}
+
+impl Round<'_> {
+    /// Tells the portal of the licenses that are below their thresholds, or have refused a request.
+    pub(super) async fn ask_for_refills(
+        &mut self,
+        thresholds: &BTreeMap<String, u64>,
+        tasks: &mut [Task<'_>],
+    ) -> Result<(), Failure> {
+        if thresholds.is_empty() {
+            return Ok(());
+        }
+        let (stocks, mut refilled) = (stocks(self.connection).await?, BTreeSet::new());
+        let ask = async |task: &mut Task<'_>| {
+            let (license, product) = (&task.own.license, &task.own.product);
+            let Some((stock, below)) = stocks.get(license).zip(thresholds.get(license)) else {
+                return Ok(());
+            };
+            // A request can take its units from any license of the product.
+            let missing = if refilled.contains(product) { 0 } else { stock.missing };
+            if stock.left < *below || missing > 0 {
+                let receipt = File(self.signer.receipt(product, license).await?);
+                if self.portal.refill(&LowStock { receipt, left: stock.left, missing }).await? {
+                    refilled.insert(product.clone());
+                }
+            }
+            Ok(())
+        };
+        super::each(self.call, "Checking stocks", tasks, ask).await;
+        self.has_informed |= !refilled.is_empty();
+        Ok(())
+    }
+}
+
+/// Ends the pause between two syncs early when a stock has halved or has refused a request.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct StockWatch(Stocks);
+
+impl StockWatch {
+    /// Waits until the next sync is due.
+    pub async fn pause(&mut self, connection: Option<Connection>, pause: Duration) {
+        let Some(connection) = connection else { return sleep(pause).await };
+        let watch = async {
+            let mut rest = Duration::ZERO;
+            loop {
+                sleep(rest.clamp(WATCH_INTERVAL, super::RETRY_AFTER)).await;
+                let began = Instant::now();
+                // The next sync reports a cluster that does not answer.
+                let Ok(stocks) = stocks(&connection).await else { continue };
+                rest = began.elapsed() * REST_FACTOR;
+                if self.has_fallen(stocks) {
+                    break;
+                }
+            }
+        };
+        let _ = timeout(pause, watch).await;
+    }
+
+    fn has_fallen(&mut self, stocks: Stocks) -> bool {
+        let mut has_fallen = false;
+        for (license, now) in stocks {
+            let known = self.0.entry(license).or_insert(Stock { left: u64::MAX, missing: 0 });
+            let is_due = (known.left > 0 && now.left <= known.left / 2)
+                || (now.missing > 0 && now.missing != known.missing);
+            if is_due || now.left > known.left || now.missing < known.missing {
+                *known = now;
+            }
+            has_fallen |= is_due;
+        }
+        has_fallen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_halved_stock_or_a_new_refusal_starts_one_sync() {
+        let mut watch = StockWatch::default();
+        for (left, missing, is_due) in [
+            (100, 0, true),
+            (51, 0, false),
+            (50, 0, true),
+            (30, 20, true),
+            (30, 20, false),
+            (130, 0, false),
+            (65, 0, true),
+            (0, 0, true),
+            (0, 0, false),
+        ] {
+            let stocks = [("1:2:3".to_owned(), Stock { left, missing })];
+            assert_eq!(watch.has_fallen(stocks.into()), is_due, "{left}, {missing}");
+        }
+    }
+}
