@@ -377,13 +377,18 @@ impl Tx {
 }
 
 fn period_table(rows: Vec<Value>) -> Table {
-    let mut totals = BTreeMap::<_, (u64, u64)>::new();
+    let mut totals = BTreeMap::<_, (u64, u64, u64)>::new();
     for row in &rows {
         let total = totals.entry(row["reseller"].as_str()).or_default();
-        *total = (total.0 + 1, total.1 + number(row, "seats"));
+        let machines = if row["unit"] == "machines" { number(row, "quantity") } else { 0 };
+        *total = (total.0 + 1, total.1 + number(row, "seats"), total.2 + machines);
     }
-    let notes = totals.iter().map(|(reseller, (count, seats))| {
-        format!("{}: subscriptions {count}, seats {seats}", reseller.unwrap_or("Direct sales"))
+    let notes = totals.iter().map(|(reseller, (count, seats, machines))| {
+        let machines = if *machines > 0 { format!(", machines {machines}") } else { String::new() };
+        format!(
+            "{}: subscriptions {count}, seats {seats}{machines}",
+            reseller.unwrap_or("Direct sales")
+        )
     });
     let columns = "reseller customer customer_reference item ticket_id reference seats \
                    starts_on ends_on renewed_on status quantity unit";

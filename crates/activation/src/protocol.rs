@@ -91,8 +91,8 @@ pub struct CheckIn {
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct LowStock {
-    /// For the revision in force.
-    pub receipt: File,
+    /// A signed report on the last second. Unlike a receipt, it shows that the request is new.
+    pub report: File,
     /// Its units or devices.
     pub left: u64,
     /// How many more a refused request needed.

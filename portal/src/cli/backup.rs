@@ -85,7 +85,7 @@ impl Restore {
             self.file.as_ref().map_or("the database".into(), |_| format!("{} rows", contents.rows));
         let mut lines = vec![
             format!("Restored {rows} as of {}.", contents.created_at),
-            "Repeat later changes of prices and customers, with their times in `royalty_since` and `since`.".to_owned(),
+            "Repeat later cancellations, and changes of prices and customers with their times in `royalty_since` and `since`.".to_owned(),
             "These keys and users may have been removed since:".to_owned(),
         ];
         let state = |suspended| if suspended { ", suspended" } else { "" };

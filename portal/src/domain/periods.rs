@@ -145,7 +145,11 @@ impl Tx {
         before: &Ticket,
         after: &Ticket,
     ) -> Result<()> {
-        for unchanged in self.next_lines(after.id, self.today(), kind).await? {
+        // What is added in the days of grace would outlast them with a fallback.
+        let outlasts = kind == LineKind::Change && after.terms.perpetual_fallback == Some(true);
+        let from =
+            after.ends_on.filter(|_| outlasts).map_or(self.today(), |end| end.min(self.today()));
+        for unchanged in self.next_lines(after.id, from, kind).await? {
             let &Ticket { product_id, customer_id, status, .. } = after;
             let mut line = PeriodLine { product_id, customer_id, status, ..unchanged.clone() };
             // A period that has begun stays with the reseller whom its customer leaves.
@@ -172,7 +176,18 @@ impl Tx {
                 credit.quantity = (if is_withdrawn { -line.quantity } else { 0 }, line.unit);
                 credit.period = Some((line.starts_on.max(day.plus(1)), line.ends_on));
                 let billed = self.as_billed(ticket, &line).await?;
+                credit.note = Some(if is_withdrawn { "period taken back" } else { "days cut" });
                 self.book(&billed, credit).await?;
+            } else if line.ends_on < day
+                && ticket
+                    .terms
+                    .schedule()
+                    .is_some_and(|it| line.ends_on < it.end(line.starts_on, ticket.starts_on))
+            {
+                let mut added = Booking::of(LineKind::Correction, ticket, 0);
+                (added.period, added.note) =
+                    (Some((line.ends_on.plus(1), day)), Some("days added"));
+                self.book(ticket, added).await?;
             }
             if is_withdrawn {
                 let (status, seats) = (Status::Revoked, Some(0));

@@ -50,6 +50,34 @@ impl Ticket {
 }
 
 impl Tx {
+    /// Records a machine's refills that a restore has lost. If the ticket's total lacks them, because
+    /// another machine was refilled in the meantime, they are added.
+    pub(crate) async fn recover_refills(
+        &mut self,
+        ticket: &Ticket,
+        site: &Activation,
+        own: u64,
+    ) -> Result<()> {
+        self.update("activations", site.id, json!({"refills": site.refills.max(own)})).await?;
+        let sites = self.activations_in_use(ticket.id).await?;
+        let given: u64 = sites.iter().map(|it| it.refills).sum();
+        // With too many machines, one has taken over another's refills.
+        if given <= ticket.machine_refills
+            || sites.len() > ticket.terms.machines() as usize
+            || ticket.terms.units.is_none()
+        {
+            return Ok(());
+        }
+        let (mut ticket, added) = (
+            ticket.clone(),
+            Refill { units: Some(given - ticket.machine_refills), ..Refill::default() },
+        );
+        added.add_to(&mut ticket.terms)?;
+        self.update("tickets", ticket.id, json!({"terms": ticket.terms, "machine_refills": given}))
+            .await?;
+        self.book(&ticket, Booking::refill(&ticket, added)).await
+    }
+
     /// Sells what a site is due that has so much left, and returns the amount.
     pub(crate) async fn sell_refill(
         &mut self,

@@ -51,7 +51,7 @@ impl Tx {
         let sql = "SELECT * FROM restores WHERE restored_ms >= $1 AND backup_ms < $2 ORDER BY id";
         let note = |it: Restore| {
             format!(
-                "A restore lost the records from {} to {}. Sales, prices, changes of customer and all \
+                "A restore lost the records from {} to {}. Sales, cancellations, prices and all else \
                  that no site reports again are missing, unless they were entered again.",
                 show_date(it.backup_ms),
                 show_date(it.restored_ms)

@@ -79,6 +79,7 @@ pub(super) struct Booking {
     pub reference: Option<String>,
     pub period: Option<(Day, Day)>,
     pub is_automatic: bool,
+    pub note: Option<&'static str>,
     pub quantity: (i64, Unit),
     added: Refill,
 }
@@ -93,6 +94,7 @@ impl Booking {
             reference: None,
             period: ticket.first_period(),
             is_automatic: false,
+            note: None,
             quantity: (quantity * times, unit),
             added: Refill::default(),
         }
@@ -145,7 +147,7 @@ impl Tx {
             "quantity": line.quantity.0, "unit": line.quantity.1, "units": line.added.units,
             "devices": line.added.devices, "emergencies": line.added.emergencies,
             "starts_on": line.period.map(|it| it.0), "ends_on": line.period.map(|it| it.1),
-            "terms": ticket.terms, "actor": actor, "booked_ms": self.now,
+            "terms": ticket.terms, "actor": actor, "booked_ms": self.now, "note": line.note,
         });
         self.insert("sales", row).await.map(drop)
     }

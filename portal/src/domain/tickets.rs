@@ -155,10 +155,13 @@ impl Ticket {
         [&self.product].into_iter().chain(self.includes.iter().map(|it| &it.name))
     }
 
+    pub(crate) fn is_running(&self) -> bool {
+        matches!(self.status, Status::Active | Status::Canceled)
+    }
+
     /// Whether it may be activated.
     pub(crate) fn is_valid(&self) -> bool {
-        matches!(self.status, Status::Active | Status::Canceled)
-            || (self.terms.perpetual_fallback == Some(true) && !self.is_stopped())
+        self.is_running() || (self.terms.perpetual_fallback == Some(true) && !self.is_stopped())
     }
 
     /// The refusal of a ticket that is not valid.

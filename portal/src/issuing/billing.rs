@@ -63,11 +63,14 @@ impl Tx {
             own = self.number(sql, json!([ticket_id, product, item])).await?;
         }
         owner.product_id = own.unwrap_or(item);
-        let sql = "SELECT reseller_id FROM customers WHERE id = $1";
+        // The first line of a later transfer names the reseller until then.
+        let sql = "SELECT reseller_id, 0 AS rank, id FROM sales WHERE ticket_id = $2 AND kind = 'transfer' \
+                   AND customer_id = $1 AND booked_ms >= $3 \
+                   UNION ALL SELECT reseller_id, 1, id FROM customers WHERE id = $1 ORDER BY 2, 3 LIMIT 1";
         Ok(Payer {
             ticket_id,
             owner,
-            reseller_id: self.number(sql, json!([owner.customer_id])).await?,
+            reseller_id: self.number(sql, json!([owner.customer_id, ticket_id, to])).await?,
             price: self.price_before(owner.product_id, to).await?,
             product: own.is_none().then(|| display_name.into()),
             recovered: self.was_restored_since(from).await?,

@@ -204,7 +204,7 @@ impl Tx {
             "product_id": (ticket.product_id == note.product.0).then_some(ticket.product_id),
         });
         if let Some((_, own)) = note.refills {
-            self.update("activations", site.id, json!({"refills": site.refills.max(own)})).await?;
+            self.recover_refills(&ticket, &site, own).await?;
         }
         self.update("revisions", id, signed).await?;
         if site.account.is_none() {

@@ -19,7 +19,7 @@ impl Tx {
         let (refills, visible) = (has_term("t", "refill_by"), self.actor.visible_tickets());
         let sql = format!("SELECT id FROM tickets t WHERE id = $1 AND {refills} AND {visible}");
         match self.number(&sql, json!([id])).await? {
-            Some(_) => Ok(Some(self.current_ticket(id).await?).filter(Ticket::is_valid)),
+            Some(_) => Ok(Some(self.current_ticket(id).await?).filter(Ticket::is_running)),
             None => Ok(None),
         }
     }
@@ -51,7 +51,7 @@ impl Tx {
         elsewhere: u64,
         wanted: u64,
     ) -> Result<bool> {
-        if site.state != ActivationState::Active || !ticket.is_valid() {
+        if site.state != ActivationState::Active || !ticket.is_running() {
             return Ok(false);
         }
         let used = if site.kind.is_local() || site.account.is_some() {

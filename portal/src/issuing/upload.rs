@@ -23,6 +23,7 @@ use crate::portal::Portal;
 /// The most signed reports in one file, and the most receipts among them.
 const REPORTS_MAX: usize = 1_000;
 const RECEIPTS_MAX: usize = 64;
+const REFILL_AGE_MAX_MS: u64 = 86_400_000;
 
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -77,16 +78,23 @@ impl Portal {
         Ok(uploaded)
     }
 
-    /// The receipt shows that the request comes from the cluster, and which total it has.
+    /// The report shows that the request comes from the cluster, and which total it has.
     pub(super) async fn refill(&self, stock: &LowStock) -> Result<bool> {
         let site = Actor::system("site");
         let roots = self.read(&site).await?.vendor_roots().await?;
-        let Verified { reports, .. } = Verified::new(&stock.receipt.0, &roots)?;
-        let [receipt] = &reports[..] else { return Err(refuse("Send one receipt.")) };
+        let Verified { reports, .. } = Verified::new(&stock.report.0, &roots)?;
+        // Receipts and other reports pass through the hands of others.
+        let is_new = |it: &&Report| {
+            it.statement.to.0.abs_diff(it.statement.from.0) == 1_000
+                && it.statement.to.0.abs_diff(self.now().0) < REFILL_AGE_MAX_MS
+        };
+        let report = reports.first().filter(is_new);
+        let report = report
+            .ok_or(refuse("The request for a refill is not current. Check the cluster's date."))?;
         let mut tx = self.write(&site).await?;
         let (cluster, license) =
-            (tx.signer(receipt).await?.cluster, receipt.terms.license.to_string());
-        let installed = super::refills::total_of(&receipt.terms.model()).unwrap_or(0);
+            (tx.signer(report).await?.cluster, report.terms.license.to_string());
+        let installed = super::refills::total_of(&report.terms.model()).unwrap_or(0);
         let is_due =
             tx.refill_license((&cluster, &license), installed, (stock.left, stock.missing)).await?;
         tx.commit().await.map(|()| is_due)

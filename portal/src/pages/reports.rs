@@ -37,14 +37,13 @@ const INVOICE: Labels = &[
     ("Customer", "customer"),
     ("Reseller", "reseller"),
     ("Ticket", "ticket_id"),
-    ("Day", "booked_on"),
     ("Kind", "kind"),
     ("Item", "item"),
     ("Quantity", "quantity"),
     ("Of", "unit"),
     ("From", "starts_on"),
     ("Through", "ends_on"),
-    ("Amount", "amount"),
+    ("Royalties", "amount"),
     ("Remarks", "remarks"),
 ];
 
@@ -105,7 +104,8 @@ pub(super) async fn show(Path(slug): Path<String>, visit: Visit) -> Reply {
         let lines = List { items: report.objects().map(with_remarks).collect(), next: None };
         Table::new(&visit, lines, INVOICE, "")
     } else {
-        report.hide(&["seats", "seats_before"]);
+        // The rest fits a page.
+        report.hide(&["seats", "seats_before", "customer_reference", "reference"]);
         Table::of_report(&report)
     };
     view.action(true, "CSV", &visit.with("format", "csv"))

@@ -121,7 +121,7 @@ pub(super) async fn show(visit: Visit) -> Reply {
     }
     let mut sale = with_end(&ticket);
     sale["products"] = json!(Vec::from_iter(ticket.products()));
-    if ticket.terms.renew_on_payment == Some(true) {
+    if [ticket.terms.renew_on_payment, ticket.terms.perpetual_fallback].contains(&Some(true)) {
         sale["paid_through"] = json!(ticket.ends_on);
     }
     if !in_use.is_empty() && !is_hosted {

@@ -28,6 +28,7 @@ struct Row {
     booked_on: Option<Day>,
     kind: String,
     item: String,
+    product_id: i64,
     ticket_id: i64,
     reference: Option<String>,
     quantity: i64,
@@ -86,18 +87,37 @@ impl Tx {
         );
         let mut rows = Vec::new();
         for line in self.sales_lines(selection, &billed).await? {
-            let mut row = Row::read(&line)?;
-            // A change of a subscription's quantity is billed for each of its periods.
-            let is_in_periods = line["kind"] != json!(LineKind::Refill)
-                && line["corrects_id"].is_null()
+            let row = Row::read(&line)?;
+            let changes_subscription = row.kind == LineKind::Change.to_string()
                 && row.starts_on.is_none()
-                && row.terms.as_ref().is_some_and(|it| it.subscription.is_some())
-                && std::mem::take(&mut row.quantity) != 0;
-            if !is_in_periods || row.units.or(row.devices).or(row.emergencies).is_some() {
-                rows.push(row);
-            }
+                && row.terms.as_ref().is_some_and(|it| it.subscription.is_some());
+            rows.extend(if changes_subscription {
+                self.beyond_periods(row, &line).await?
+            } else {
+                Some(row)
+            });
         }
         Ok(rows)
+    }
+
+    /// A subscription's quantity and item are billed for each period. This is the rest of a change.
+    async fn beyond_periods(&mut self, row: Row, line: &Value) -> Result<Option<Row>> {
+        let sql = "SELECT product_id, terms_json FROM sales WHERE ticket_id = $1 AND id < $2 \
+                   AND kind <> 'correction' ORDER BY id DESC LIMIT 1";
+        let before: Row =
+            self.first(sql, json!([row.ticket_id, line["id"]])).await?.unwrap_or_default();
+        let rest =
+            |it: &Row| it.terms.clone().map(|it| Terms { seats: None, machines: None, ..it });
+        let is_same_item = before.product_id == row.product_id;
+        // Releases before 0.1.4 booked added machines in no period.
+        if line["booked_ms"].is_null() && is_same_item && row.unit == "machines" && row.quantity > 0
+        {
+            return Ok(Some(row));
+        }
+        let has_more = row.quantity == 0
+            || (is_same_item && rest(&before) != rest(&row))
+            || row.units.or(row.devices).or(row.emergencies).is_some();
+        Ok(has_more.then_some(Row { quantity: 0, ..row }))
     }
 
     /// With another item or unit, one row takes back the old quantity and one adds the new.
@@ -113,7 +133,8 @@ impl Tx {
         for line in
             self.rows_where(&visible, selection, &select, rest, json!(selection.days())).await?
         {
-            let new = Row::read(&line)?;
+            let mut new = Row::read(&line)?;
+            new.starts_on = new.starts_on.max(new.booked_on).min(new.ends_on);
             let [item, unit] =
                 ["item_before", "unit_before"].map(|it| crate::table::text(&line[it]));
             let quantity = -line["quantity_before"].as_i64().unwrap_or(0);

@@ -100,7 +100,8 @@ impl Books {
                 continue;
             };
             self.has_changed |= std::mem::replace(&mut period.end, end) != end;
-            if end < today || old == now || sale.is_revoked {
+            let outlasts = sale.terms.falls_back && end == sale.paid && old.payer == now.payer;
+            if (end < today && !outlasts) || old == now || sale.is_revoked {
                 continue;
             } else if start >= today || old.payer.0 != now.payer.0 {
                 period.now.payer = now.payer.clone();

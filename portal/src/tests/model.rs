@@ -520,7 +520,7 @@ impl Model {
     /// The total that a ticket must have once its sites have reported.
     pub(super) fn refill_due(&self, index: usize) -> Option<u64> {
         let sale = &self.sales[index];
-        (sale.refills && sale.is_valid(self.today)).then_some(())?;
+        (sale.refills && sale.is_running(self.today)).then_some(())?;
         let sites = if sale.is_hosted() { vec![ACCOUNTS] } else { self.active_sites(index) };
         sites
             .iter()

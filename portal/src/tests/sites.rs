@@ -265,7 +265,12 @@ impl World {
                 REFILL_MAX.saturating_sub(sale.terms.units? + sale.forgotten + sale.single_refills);
             let is_alone =
                 self.model.sales.iter().filter(|it| it.terms.units.is_some()).count() == 1;
-            (sale.refills && is_certain && is_alone && room > 0 && units <= left + room)
+            (sale.refills
+                && sale.is_running(self.model.today)
+                && is_certain
+                && is_alone
+                && room > 0
+                && units <= left + room)
                 .then_some(())?;
             // A machine fetches its refill within the request. A server needs a moment.
             self.settle(true).await;

@@ -166,6 +166,7 @@ UPDATE tickets SET status = 'active', canceled_on = NULL, terms_json =
 UPDATE sales SET unit = 'machines', terms_json =
   CASE WHEN booked_on < '2032-07-01' THEN '{"machines":3}' ELSE '{"machines":10}' END
   WHERE ticket_id = 1;
+UPDATE activations SET kind = 'machine';
 DELETE FROM period_lines WHERE kind = 'cancellation';
 INSERT INTO audit_log (created_at, actor, action, subject, detail_json) VALUES
   ('2031-01-01T09:00:00Z', 'ann', 'product.create', 'product/1', '{"royalty":null}'),

@@ -8,7 +8,7 @@ from console_browser import new_tab
 from local_support import User, Vendor
 from playwright.sync_api import expect
 from portal_fixtures import Api, Portal
-from test_activation import Site
+from test_activation import Site, encoded
 from test_console_daily import inspect
 from test_portal_books import report
 from test_portal_browser import accept, submit
@@ -63,6 +63,24 @@ def test_added_machines_are_billed_and_a_refund_is_a_credit(shop):
     ]
 
 
+def test_no_change_of_a_subscription_is_missing_from_the_invoice(shop):
+    api = shop.api
+    shop.start(at="2031-01-01")
+    path = f"tickets/{api.ticket(terms=MONTHLY | {'machines': 3, 'grace_days': 14})['id']}"
+    shop.start(at="2031-01-05")
+    api.call("PATCH", path, json={"terms": {"machines": 2, "perpetual_fallback": True}})
+    api.post(f"{path}/renew", paid_through="2031-01-10", correction="refund")
+    api.post(f"{path}/renew", paid_through="2031-01-31")
+    shop.start(at="2031-02-05")
+    api.call("PATCH", path, json={"terms": {"machines": 100}})
+    assert report(api, "invoice", "kind", "quantity", "starts_on", "note")[1:] == [
+        ("change", 0, None, None),
+        ("correction", 0, "2031-01-11", "days cut"),
+        ("correction", 0, "2031-01-11", "days added"),
+        ("change", 97, "2031-01-31", None),
+    ]
+
+
 def test_a_price_and_a_customer_are_backdated_after_a_restore(shop, tmp_path, new_database):
     product = shop.api.product(defaults={"hosting": "machine", "units": 900}, **EURO)
     ticket = shop.api.ticket(product)
@@ -114,6 +132,8 @@ def test_a_server_that_sends_no_reports_is_refilled_between_two_syncs(cluster, t
         cluster.run("units", "consume", units, 70)
         cluster.start("license", "sync", "--every", "1h")
         time.sleep(8)
+        mailed = {"report": encoded(site.write("license", "receipt", units))}
+        assert site.post("refill", json=mailed | {"left": 0, "missing": 0}).status_code == 422
         assert report(site.api, "sales", "kind") == [("sale",)] * 2
 
         cluster.run("units", "consume", units, 50, code=3)

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::failure::Failure;
+use license::product::WallTime;
 use tokio::time::{Instant, sleep, timeout};
 use trine_activation::{File, LowStock};
 
@@ -17,6 +18,7 @@ const REST_FACTOR: u32 = 100;
 /// A license's units or devices.
 #[derive(Debug, Clone, Copy)]
 struct Stock {
+    total: u64,
     left: u64,
     /// How many more a refused request needed.
     missing: u64,
@@ -30,11 +32,12 @@ async fn stocks(connection: &Connection) -> Result<Stocks, Failure> {
     let licenses = operator.list_terms().await.map_err(unread)?.licenses;
     let units = licenses.into_iter().filter_map(|it| {
         let left = it.units?.saturating_sub(it.units_used);
-        Some((it.license, Stock { left, missing: it.units_missing }))
+        Some((it.license, Stock { total: it.units?, left, missing: it.units_missing }))
     });
     let quotas = operator.device_quotas(None).await.map_err(unread)?;
-    let devices =
-        quotas.into_iter().map(|it| (it.license, Stock { left: it.remaining.into(), missing: 0 }));
+    let devices = quotas.into_iter().map(|it| {
+        (it.license, Stock { total: it.granted.into(), left: it.remaining.into(), missing: 0 })
+    });
     Ok(units.chain(devices).collect())
 }
 
@@ -57,8 +60,11 @@ impl Round<'_> {
             // A request can take its units from any license of the product.
             let missing = if refilled.contains(product) { 0 } else { stock.missing };
             if stock.left < *below || missing > 0 {
-                let receipt = File(self.signer.receipt(product, license).await?);
-                if self.portal.refill(&LowStock { receipt, left: stock.left, missing }).await? {
+                let end = WallTime(self.now.0 / 1_000 * 1_000);
+                let report = File(
+                    self.signer.report(product, license, (end.plus_millis(-1_000), end)).await?,
+                );
+                if self.portal.refill(&LowStock { report, left: stock.left, missing }).await? {
                     refilled.insert(product.clone());
                 }
             }
@@ -98,10 +104,16 @@ impl StockWatch {
     fn has_fallen(&mut self, stocks: Stocks) -> bool {
         let mut has_fallen = false;
         for (license, now) in stocks {
-            let known = self.0.entry(license).or_insert(Stock { left: u64::MAX, missing: 0 });
+            let full = Stock { left: now.total, missing: 0, ..now };
+            let known = self.0.entry(license).or_insert(full);
+            if known.total != now.total {
+                *known =
+                    Stock { left: (known.left + now.total).saturating_sub(known.total), ..full };
+            }
+            // If the portal had no refill for a request, it has none for a larger one.
             let is_due = (known.left > 0 && now.left <= known.left / 2)
-                || (now.missing > 0 && now.missing != known.missing);
-            if is_due || now.left > known.left || now.missing < known.missing {
+                || (now.missing > 0 && !(1..=now.missing).contains(&known.missing));
+            if is_due || now.left > known.left {
                 *known = now;
             }
             has_fallen |= is_due;
@@ -117,18 +129,19 @@ mod tests {
     #[test]
     fn a_halved_stock_or_a_new_refusal_starts_one_sync() {
         let mut watch = StockWatch::default();
-        for (left, missing, is_due) in [
-            (100, 0, true),
-            (51, 0, false),
-            (50, 0, true),
-            (30, 20, true),
-            (30, 20, false),
-            (130, 0, false),
-            (65, 0, true),
-            (0, 0, true),
-            (0, 0, false),
+        for (total, left, missing, is_due) in [
+            (100, 51, 0, false),
+            (100, 50, 0, true),
+            (100, 30, 20, true),
+            (100, 30, 25, false),
+            (200, 30, 20, true),
+            (300, 130, 0, false),
+            (300, 65, 0, true),
+            (300, 0, 0, true),
+            (300, 0, 0, false),
+            (400, 0, 0, true),
         ] {
-            let stocks = [("1:2:3".to_owned(), Stock { left, missing })];
+            let stocks = [("1:2:3".to_owned(), Stock { total, left, missing })];
             assert_eq!(watch.has_fallen(stocks.into()), is_due, "{left}, {missing}");
         }
     }

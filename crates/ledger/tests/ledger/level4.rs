@@ -6,6 +6,7 @@ mod machines;
 mod outages;
 mod payments;
 mod reclaim;
+mod shortages;
 mod tokens;
 
 use ledger::command::{

@@ -289,10 +289,10 @@ fn a_user_who_works_only_in_containers_keeps_one_device_over_restarts() {
     let mut cluster = site(named(1));
     for (id, pc) in (1..).zip([inside(21, 1), inside(22, 2), host(3), inside(23, 4)]) {
         assert_eq!(cluster.start(id, pc), "ok", "{pc:?}");
-        let on_clone = inside(30 + id as u32, 30 + id as u32);
-        assert_eq!(cluster.start(10 + id, on_clone), "too_many_devices");
         cluster.release(id);
     }
+    assert_eq!(cluster.start(5, inside(24, 5)), "ok");
+    assert_eq!(cluster.start(6, inside(31, 31)), "too_many_devices", "a clone at the same time");
 }
 
 #[test]
