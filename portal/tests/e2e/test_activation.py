@@ -435,8 +435,7 @@ def test_devices_are_refilled_up_to_the_vendors_cap(site, cluster):
     path, product = f"tickets/{ticket['id']}", ticket["product"]
     site.write("device", "issue", product, "--id", "a1")
     cluster.run("device", "station", "draw", product, "--count", 2, "--station", unique("s"))
-    site.run("sync", "--send-reports", "production", "--until-now")
-    assert site.sync(ticket)["status"] == "updated"
+    assert site.sync(ticket, "--send-reports", "production", "--until-now")["status"] == "updated"
     rows = site.api.get("reports/sales", item=ticket["item"])["rows"]
     assert [(it["kind"], it["devices"]) for it in rows] == [("sale", 4), ("refill", 5)]
     rights = {"customer_id": ticket["customer_id"], "may_create": [ticket["product_group_id"]]}

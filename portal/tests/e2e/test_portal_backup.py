@@ -54,7 +54,9 @@ def test_every_row_moves_to_postgresql_and_back(tmp_path, postgres):
     second.run("restore", tmp_path / "one")
     second.run("backup", tmp_path / "two")
     third.run("restore", tmp_path / "two")
-    assert contents(third) == before
+    after = contents(third)
+    assert len(after["restores"]) == 2
+    assert after | {"restores": []} == before
 
     keys = """SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint
         WHERE contype = 'f' ORDER BY 1"""
