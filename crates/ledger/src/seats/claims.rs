@@ -100,8 +100,11 @@ impl Ledger {
             };
             let mut beside = Cow::Borrowed(&claims);
             if waiter.wanted.product != pool.name {
-                // Its product's reservations are held back already. Those of this one are not.
-                need.reserved = 0;
+                // A listed product's reservations are held back already. Those of a token pool and
+                // of this product are not.
+                if self.index.pools.get(&waiter.wanted.product).is_some_and(|it| it.is_listed) {
+                    need.reserved = 0;
+                }
                 if pool.is_listed && pool.quotas.unused() > 0 {
                     beside
                         .to_mut()

@@ -387,3 +387,12 @@ fn a_ticket_that_another_vendor_blocks_is_given_back_without_touching_that_vendo
         assert_eq!(cluster.license("beta", ticket).err(), Some(refusal));
     }
 }
+
+#[test]
+fn a_waiter_for_tokens_claims_none_that_are_reserved_in_their_pool() {
+    let mut cluster = with_tokens(100);
+    cluster.set_rules([reserve("tokens", 10, "ann")]);
+    cluster.expect(ask(1, "bob").count(9), "ok");
+    cluster.expect(ask(2, "eve").of("tokens").count(20).wait(), "queued");
+    cluster.expect(ask(3, "ann"), "ok");
+}
