@@ -80,6 +80,9 @@ impl Model {
                 lasts = lasts.min((until - date) as u64);
             }
         }
+        if !self.pay_risen_price(&ask, &mut seat.parts) {
+            return Said::Refused("no_seat_free");
+        }
         seat.deadline = seat.deadline.max(self.clock + lasts);
         let deadline = seat.deadline;
         self.get_mut(id).unwrap().fate = Fate::Live(seat);
@@ -208,7 +211,7 @@ impl Model {
     }
 
     /// Up to `count` free seats of these licenses.
-    fn gather(&self, editions: Vec<&Edition>, count: u64, claims: &Parts) -> Parts {
+    pub(super) fn gather(&self, editions: Vec<&Edition>, count: u64, claims: &Parts) -> Parts {
         let mut parts = Parts::new();
         for edition in editions {
             parts.push((edition.id, self.free_on(edition, claims).min(count - total(&parts))));

@@ -147,6 +147,12 @@ impl Model {
     /// The unused seats reserved for others, `now` or in an empty pool. They do not matter to
     /// a request that its own reservation covers.
     pub(super) fn reserved_against(&self, ask: &Ask, now: bool) -> u64 {
+        let (own, others) = self.unused_reservations(ask, now);
+        if self.extras(ask.id).count <= own { 0 } else { others }
+    }
+
+    /// The request's own, and those of others.
+    pub(super) fn unused_reservations(&self, ask: &Ask, now: bool) -> (u64, u64) {
         let (mut own, mut others) = (0, 0);
         for rule in self.rules.iter().filter(|rule| rule.covers(ask)) {
             let Effect::Reserve(seats) = rule.effect else { continue };
@@ -154,7 +160,7 @@ impl Model {
             *(if rule.matches(ask, self.options(ask.id)) { &mut own } else { &mut others }) +=
                 unused;
         }
-        if self.extras(ask.id).count <= own { 0 } else { others }
+        (own, others)
     }
 
     pub(super) fn priority(&self, ask: &Ask) -> i32 {

@@ -1,6 +1,7 @@
 //! Token pools. A listed product has one pool here, and no license of its own.
 
-use super::{Edition, Known, Model};
+use super::counts::Parts;
+use super::{Ask, Edition, Known, Model};
 
 impl Model {
     pub(super) fn price_in(&self, edition: &Edition, product: &str) -> Option<u64> {
@@ -19,6 +20,33 @@ impl Model {
             line.options.priced = Some((product, count));
         }
         line
+    }
+
+    /// From level 5, an extended borrow takes the tokens by which its price has risen. False if too
+    /// few are free and unreserved.
+    pub(super) fn pay_risen_price(&mut self, ask: &Ask, parts: &mut Parts) -> bool {
+        let known = self.known[&ask.id].clone();
+        let (paid, is_by_product) = (known.extras.count, known.options.is_by_product);
+        let missing = self.in_tokens(known).extras.count.saturating_sub(paid);
+        if missing == 0 || !is_by_product {
+            return true;
+        }
+        let mut editions = self.editions(ask.product);
+        editions.retain(|it| self.suits(it, ask).and(self.serves(it)).is_ok());
+        let more = self.gather(editions, missing, &Parts::new());
+        let (own, others) = self.unused_reservations(ask, true);
+        let is_free = more.iter().map(|it| it.1).sum::<u64>() == missing
+            && missing + own + others <= self.free(ask.product, &Parts::new());
+        if is_free {
+            for (license, tokens) in more {
+                match parts.iter_mut().find(|it| it.0 == license) {
+                    Some(part) => part.1 += tokens,
+                    None => parts.push((license, tokens)),
+                }
+            }
+            self.get_mut(ask.id).unwrap().extras.count += missing;
+        }
+        is_free
     }
 
     /// Waiters follow the price list. Holders keep their price.
