@@ -33,14 +33,26 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(files, ["proto"])?;
     let out = std::path::PathBuf::from(std::env::var("OUT_DIR")?);
     std::fs::write(out.join("descriptors.bin"), descriptors.encode_to_vec())?;
-    // Prost leaves these traits out of messages that hold a map. The released ones have them.
-    let hashed = ["Details", "ItemGrant", "LeaseLicense", "LicenseTerms", "Product", "RenewReply"];
+    // Prost leaves these traits out of messages with a map or a list of messages.
+    // The released ones have them.
+    let hashed = [
+        "Checkout",
+        "Details",
+        "Holder",
+        "ItemGrant",
+        "LeaseLicense",
+        "LicenseTerms",
+        "Product",
+        "QueuedRequest",
+        "RenewReply",
+    ];
     let derive = |builder: Builder, name| {
         builder.message_attribute(format!(".trine.v2.{name}"), "#[derive(Eq, Hash)]")
     };
     hashed
         .into_iter()
         .fold(tonic_prost_build::configure(), derive)
+        .btree_map(".trine.v2.Checkout")
         .btree_map(".trine.v2.LeaseLicense")
         .btree_map(".trine.v2.LicenseTerms")
         .btree_map(".trine.v2.Product")
