@@ -118,7 +118,7 @@ fn data_directories_licenses_and_vendor_directories_carry_over() {
         old.page(&protected);
     }
     assert_eq!(new.refused(3, &["license", "install", "own.license"]).reason, "FIRM_BOUND");
-    old.refused(3, &["license", "install", "own.license"]).says(&["trine trust rotate"]);
+    old.refused(3, &["license", "install", "own.license"]).says(&["trine serve --dir"]);
     assert_eq!(run(new, "license install 2.license")["serving"], true);
     site.issue(new, "--dir acme -o 3.license");
     let installed = run(old, "license install 3.license");
