@@ -164,7 +164,8 @@ UPDATE tickets SET status = 'active', canceled_on = NULL, terms_json =
   '{"subscription":"anniversary","renew_on_payment":true,"hosting":"machine","machines":10}'
   WHERE id = 1;
 UPDATE sales SET unit = 'machines', terms_json =
-  CASE WHEN booked_on < '2032-07-01' THEN '{"machines":3}' ELSE '{"machines":10}' END
+  CASE WHEN booked_on < '2032-07-01' THEN '{"machines":3}'
+  ELSE (SELECT terms_json FROM tickets WHERE id = 1) END
   WHERE ticket_id = 1;
 UPDATE activations SET kind = 'machine';
 DELETE FROM period_lines WHERE kind = 'cancellation';
