@@ -232,6 +232,15 @@ impl Model {
         token: Option<u64>,
         shown: Option<[u8; 32]>,
     ) -> Said {
+        // From level 5, the key of a borrow returns it under any credential.
+        let borrow = self.get(id).filter(|it| {
+            self.level >= 5
+                && matches!(it.fate, Fate::Live(_))
+                && it.extras.borrow.is_some()
+                && shown.is_some()
+                && it.options.lock == shown
+        });
+        let subject = borrow.map_or(subject, |it| it.subject);
         if let Some(Known { subject: owner, options, fate: Fate::Live(seat), .. }) = self.get(id)
             && (*owner, seat.token, seat.lingering) == (subject, token.unwrap_or(seat.token), None)
             && options.lock.is_some_and(|lock| Some(lock) != shown)

@@ -182,10 +182,10 @@ impl Pair {
             return commands.push((beat.clone(), said));
         }
         let op = &self.about_somebody(op);
-        let command = self.extending(self.command(op));
+        let command = self.with_key(self.extending(self.command(op)));
         let said = self.ask_model(op, &command);
         self.model.hand_on();
-        commands.push((self.with_key(command), said));
+        commands.push((command, said));
     }
 
     fn reserve(&mut self, seats: [u32; 2]) -> Vec<Command> {
@@ -359,7 +359,8 @@ impl Pair {
             }
             (_, Command::Acquire(_) | Command::AcquireWith(_)) => {
                 let ask = self.ask(op);
-                let options = Options { features: features(op), ..Options::default() };
+                let lock = self.extras(op).borrow.map(|_| digest_of(&KEY));
+                let options = Options { features: features(op), lock, ..Options::default() };
                 self.model.acquire_as(&ask, self.extras(op), options)
             }
             (_, Command::Renew(r)) => self.model.renew(r.lease.0, who(&r.subject), r.token.0),
@@ -368,6 +369,10 @@ impl Pair {
             }
             (_, Command::Release(r)) => self.model.release(r.lease.0, who(&r.subject), r.token.0),
             (_, Command::Cancel(c)) => self.model.cancel(c.lease.0, who(&c.subject)),
+            (_, Command::Unlock(it)) => {
+                let token = it.token.map(|token| token.0);
+                self.model.unlock(it.lease.0, who(&it.subject), token, Some(digest_of(&it.key)))
+            }
             (_, Command::Revoke(r)) => self.model.revoke(r.seat.0),
             (Op::Install { edition }, _) => self.model.install(&paper(*edition)),
             (Op::Attest { edition, node }, _) => {
@@ -555,6 +560,20 @@ fn a_review_ends_a_wait_while_a_license_is_unsigned_and_a_release_does_not() {
             assert_eq!(pair.model.settled, Vec::from_iter(expected), "{level:?}: {sequel:?}");
             assert_eq!(pair.model.load(), (0, u64::from(!is_refused)));
         }
+    }
+}
+
+#[test]
+fn from_level_5_the_key_returns_a_borrow_under_another_credential() {
+    let mut borrow = wait_for(0, 1);
+    if let Op::Acquire { wait, extras, .. } = &mut borrow {
+        (*wait, extras.borrow) = (None, Some(2_000));
+    }
+    let subject = Some(1);
+    for end in [Op::Release { id: 0, wrong: false, subject }, Op::Cancel { id: 0, subject }] {
+        let steps = [entry(0, 0b111, vec![borrow.clone(), end])];
+        assert_eq!(compare(Level::FOUR, &steps).ledger.live(), 1);
+        assert_eq!(compare(Level::FIVE, &steps).ledger.live(), 0);
     }
 }
 
