@@ -97,6 +97,27 @@ CREATE TABLE restores (
     restored_ms BIGINT NOT NULL
 );
 
+-- When its administrator last asked for a sync.
+ALTER TABLE clusters ADD COLUMN sync_asked_ms BIGINT NOT NULL DEFAULT 0;
+
+-- Accounts are named after this and their customer, so that a restored portal finds them again.
+CREATE TABLE account_salt (id BIGSERIAL PRIMARY KEY, salt TEXT NOT NULL);
+INSERT INTO account_salt (salt) VALUES (CAST(random() AS TEXT) || CAST(random() AS TEXT));
+
+-- Hosted use of a license that a restored portal does not know yet.
+CREATE TABLE unassigned_usage (
+    id BIGSERIAL PRIMARY KEY,
+    cluster TEXT NOT NULL,
+    account TEXT NOT NULL,
+    license TEXT NOT NULL,
+    product TEXT NOT NULL,
+    from_ms BIGINT NOT NULL,
+    to_ms BIGINT NOT NULL,
+    units BIGINT NOT NULL,
+    usage_json TEXT NOT NULL,
+    UNIQUE (cluster, account, license, from_ms)
+);
+
 -- The ticket's item when it was signed. NULL for a row from before this migration.
 ALTER TABLE revisions ADD COLUMN product_id BIGINT REFERENCES products;
 

@@ -86,6 +86,7 @@ impl Restore {
         let mut lines = vec![
             format!("Restored {rows} as of {}.", contents.created_at),
             "Repeat later cancellations, and changes of prices and customers with their times in `royalty_since` and `since`.".to_owned(),
+            "If you host seats, also register later clusters again, then sync each cluster.".to_owned(),
             "These keys and users may have been removed since:".to_owned(),
         ];
         let state = |suspended| if suspended { ", suspended" } else { "" };

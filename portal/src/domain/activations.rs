@@ -58,6 +58,9 @@ pub(crate) struct Activation {
     /// A firm key under the root that the site asks for. It is not stored.
     #[serde(skip)]
     pub root_key: Option<i64>,
+    /// The ids of the licenses that its account has removed, which a restored portal may not know.
+    #[serde(skip)]
+    pub removed_licenses: Vec<String>,
     #[serde(skip_serializing)]
     pub uses_move: bool,
     #[serde(skip_serializing)]

@@ -12,6 +12,9 @@ use crate::error::Result;
 /// The actor of what a restored portal learns from its sites.
 pub(crate) const RECOVERY: &str = "recovery";
 
+/// For so long after a restore, the portal searches its clusters for what it has lost.
+const SEARCH_MS: i64 = 30 * 24 * 3_600_000;
+
 #[derive(Serialize)]
 pub(crate) struct RestoredAccess {
     pub keys: Vec<Key>,
@@ -38,6 +41,12 @@ impl Tx {
         Ok(self.number("SELECT MAX(restored_ms) FROM restores", json!([])).await? > Some(time.0))
     }
 
+    /// The time of the backup, if the portal was restored lately.
+    pub(crate) async fn lost_since(&mut self) -> Result<Option<WallTime>> {
+        let sql = "SELECT MIN(backup_ms) FROM restores WHERE restored_ms > $1";
+        Ok(self.number(sql, json!([self.now.0 - SEARCH_MS])).await?.map(WallTime))
+    }
+
     /// A warning for each restore that has lost a part of this period.
     pub(crate) async fn restore_notes(
         &mut self,
@@ -57,7 +66,15 @@ impl Tx {
                 show_date(it.restored_ms)
             )
         };
-        Ok(self.all(sql, json!(period)).await?.into_iter().map(note).collect())
+        let mut notes = Vec::from_iter(self.all(sql, json!(period)).await?.into_iter().map(note));
+        let sql = "SELECT CAST(SUM(units) AS TEXT) || ' units of ' || product || ' in the account ' \
+                   || account || ' are not billed, because their license has no ticket.' AS note \
+                   FROM unassigned_usage WHERE to_ms > $1 AND from_ms < $2 AND units > 0 \
+                   GROUP BY account, product ORDER BY account, product LIMIT 100";
+        if self.actor.is_vendor() {
+            notes.extend(self.column::<String>(sql, json!(period)).await?);
+        }
+        Ok(notes)
     }
 
     /// With `suspends`, no key works, and sellers and users with rights are disabled. Customers'

@@ -142,7 +142,9 @@ impl Tx {
         }
         let sql = "INSERT INTO accounts (customer_id, name, due_ms) VALUES ($1, $2, $3) \
                    ON CONFLICT (customer_id) DO NOTHING";
-        let name = hex::encode(getrandom::u64().map_err(Error::internal)?.to_be_bytes());
+        let salt =
+            self.column::<String>("SELECT salt FROM account_salt", json!([])).await?.concat();
+        let name = &web::secret::hash(&format!("{salt} {}", ticket.customer_id))[..16];
         self.execute(sql, json!([ticket.customer_id, name, self.now])).await?;
         self.request_sync(ticket.customer_id).await
     }

@@ -80,7 +80,7 @@ impl Portal {
         }
         let mut warning = self.refresh(cluster, &connection, &status).await?;
         if cluster.usage_until_ms < self.now().0 - USAGE_MS
-            && let Err(error) = self.collect_usage(cluster.id).await
+            && let Err(error) = self.collect_due_usage(cluster.id).await
         {
             warning = Some(format!("The portal cannot read its usage: {}", describe(error)));
         }
@@ -145,7 +145,12 @@ impl Portal {
             fields["certificate_ends_at"] = json!(certificate_end(&renewed));
         }
         if cluster.cluster.is_none() {
-            fields["usage_until_ms"] = json!(status.wall_floor_ms.unwrap_or(self.now().0));
+            // A restore may have lost the cluster. One that was deleted has been billed already.
+            let mut tx = self.read(&Actor::portal()).await?;
+            let sql = "SELECT id FROM revisions WHERE cluster = $1 LIMIT 1";
+            let is_new = tx.number(sql, json!([status.cluster_id])).await?.is_none();
+            let lost = tx.lost_since().await?.filter(|_| is_new).map(|it| it.0);
+            fields["usage_until_ms"] = json!(lost.or(status.wall_floor_ms).unwrap_or(self.now().0));
         }
         let mut tx = self.write(&Actor::portal()).await?;
         let stored = tx.cluster(cluster.id).await?;

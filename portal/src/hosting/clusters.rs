@@ -184,6 +184,7 @@ impl Tx {
         let sql =
             "UPDATE clusters SET refreshed_at = '' WHERE id = $1 AND refreshed_at IS NOT NULL";
         self.execute(sql, json!([id])).await?;
+        self.update("clusters", id, json!({"sync_asked_ms": self.now})).await?;
         self.request_syncs(&format!("cluster_id = {id}")).await?;
         self.audit("cluster.sync", id, json!({})).await?;
         self.cluster(id).await

@@ -54,11 +54,42 @@ impl Claim<'_> {
             // The cluster may be deleted next. Its check reports a failure.
             let _ = self.portal.collect_usage(source.id).await;
         }
-        self.adopt_removals_at(target).await?;
+        self.arrive(source, target).await.map(|()| Progress::Done)
+    }
+
+    /// After a restore, finds an account that was moved or opened since the backup. Returns
+    /// whether it is on another cluster.
+    pub(super) async fn follow_lost_move(&self, source: &Cluster) -> Result<bool> {
+        let mut tx = self.read().await?;
+        if tx.lost_since().await?.is_none() {
+            return Ok(false);
+        }
+        let others = format!("id <> {} AND error IS NULL AND refreshed_at IS NOT NULL", source.id);
+        let others = tx.cluster_ids(&others).await?;
+        drop(tx);
+        let here = self.portal.operator(source).await?.get_account(&self.account.name).await?;
+        for target in others.into_iter().filter(|_| here.licenses.iter().all(|it| it.removed)) {
+            if self.has_lost_revision(target).await? {
+                return self.arrive(source, target).await.map(|()| true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Records that the account has left `source` for `target`.
+    async fn arrive(&self, source: &Cluster, target: i64) -> Result<()> {
+        let account = &self.account;
+        // Only the target of a lost move knows which devices were removed since.
+        if self.has_lost_revision(target).await? {
+            let target = self.read().await?.cluster(target).await?;
+            self.end_missing_devices(&self.portal.operator(&target).await?, true).await?;
+        }
         let mut tx = self.write().await?;
         let latest = tx.account(account.id).await?;
-        if (latest.next_cluster_id, latest.cluster_gone) != (Some(target), account.cluster_gone) {
-            return Ok(Progress::Done);
+        if (latest.next_cluster_id, latest.cluster_gone)
+            != (account.next_cluster_id, account.cluster_gone)
+        {
+            return Ok(());
         }
         let end = if account.cluster_gone {
             ActivationState::Freed
@@ -75,12 +106,11 @@ impl Claim<'_> {
         tx.update("accounts", account.id, moved).await?;
         tx.mark_devices_unsent(account.customer_id).await?;
         tx.audit("account.leave", account.id, json!({"from": source.id, "to": target})).await?;
-        tx.commit().await.map(|()| Progress::Done)
+        tx.commit().await
     }
 
-    /// If the target has a revision that the portal does not know, a restored portal is repeating
-    /// a move. Only the target then knows which devices were removed since.
-    async fn adopt_removals_at(&self, target: i64) -> Result<()> {
+    /// Whether a cluster serves the account with a revision that the portal does not know.
+    async fn has_lost_revision(&self, target: i64) -> Result<bool> {
         let (name, mut tx) = (&self.account.name, self.read().await?);
         let target = tx.cluster(target).await?;
         let known = tx.hosted_licenses(name, target.cluster.as_deref().unwrap_or_default()).await?;
@@ -90,9 +120,6 @@ impl Claim<'_> {
         let is_known = |own: &AccountLicense| {
             known.iter().any(|it| it.license == own.license && it.serial >= own.serial)
         };
-        if installed.iter().all(is_known) {
-            return Ok(());
-        }
-        self.end_missing_devices(&operator, true).await
+        Ok(installed.iter().any(|it| !it.removed && !is_known(it)))
     }
 }

@@ -6,6 +6,7 @@ use serde_json::json;
 use trine_client::Operator;
 use wire::v2::{self, AccountLicense, AccountToken, SignReportRequest};
 
+use super::Cluster;
 use super::queue::Claim;
 use crate::domain::{Device, UID_CHARS};
 use crate::error::{Error, Result};
@@ -17,6 +18,7 @@ impl Claim<'_> {
     pub(super) async fn recover(
         &self,
         operator: &Operator,
+        cluster: &Cluster,
         account: &v2::Account,
         known: &[HostedLicense],
     ) -> Result<bool> {
@@ -27,11 +29,16 @@ impl Claim<'_> {
             .iter()
             .filter(|it| !it.removed && serials.get(&it.license) < Some(&it.serial));
         let newer: Vec<_> = newer.collect();
+        // The vendor may yet repeat the change that explains a license.
+        let retries = !newer.is_empty() && self.read().await?.lost_since().await?.is_some();
         for own in &newer {
             let (action, id) = ("account.unknown_license", self.account.id);
             let detail = json!({"license": own.license, "product": own.product});
             let is_known = serials.contains_key(&own.license);
-            if !is_known && self.read().await?.is_in_audit_log(action, id, &detail).await? {
+            if !is_known
+                && !retries
+                && self.read().await?.is_in_audit_log(action, id, &detail).await?
+            {
                 continue;
             }
             let package = match package_of(operator, &account.name, own).await {
@@ -42,9 +49,12 @@ impl Claim<'_> {
             let mut tx = self.write().await?;
             tx.recover(&package.unwrap_or_default(), None).await?;
             let sql = "SELECT r.id FROM activations a JOIN revisions r ON r.activation_id = a.id \
-                       WHERE a.account = $1 AND r.license = $2 LIMIT 1";
-            if tx.number(sql, json!([account.name, own.license])).await?.is_none() {
-                tx.audit(action, id, detail).await?;
+                       WHERE a.account = $1 AND r.license = $2 AND r.cluster = $3 LIMIT 1";
+            if tx.number(sql, json!([account.name, own.license, cluster.cluster])).await?.is_none()
+            {
+                tx.audit_once(action, id, detail).await?;
+            } else {
+                tx.assign_usage(cluster, &account.name, &own.license).await?;
             }
             tx.commit().await?;
         }

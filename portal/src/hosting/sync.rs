@@ -27,6 +27,9 @@ impl Claim<'_> {
         if cluster.is_pending() && !account.cluster_gone {
             return Ok(cluster.awaited());
         }
+        if account.next_cluster_id.is_none() && self.follow_lost_move(&cluster).await? {
+            return Ok(Progress::Done);
+        }
         // Removals must also work while a move waits to begin.
         let installed = match account.leaving || account.cluster_gone {
             true => Ok(()),
@@ -51,17 +54,18 @@ impl Claim<'_> {
         let request = request.ok_or_else(|| Error::internal("a checked cluster has no request"))?;
         let cluster_id = request.cluster().to_string();
         let mut tx = self.write().await?;
-        let sites = tx.open_hosted_activations(self.account.customer_id, name, &request).await?;
-        let known = tx.hosted_licenses(name, &cluster_id).await?;
+        let mut sites =
+            tx.open_hosted_activations(self.account.customer_id, name, &request).await?;
+        let mut known = tx.hosted_licenses(name, &cluster_id).await?;
         tx.commit().await?;
 
         let account = operator.get_account(name).await?;
-        let (known, mut installed) = match self.recover(&operator, &account, &known).await? {
-            true => {
-                (self.read().await?.hosted_licenses(name, &cluster_id).await?, licenses(&account))
-            }
-            false => (known, licenses(&account)),
-        };
+        if self.recover(&operator, cluster, &account, &known).await? {
+            let mut tx = self.read().await?;
+            sites = tx.hosted_activations(name).await?;
+            known = tx.hosted_licenses(name, &cluster_id).await?;
+        }
+        let mut installed = licenses(&account);
         mark_unknown_revocations(&operator, &known, &mut installed).await?;
         let mut problem = None;
         let mut note = |ticket: i64, error: Error| {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use license::hosting::Used;
-use license::product::{LicenseId, ProductName, WallTime};
+use license::product::WallTime;
 use license::report::Usage;
 use serde::Deserialize;
 use serde_json::json;
@@ -13,7 +13,7 @@ use trine_client::Operator;
 
 use super::Cluster;
 use crate::db::Tx;
-use crate::domain::{Actor, Day};
+use crate::domain::{Actor, Day, has_term};
 use crate::error::{Error, Result};
 use crate::portal::Portal;
 
@@ -21,6 +21,7 @@ use crate::portal::Portal;
 const REPORT_WAIT: Duration = Duration::from_secs(3);
 /// Reports keep the portal collecting for at most one part in so many.
 const REST_FACTOR: u32 = 10;
+const RESTORE_WAIT_MS: i64 = 24 * 3_600_000;
 const LICENSES_AT_ONCE: usize = 200;
 
 impl Portal {
@@ -35,13 +36,31 @@ impl Portal {
                 let clusters = tx.cluster_ids("error IS NULL").await?;
                 drop(tx);
                 // The checks of the clusters report failures.
-                futures_util::future::join_all(clusters.iter().map(|id| portal.collect_usage(*id)))
-                    .await;
+                futures_util::future::join_all(
+                    clusters.iter().map(|id| portal.collect_due_usage(*id)),
+                )
+                .await;
                 *pause = Some(began + began.elapsed() * REST_FACTOR);
             }
             Ok::<_, Error>(())
         };
         let _ = tokio::time::timeout(REPORT_WAIT, tokio::spawn(collect)).await;
+    }
+
+    /// After a restore, this waits until the vendor has repeated the changes of prices and
+    /// customers and asks for a sync. A step that spans such a change cannot be split later.
+    pub(super) async fn collect_due_usage(&self, id: i64) -> Result<()> {
+        let mut tx = self.read(&Actor::portal()).await?;
+        let asked =
+            tx.number("SELECT sync_asked_ms FROM clusters WHERE id = $1", json!([id])).await?;
+        if tx
+            .was_restored_since(WallTime(asked.unwrap_or(0).max(tx.now.0 - RESTORE_WAIT_MS)))
+            .await?
+        {
+            return Ok(());
+        }
+        drop(tx);
+        self.collect_usage(id).await
     }
 
     /// Stores a cluster's usage up to its date, in steps that end at midnight or with a price.
@@ -67,7 +86,15 @@ impl Portal {
             for chunk in licenses.chunks(LICENSES_AT_ONCE) {
                 let mut tx = self.write(&Actor::portal()).await?;
                 for (pool, (license, usage)) in chunk {
-                    tx.add_usage(&cluster, (pool, *license), (from, to), usage).await?;
+                    let step = UsageStep {
+                        account: pool.account().unwrap_or_default().into(),
+                        license: license.to_string(),
+                        product: pool.bare().to_string(),
+                        from_ms: from,
+                        to_ms: to,
+                        usage: (*usage).clone(),
+                    };
+                    tx.add_usage(&cluster, step).await?;
                 }
                 tx.commit().await?;
             }
@@ -123,26 +150,49 @@ impl Portal {
 }
 
 impl Tx {
-    async fn add_usage(
+    /// Books what a license used before the portal adopted it.
+    pub(super) async fn assign_usage(
         &mut self,
         cluster: &Cluster,
-        (pool, license): (&ProductName, LicenseId),
-        period: (WallTime, WallTime),
-        usage: &Usage,
+        account: &str,
+        license: &str,
     ) -> Result<()> {
-        let (account, product) = (pool.account().unwrap_or_default(), pool.bare().to_string());
+        let rows = "FROM unassigned_usage WHERE cluster = $1 AND account = $2 AND license = $3";
+        let args = json!([cluster.cluster, account, license]);
+        for step in self.all(&format!("SELECT * {rows} ORDER BY from_ms"), args.clone()).await? {
+            self.add_usage(cluster, step).await?;
+        }
+        self.execute(&format!("DELETE {rows}"), args).await
+    }
+
+    async fn add_usage(&mut self, cluster: &Cluster, step: UsageStep) -> Result<()> {
+        let UsageStep { account, license, product, from_ms, to_ms, usage } = step;
+        let period = (from_ms, to_ms);
         let sql = "SELECT r.ticket_id, a.used_json FROM revisions r JOIN activations a ON a.id = r.activation_id \
                    WHERE r.cluster = $1 AND r.license = $2 AND a.account = $3 LIMIT 1";
-        let args = json!([cluster.cluster, license.to_string(), account]);
-        // The account's sync names a license that has no ticket.
-        let Some(Site { ticket_id, used }) = self.first(sql, args).await? else { return Ok(()) };
+        let args = json!([cluster.cluster, license, account]);
+        let Some(Site { ticket_id, used }) = self.first(sql, args).await? else {
+            if self.lost_since().await?.is_none() {
+                return Ok(());
+            }
+            let sql = "INSERT INTO unassigned_usage \
+                       (cluster, account, license, product, from_ms, to_ms, units, usage_json) \
+                       VALUES ($1, $2, $3, $4, $5, $6, $7, $8) ON CONFLICT DO NOTHING";
+            // Their sum must fit the database's integers.
+            let units = usage.units.min(1 << 48);
+            let row =
+                json!([cluster.cluster, account, license, product, from_ms, to_ms, units, usage]);
+            return self.execute(sql, row).await;
+        };
         if usage.units > 0
             || usage.granted > 0 && used.get(&product).is_none_or(|it| it.first_use.is_none())
         {
             // A sync records each license's units, in case the cluster is lost, and a trial's start.
-            let sql = r#"UPDATE accounts SET due_ms = $2 WHERE name = $1 AND due_ms > $2
-                AND EXISTS (SELECT 1 FROM tickets WHERE id = $3 AND (terms_json LIKE '%"units":%'
-                OR terms_json LIKE '%"trial_days":%' OR terms_json LIKE '%"usage_period":%'))"#;
+            let sql = &format!(
+                "UPDATE accounts SET due_ms = $2 WHERE name = $1 AND due_ms > $2 \
+                 AND EXISTS (SELECT 1 FROM tickets t WHERE id = $3 AND ({}))",
+                ["units", "trial_days", "usage_period"].map(|it| has_term("t", it)).join(" OR ")
+            );
             self.execute(sql, json!([account, self.now, ticket_id])).await?;
         }
         // Release 0.1.2 kept one series for a product, and may have begun this step.
@@ -153,8 +203,19 @@ impl Tx {
             return Ok(());
         }
         let payer = self.payer(ticket_id, (&product, &product), period, None).await?;
-        self.add_unsigned_usage(&series, &payer, period, usage.clone()).await
+        self.add_unsigned_usage(&series, &payer, period, usage).await
     }
+}
+
+/// The usage of one license in one step.
+#[derive(Deserialize)]
+struct UsageStep {
+    account: String,
+    license: String,
+    product: String,
+    from_ms: WallTime,
+    to_ms: WallTime,
+    usage: Usage,
 }
 
 #[derive(Deserialize)]

@@ -97,7 +97,7 @@ impl Tx {
                 continue;
             }
             let sql = "SELECT * FROM activations WHERE ticket_id = $1 AND account IS NOT NULL \
-                       ORDER BY id DESC LIMIT 1";
+                       ORDER BY opened_ms DESC, id DESC LIMIT 1";
             let previous: Option<Activation> = self.first(sql, json!([ticket.id])).await?;
             let used = previous.map(|it| it.used).unwrap_or_default();
             let mut site =
@@ -109,25 +109,55 @@ impl Tx {
         self.hosted_activations(account).await
     }
 
-    /// The activation for a hosted license that a restored portal does not know. `None` if the
-    /// ticket is elsewhere by the portal's records.
+    /// The activation for a hosted license that a restored portal does not know, and which was
+    /// `opened` then. `None` if the ticket never was in this account by the portal's records.
     pub(super) async fn lost_hosted(
         &mut self,
         ticket: &Ticket,
         line: &LogLine,
+        (opened, state): (WallTime, ActivationState),
     ) -> Result<Option<Activation>> {
         let (account, cluster) =
             (line.account.as_ref().map(ToString::to_string), &line.entry.cluster);
-        if let Some(site) = self.activations_in_use(ticket.id).await?.pop() {
-            return Ok(Some(site).filter(|it| it.account == account && it.cluster == *cluster));
+        let sql = "SELECT * FROM activations WHERE ticket_id = $1 AND account = $2 \
+                   AND cluster = $3 AND opened_ms = $4 ORDER BY id DESC";
+        if let Some(site) = self.first(sql, json!([ticket.id, account, cluster, opened])).await? {
+            return Ok(Some(site));
         }
-        let sql = "SELECT id FROM accounts WHERE name = $1 AND customer_id = $2";
-        if self.number(sql, json!([account, ticket.customer_id])).await?.is_none() {
+        let sql = "SELECT customer_id FROM accounts WHERE name = $1 AND (customer_id = $2 \
+                   OR customer_id IN (SELECT customer_id FROM former_owners WHERE ticket_id = $3))";
+        let owner = self.number(sql, json!([account, ticket.customer_id, ticket.id])).await?;
+        if owner.is_none() {
             return Ok(None);
         }
-        let site = self.add_activation(ticket, cluster, Hosting::Cluster).await?;
-        self.update("activations", site.id, json!({"account": account})).await?;
-        self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
+        let mut fields = json!({
+            "account": account, "opened_ms": opened, "customer_id": owner, "owner_id": owner,
+        });
+        let mut reused = None;
+        if state == ActivationState::Active {
+            match self.activations_in_use(ticket.id).await?.pop() {
+                Some(site) if site.account.is_none() => return Ok(None),
+                // The lost one could open only after this one had ended.
+                Some(mut site) if site.opened_ms < opened => {
+                    self.end_activation(&mut site, ActivationState::Deactivated).await?;
+                }
+                Some(site) if site.account == account && site.cluster == *cluster => {
+                    reused = Some(site)
+                }
+                Some(_) => return Ok(None),
+                None => {}
+            }
+            self.update("tickets", ticket.id, json!({"cluster": cluster})).await?;
+        } else {
+            // Its license is revoked, but its use is still to be billed.
+            fields["state"] = json!(ActivationState::Deactivated);
+            fields["ended_at"] = json!(show_date(WallTime(line.entry.issued_ms)));
+        }
+        let site = match reused {
+            Some(site) => site,
+            None => self.add_activation(ticket, cluster, Hosting::Cluster).await?,
+        };
+        self.update("activations", site.id, fields).await?;
         self.activation(site.id).await.map(Some)
     }
 
@@ -143,6 +173,8 @@ impl Tx {
         let sql = "SELECT MAX(id) FROM firm_keys WHERE id IN (SELECT firm_key_id FROM accounts \
                    WHERE name = $1 UNION SELECT firm_key_id FROM revisions WHERE activation_id = $2)";
         site.root_key = self.number(sql, json!([site.account, site.id])).await?;
+        site.removed_licenses =
+            installed.iter().filter(|it| it.1.is_removed).map(|it| it.0.clone()).collect();
         let (ticket, mut packages) = (self.current_ticket(site.ticket_id).await?, Vec::new());
         for product in self.products_at(&ticket, &site).await? {
             if self.history(&site, &product).await?.is_empty() {

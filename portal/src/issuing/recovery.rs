@@ -186,7 +186,11 @@ impl Tx {
             (Some(holding), _) => self.activation(holding.activation_id).await?,
             (None, Some((request, body))) => self.lost_machine(&ticket, request, body).await?,
             (None, None) if line.account.is_some() => {
-                let Some(site) = self.lost_hosted(&ticket, &line).await? else { return Ok(()) };
+                let Some(site) =
+                    self.lost_hosted(&ticket, &line, (note.opened_ms, note.state)).await?
+                else {
+                    return Ok(());
+                };
                 site
             }
             (None, None) => {

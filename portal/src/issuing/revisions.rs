@@ -260,7 +260,9 @@ impl Tx {
             let number = u32::from_str_radix(&digest[..8], 16).map_err(Error::internal)?;
             let tmr = TMR_IDS.start + number % (TMR_IDS.end - TMR_IDS.start);
             let id = directory::license_id(firm, ProductCode(due.code), tmr);
-            if self.holding(&site.cluster, &id.to_string()).await?.is_none() {
+            if !site.removed_licenses.contains(&id.to_string())
+                && self.holding(&site.cluster, &id.to_string()).await?.is_none()
+            {
                 return Ok(id);
             }
         }

@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
-use super::exemptions::Exemption;
 use trine_activation::File;
 
 use super::model::{
@@ -93,15 +92,6 @@ impl World {
             _ => self.other(step).await.map(|()| known)?,
         };
         self.settle(matches!(step, Days(_) | Resync(_) | ReplaceRoot)).await;
-        let moves_hosted = matches!(step, MoveAccount(_))
-            || matches!(step, Transfer(_))
-                && touched.iter().any(|it| {
-                    self.model.sales[*it].is_hosted() || self.model.sales[*it].has_places
-                });
-        if Exemption::HostingNeedsBackup.covers(moves_hosted && self.backup.is_some()) {
-            self.keep_books().await;
-            self.back_up().await;
-        }
         Some(touched)
     }
 
@@ -118,9 +108,6 @@ impl World {
         self.start_vendor(sale.vendor()).await;
         if (sale.is_hosted() || sale.has_places) && self.hosting.is_empty() {
             self.add_hosting_cluster().await;
-            if Exemption::HostingNeedsBackup.covers(self.backup.is_some()) {
-                self.back_up().await;
-            }
         }
         let moves = if extras.contains(&Extra::NoMoves) { 0 } else { 2 };
         let mut terms = match kind {

@@ -5,9 +5,6 @@ use std::sync::Mutex;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Exemption {
-    /// Only the portal knows its clusters and where each account is. The manual asks for a backup
-    /// after a new cluster, a moved account or a hosted ticket's change of customer.
-    HostingNeedsBackup,
     /// A machine whose tickets were all sold after the backup is told that the portal knows none.
     LostMachine,
     /// A license has only its ticket's last state, so the steps that led there are billed as one.

@@ -16,13 +16,11 @@ impl World {
         self.vendors.get_mut(&0).unwrap().backup().await;
         self.books.values_mut().for_each(|it| it.has_changed = false);
         self.saved_use.insert(None, self.model.used.clone());
-        let accounts = self.vendor().list(STAFF, "accounts").await;
-        let customers = accounts.iter().map(|it| it["customer_id"].clone()).collect();
-        self.backup = Some((self.tickets.len(), customers));
+        self.backup = Some(self.tickets.len());
     }
 
     pub(super) async fn restore(&mut self, changed: usize, seats: u64) -> Option<()> {
-        let (sold, with_account) = self.backup.clone()?;
+        let sold = self.backup?;
         self.model.offline.clear();
         self.clones.keys().for_each(|machine| self.remove_clones(*machine));
         self.clones.clear();
@@ -39,12 +37,17 @@ impl World {
         }
         let notes = self.vendor().must("GET reports/invoice", json!({})).await["notes"].to_string();
         promise!(C6, notes.contains("A restore lost"), "the reports do not name a restore");
+        let clusters = self.vendor().list(STAFF, "clusters").await;
+        let last = clusters.iter().filter_map(|it| it["id"].as_i64()).max().unwrap_or(0);
+        let lost = self.hosting.split_off(&(last + 1));
         let ids = self.vendor().repeat_changes().await;
         self.user_ids.values_mut().for_each(|id| *id = *ids.get(id).unwrap_or(id));
+        for cluster in lost.into_values() {
+            self.register(cluster).await;
+        }
         self.past = None;
         self.model.was_restored = true;
         self.model.sales[sold..].iter_mut().for_each(|it| it.is_lost |= it.vendor() == 0);
-        self.model.devices.retain(|it| with_account.contains(&json!(it.customer + 1)));
         let is_ours =
             |it: &usize| self.model.sales[*it].vendor() == 0 && !self.model.sales[*it].is_lost;
         let kept: Vec<_> = (0..sold).filter(is_ours).collect();
@@ -65,6 +68,10 @@ impl World {
         // What one site tells the portal reaches the others in the second round.
         self.settle(true).await;
         self.settle(false).await;
+        let accounts = self.vendor().list(STAFF, "accounts").await;
+        self.model
+            .devices
+            .retain(|it| accounts.iter().any(|own| own["customer_id"] == it.customer + 1));
         let mut witnessed = Vec::new();
         for &sale in &kept {
             witnessed.push(self.reread(sale).await);

@@ -140,6 +140,21 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         Sell(Team, Forever, 0, [Places; 2]), Activate(0, 0), Backup, Relocate(0, Machine), Activate(0, 1), Restore(0, 2),
         Backup, Relocate(0, Team), Restore(0, 2),
     ]),
+    ("a restored portal follows an account to a cluster that it has lost", &[
+        Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, Consume(0, 0, 100), MoveAccount(0), Activate(0, 1),
+        Consume(0, 0, 300), Days(1), Restore(0, 2), Consume(0, 0, 1), MoveAccount(0),
+    ]),
+    ("and a ticket to an account that it has lost", &[
+        Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, Consume(0, 0, 100), Transfer(0), Activate(0, 1),
+        Consume(0, 0, 300), Restore(0, 2), Consume(0, 0, 1), Transfer(0), Activate(0, 0), Consume(0, 0, 1), Restore(0, 3),
+    ]),
+    ("hosted use keeps its prices through a restore", &[
+        Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, Consume(0, 0, 100), Price(0, 200), Consume(0, 0, 300),
+        Restore(0, 2),
+    ]),
+    ("an account is moved there and back before a restore", &[
+        sell(Team), Activate(0, 0), Backup, MoveAccount(0), MoveAccount(0), Restore(0, 2), MoveAccount(0),
+    ]),
     ("tokens are sold, borrowed and restored", &[
         Sell(Server, Paid, 0, [Imported, Tokens]), Sell(Team, Paid, 0, [Tokens; 2]), Activate(0, 0), Activate(1, 0),
         Backup, Borrow(0, 0), Seats(0, 3), Renew(1), Restore(1, 3), Days(400),

@@ -81,8 +81,8 @@ pub(super) struct World {
     pub borrowed: Vec<(Client, borrow::Store)>,
     /// For each cloned machine, the days on which its copies have synced.
     pub clones: BTreeMap<usize, Vec<i64>>,
-    /// How many sales the portal's backup has, and which customers have an account in it.
-    pub backup: Option<(usize, Vec<Value>)>,
+    /// How many sales the portal's backup has.
+    pub backup: Option<usize>,
 }
 
 impl World {
@@ -133,13 +133,16 @@ impl World {
     }
 
     pub(super) async fn add_hosting_cluster(&mut self) {
-        let cluster = Cluster::form(&self.time).await;
+        self.register(Cluster::form(&self.time).await).await;
+        self.work(true).await;
+    }
+
+    pub(super) async fn register(&mut self, cluster: Cluster) {
         let (address, credentials) = cluster.listen().await;
         let (address, credentials) = (address.to_string(), File(credentials.into()));
         let body = json!({"name": address, "address": address, "credentials": credentials});
         let id = self.vendor().must("POST clusters", body).await["id"].as_i64().unwrap();
         self.hosting.insert(id, cluster);
-        self.work(true).await;
     }
 
     pub(super) fn vendor(&self) -> &Vendor {
