@@ -48,6 +48,28 @@ pub struct Cli {
     pub verb: Verb,
 }
 
+/// Only `trine run` and `--version`. Building all commands would delay the start of each job.
+#[derive(Parser)]
+#[command(name = "trine", version, long_version = version::TEXT.as_str())]
+pub(crate) struct RunOnly {
+    #[command(flatten)]
+    global: Global,
+    #[command(subcommand)]
+    command: RunCommand,
+}
+
+#[derive(Subcommand)]
+enum RunCommand {
+    Run(commands::run::Run),
+}
+
+impl RunOnly {
+    pub(crate) fn into_cli(self) -> Cli {
+        let RunCommand::Run(run) = self.command;
+        Cli { global: self.global, verb: Verb::Run(run) }
+    }
+}
+
 /// The process's arguments. A link named `lmstat` runs `trine lmstat`.
 pub(crate) fn of_process() -> Vec<OsString> {
     let mut words: Vec<OsString> = std::env::args_os().collect();

@@ -16,10 +16,10 @@ use std::process::ExitCode;
 use admin::terminal::Console;
 use admin::world::World;
 use clap::error::ErrorKind;
-use clap::{CommandFactory, FromArgMatches};
+use clap::{CommandFactory, FromArgMatches, Parser};
 use common::failure::Failure;
 
-use crate::args::Cli;
+use crate::args::{Cli, RunOnly};
 
 // Paths of releases 0.1.0 and 0.1.1.
 #[cfg(unix)]
@@ -57,6 +57,12 @@ pub fn main(world: World) -> ExitCode {
 
 fn parse() -> Result<Cli, clap::Error> {
     let words = args::of_process();
+    match RunOnly::try_parse_from(&words) {
+        Ok(run) => return Ok(run.into_cli()),
+        Err(version) if version.kind() == ErrorKind::DisplayVersion => return Err(version),
+        // Help and errors need all commands.
+        Err(_) => {}
+    }
     let mut command = help::grouped(Cli::command(), words.last().is_some_and(|it| it == "help"));
     let mut matches = command.try_get_matches_from_mut(words)?;
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))

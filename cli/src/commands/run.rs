@@ -21,7 +21,7 @@ use clap::{Args, ValueEnum};
 use common::dates::parse_short_duration;
 use common::exit::Exit;
 use common::failure::Failure;
-use supervisor::job::{self, Control, Job, Program};
+use supervisor::job::{self, Control, Job, Program, Standby};
 use supervisor::signals::{self, Signal, Signals};
 use supervisor::{Report, Status};
 use trine_client::clock::{BootClock, Clock};
@@ -137,6 +137,8 @@ impl Run {
         if self.deliver_releases {
             trine_os::process::drop_inheritance();
         }
+        // A protected program must inherit a file that does not exist yet.
+        let standby = (!self.deliver_releases && !self.protected).then(Standby::fork).flatten();
         let runtime = connection::runtime()?;
         let result = runtime.block_on(async {
             let Wish { pinned, products, alternatives, .. } = &self.wish;
@@ -146,7 +148,7 @@ impl Run {
                 return Ok(Exit::Done);
             }
             let signals = Signals::block()?;
-            let result = self.with_seat(&connection, &signals, call.console).await;
+            let result = self.with_seat(standby, &connection, &signals, call.console).await;
             // A shell leaves a loop or script only if its child died by SIGINT.
             signals::unblock_interrupt();
             match result {
@@ -191,6 +193,7 @@ impl Run {
 
     async fn with_seat(
         &self,
+        standby: Option<Standby>,
         connection: &Connection,
         signals: &Signals,
         console: Console,
@@ -211,7 +214,7 @@ impl Run {
         for seat in &seats {
             acquire::notices(&seat.details()).for_each(|notice| console.progress(notice));
         }
-        let started = self.start(encrypted, connection, &seats, signals).await;
+        let started = self.start(standby, encrypted, connection, &seats, signals).await;
         let mut lease = Lease::new(self, connection, console, seats);
         let result = match started {
             Ok((mut job, control)) => {
@@ -227,6 +230,7 @@ impl Run {
 
     async fn start(
         &self,
+        standby: Option<Standby>,
         encrypted: Option<Encrypted>,
         connection: &Connection,
         seats: &[Seat],
@@ -242,7 +246,11 @@ impl Run {
         let executable =
             decrypted.as_ref().map_or_else(|| self.command[0].clone(), Decrypted::path);
         signals.discard_pending()?;
-        Job::start(&Program { executable: &executable, argv: &self.command }, seats, signals)
+        let program = Program { executable: &executable, argv: &self.command };
+        match standby {
+            Some(standby) => standby.start(&program, seats, signals),
+            None => Job::start(&program, seats, signals),
+        }
     }
 
     /// Forwards signals and enforces the lease until the job is over.

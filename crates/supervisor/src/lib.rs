@@ -2,7 +2,6 @@
 //!
 //! This crate is internal to Trine. Its API may change in any release.
 
-#![forbid(unsafe_code)]
 #![expect(missing_docs, reason = "an internal crate")]
 
 #[cfg(unix)]

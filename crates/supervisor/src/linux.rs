@@ -6,6 +6,7 @@ mod memory;
 pub mod observer;
 mod protocol;
 pub mod signals;
+mod spawn;
 mod supervisor;
 mod tree;
 

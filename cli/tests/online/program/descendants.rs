@@ -56,6 +56,37 @@ fn killing_the_supervisor_kills_the_job_and_nothing_else() {
     assert_eq!(fixture.seat(), None);
 }
 
+/// Compute clusters preload such libraries for monitoring. A fork would lose the thread.
+#[test]
+fn a_job_is_supervised_although_a_preloaded_library_starts_a_thread() {
+    const SOURCE: &str = "#include <pthread.h>\n#include <signal.h>\n#include <unistd.h>
+        static void *idle(void *none) { for (;;) pause(); }
+        __attribute__((constructor)) static void start(void) {
+          sigset_t all, before; pthread_t thread; sigfillset(&all);
+          pthread_sigmask(SIG_SETMASK, &all, &before);
+          pthread_create(&thread, 0, idle, 0);
+          pthread_sigmask(SIG_SETMASK, &before, 0);
+        }";
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::write(dir.path().join("thread.c"), SOURCE).expect("a file");
+    let flags = ["-shared", "-fPIC", "-pthread", "thread.c", "-o", "thread.so"];
+    assert!(Command::new("cc").args(flags).current_dir(&dir).status().expect("cc").success());
+    let preload = format!("LD_PRELOAD={}/thread.so", dir.path().display());
+    let fixture = Fixture::new("run-preloaded").through(&[&preload]);
+    let _running = fixture.start(&[], TREE);
+    let job = ["program", "child", "daemon"].map(|name| fixture.process(name));
+    let (supervisor, wrapper) = job[0].ancestors();
+    assert_eq!(supervisor.threads(), 2);
+    wrapper.signal(Signal::SIGKILL);
+    job.iter().for_each(|process| process.until(Watched::is_gone));
+}
+
+#[test]
+fn a_command_line_larger_than_a_pipe_reaches_the_program() {
+    let script = format!("test $TRINE_PRODUCT = run-long && exit 7 # {}", "x".repeat(100_000));
+    assert_eq!(Fixture::new("run-long").start(&[], &script).finish().code, 7);
+}
+
 #[test]
 fn a_launchers_descendants_keep_the_seat_on_request() {
     let fixture = Fixture::new("run-launcher");

@@ -113,8 +113,15 @@ impl Watched {
         let parent = |child: &Self| Self::new(child.0.stat().expect("the process exists").ppid);
         let supervisor = parent(self);
         assert_eq!(supervisor.0.stat().expect("the process exists").comm, "seat-supervisor");
+        // `pkill -9 -f trine` must not match it.
+        let line = supervisor.0.cmdline().expect("the process exists").concat();
+        assert!(line.starts_with("seat-supervisor") && !line.contains("trine"), "{line}");
         let wrapper = parent(&supervisor);
         (supervisor, wrapper)
+    }
+
+    pub(super) fn threads(&self) -> i64 {
+        self.0.stat().expect("the process exists").num_threads
     }
 
     pub(super) fn is_gone(&self) -> bool {

@@ -1,28 +1,30 @@
 //! The wrapper's handle on the job: starts the supervisor and exchanges messages with it.
 
 use std::cell::Cell;
-use std::io::{self, PipeWriter};
+use std::io::{self, PipeReader, PipeWriter};
 use std::os::fd::AsRawFd;
-use std::process::Child;
 use std::time::Duration;
 
 use common::failure::Failure;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
+use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 use trine_client::Seat;
 use trine_client::clock::{BootClock, Clock, Moment};
 
 use super::observer::Observer;
-use super::protocol::{self, Order, Receiver, SUPERVISE, Setup};
+use super::protocol::{self, Environment, Launch, Order, Receiver, SUPERVISE, Setup};
 use super::signals::Signals;
+use super::spawn::Child;
+use super::supervisor::run_role;
 use super::tree;
 pub use crate::program::{Program, cannot_start};
 use crate::program::{Report, environment, first_deadline};
 
 pub struct Job {
-    supervisor: Child,
+    supervisor: Pid,
     reports: Receiver,
     done: bool,
 }
@@ -34,41 +36,83 @@ pub struct Control {
     pub observer: Observer,
 }
 
+/// A supervisor that waits for its job. Dropping it ends that process.
+#[doc(hidden)]
+pub struct Standby {
+    pid: Pid,
+    /// `None` once the job has them.
+    pipes: Option<(PipeWriter, PipeReader)>,
+    had_children: bool,
+}
+
+impl Standby {
+    /// Call this before a runtime is built or a file is opened. Its job inherits no later file.
+    /// After a failure, [`Job::start`] tries again and reports the cause.
+    pub fn fork() -> Option<Self> {
+        Self::spawn(true).ok()
+    }
+
+    fn spawn(forks: bool) -> io::Result<Self> {
+        let had_children = tree::reap();
+        let (their_orders, orders) = io::pipe()?;
+        let (reports, their_reports) = io::pipe()?;
+        fcntl(&their_orders, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        fcntl(&their_reports, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        let setup = Setup { orders: their_orders.as_raw_fd(), reports: their_reports.as_raw_fd() };
+        let child = Child { role: SUPERVISE, setup, arguments: &[], has_own_group: false };
+        let own_ends = [orders.as_raw_fd(), reports.as_raw_fd()];
+        let pid = if forks { child.fork(&own_ends, run_role) } else { child.execute() }?;
+        Ok(Self { pid, pipes: Some((orders, reports)), had_children })
+    }
+
+    pub fn start(
+        mut self,
+        program: &Program,
+        seats: &[Seat],
+        signals: &Signals,
+    ) -> Result<(Job, Control), Failure> {
+        prctl::set_child_subreaper(true).map_err(|errno| no_supervisor(errno.into()))?;
+        let supervisor = self.pid;
+        let unrelated =
+            if self.had_children { tree::descendants_except(&[supervisor]) } else { Vec::new() };
+        let (orders, reports) = self.pipes.take().expect("only this method takes them");
+        let reports = Receiver::new(reports).map_err(no_supervisor)?;
+        let run_until = first_deadline(seats);
+        let launch = Launch {
+            program: [&[program.executable.to_owned()], program.argv].concat(),
+            run_until: run_until.0,
+            environment: Environment {
+                variables: environment(seats).collect(),
+                unblock: signals.newly_blocked.clone(),
+            },
+        };
+        protocol::send(&orders, &launch);
+        let observer = Observer { supervisor, unrelated };
+        let control = Control { orders, run_until: Cell::new(run_until), observer };
+        Ok((Job { supervisor, reports, done: false }, control))
+    }
+}
+
+impl Drop for Standby {
+    fn drop(&mut self) {
+        if self.pipes.take().is_some() {
+            // A container's first process may never reap an orphan.
+            let _ = waitpid(self.pid, None);
+        }
+    }
+}
+
+fn no_supervisor(error: io::Error) -> Failure {
+    Failure::failed(format!("cannot start the job's supervisor: {error}"))
+}
+
 impl Job {
     pub fn start(
         program: &Program,
         seats: &[Seat],
         signals: &Signals,
     ) -> Result<(Self, Control), Failure> {
-        Self::spawn(program, seats, signals)
-            .map_err(|error| Failure::failed(format!("cannot start the job's supervisor: {error}")))
-    }
-
-    fn spawn(program: &Program, seats: &[Seat], signals: &Signals) -> io::Result<(Self, Control)> {
-        prctl::set_child_subreaper(true)?;
-        let unrelated = if tree::reap() { tree::descendants() } else { Vec::new() };
-        let (their_orders, orders) = io::pipe()?;
-        let (reports, their_reports) = io::pipe()?;
-        fcntl(&their_orders, FcntlArg::F_SETFD(FdFlag::empty()))?;
-        fcntl(&their_reports, FcntlArg::F_SETFD(FdFlag::empty()))?;
-        let reports = Receiver::new(reports)?;
-        let run_until = first_deadline(seats);
-        let setup = Setup {
-            orders: their_orders.as_raw_fd(),
-            reports: their_reports.as_raw_fd(),
-            run_until: run_until.0,
-            unblock: signals.newly_blocked.clone(),
-        };
-        let supervisor = setup
-            .command(SUPERVISE)?
-            .arg(program.executable)
-            .args(program.argv)
-            .envs(environment(seats))
-            .spawn()?;
-        let observer =
-            Observer { supervisor: Pid::from_raw(supervisor.id().cast_signed()), unrelated };
-        let control = Control { orders, run_until: Cell::new(run_until), observer };
-        Ok((Self { supervisor, reports, done: false }, control))
+        Standby::spawn(false).map_err(no_supervisor)?.start(program, seats, signals)
     }
 
     /// The supervisor's next report. Cancel safe.
@@ -84,7 +128,7 @@ impl Job {
         drop(orders);
         while !self.done && self.report().await.is_ok() {}
         // It may have been reaped already.
-        let _ = self.supervisor.wait();
+        let _ = waitpid(self.supervisor, None);
         // The processes of a supervisor that died are our children now.
         while !self.done && tree::signal(tree::descendants_except(&unrelated), Signal::SIGKILL) > 0
         {

@@ -3,10 +3,9 @@
 //! Both ends are the same executable, so the format is not versioned. Times are readings
 //! of the boot clock, which keeps counting while the machine sleeps.
 
+use std::ffi::OsString;
 use std::io::{self, Write};
 use std::os::fd::{OwnedFd, RawFd};
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -21,23 +20,28 @@ pub(super) const EXEC: &str = "__exec";
 /// The supervisor's process name. It lacks "trine" so that it survives `pkill -9 trine`.
 pub(super) const PROCESS_NAME: &str = "seat-supervisor";
 
-/// The second argument of both. The executable and its argv follow.
-#[derive(Clone, Serialize, Deserialize)]
+/// The second argument of both. For the program, its executable and argv follow.
+#[derive(Serialize, Deserialize)]
 pub(super) struct Setup {
     pub(super) orders: RawFd,
     pub(super) reports: RawFd,
-    pub(super) run_until: Duration,
-    /// The signals to unblock for the program.
-    pub(super) unblock: Vec<i32>,
 }
 
-impl Setup {
-    /// Runs this executable again, even if its file has been replaced since.
-    pub(super) fn command(&self, role: &str) -> io::Result<Command> {
-        let mut command = Command::new("/proc/self/exe");
-        command.arg0(PROCESS_NAME).arg(role).arg(serde_json::to_string(self)?);
-        Ok(command)
-    }
+/// The wrapper's first message, once it has its seats.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Launch {
+    /// The executable and its argv.
+    pub(super) program: Vec<OsString>,
+    pub(super) run_until: Duration,
+    pub(super) environment: Environment,
+}
+
+/// What lets the program's process execute it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Environment {
+    pub(super) variables: Vec<(String, String)>,
+    /// The signals to unblock for the program.
+    pub(super) unblock: Vec<i32>,
 }
 
 /// From the wrapper. Closing the pipe kills the job.
@@ -56,7 +60,7 @@ pub(super) enum Order {
     Detach,
 }
 
-/// Sends a message in one atomic write. A dead peer is noticed on the other pipe.
+/// Sends a message; a short one in one atomic write. A dead peer is noticed on the other pipe.
 pub(super) fn send(mut pipe: impl Write, message: &impl Serialize) {
     let line = serde_json::to_string(message).expect("messages are plain data") + "\n";
     let _ = pipe.write_all(line.as_bytes());

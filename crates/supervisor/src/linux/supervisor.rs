@@ -6,23 +6,25 @@
 use std::error::Error;
 use std::ffi::{CString, OsString};
 use std::fs::File;
-use std::io::{self, PipeWriter, Read};
+use std::io::{self, BufRead, BufReader, PipeWriter};
 use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, Command, ExitCode};
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use admin::connection;
-use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, killpg};
-use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 use nix::unistd::{Pid, close, getpgid, getpgrp, setsid};
+use rustix::process::{WaitOptions, wait};
 use trine_client::clock::{BootClock, Clock, Moment};
 
-use super::protocol::{self, EXEC, Order, PROCESS_NAME, Receiver, SUPERVISE, Setup};
+use super::protocol::{
+    self, EXEC, Environment, Launch, Order, PROCESS_NAME, Receiver, SUPERVISE, Setup,
+};
 use super::signals::{Signals, TERMINATING};
+use super::spawn::Child;
 use super::tree;
 use crate::Report;
 
@@ -34,55 +36,60 @@ const KILL_INTERVAL: Duration = Duration::from_millis(50);
 /// Runs the internal role that the first argument names. `None` for any other command line.
 pub fn internal_main() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
-    let role = match arguments.next()?.to_str()? {
-        SUPERVISE => supervise,
-        EXEC => exec,
-        _ => return None,
-    };
+    let first = arguments.next()?;
+    let role = first.to_str().filter(|it| [SUPERVISE, EXEC].contains(it))?;
     let setup = serde_json::from_str(arguments.next()?.to_str()?).ok()?;
-    Some(role(&setup, &arguments.collect::<Vec<_>>()).unwrap_or_else(|error| {
-        eprintln!("trine: {PROCESS_NAME}: {error}");
-        ExitCode::FAILURE
-    }))
+    Some(run_role(role, &setup, &arguments.collect::<Vec<_>>()).into())
 }
 
-fn supervise(setup: &Setup, program: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
+/// Returns the exit code.
+pub(super) fn run_role(role: &str, setup: &Setup, arguments: &[OsString]) -> u8 {
+    let result = if role == EXEC { exec(setup, arguments) } else { supervise(setup) };
+    let result = result.inspect_err(|error| eprintln!("trine: {PROCESS_NAME}: {error}"));
+    (result.is_err() || role == EXEC).into()
+}
+
+fn supervise(setup: &Setup) -> Result<(), Box<dyn Error>> {
     prctl::set_name(&CString::new(PROCESS_NAME)?)?;
     prctl::set_child_subreaper(true)?;
     connection::runtime()?.block_on(async {
         let signals = Signals::block()?;
-        let orders = Receiver::new(File::open(path_of(setup.orders))?)?;
+        let mut orders = Receiver::new(File::open(path_of(setup.orders))?)?;
         let reports = File::options().write(true).open(path_of(setup.reports))?;
         close(setup.orders)?;
+        // The wrapper may end without a seat.
+        let Some(launch) = orders.next::<Launch>().await else { return Ok(()) };
         let (their_start, start) = io::pipe()?;
         fcntl(&their_start, FcntlArg::F_SETFD(FdFlag::empty()))?;
-        let mut command =
-            Setup { orders: their_start.as_raw_fd(), ..setup.clone() }.command(EXEC)?;
-        // On a terminal the program shares the wrapper's process group, for job control.
-        // Elsewhere it gets its own, so that a signal to the wrapper's group arrives once.
-        if File::open("/dev/tty").is_err() {
-            command.process_group(0);
-        }
+        let child = Child {
+            role: EXEC,
+            setup: Setup { orders: their_start.as_raw_fd(), reports: setup.reports },
+            arguments: &launch.program,
+            // On a terminal the program shares the wrapper's process group, for job control.
+            // Elsewhere it gets its own, so that a signal to the wrapper's group arrives once.
+            has_own_group: File::open("/dev/tty").is_err(),
+        };
         let wrapper_group = getpgrp();
-        let program = command.args(program).spawn()?;
+        let program = child.fork(&[start.as_raw_fd()], run_role)?;
+        drop(their_start);
         setsid()?;
         let supervisor = Supervisor {
             program: Some(program),
             start,
+            environment: launch.environment,
             wrapper_group,
             reports,
-            run_until: Moment(setup.run_until),
+            run_until: Moment(launch.run_until),
             kill_at: Moment::NEVER,
             suspended: false,
             in_grace: false,
         };
-        supervisor.run(orders, &signals).await?;
-        Ok(ExitCode::SUCCESS)
+        supervisor.run(orders, &signals).await
     })
 }
 
-/// Becomes the program. These steps would need unsafe code between fork and exec.
-fn exec(setup: &Setup, program: &[OsString]) -> Result<ExitCode, Box<dyn Error>> {
+/// Becomes the program.
+fn exec(setup: &Setup, program: &[OsString]) -> Result<(), Box<dyn Error>> {
     let [executable, name, arguments @ ..] = program else {
         return Err("no program is given".into());
     };
@@ -92,13 +99,15 @@ fn exec(setup: &Setup, program: &[OsString]) -> Result<ExitCode, Box<dyn Error>>
     close(setup.reports)?;
     protocol::send(&reports, &Report::Starting);
     // Waits for `Order::Start`.
-    File::open(path_of(setup.orders))?.read_exact(&mut [0])?;
+    let mut line = String::new();
+    BufReader::new(File::open(path_of(setup.orders))?).read_line(&mut line)?;
+    let Environment { variables, unblock } = serde_json::from_str(&line)?;
     close(setup.orders)?;
-    let unblock = setup.unblock.iter().map(|signal| Signal::try_from(*signal));
+    let unblock = unblock.iter().map(|signal| Signal::try_from(*signal));
     unblock.collect::<Result<SigSet, _>>()?.thread_unblock()?;
-    let error = Command::new(executable).arg0(name).args(arguments).exec();
+    let error = Command::new(executable).arg0(name).args(arguments).envs(variables).exec();
     protocol::send(&reports, &Report::CannotStart { errno: error.raw_os_error().ok_or(error)? });
-    Ok(ExitCode::FAILURE)
+    Ok(())
 }
 
 /// Opening this path gives an owned, close-on-exec copy of an inherited pipe.
@@ -108,8 +117,9 @@ fn path_of(fd: RawFd) -> String {
 
 struct Supervisor {
     /// `None` once it has been reaped.
-    program: Option<Child>,
+    program: Option<Pid>,
     start: PipeWriter,
+    environment: Environment,
     wrapper_group: Pid,
     reports: File,
     run_until: Moment,
@@ -121,11 +131,11 @@ struct Supervisor {
 impl Supervisor {
     async fn run(mut self, mut orders: Receiver, signals: &Signals) -> Result<(), Box<dyn Error>> {
         let mut wrapper_lives = true;
-        while self.reap()? {
+        while self.reap() {
             let next_check = self.enforce();
             tokio::select! {
                 order = orders.next(), if wrapper_lives => match order {
-                    Some(Order::Start) => protocol::send(&self.start, &Order::Start),
+                    Some(Order::Start) => protocol::send(&self.start, &self.environment),
                     Some(Order::RunUntil(until)) => self.run_until = Moment(until),
                     Some(Order::Forward { signal, from_terminal }) => {
                         self.forward(Signal::try_from(signal)?, from_terminal);
@@ -150,7 +160,7 @@ impl Supervisor {
     fn enforce(&mut self) -> Moment {
         let now = BootClock.now();
         if now >= self.kill_at {
-            tree::signal(self.pid(), Signal::SIGKILL);
+            tree::signal(self.program, Signal::SIGKILL);
             tree::signal(tree::descendants(), Signal::SIGKILL);
             if std::mem::take(&mut self.in_grace) {
                 protocol::send(&self.reports, &Report::GraceOver);
@@ -159,7 +169,7 @@ impl Supervisor {
         }
         let next_check = self.kill_at.min(now + SLEEP_MAX);
         if now >= self.run_until {
-            tree::signal(self.pid(), Signal::SIGSTOP);
+            tree::signal(self.program, Signal::SIGSTOP);
             tree::stop_all();
             self.suspended = true;
             return next_check;
@@ -182,7 +192,7 @@ impl Supervisor {
 
     fn forward(&self, signal: Signal, from_terminal: bool) {
         let in_wrapper_group = |pid: &Pid| getpgid(Some(*pid)) == Ok(self.wrapper_group);
-        let targets = match self.pid() {
+        let targets = match self.program {
             Some(pid) if getpgid(Some(pid)) == Ok(pid) => {
                 // The group may have just ended.
                 let _ = killpg(pid, signal);
@@ -200,30 +210,17 @@ impl Supervisor {
     }
 
     /// Reaps children and reports the end of the program. Returns whether any child is left.
-    fn reap(&mut self) -> io::Result<bool> {
-        while let Some(program) = &mut self.program {
-            if let Some(status) = program.try_wait()? {
-                self.program = None;
-                let (wait_status, has_descendants) = (status.into_raw(), tree::reap());
-                protocol::send(&self.reports, &Report::Exited { wait_status, has_descendants });
-                break;
-            }
-            // Only `try_wait` may reap the program: nix cannot decode a real-time signal.
-            let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-            let candidates = match waitid(Id::All, peek).map(|status| status.pid()) {
-                Ok(None) => return Ok(true),
-                Ok(Some(pid)) => vec![pid],
-                Err(Errno::EINVAL) => tree::descendants(),
-                Err(error) => return Err(error.into()),
+    fn reap(&mut self) -> bool {
+        loop {
+            // nix cannot decode the status of a real-time signal.
+            let (pid, status) = match wait(WaitOptions::NOHANG) {
+                Ok(Some(ended)) => ended,
+                other => return other.is_ok(),
             };
-            for orphan in candidates.into_iter().filter(|pid| Some(*pid) != self.pid()) {
-                let _ = waitpid(orphan, Some(WaitPidFlag::WNOHANG));
+            if self.program.take_if(|it| it.as_raw() == pid.as_raw_nonzero().get()).is_some() {
+                let (wait_status, has_descendants) = (status.as_raw(), tree::reap());
+                protocol::send(&self.reports, &Report::Exited { wait_status, has_descendants });
             }
         }
-        Ok(tree::reap())
-    }
-
-    fn pid(&self) -> Option<Pid> {
-        self.program.as_ref().map(|program| Pid::from_raw(program.id().cast_signed()))
     }
 }

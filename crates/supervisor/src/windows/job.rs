@@ -68,6 +68,25 @@ enum Order {
     Detach,
 }
 
+/// A thread needs no preparation.
+#[doc(hidden)]
+pub struct Standby(());
+
+impl Standby {
+    pub fn fork() -> Option<Self> {
+        Some(Self(()))
+    }
+
+    pub fn start(
+        self,
+        program: &Program,
+        seats: &[Seat],
+        signals: &Signals,
+    ) -> Result<(Job, Control), Failure> {
+        Job::start(program, seats, signals)
+    }
+}
+
 impl Job {
     pub fn start(
         program: &Program,
