@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::etcd::Etcd;
 use crate::redis::Redis;
 use crate::semaphore::Form;
+use crate::start::Starts;
 use crate::{Failure, Load, Turn, failover, keepalive, semaphore, trine};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub(crate) enum Contender {
     TrineAlone,
     /// Like `Trine`, and the client verifies a proof of each grant.
     TrineProved,
+    /// A C program that verifies a proof.
+    TrineC,
     Etcd(Form),
     Redis,
 }
@@ -25,6 +28,8 @@ pub(crate) struct Programs<'a> {
     pub(crate) trine: &'a Path,
     pub(crate) etcd: &'a Path,
     pub(crate) redis: &'a Path,
+    pub(crate) etcdctl: &'a Path,
+    pub(crate) c_program: Option<&'a Path>,
 }
 
 impl Programs<'_> {
@@ -40,6 +45,7 @@ impl Contender {
     /// Those that can be asked for `load`.
     pub(crate) fn of(load: Load) -> &'static [Self] {
         match load {
+            Load::Start { .. } => &[Self::TrineProved, Self::TrineC, Self::Etcd(Form::Idiomatic)],
             Load::Contended => &[
                 Self::Trine,
                 Self::TrineAlone,
@@ -72,11 +78,14 @@ impl Contender {
     }
 
     pub(crate) fn is_trine(self) -> bool {
-        matches!(self, Self::Trine | Self::TrineAlone | Self::TrineProved)
+        matches!(self, Self::Trine | Self::TrineAlone | Self::TrineProved | Self::TrineC)
     }
 
     pub(crate) fn name(self, load: Load) -> &'static str {
         match self {
+            Self::TrineProved if matches!(load, Load::Start { .. }) => "trine run",
+            Self::Etcd(_) if matches!(load, Load::Start { .. }) => "etcdctl lock",
+            Self::TrineC => "trine, C program",
             Self::Trine => "trine",
             Self::TrineAlone => "trine, each call alone",
             Self::TrineProved => "trine, with proofs",
@@ -98,13 +107,21 @@ impl Contender {
         secs: Duration,
     ) -> Result<Turn, Failure> {
         match (self, load) {
+            (Self::Etcd(_), Load::Start { holders }) => {
+                let etcd = Etcd::start(programs.etcd).await?;
+                Starts { holders, clients, secs }.etcd(&etcd, programs.etcdctl).await
+            }
+            (_, Load::Start { holders }) => {
+                let c_program = programs.c_program.filter(|_| self == Self::TrineC);
+                Starts { holders, clients, secs }.trine(programs.trine, c_program).await
+            }
             (Self::Trine, Load::Failover { leader }) => {
                 failover::trine(programs.trine, leader).await
             }
             (Self::Etcd(_), Load::Failover { leader }) => {
                 failover::etcd(&Etcd::start(programs.etcd).await?, leader).await
             }
-            (Self::Trine | Self::TrineAlone | Self::TrineProved, _) => {
+            (Self::Trine | Self::TrineAlone | Self::TrineProved | Self::TrineC, _) => {
                 trine::work(programs.trine, load, self, clients, secs).await
             }
             (Self::Etcd(_), Load::Renew { leases }) => {

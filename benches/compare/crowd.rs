@@ -6,6 +6,7 @@ use hdrhistogram::Histogram;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use crate::cpu::Processes;
 use crate::{Failure, Turn};
 
 /// Work before it counts.
@@ -32,16 +33,24 @@ impl Latencies {
 
 /// Lets `workers` do one operation after another. Those count that begin within `secs`,
 /// however late they end.
-pub(crate) async fn work<W: Worker>(workers: Vec<W>, secs: Duration) -> Result<Turn, Failure> {
+pub(crate) async fn work<W: Worker>(
+    workers: Vec<W>,
+    secs: Duration,
+    processes: &Processes,
+) -> Result<Turn, Failure> {
     let counted_from = Instant::now() + WARMUP;
     let until = counted_from + secs;
     let mut working = JoinSet::new();
     for worker in workers {
         working.spawn(work_until(worker, counted_from, until));
     }
+    tokio::time::sleep_until(counted_from).await;
+    let before = processes.read();
+    tokio::time::sleep_until(until).await;
+    let after = processes.read();
     let mut all = Latencies::new()?;
     while let Some(worked) = working.join_next().await {
-        let Latencies { operations, seats } = worked??;
+        let (Latencies { operations, seats }, _) = worked??;
         all.operations.add(operations)?;
         all.seats.add(seats)?;
     }
@@ -52,19 +61,21 @@ pub(crate) async fn work<W: Worker>(workers: Vec<W>, secs: Duration) -> Result<T
         seat_p50_us: (!all.seats.is_empty()).then(|| all.seats.value_at_quantile(0.5)),
         memory_bytes: None,
         expiry: None,
+        cpu: after?.each_since(before?, all.operations.len()),
     })
 }
 
+/// Returns the worker too, so that its process lasts until the CPU time is read.
 async fn work_until<W: Worker>(
     mut worker: W,
     counted_from: Instant,
     until: Instant,
-) -> Result<Latencies, Failure> {
+) -> Result<(Latencies, W), Failure> {
     let mut latencies = Latencies::new()?;
     loop {
         let began = Instant::now();
         if began >= until {
-            return Ok(latencies);
+            return Ok((latencies, worker));
         }
         let seated = worker.operate().await?;
         if began >= counted_from {

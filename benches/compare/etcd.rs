@@ -40,7 +40,7 @@ pub(crate) struct Etcd {
     leader: u16,
     /// With their client ports.
     servers: Vec<(u16, Child)>,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Etcd {
@@ -81,12 +81,27 @@ impl Etcd {
         }
         let leader = tokio::time::timeout(START_MAX, leader(clients, &tls)).await;
         let leader = leader.map_err(|_| "etcd has elected no leader")?;
-        Ok(Self { tls, leader, servers: clients.iter().copied().zip(servers).collect(), _dir: dir })
+        Ok(Self { tls, leader, servers: clients.iter().copied().zip(servers).collect(), dir })
     }
 
     /// A connection of its own to the leader: nobody forwards for it.
     pub(crate) fn connect(&self) -> Channel {
         connect(self.leader, &self.tls)
+    }
+
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        self.servers.iter().filter_map(|(_, server)| server.id()).collect()
+    }
+
+    /// What `etcdctl` needs to reach the leader with a client certificate.
+    pub(crate) fn client_flags(&self) -> [String; 4] {
+        let dir = self.dir.path().display();
+        [
+            format!("--endpoints=https://{HOST}:{}", self.leader),
+            format!("--cacert={dir}/ca.pem"),
+            format!("--cert={dir}/own.pem"),
+            format!("--key={dir}/own.key"),
+        ]
     }
 
     pub(crate) fn connect_to_follower(&self) -> Result<Channel, Failure> {

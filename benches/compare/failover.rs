@@ -81,5 +81,6 @@ fn turn(took: Duration) -> Turn {
         seat_p50_us: Some(micros),
         memory_bytes: None,
         expiry: None,
+        cpu: None,
     }
 }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 
+use crate::cpu::Processes;
 use crate::crowd::{self, Worker};
 use crate::etcd::Etcd;
 use crate::etcd::api::lease_client::LeaseClient;
@@ -32,10 +33,10 @@ pub(crate) async fn work(
     for keeper in keepers.collect::<Vec<_>>() {
         workers.push(keeper.await??);
     }
-    crowd::work(workers, secs).await
+    crowd::work(workers, secs, &Processes::with_servers(etcd.pids())).await
 }
 
-struct Keeper {
+pub(crate) struct Keeper {
     requests: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
     answers: Streaming<LeaseKeepAliveResponse>,
     /// The next is in front.
@@ -43,7 +44,7 @@ struct Keeper {
 }
 
 impl Keeper {
-    async fn begin(
+    pub(crate) async fn begin(
         mut client: LeaseClient<tonic::transport::Channel>,
         count: usize,
     ) -> Result<Self, Failure> {

@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod contender;
+mod cpu;
 mod crowd;
 mod etcd;
 mod failover;
@@ -14,6 +15,8 @@ mod goals;
 mod keepalive;
 mod redis;
 mod semaphore;
+mod site;
+mod start;
 mod table;
 mod trine;
 
@@ -24,6 +27,7 @@ use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
 use mimalloc::MiMalloc;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -42,7 +46,7 @@ pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// speak to its leader directly; Trine's go through a balancer, as applications do.
 #[derive(Debug, Parser)]
 #[command(after_help = "\
-It needs etcd, 3.4 or newer, and Redis, 7 or newer: apt-get install etcd-server redis-server
+It needs etcd, 3.4 or newer, and Redis, 7 or newer: apt-get install etcd-server etcd-client redis-server
 
 Example:
   cargo build --release --features rocksdb
@@ -54,6 +58,18 @@ struct Args {
     /// etcd's server
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
+    /// etcd's client
+    #[arg(long, default_value = "etcdctl")]
+    etcdctl: PathBuf,
+    /// A build of benches/compare/start.c, to measure starts of a C program too
+    #[arg(long)]
+    c_program: Option<PathBuf>,
+    /// Processes that start at once; several numbers one after the other
+    #[arg(long, value_delimiter = ',', default_value = "1,16", value_parser = clap::value_parser!(u32).range(1..=256))]
+    starts: Vec<u32>,
+    /// Other clients that hold a seat during the starts; several numbers one after the other
+    #[arg(long, value_delimiter = ',', default_value = "0,10000", value_parser = clap::value_parser!(u32).range(..=20_000))]
+    holders: Vec<u32>,
     /// Redis' server
     #[arg(long, default_value = "redis-server")]
     redis: PathBuf,
@@ -89,6 +105,10 @@ impl Args {
         let wanted = |kind| self.loads.is_empty() || self.loads.contains(&kind);
         let of = |kind| match kind {
             _ if !wanted(kind) => Vec::new(),
+            Kind::Start => {
+                let loads = self.holders.iter().map(|&holders| Load::Start { holders });
+                loads.flat_map(|load| self.starts.iter().map(move |it| (load, *it))).collect()
+            }
             Kind::Pair => all().map(|clients| (Load::Pair, clients)).collect(),
             Kind::Threads if most > 1 => vec![(Load::Threads, most)],
             // With one client nobody waits.
@@ -111,6 +131,8 @@ impl Args {
 /// A load before it is said how much.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Kind {
+    /// A new process takes a proved seat, runs `true` and releases the seat
+    Start,
     /// A seat is taken and given back, and there is one for each client
     Pair,
     /// The same by threads of one application, which share a connection
@@ -129,6 +151,8 @@ enum Kind {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Load {
+    /// New processes, while other clients hold seats.
+    Start { holders: u32 },
     /// As many seats as clients.
     Pair,
     /// The same, and the clients are threads of one application, with one connection.
@@ -153,6 +177,7 @@ impl Load {
     pub(crate) fn seats(self, clients: u32) -> u32 {
         match self {
             Self::Pair | Self::Threads | Self::Failover { .. } => clients,
+            Self::Start { holders } => clients + holders,
             Self::Contended => clients.div_ceil(2),
             Self::Renew { leases } => leases,
             Self::Expire { leases } => clients + leases,
@@ -161,6 +186,7 @@ impl Load {
 
     pub(crate) fn name(self) -> String {
         match self {
+            Self::Start { holders } => format!("start among {holders} holders"),
             Self::Pair => "pair".to_owned(),
             Self::Threads => "pair, one connection".to_owned(),
             Self::Contended => "contended".to_owned(),
@@ -190,6 +216,8 @@ pub(crate) struct Turn {
     /// Of the server that has most, at the end; Trine's alone are weighed.
     pub(crate) memory_bytes: Option<u64>,
     pub(crate) expiry: Option<Expiry>,
+    /// For each operation. The servers' time includes their work for other clients.
+    pub(crate) cpu: Option<cpu::Cpu>,
 }
 
 /// What came of leases that ended at once.
@@ -239,6 +267,9 @@ async fn compare(args: &Args) -> Result<(), Failure> {
         let program = args.trine.display();
         return Err(format!("there is no {program}: build it with `cargo build --release --features rocksdb`, or name it with --trine").into());
     }
+    // Each holder needs a socket here, and one in etcd.
+    let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, files, files)?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut rows = Vec::new();
     // Whoever is interrupted takes the servers and their data along.
@@ -261,10 +292,17 @@ async fn compare(args: &Args) -> Result<(), Failure> {
 
 async fn measure(args: &Args, rows: &mut Vec<Row>) -> Result<(), Failure> {
     let secs = Duration::from_secs(args.secs);
-    let programs = Programs { trine: &args.trine, etcd: &args.etcd, redis: &args.redis };
+    let programs = Programs {
+        trine: &args.trine,
+        etcd: &args.etcd,
+        redis: &args.redis,
+        etcdctl: &args.etcdctl,
+        c_program: args.c_program.as_deref(),
+    };
     programs.see_that_all_start().await?;
     for (load, clients) in args.plan() {
-        let contenders = Contender::of(load);
+        let mut contenders = Contender::of(load).to_vec();
+        contenders.retain(|it| *it != Contender::TrineC || args.c_program.is_some());
         let mut turns = vec![Vec::new(); contenders.len()];
         for round in 1..=args.rounds {
             eprintln!("{}, {clients} clients, round {round}", load.name());

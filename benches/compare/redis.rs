@@ -14,6 +14,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
+use crate::cpu::Processes;
 use crate::crowd::{self, Worker};
 use crate::semaphore::TTL;
 use crate::{Failure, Turn, free_ports};
@@ -36,7 +37,7 @@ return 1";
 /// One server and two copies of it. They end with this.
 pub(crate) struct Redis {
     client: redis::Client,
-    _servers: Vec<Child>,
+    servers: Vec<Child>,
     _dir: TempDir,
 }
 
@@ -62,7 +63,7 @@ impl Redis {
         let client = redis::Client::open(format!("redis://{HOST}:{}", ports[0]))?;
         let joined = tokio::time::timeout(PATIENCE, both_copies(&client)).await;
         joined.map_err(|_| "Redis has no two copies")?;
-        Ok(Self { client, _servers: servers, _dir: dir })
+        Ok(Self { client, servers, _dir: dir })
     }
 
     /// Lets so many clients take and give back `seats`.
@@ -84,7 +85,8 @@ impl Redis {
                 redis::cmd("SCRIPT").arg("LOAD").arg(TAKE).query_async(&mut connection).await?;
             workers.push(Taker { connection, take, seats, number });
         }
-        crowd::work(workers, secs).await
+        let servers = self.servers.iter().filter_map(Child::id).collect();
+        crowd::work(workers, secs, &Processes::with_servers(servers)).await
     }
 }
 

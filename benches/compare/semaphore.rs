@@ -9,6 +9,7 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::Streaming;
 use tonic::transport::Channel;
 
+use crate::cpu::Processes;
 use crate::crowd::{self, Worker};
 use crate::etcd::Etcd;
 use crate::etcd::api::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -66,7 +67,7 @@ pub(crate) async fn work(
         worker.lease().await?;
         workers.push(worker);
     }
-    crowd::work(workers, secs).await
+    crowd::work(workers, secs, &Processes::with_servers(etcd.pids())).await
 }
 
 struct Taker {

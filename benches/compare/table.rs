@@ -19,9 +19,12 @@ pub(crate) fn table(rows: &[Row]) -> Table {
         "p50",
         "p99",
         "seat taken, p50",
+        "CPU, servers",
+        "CPU, clients",
         "Trine is so many times as fast",
         "each call alone",
         "with proofs",
+        "from C",
     ]);
     for row in rows {
         let times = |ours: Contender| {
@@ -31,7 +34,7 @@ pub(crate) fn table(rows: &[Row]) -> Table {
         };
         let millis = |micros: fn(&Turn) -> Option<u64>| {
             let all: Vec<f64> = row.turns.iter().filter_map(micros).map(|it| it as f64).collect();
-            if all.is_empty() { String::new() } else { format!("{:.1} ms", median(all) / 1_000.0) }
+            if all.is_empty() { String::new() } else { format!("{:.2} ms", median(all) / 1_000.0) }
         };
         table.add_row([
             row.load.name(),
@@ -41,9 +44,12 @@ pub(crate) fn table(rows: &[Row]) -> Table {
             millis(|turn| Some(turn.p50_us)),
             millis(|turn| Some(turn.p99_us)),
             millis(|turn| turn.seat_p50_us),
+            millis(|turn| Some(turn.cpu?.servers_us as u64)),
+            millis(|turn| Some(turn.cpu?.clients_us as u64)),
             times(Contender::Trine),
             times(Contender::TrineAlone),
             times(Contender::TrineProved),
+            times(Contender::TrineC),
         ]);
     }
     table

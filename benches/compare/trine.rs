@@ -8,6 +8,7 @@ use serde_json::Value;
 use tokio::process::Command;
 
 use crate::contender::Contender;
+use crate::cpu::Cpu;
 use crate::{Expiry, Failure, Load, Turn};
 
 /// Three nodes, two balancers, TLS and a real disk, for as long as this takes.
@@ -32,7 +33,9 @@ pub(crate) async fn work(
         Load::Contended => bench.arg("contended"),
         Load::Renew { leases } => bench.args(["renew", "--leases", &leases.to_string()]),
         Load::Expire { leases } => bench.args(["expire", "--leases", &leases.to_string()]),
-        Load::Failover { .. } => return Err("failover has its own benchmark".into()),
+        Load::Failover { .. } | Load::Start { .. } => {
+            return Err("this load has its own benchmark".into());
+        }
     };
     bench.args((contender == Contender::TrineAlone).then_some("--alone"));
     bench.args((contender == Contender::TrineProved).then_some("--proofs"));
@@ -45,6 +48,7 @@ pub(crate) async fn work(
         p99_us: number(&run["latency_us"]["p99"])?,
         seat_p50_us: run["seat_us"]["p50"].as_u64(),
         memory_bytes: memory_of_largest_node(run),
+        cpu: cpu(run),
         expiry: match run["expiry"]["free_after_ms"].as_u64() {
             // The first run is that of the renewals before.
             Some(free_after_ms) => Some(Expiry {
@@ -80,6 +84,15 @@ const NOTHING: &str = "`trine bench` measured nothing";
 
 pub(crate) fn number(value: &Value) -> Result<u64, &'static str> {
     value.as_u64().ok_or(NOTHING)
+}
+
+fn cpu(run: &Value) -> Option<Cpu> {
+    let processes = run["cost"]["processes"].as_array()?;
+    let sum = |of_clients: bool| {
+        let own = processes.iter().filter(|it| (it["name"] == "bench") == of_clients);
+        own.map(|it| it["cpu_us"].as_f64()).sum::<Option<f64>>()
+    };
+    Some(Cpu { servers_us: sum(false)?, clients_us: sum(true)? })
 }
 
 fn memory_of_largest_node(run: &Value) -> Option<u64> {
