@@ -67,6 +67,14 @@ impl Source {
         Ok(Self::Postgres(options.into()))
     }
 
+    /// Allows for [`Connection::fetch_keeping`]. The migrator would leave its statements behind.
+    pub(super) fn with_statement_cache(self) -> Self {
+        match self {
+            Self::Postgres(options) => Self::Postgres(options.statement_cache_capacity(100).into()),
+            sqlite => sqlite,
+        }
+    }
+
     pub(super) fn in_memory() -> Self {
         Self::Sqlite(SqliteConnectOptions::new().in_memory(true).into())
     }
@@ -125,8 +133,19 @@ impl Connection {
     }
 
     pub(super) async fn fetch(&mut self, sql: &str, args: &[Value]) -> sqlx::Result<Vec<AnyRow>> {
+        self.fetch_keeping(sql, args, false).await
+    }
+
+    /// With `keeps`, PostgreSQL keeps the statement prepared until [`Self::end`]. SQLite always does.
+    pub(super) async fn fetch_keeping(
+        &mut self,
+        sql: &str,
+        args: &[Value],
+        keeps: bool,
+    ) -> sqlx::Result<Vec<AnyRow>> {
+        let keeps = keeps || matches!(self, Self::Sqlite(_));
         either!(self, it => {
-            let mut query = sqlx::query(AssertSqlSafe(sql));
+            let mut query = sqlx::query(AssertSqlSafe(sql)).persistent(keeps);
             for arg in args {
                 query = match arg {
                     Value::Null | Value::Number(_) => query.bind(arg.as_i64()),
@@ -138,6 +157,14 @@ impl Connection {
             }
             query.fetch_all(it).await?.into_iter().map(|row| AnyRow::try_from(&row)).collect()
         })
+    }
+
+    /// Ends a transaction with COMMIT or ROLLBACK.
+    pub(super) async fn end(&mut self, statement: &'static str) -> sqlx::Result<()> {
+        if let Self::Postgres(it) = self {
+            it.clear_cached_statements().await?;
+        }
+        self.execute(statement).await
     }
 
     /// Applies the missing `migrations`, all or none, under the lock that writers take.

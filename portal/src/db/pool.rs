@@ -31,7 +31,7 @@ pub(super) struct Manager {
 
 impl Manager {
     pub(super) fn new(source: Source) -> Self {
-        Self { source, generation: Arc::default() }
+        Self { source: source.with_statement_cache(), generation: Arc::default() }
     }
 
     fn distrust_connections(&self) {
@@ -82,7 +82,7 @@ impl Pool {
             })?;
         let (begin, mut held) = (object.0.begin_statement(access), Held(Some(object)));
         within(self.timeout, held.connection().execute(begin)).await?;
-        Ok(Transaction { pool: self.clone(), held: Some(held) })
+        Ok(Transaction { pool: self.clone(), held: Some(held), keeps_statements: false })
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -107,7 +107,7 @@ impl Held {
 
     /// Ends the transaction. The connection returns to its pool only if that succeeds.
     async fn finish(mut self, statement: &'static str, timeout: Duration) -> sqlx::Result<()> {
-        within(timeout, self.connection().execute(statement)).await?;
+        within(timeout, self.connection().end(statement)).await?;
         drop(self.0.take());
         Ok(())
     }
@@ -124,12 +124,14 @@ pub(crate) struct Transaction {
     pool: Pool,
     /// Taken out while a statement runs, so one that times out or is canceled drops it.
     held: Option<Held>,
+    pub(super) keeps_statements: bool,
 }
 
 impl Transaction {
     pub(super) async fn fetch(&mut self, sql: &str, args: &[Value]) -> sqlx::Result<Vec<AnyRow>> {
         let mut held = self.take()?;
-        let fetch = async { Ok(held.connection().fetch(sql, args).await) };
+        let fetch =
+            async { Ok(held.connection().fetch_keeping(sql, args, self.keeps_statements).await) };
         let rows = within(self.pool.timeout, fetch).await?;
         self.held = Some(held);
         rows.inspect_err(|error| {

@@ -53,6 +53,11 @@ impl Tx {
         }
     }
 
+    /// For a transaction that repeats its statements: they are not parsed and planned each time.
+    pub(crate) fn keep_statements(&mut self) {
+        self.transaction.keeps_statements = true;
+    }
+
     pub(crate) fn today(&self) -> Day {
         Day::of(self.now)
     }

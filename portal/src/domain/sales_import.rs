@@ -86,6 +86,7 @@ impl Portal {
         let (mut rows, mut done) = (SalesFile::new(&text, date_order)?.peekable(), 0);
         loop {
             let mut tx = self.write(actor).await?;
+            tx.keep_statements();
             // A shop that heard of each ticket might invoice or mail it.
             tx.sends_events = false;
             for (line, row) in rows.by_ref().take(ROWS_AT_ONCE) {
@@ -116,6 +117,7 @@ impl Portal {
         let (mut tx, mut outcome) = (self.read(&Actor::portal()).await?, SalesImported::default());
         let (mut keys, mut customers, mut errors) = (BTreeMap::new(), BTreeMap::new(), Vec::new());
         let mut addresses = BTreeMap::new();
+        tx.keep_statements();
         for (count, (line, row)) in (1..).zip(rows) {
             if count > ROWS_MAX {
                 return Err(Error::field("file", "It has over a million rows. Split it."));

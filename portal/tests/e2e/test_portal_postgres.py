@@ -74,6 +74,12 @@ def test_two_portals_share_pgbouncer(tmp_path, postgres, mode):
             list(pool.map(refill, [first, second] * 12))
         assert second.api.get(path)["terms"]["units"] == 25
         assert health(first) == 200
+        # Each import gives its prepared statements the same names.
+        first.api.product(item="OLD")
+        for key in ("first-key", "second-key"):
+            (tmp_path / "sales.csv").write_text(f"key,customer,item\n{key},Buyer,OLD\n")
+            first.run("import-sales", tmp_path / "sales.csv")
+        assert psql(url, "SELECT COUNT(*) FROM pg_prepared_statements").strip() == "0"
         # Other users of the pooled sessions inherit nothing.
         assert psql(url, "SHOW lock_timeout").strip() == "0"
         locks = "SELECT COUNT(*) FROM pg_locks WHERE locktype = 'advisory'"
