@@ -12,6 +12,7 @@ use super::model::Sale;
 use super::time::{parse_day, show_day};
 use super::vendor::STAFF;
 use super::world::{World, promise};
+use crate::domain::Actor;
 
 /// A ticket or one of its periods.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -317,11 +318,36 @@ impl World {
         }
         let doubtful = self.model.doubtful.remove(&index).unwrap_or(0);
         let is_near = doubtful > 0 && (used.saturating_sub(doubtful)..=used).contains(&count);
+        let is_named = count < used
+            && (sale.is_hosted() || sale.has_places)
+            && self.unbilled_units().await >= used - count;
         promise!(
             P3,
-            billed == due || Exemption::LostUse.covers(is_near),
+            billed == due
+                || Exemption::LostUse.covers(is_near)
+                || Exemption::RemovedLicense.covers(is_named),
             "a bill is wrong: ticket {index} has {billed:?}, not {due:?}"
         );
         self.model.charges.extend([0, 1].map(|it| ((index, it), billed[it])));
+    }
+
+    /// The units that the reports name as not billed, if some were used on a removed license.
+    async fn unbilled_units(&self) -> u64 {
+        let mut tx = self.vendor().portal().read(&Actor::portal()).await.unwrap();
+        let sql = "SELECT account, license FROM unassigned_usage WHERE units > 0";
+        let rows: Vec<Value> = tx.all(sql, json!([])).await.unwrap();
+        drop(tx);
+        let mut is_removed = false;
+        for (row, cluster) in
+            rows.iter().flat_map(|row| self.hosting.values().map(move |it| (row, it)))
+        {
+            let account =
+                cluster.operator().get_account(row["account"].as_str().unwrap()).await.unwrap();
+            is_removed |=
+                account.licenses.iter().any(|it| it.removed && row["license"] == it.license);
+        }
+        let report = self.vendor().must("GET reports/invoice", json!({})).await;
+        let notes = report["notes"].as_array().into_iter().flatten().filter(|_| is_removed);
+        notes.filter_map(|it| it.as_str()?.split_once(" units of ")?.0.parse::<u64>().ok()).sum()
     }
 }

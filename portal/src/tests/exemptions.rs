@@ -13,6 +13,9 @@ pub(super) enum Exemption {
     /// A machine reports only its total, and a restored server has lost its latest use. This
     /// covers only what was used since the backup, and never a count that is too high.
     LostUse,
+    /// A hosted license that was installed and removed since the backup no longer names its
+    /// ticket. The reports must name at least the units that are missing.
+    RemovedLicense,
 }
 
 /// How often each has applied.

@@ -153,7 +153,8 @@ const SCRIPTS: &[(&str, &[Step])] = &[
         Restore(0, 2),
     ]),
     ("an account is moved there and back before a restore", &[
-        sell(Team), Activate(0, 0), Backup, MoveAccount(0), MoveAccount(0), Restore(0, 2), MoveAccount(0),
+        Sell(Team, Forever, 0, [Units; 2]), Activate(0, 0), Backup, MoveAccount(0), Consume(0, 0, 300), MoveAccount(0),
+        Restore(0, 2), MoveAccount(0),
     ]),
     ("tokens are sold, borrowed and restored", &[
         Sell(Server, Paid, 0, [Imported, Tokens]), Sell(Team, Paid, 0, [Tokens; 2]), Activate(0, 0), Activate(1, 0),
