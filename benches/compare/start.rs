@@ -19,7 +19,7 @@ use crate::keepalive::Keeper;
 use crate::site::{PRODUCT, Site};
 use crate::{Failure, Turn};
 
-/// A third of the default TTL of both systems.
+/// Of etcd's holders. Trine's have the default TTL, and renew twice as often.
 const RENEWAL_PERIOD: Duration = Duration::from_secs(20);
 const ARRIVALS_AT_ONCE: usize = 128;
 

@@ -22,7 +22,6 @@ use tokio::time::{Instant, timeout_at};
 
 use self::backlog::Backlog;
 use self::in_flight::{InFlight, Place};
-use self::load::Fill;
 use crate::base::clock::Clock;
 use crate::base::outcome::NotAnswered;
 use crate::base::telemetry::{ClockAlarm, Metrics};
@@ -175,14 +174,9 @@ impl Proposer {
     async fn fill_batch(&mut self) {
         loop {
             self.gather();
-            let (Fill { commands, gap }, waiting) =
-                (self.in_flight.fill(), self.backlog.of_callers());
-            self.in_flight.set_waiting(waiting);
-            let due = self.last_stamp + gap;
-            if waiting == 0
-                || waiting >= commands.min(BATCH_COMMANDS_TARGET)
-                || due <= Instant::now()
-            {
+            self.in_flight.load().set_waiting(self.backlog.of_callers());
+            let due = self.last_stamp + self.in_flight.load().gap();
+            if due <= Instant::now() {
                 return;
             }
             let Ok(Some(submission)) = timeout_at(due, self.queue.recv()).await else { return };
@@ -411,8 +405,8 @@ impl Proposer {
             self.last_full_batch = Some(self.last_stamp);
         }
         self.metrics.observe_batch(commands.len());
-        self.in_flight.set_waiting(self.backlog.of_callers());
-        place.carries(awaited);
+        self.in_flight.load().set_waiting(self.backlog.of_callers());
+        place.carries(awaited, backlog::of_callers(&commands));
         let (raft, metrics, speeds) =
             (self.raft.clone(), self.metrics.clone(), self.speeds.clone());
         spawn(async move {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ledger::command::Command;
 
+use super::load::Commands;
 use super::{BATCH_COMMANDS_TARGET, SUBMISSIONS_MAX, Submission};
 use crate::base::outcome::NotAnswered;
 use crate::raft::service::TAKE_IN_MAX;
@@ -33,6 +34,12 @@ fn priority(command: &Command) -> usize {
     }
 }
 
+/// Counts a batch as [`Backlog::of_callers`] counts the queues.
+pub(super) fn of_callers(batch: &[Command]) -> Commands {
+    let count = |wanted| batch.iter().filter(|command| priority(command) == wanted).count();
+    Commands { renewals: count(1), others: count(2) }
+}
+
 impl Backlog {
     /// Queues a submission, or refuses it at once if its queue is full, or is so slow that it
     /// would probably be refused later.
@@ -57,9 +64,8 @@ impl Backlog {
         self.queues.iter().map(VecDeque::len).sum()
     }
 
-    /// The length without the nodes' own commands.
-    pub(super) fn of_callers(&self) -> usize {
-        self.len() - self.queues[0].len()
+    pub(super) fn of_callers(&self) -> Commands {
+        Commands { renewals: self.queues[1].len(), others: self.queues[2].len() }
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Submission> {

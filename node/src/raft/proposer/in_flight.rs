@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::BATCH_COMMANDS_TARGET;
-use super::load::{Fill, Load};
+use super::load::{Commands, Load};
 
 /// Batches that may be on their way at once.
 const BATCHES_MAX: usize = 4;
@@ -26,8 +26,6 @@ pub(super) struct InFlight(Arc<Counts>);
 struct Counts {
     batches: AtomicUsize,
     commands: AtomicUsize,
-    /// Commands that are not yet in a batch.
-    waiting: AtomicUsize,
     returned: Notify,
     load: Mutex<Load>,
 }
@@ -55,7 +53,7 @@ impl InFlight {
             return None;
         }
         self.0.batches.fetch_add(1, Ordering::AcqRel);
-        Some(Place { counts: Arc::clone(&self.0), commands: 0 })
+        Some(Place { counts: Arc::clone(&self.0), commands: 0, of_callers: Commands::default() })
     }
 
     /// A place for a crowd of `waiting` commands, if it need not wait for a better moment.
@@ -72,13 +70,8 @@ impl InFlight {
         is_free.then(|| self.place()).flatten()
     }
 
-    /// What the next batch waits for.
-    pub(super) fn fill(&self) -> Fill {
-        self.0.load().fill()
-    }
-
-    pub(super) fn set_waiting(&self, commands: usize) {
-        self.0.waiting.store(commands, Ordering::Release);
+    pub(super) fn load(&self) -> MutexGuard<'_, Load> {
+        self.0.load()
     }
 
     /// Resolves when a batch has come home since it was last asked.
@@ -92,25 +85,26 @@ impl InFlight {
 pub(super) struct Place {
     counts: Arc<Counts>,
     commands: usize,
+    of_callers: Commands,
 }
 
 impl Place {
-    /// Says how many commands the batch has that are not lazy.
-    pub(super) fn carries(&mut self, commands: usize) {
+    /// Says, once, how many commands the batch has that are not lazy.
+    pub(super) fn carries(&mut self, commands: usize, of_callers: Commands) {
         self.counts.commands.fetch_add(commands, Ordering::AcqRel);
-        self.commands += commands;
+        self.counts.load().batch_sent(of_callers);
+        (self.commands, self.of_callers) = (commands, of_callers);
     }
 
     pub(super) fn committed_in(&self, took: Duration) {
-        let Counts { commands, waiting, .. } = &*self.counts;
-        let concurrent = commands.load(Ordering::Acquire) + waiting.load(Ordering::Acquire);
-        self.counts.load().batch_committed(took, concurrent);
+        self.counts.load().batch_committed(took);
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
         self.counts.commands.fetch_sub(self.commands, Ordering::AcqRel);
+        self.counts.load().batch_ended(self.of_callers);
         self.counts.batches.fetch_sub(1, Ordering::AcqRel);
         self.counts.returned.notify_one();
     }
@@ -125,7 +119,7 @@ mod tests {
         let in_flight = InFlight::default();
         let depart = |waiting| {
             let mut place = in_flight.place_for(waiting)?;
-            place.carries(waiting);
+            place.carries(waiting, Commands::default());
             Some(place)
         };
         let first = depart(1).expect("nothing is on its way");

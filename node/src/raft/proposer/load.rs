@@ -1,52 +1,94 @@
 //! Measures how busy the cluster is, and decides from that how long a batch is filled.
 //!
 //! The measure is the number of commands that are in flight or waiting when a batch commits. While
-//! that stays above one, the next batch waits until as many have come again, for a few commit times
-//! at most. A lone caller therefore never waits, and a fixed group of callers waits only for its
-//! last member. In a storm the number keeps growing, so batches use the whole time.
+//! that is often above one, the next batch waits until as many have come again, for a few commit
+//! times at most. A lone caller therefore never waits, and a fixed group of callers waits only for
+//! its last member. In a storm the number keeps growing, so batches use the whole time.
+//!
+//! Renewals are measured separately. A large site sends hundreds at a time, and a program's start
+//! must not wait for as many.
 
 use std::time::Duration;
 
+use super::BATCH_COMMANDS_TARGET;
 use crate::raft::cluster_clock::TICK;
 
 /// The longest gap between two batches, in commit times. Without it, small batches would take all
 /// spare CPU time, and late clients would send ever more of them.
 const GAP_COMMITS_MAX: u32 = 10;
-/// So many busy batches in a row, as when a site's renewals arrive together, delay nobody.
-const BURST_BATCHES: u32 = 2;
+/// The pressure that a busy batch adds. Any other takes away one, so a storm's gap outlasts its
+/// short pauses. This much pressure delays nobody.
+const PRESSURE_STEP: u32 = 2;
+
+/// Numbers of commands, without the nodes' own.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Commands {
+    pub(super) renewals: usize,
+    pub(super) others: usize,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Load {
     /// A moving average.
     commit_time: Duration,
+    renewals: Demand,
+    others: Demand,
+}
+
+#[derive(Debug, Default)]
+struct Demand {
+    in_flight: usize,
+    waiting: usize,
     /// The measure at the last commits, newest first.
     concurrent: [usize; 3],
-    /// Rises with each busy batch, and is halved by any other.
     pressure: u32,
 }
 
-/// A batch leaves once it has `commands`, or `gap` after the last one.
-#[derive(Debug, PartialEq)]
-pub(super) struct Fill {
-    pub(super) commands: usize,
-    pub(super) gap: Duration,
+impl Load {
+    pub(super) fn set_waiting(&mut self, commands: Commands) {
+        (self.renewals.waiting, self.others.waiting) = (commands.renewals, commands.others);
+    }
+
+    pub(super) fn batch_sent(&mut self, commands: Commands) {
+        self.renewals.in_flight += commands.renewals;
+        self.others.in_flight += commands.others;
+    }
+
+    /// Call this before [`Load::batch_ended`].
+    pub(super) fn batch_committed(&mut self, took: Duration) {
+        self.commit_time = (3 * self.commit_time + took.min(TICK)) / 4;
+        self.renewals.measure();
+        self.others.measure();
+    }
+
+    pub(super) fn batch_ended(&mut self, commands: Commands) {
+        self.renewals.in_flight -= commands.renewals;
+        self.others.in_flight -= commands.others;
+    }
+
+    /// How long after the last batch the waiting commands leave.
+    pub(super) fn gap(&self) -> Duration {
+        let demand = if self.others.waiting > 0 { &self.others } else { &self.renewals };
+        let is_full = self.renewals.waiting + self.others.waiting >= BATCH_COMMANDS_TARGET;
+        if is_full || !demand.expects_more() {
+            return Duration::ZERO;
+        }
+        TICK.min(self.commit_time * demand.pressure.saturating_sub(PRESSURE_STEP))
+    }
 }
 
-impl Load {
-    pub(super) fn batch_committed(&mut self, took: Duration, concurrent: usize) {
-        self.commit_time = (3 * self.commit_time + took.min(TICK)) / 4;
+impl Demand {
+    fn measure(&mut self) {
+        let concurrent = self.in_flight + self.waiting;
         self.concurrent = [concurrent, self.concurrent[0], self.concurrent[1]];
         self.pressure = match concurrent {
-            0 | 1 => self.pressure / 2,
-            _ => (self.pressure + 1).min(BURST_BATCHES + GAP_COMMITS_MAX),
+            0 | 1 => self.pressure.saturating_sub(1),
+            _ => (self.pressure + PRESSURE_STEP).min(PRESSURE_STEP + GAP_COMMITS_MAX),
         };
     }
 
-    pub(super) fn fill(&self) -> Fill {
-        Fill {
-            commands: self.concurrent.into_iter().fold(0, usize::max),
-            gap: TICK.min(self.commit_time * self.pressure.saturating_sub(BURST_BATCHES)),
-        }
+    fn expects_more(&self) -> bool {
+        self.waiting > 0 && self.concurrent.iter().any(|seen| *seen > self.waiting)
     }
 }
 
@@ -54,33 +96,64 @@ impl Load {
 mod tests {
     use super::*;
 
-    fn after(load: &mut Load, batches: usize, concurrent: usize, commit_ms: u64) -> Fill {
+    fn others(others: usize) -> Commands {
+        Commands { renewals: 0, others }
+    }
+
+    fn renewals(renewals: usize) -> Commands {
+        Commands { renewals, others: 0 }
+    }
+
+    fn commit(load: &mut Load, batches: usize, commands: Commands, commit_ms: u64) {
+        load.set_waiting(Commands::default());
         for _ in 0..batches {
-            load.batch_committed(Duration::from_millis(commit_ms), concurrent);
+            load.batch_sent(commands);
+            load.batch_committed(Duration::from_millis(commit_ms));
+            load.batch_ended(commands);
         }
-        load.fill()
+    }
+
+    fn gap_ms(load: &mut Load, waiting: Commands) -> u128 {
+        load.set_waiting(waiting);
+        load.gap().as_micros().div_ceil(1_000)
     }
 
     #[test]
     fn a_lone_caller_never_waits() {
         let load = &mut Load::default();
-        assert!(after(load, 20, 1, 40).gap.is_zero(), "not behind slow commits");
-        assert!(after(load, 2, 500, 40).gap.is_zero(), "nor behind a burst of renewals");
+        commit(load, 20, others(1), 40);
+        assert_eq!(gap_ms(load, others(1)), 0, "not behind slow commits");
+        commit(load, 1, others(2), 40);
+        assert_eq!(gap_ms(load, others(1)), 0, "nor after two callers happened to meet");
+    }
+
+    #[test]
+    fn a_start_does_not_wait_for_the_renewals_of_a_large_site() {
+        let load = &mut Load::default();
+        commit(load, 50, renewals(500), 5);
+        assert_eq!(gap_ms(load, renewals(20)), 50);
+        assert_eq!(gap_ms(load, Commands { renewals: 20, others: 1 }), 0);
     }
 
     #[test]
     fn a_busy_cluster_waits_for_as_many_commands_as_it_has_seen() {
         let load = &mut Load::default();
-        let fill = after(load, 50, 16, 2);
-        assert_eq!((fill.commands, fill.gap.as_micros().div_ceil(1_000)), (16, 20));
-        assert_eq!(after(load, 20, 300, 40), Fill { commands: 300, gap: TICK });
+        commit(load, 50, others(16), 2);
+        assert_eq!([15, 16].map(|waiting| gap_ms(load, others(waiting))), [20, 0]);
+        commit(load, 20, others(5_000), 40);
+        assert_eq!(gap_ms(load, others(300)), TICK.as_millis());
+        assert_eq!(gap_ms(load, Commands { renewals: BATCH_COMMANDS_TARGET, others: 1 }), 0);
     }
 
     #[test]
-    fn one_small_batch_does_not_end_a_storm_but_three_do() {
+    fn a_storm_outlasts_short_pauses_and_ends_after_three_small_batches() {
         let load = &mut Load::default();
-        after(load, 20, 300, 40);
-        assert_eq!(after(load, 1, 1, 40), Fill { commands: 300, gap: TICK });
-        assert_eq!(after(load, 2, 1, 40), Fill { commands: 1, gap: Duration::ZERO });
+        for _ in 0..20 {
+            commit(load, 1, others(8), 5);
+            commit(load, 1, others(1), 5);
+        }
+        assert_eq!(gap_ms(load, others(1)), 45);
+        commit(load, 2, others(1), 5);
+        assert_eq!(gap_ms(load, others(1)), 0);
     }
 }
