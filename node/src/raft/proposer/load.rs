@@ -1,7 +1,7 @@
 //! Measures how busy the cluster is, and decides from that how long a batch is filled.
 //!
 //! The measure is the number of commands that are in flight or waiting when a batch commits. While
-//! that is often above one, the next batch waits until as many have come again, for a few commit
+//! that is often above two, the next batch waits until as many have come again, for a few commit
 //! times at most. A lone caller therefore never waits, and a fixed group of callers waits only for
 //! its last member. In a storm the number keeps growing, so batches use the whole time.
 //!
@@ -16,7 +16,7 @@ use crate::raft::cluster_clock::TICK;
 /// The longest gap between two batches, in commit times. Without it, small batches would take all
 /// spare CPU time, and late clients would send ever more of them.
 const GAP_COMMITS_MAX: u32 = 10;
-/// The pressure that a busy batch adds. Any other takes away one, so a storm's gap outlasts its
+/// The pressure that a busy batch adds. A quiet one takes away less, so a storm's gap outlasts its
 /// short pauses. This much pressure delays nobody.
 const PRESSURE_STEP: u32 = 2;
 
@@ -83,6 +83,8 @@ impl Demand {
         self.concurrent = [concurrent, self.concurrent[0], self.concurrent[1]];
         self.pressure = match concurrent {
             0 | 1 => self.pressure.saturating_sub(1),
+            // Two callers meet by chance. A gap would make that likelier, and so sustain itself.
+            2 => self.pressure,
             _ => (self.pressure + PRESSURE_STEP).min(PRESSURE_STEP + GAP_COMMITS_MAX),
         };
     }
@@ -123,8 +125,13 @@ mod tests {
         let load = &mut Load::default();
         commit(load, 20, others(1), 40);
         assert_eq!(gap_ms(load, others(1)), 0, "not behind slow commits");
-        commit(load, 1, others(2), 40);
-        assert_eq!(gap_ms(load, others(1)), 0, "nor after two callers happened to meet");
+        for _ in 0..20 {
+            commit(load, 2, others(2), 40);
+            assert_eq!(gap_ms(load, others(1)), 0, "nor because it often meets another");
+            commit(load, 1, others(1), 40);
+        }
+        commit(load, 1, others(5), 40);
+        assert_eq!(gap_ms(load, others(1)), 0, "nor after one busy batch");
     }
 
     #[test]
