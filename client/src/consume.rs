@@ -15,6 +15,7 @@ use crate::requester;
 use crate::seat::order;
 use crate::source::{Charge, Kind, Source, distance, label, no_server};
 use crate::sources::Sources;
+use crate::task::sort_by_key;
 
 /// A request to consume units, not sent yet. Made by [`Client::consume`](crate::Client::consume).
 #[must_use = "the request is not sent until `send` is called"]
@@ -191,7 +192,7 @@ async fn record(journal: &Option<Entry>, label: Option<String>) {
 fn refusal(product: &str, errors: Vec<(&dyn Source, CallError)>) -> CallError {
     let (mut servers, local): (Vec<_>, Vec<_>) =
         errors.into_iter().partition(|it| it.0.kind() == Kind::Server);
-    servers.sort_by_key(|it| (it.0.is_wrong_guess(), distance(it.1.reason())));
+    sort_by_key(&mut servers, |it| (it.0.is_wrong_guess(), distance(it.1.reason())));
     let mut servers = servers.into_iter();
     let mut error = servers.next().map_or_else(|| no_server(product).into(), |it| it.1);
     let causes = local.iter().map(|it| it.1.failure().clone());

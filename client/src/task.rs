@@ -1,8 +1,35 @@
-//! Types that erase generic code, which keeps the C library small.
+//! Types and functions that erase generic code, which keeps the C library small.
 
+use std::cmp::Ordering;
 use std::pin::Pin;
 
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A value of any type. Code that takes it is compiled once.
 pub(crate) type Erased = Box<dyn std::any::Any + Send>;
+
+/// A stable sort. The standard one is compiled again for each caller, at about 4 kB each.
+pub(crate) fn sort_by_key<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
+    let order = sorted(items.len(), &|one, other| key(&items[one]).cmp(&key(&items[other])));
+    let mut unsorted: Vec<_> = items.drain(..).map(Some).collect();
+    items.extend(order.into_iter().filter_map(|position| unsorted[position].take()));
+}
+
+fn sorted(count: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
+    let mut positions: Vec<_> = (0..count).collect();
+    positions.sort_by(|one, other| compare(*one, *other));
+    positions
+}
+
+#[cfg(test)]
+mod tests {
+    proptest::proptest! {
+        #[test]
+        fn the_order_is_that_of_the_standard_stable_sort(mut items: Vec<(bool, u8)>) {
+            let mut expected = items.clone();
+            expected.sort_by_key(|item| item.0);
+            super::sort_by_key(&mut items, |item| item.0);
+            assert_eq!(items, expected);
+        }
+    }
+}

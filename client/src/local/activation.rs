@@ -15,6 +15,7 @@ use super::{License, Portal, Store, invalid, refused};
 use crate::error::{CallError, Failure, Reason};
 use crate::proof::VendorRoot;
 use crate::random::{Random as _, Seeded};
+use crate::task::sort_by_key;
 
 /// Keeps a check-in within the portal's limit of 256 KiB.
 const PACKAGE_BYTES_MAX: usize = 96 << 10;
@@ -129,7 +130,7 @@ impl Store {
                 Err(cause) => failure = cause,
             }
         }
-        found.sort();
+        sort_by_key(&mut found, Clone::clone);
         match &found[..] {
             [] => Err(failure),
             [.., (true, one), (true, other)] => Err(invalid(format!(

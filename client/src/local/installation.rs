@@ -17,6 +17,7 @@ use super::units::Charge;
 use crate::error::{Failure, Outcome, Reason};
 use crate::offline::Stored;
 use crate::proof::{Terms, VendorRoot};
+use crate::task::sort_by_key;
 
 pub(super) const BYTES_MAX: u64 = 16 << 20;
 
@@ -64,7 +65,7 @@ impl State {
         let named = self.entries.iter().enumerate().filter(|(_, entry)| entry.is_named(product));
         let mut found: Vec<_> =
             named.filter_map(|(index, entry)| Some((index, entry.terms().ok()?))).collect();
-        found.sort_by_key(|(_, terms)| terms.model().trial);
+        sort_by_key(&mut found, |(_, terms)| terms.model().trial);
         found
     }
 

@@ -24,7 +24,7 @@ use crate::lease::{Consumed, LogPlace};
 use crate::lock;
 use crate::proof::Terms;
 use crate::source::{Ask, Charge, Held, Kind, Offer, Source, answer, covers_count, label};
-use crate::task::Boxed;
+use crate::task::{Boxed, sort_by_key};
 
 /// Keeps a repeated sync from competing with the start of the program.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
@@ -89,7 +89,7 @@ impl Licenses {
                 }
             }
         }
-        stock.sort_by_key(|license| (license.terms.model().trial, license.is_unused));
+        sort_by_key(&mut stock, |license| (license.terms.model().trial, license.is_unused));
         (stock, causes)
     }
 

@@ -13,6 +13,7 @@ use super::instances::Instances;
 use super::store::read;
 use crate::error::{Failure, Reason};
 use crate::proof::Terms;
+use crate::task::sort_by_key;
 use crate::time::millis;
 
 /// A node-locked license, for display. To enforce one, acquire a seat with a pinned root.
@@ -71,7 +72,7 @@ impl Store {
     /// The installed licenses, valid or not, sorted by product.
     pub fn status(&self) -> Vec<License> {
         let mut all: Vec<_> = self.files().iter().flat_map(|path| self.status_of(path)).collect();
-        all.sort_by(|one, other| one.product.cmp(&other.product));
+        sort_by_key(&mut all, |license| license.product.clone());
         all
     }
 
@@ -112,7 +113,7 @@ impl Store {
     /// unless none of the product does.
     pub(crate) fn products(&self) -> BTreeMap<String, Product> {
         let mut licenses = self.status();
-        licenses.sort_by_key(|license| (license.problem.is_some(), license.trial));
+        sort_by_key(&mut licenses, |license| (license.problem.is_some(), license.trial));
         let mut products = BTreeMap::new();
         for license in &licenses {
             let Some(terms) = &license.terms else { continue };

@@ -10,6 +10,7 @@ use super::{Store, invalid, refused};
 use crate::core::Core;
 use crate::error::{Failure, Outcome, Reason};
 use crate::source::{self, distance, unknown_product};
+use crate::task::sort_by_key;
 
 /// How long a caller's request id is remembered, as in a cluster.
 const REMEMBERED_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -99,7 +100,7 @@ impl State {
         if request.is_chosen {
             self.charges.retain(|charge| charge.is_recent(at_ms));
             // The charges that hold an emergency mode or a clock's lag must stay.
-            self.charges.sort_by_key(|charge| charge.at_ms == u64::MAX);
+            sort_by_key(&mut self.charges, |charge| charge.at_ms == u64::MAX);
             self.charges.drain(..self.charges.len().saturating_sub(CHARGES_MAX - 1));
             let (id, product, units) = (request.id.0, request.product.clone(), request.units);
             self.charges.push(Charge { id, product, units, remaining, at_ms });

@@ -16,7 +16,7 @@ use crate::request;
 use crate::server::attempt::WAIT_MS_MAX;
 use crate::source::{Ask, Held, Kind, Offer, distance, no_server};
 use crate::sources::{Sources, offers_beyond};
-use crate::task::Boxed;
+use crate::task::{Boxed, sort_by_key};
 
 /// How often this machine's licenses are checked while a request is under way.
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -300,12 +300,12 @@ impl Search<'_> {
         }
         // No server has all products. Taking them by name keeps two programs from a deadlock.
         let (mut items, mut leases) = (Vec::from_iter(rest.items.iter().enumerate()), Vec::new());
-        items.sort_by_key(|(_, item)| &item.product);
+        sort_by_key(&mut items, |(_, item)| &item.product);
         for (position, item) in items {
             let ask = Ask { request: request::only(rest, item), ..ask.clone() };
             leases.push((position, Box::pin(self.race(&servers, ask, end)).await?));
         }
-        leases.sort_by_key(|(position, _)| *position);
+        sort_by_key(&mut leases, |(position, _)| *position);
         Ok(leases.into_iter().flat_map(|(_, found)| found).collect())
     }
 
@@ -373,7 +373,7 @@ impl Search<'_> {
     fn closest(&self, mut errors: Vec<(usize, AcquireError)>, end: Moment) -> Option<AcquireError> {
         // A running or waiting program goes on looking while any server may still serve.
         let goes_on = self.limits.present.is_some() || end > self.sources.core.now();
-        errors.sort_by_key(|(source, error)| {
+        sort_by_key(&mut errors, |(source, error)| {
             let decides =
                 [Present::Decides, Present::Replaces].map(|it| self.limits.treats(*source, it));
             let reason = error.reason();
@@ -418,7 +418,7 @@ async fn join(
         return None;
     }
     all.extend(picks);
-    all.sort_by_key(|(line, _)| *line);
+    sort_by_key(&mut all, |(line, _)| *line);
     let (mut seats, mut last) = (Vec::<Vec<Found>>::new(), None);
     for (line, found) in all {
         match seats.last_mut().filter(|_| last == Some(line)) {

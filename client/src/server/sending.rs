@@ -17,6 +17,7 @@ use crate::patience::Patience;
 use crate::proof::covers::UNDERPAID;
 use crate::proof::exchange::refused;
 use crate::source::{Ask, Held};
+use crate::task::Boxed;
 use crate::time::millis;
 use crate::{request, retry};
 
@@ -80,13 +81,16 @@ impl Sending<'_> {
         }
     }
 
-    /// Sends a borrow, and returns its unchecked proof.
-    pub(crate) async fn borrow(&self) -> Result<Vec<u8>, CallError> {
-        let mut attempts = self.attempts();
-        let (_, request) = self.complete(&attempts).await?;
-        let mut grants = self.until_granted(&request, &mut attempts).await?.reply.grants;
-        let proof = Some(grants.swap_remove(0).proof).filter(|proof| !proof.is_empty());
-        proof.ok_or_else(|| Failure::bad_answer("the reply has no proof").into())
+    /// Sends a borrow, and returns its unchecked proof. The box keeps a caller's crate from
+    /// compiling a second copy of the whole request.
+    pub(crate) fn borrow(&self) -> Boxed<'_, Result<Vec<u8>, CallError>> {
+        Box::pin(async {
+            let mut attempts = self.attempts();
+            let (_, request) = self.complete(&attempts).await?;
+            let mut grants = self.until_granted(&request, &mut attempts).await?.reply.grants;
+            let proof = Some(grants.swap_remove(0).proof).filter(|proof| !proof.is_empty());
+            proof.ok_or_else(|| Failure::bad_answer("the reply has no proof").into())
+        })
     }
 
     fn attempts(&self) -> Attempts {

@@ -17,6 +17,7 @@ use crate::identity::Bearer;
 use crate::local::{Host, blocking, invalid, roots_of};
 use crate::offline::{self, data_dir, path_in};
 use crate::random::{Random as _, Seeded};
+use crate::task::sort_by_key;
 
 const RECORD_BYTES_MAX: u64 = 4 << 20;
 const NAME_CHARS_MAX: usize = 128;
@@ -116,7 +117,7 @@ impl Store {
         let paths = fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|it| it.path());
         let paths = paths.filter(|path| path.extension().is_some_and(|it| it == "json"));
         let mut records: Vec<Record> = paths.filter_map(|path| self.read(&path)).collect();
-        records.sort_by_key(|record| Reverse(record.signed_in_ms));
+        sort_by_key(&mut records, |record| Reverse(record.signed_in_ms));
         records
     }
 
