@@ -129,7 +129,7 @@ impl Consume {
                 Some(journal) => blocking(move || journal.is_writable()).await,
                 None => id.is_none(),
             };
-        asked.sort_by_cached_key(|(source, is_repeat)| {
+        sort_by_key(&mut asked, |(source, is_repeat)| {
             (!is_repeat, !source.may_have(&product), may_pass_over && source.is_down())
         });
 

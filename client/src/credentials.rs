@@ -77,7 +77,7 @@ pub(crate) fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf
         for file in files.extract_if(.., |it| trine_os::dirs::is_planted(it)) {
             tracing::warn!(?file, "ignoring a server whose file the administrators do not own");
         }
-        files.sort();
+        crate::task::sort_by_key(&mut files, Clone::clone);
         files
     };
     let listed = split(var("TRINE_CREDENTIALS").unwrap_or_default().as_ref());

@@ -8,9 +8,11 @@ pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 /// A value of any type. Code that takes it is compiled once.
 pub(crate) type Erased = Box<dyn std::any::Any + Send>;
 
-/// A stable sort. The standard one is compiled again for each caller, at about 4 kB each.
+/// A stable sort that computes each key once. The standard one is compiled again for each caller,
+/// at about 4 kB each.
 pub(crate) fn sort_by_key<T, K: Ord>(items: &mut Vec<T>, key: impl Fn(&T) -> K) {
-    let order = sorted(items.len(), &|one, other| key(&items[one]).cmp(&key(&items[other])));
+    let keys: Vec<_> = items.iter().map(key).collect();
+    let order = sorted(keys.len(), &|one, other| keys[one].cmp(&keys[other]));
     let mut unsorted: Vec<_> = items.drain(..).map(Some).collect();
     items.extend(order.into_iter().filter_map(|position| unsorted[position].take()));
 }

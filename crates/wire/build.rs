@@ -58,12 +58,24 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".trine.v2.Product")
         .codec_path("crate::codec::Codec")
         .compile_fds(descriptors)?;
+    for file in ["trine.v1.rs", "trine.v2.rs"] {
+        share_unary_calls(&out.join(file))?;
+    }
     // Servers written for earlier releases lack these methods.
     make_optional(&out.join("trine.v2.rs"), "allow_machines")?;
     make_optional(&out.join("trine.v2.rs"), "get_admission")?;
     make_optional(&out.join("trine.v2.rs"), "holders")?;
     make_optional(&out.join("trine.v2.rs"), "status")?;
     make_optional(&out.join("trine.peer.v2.rs"), "vouch")
+}
+
+/// Sends the clients' unary calls through `erased::unary`.
+fn share_unary_calls(file: &Path) -> Result<(), Box<dyn std::error::Error>> {
+    let (code, call) = (std::fs::read_to_string(file)?, "self.inner.unary(");
+    if !code.contains(call) {
+        return Err(format!("no unary call in {}", file.display()).into());
+    }
+    Ok(std::fs::write(file, code.replace(call, "crate::erased::unary(&mut self.inner, "))?)
 }
 
 /// Gives a method of a server trait a default body. Tonic's own option for that would also remove

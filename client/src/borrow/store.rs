@@ -83,7 +83,7 @@ impl Store {
             Some(entry.file_name().to_str()?.strip_suffix(Record::SUFFIX)?.to_owned())
         };
         let mut products: Vec<String> = entries.flatten().filter_map(product).collect();
-        products.sort();
+        crate::task::sort_by_key(&mut products, Clone::clone);
         Ok(products)
     }
 

@@ -180,7 +180,7 @@ impl Store {
         let list = |dir: &PathBuf| {
             let files = list(dir).filter(is_ours).filter(|path| path.is_file());
             let mut files: Vec<_> = files.take(FILES_MAX).collect();
-            files.sort();
+            crate::task::sort_by_key(&mut files, Clone::clone);
             files
         };
         dirs.iter().flat_map(list).collect()

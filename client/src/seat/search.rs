@@ -289,7 +289,7 @@ impl Search<'_> {
         let mut servers: Vec<_> = servers.map(|(source, _)| source).collect();
         // A repeat of a chosen id must meet the servers in the same order.
         let is_down = |source: usize| ask.lease.is_none() && all[source].is_down();
-        servers.sort_by_cached_key(|it| (!all[*it].may_have(&first.product), is_down(*it)));
+        sort_by_key(&mut servers, |it| (!all[*it].may_have(&first.product), is_down(*it)));
         let together =
             self.race(&servers, Ask { request: Arc::clone(rest), ..ask.clone() }, end).await;
         let is_scattered = servers.len() > 1 && rest.items.len() > 1 && ask.lease.is_none();

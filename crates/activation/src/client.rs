@@ -3,6 +3,7 @@
 pub mod sign_in;
 
 use std::error::Error;
+use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -216,8 +217,16 @@ impl Portal {
         serde_json::from_slice(&reply).map_err(|_| self.invalid_reply("unexpected content"))
     }
 
-    /// Follows redirects with the same method and body, which reqwest would drop for 301 and 302.
-    async fn send(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
+    /// Boxed, or each crate that awaits it would compile its own copy.
+    fn send(
+        &self,
+        request: RequestBuilder,
+    ) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, Failure>> + Send + '_>> {
+        Box::pin(self.follow_redirects(request))
+    }
+
+    /// Keeps the method and body, which reqwest would drop for 301 and 302.
+    async fn follow_redirects(&self, request: RequestBuilder) -> Result<Vec<u8>, Failure> {
         let request = request.build().map_err(|error| self.invalid_reply(cause(&error)))?;
         let path = request.url().path();
         let route = &path[path.rfind(ROUTES).unwrap_or(0)..];

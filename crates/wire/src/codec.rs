@@ -13,6 +13,10 @@ const BUFFER_BYTES: usize = 512;
 /// Tonic's default.
 const YIELD_BYTES: usize = 32 << 10;
 
+pub(crate) fn buffers() -> BufferSettings {
+    BufferSettings::new(BUFFER_BYTES, YIELD_BYTES)
+}
+
 pub(crate) struct Codec<T, U>(PhantomData<(T, U)>);
 
 impl<T, U> Default for Codec<T, U> {
@@ -28,10 +32,10 @@ impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec f
     type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        ProstEncoder::new(BufferSettings::new(BUFFER_BYTES, YIELD_BYTES))
+        ProstEncoder::new(buffers())
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::new(BufferSettings::new(BUFFER_BYTES, YIELD_BYTES))
+        ProstDecoder::new(buffers())
     }
 }

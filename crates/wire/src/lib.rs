@@ -2,6 +2,7 @@
 #![forbid(unsafe_code)]
 
 mod codec;
+mod erased;
 #[doc(hidden)]
 pub mod seats;
 
