@@ -3,6 +3,7 @@
 import os
 import platform
 import re
+import statistics
 import subprocess
 import time
 from pathlib import Path
@@ -21,6 +22,18 @@ def footprint(process):
     return [int(re.search(rf"{name}:\s*(\d+)", status)[1]) for name in names]
 
 
+def empty_footprint(directory, env):
+    """The median for an empty program. One run varies by 200 KiB with the address of libc."""
+    echo = '#include <stdio.h>\nint main(void) { puts(""); fflush(stdout); return getchar(); }'
+    subprocess.run([sdk.CC, "-xc", "-", "-o", directory / "empty"], input=echo.encode(), check=True)
+    runs = []
+    for _ in range(101):
+        with sdk.started([directory / "empty"], env) as process:
+            process.stdout.readline()
+            runs.append(footprint(process))
+    return [statistics.median(values) for values in zip(*runs, strict=True)]
+
+
 def test_a_stripped_program_with_the_static_library_is_under_6_mb(tmp_path):
     [program] = sdk.compile_with_pkg_config(HOLD, "trine-static", tmp_path, before=["-s"])
     print(f"\nstripped program: {program.stat().st_size} bytes")
@@ -29,11 +42,7 @@ def test_a_stripped_program_with_the_static_library_is_under_6_mb(tmp_path):
 
 @pytest.mark.parametrize("package", ["trine", "trine-static"])
 def test_an_idle_seat_adds_two_threads_and_at_most_5_5_mib(cluster, tmp_path, package):
-    echo = '#include <stdio.h>\nint main(void) { puts(""); fflush(stdout); return getchar(); }'
-    subprocess.run([sdk.CC, "-xc", "-", "-o", tmp_path / "empty"], input=echo.encode(), check=True)
-    with sdk.started([tmp_path / "empty"], cluster.app_env) as process:
-        process.stdout.readline()
-        without = footprint(process)
+    without = empty_footprint(tmp_path, cluster.app_env)
     command = sdk.compile_with_pkg_config(HOLD, package, tmp_path)
     with sdk.started(command, cluster.app_env) as process:
         assert process.stdout.readline() == "licensed\n"
