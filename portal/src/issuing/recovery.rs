@@ -3,6 +3,7 @@
 //! Each license carries a note of its ticket. A revision that the portal signed and no longer
 //! knows brings the ticket and its activation up to that state. Changes since the restore stay.
 
+use common::dates::show_date;
 use license::package::Package;
 use license::product::WallTime;
 use license::request::ClusterRequest;
@@ -30,6 +31,8 @@ const TAG_BYTES: usize = 16;
 struct Note {
     ticket: i64,
     created_at: String,
+    /// The millisecond within that second. Notes of earlier releases lack it.
+    ms: Option<i64>,
     /// When it got this item, unless that is its first.
     since: Option<WallTime>,
     /// The automatic refills of all its machines, and of this one.
@@ -83,6 +86,7 @@ impl Tx {
         let note = Note {
             ticket: ticket.id,
             created_at: ticket.created_at.clone(),
+            ms: self.creation_millisecond(ticket.id, &ticket.created_at).await?,
             since: self.item_since(ticket.id).await?,
             refills: (ticket.machine_refills > 0).then_some((ticket.machine_refills, site.refills)),
             product: (ticket.product_id, ticket.product_code),
@@ -104,6 +108,21 @@ impl Tx {
         note.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, it| !it.is_null()));
         let note = note.to_string().into_bytes();
         Ok([self.note_tag(terms, &note).await?, note].concat())
+    }
+
+    /// From the ticket's first sales line. Tickets of early releases have no such time.
+    async fn creation_millisecond(&mut self, ticket: i64, created_at: &str) -> Result<Option<i64>> {
+        let sql = "SELECT MIN(booked_ms) FROM sales WHERE ticket_id = $1";
+        let booked = self.number(sql, json!([ticket])).await?;
+        Ok(booked.filter(|it| show_date(WallTime(*it)) == created_at).map(|it| it % 1_000))
+    }
+
+    /// A database that was restored from a plain copy gives a lost ticket's id to a new ticket.
+    async fn has_ticket_of(&mut self, note: &Note) -> Result<bool> {
+        let sql = "SELECT id FROM tickets WHERE id = $1 AND created_at = $2";
+        let exists = self.number(sql, json!([note.ticket, note.created_at])).await?.is_some();
+        let ms = self.creation_millisecond(note.ticket, &note.created_at).await?;
+        Ok(exists && ms.zip(note.ms).is_none_or(|(ours, noted)| ours == noted))
     }
 
     /// Whoever has stolen an earlier firm key can sign licenses, but lacks the newest key's file.
@@ -161,9 +180,8 @@ impl Tx {
         {
             return Ok(());
         }
-        let sql = "SELECT id FROM tickets WHERE id = $1 AND created_at = $2";
         let holding = self.holding(&entry.cluster, &entry.license).await?;
-        if self.number(sql, json!([note.ticket, note.created_at])).await?.is_none() {
+        if !self.has_ticket_of(&note).await? {
             let detail = json!({
                 "license": entry.license, "cluster": entry.cluster, "product_id": note.product.0,
                 "created_at": note.created_at, "terms": note.terms, "ends_on": note.ends_on,

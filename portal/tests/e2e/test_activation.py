@@ -227,6 +227,32 @@ def test_a_restored_portal_neither_repeats_nor_forgets_a_license(cluster, tmp_pa
         assert site.shown(paid)["seats"] == 31
 
 
+def test_a_lost_license_does_not_change_a_ticket_with_its_id_and_second(
+    cluster, tmp_path, new_database
+):
+    original, restored = (Portal(tmp_path / name, new_database()) for name in "ab")
+    with original:
+        site = Site(cluster, original)
+        product, customer = site.api.product(), site.api.customer()
+        original.stop()
+        copy_portal(original, restored)
+        original.start()
+        lost = site.sell(product, customer, terms={"seats": 30})
+        [sold_ms] = re.findall(r"\d{13}", original.sql("SELECT booked_ms FROM sales"))
+    with restored:
+        site.portal, site.api = restored, restored.api
+        other = site.api.ticket(product, customer, terms={"seats": 2})
+        assert other["id"] == lost["id"]
+        # One millisecond apart, within the same second.
+        restored.sql(f"UPDATE tickets SET created_at = '{lost['created_at']}'")
+        restored.sql(f"UPDATE sales SET booked_ms = {int(sold_ms) ^ 1}")
+        other |= site.activate(other)
+        for _ in range(2):
+            assert [it["license"] for it in site.run("sync")["unknown"]] == [lost["license"]]
+        assert [site.shown(it)["seats"] for it in (lost, other)] == [30, 2]
+        assert site.api.get(f"tickets/{other['id']}")["terms"] == {"seats": 2}
+
+
 def test_racing_clusters_get_one_license(site, foreign_request):
     ticket, both = site.api.ticket(), [encoded(site.request), foreign_request]
     with ThreadPoolExecutor(8) as pool:
