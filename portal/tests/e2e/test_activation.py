@@ -253,6 +253,30 @@ def test_a_lost_license_does_not_change_a_ticket_with_its_id_and_second(
         assert site.api.get(f"tickets/{other['id']}")["terms"] == {"seats": 2}
 
 
+def test_a_restored_portal_adopts_a_license_whose_note_has_no_millisecond(
+    cluster, tmp_path, new_database
+):
+    original, restored = (Portal(tmp_path / name, new_database()) for name in "ab")
+    with original:
+        site = Site(cluster, original)
+        ticket = site.sell(terms={"seats": 2})
+        original.stop()
+        copy_portal(original, restored)
+        # The portal then writes its notes as 0.1.3 did.
+        original.sql("UPDATE sales SET booked_ms = 0")
+        original.start()
+        site.change(ticket, seats=7)
+        site.sync(ticket)
+        latest = original.sql("SELECT package FROM revisions ORDER BY id DESC LIMIT 1")
+        package = base64.b64decode(max(re.findall(r"[\w+/=]+", latest), key=len))
+        assert b'"created_at":' in package and b'"ms":' not in package
+    with restored:
+        site.portal, site.api = restored, restored.api
+        site.sync(ticket)
+        assert site.api.get(f"tickets/{ticket['id']}")["terms"] == {"seats": 7}
+        assert site.shown(ticket)["seats"] == 7
+
+
 def test_racing_clusters_get_one_license(site, foreign_request):
     ticket, both = site.api.ticket(), [encoded(site.request), foreign_request]
     with ThreadPoolExecutor(8) as pool:
