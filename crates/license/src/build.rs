@@ -30,6 +30,9 @@ impl Level {
     /// Level 5.
     pub const FIVE: Self = Self(NonZeroU16::MIN.saturating_add(4));
 
+    /// Level 6.
+    pub const SIX: Self = Self(NonZeroU16::MIN.saturating_add(5));
+
     /// Above every real level: selects all the rules this build knows.
     pub(crate) const ANY: Self = Self(NonZeroU16::MAX);
 
