@@ -4,6 +4,7 @@
 //! difference between *not done* and *unknown*. It never reconnects: the pool
 //! dials a new one, and behind a balancer that may reach another node.
 
+pub(crate) mod fallback;
 mod load;
 mod pool;
 mod recovery;
@@ -205,6 +206,7 @@ async fn dial(
                 None if find::<Misconfigured>(&error).is_some() => {
                     Failure::new(Outcome::NotDone, Reason::Untrusted, error.to_string())
                 }
+                None if progress.is_accepted() && is_closed(&error) => closed_at_once(&endpoint),
                 None => unreachable(&endpoint, &with_hint(&error, std::env::consts::OS)),
             }
         })?;
@@ -248,6 +250,19 @@ fn speaks_older_tls(endpoint: &Endpoint) -> Failure {
          server from TLS inspection, or enable TLS 1.3 on the proxy"
     );
     Failure::new(Outcome::NotDone, Reason::Untrusted, message).because(Code::TlsVersion)
+}
+
+fn is_closed(error: &std::io::Error) -> bool {
+    use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
+}
+
+fn closed_at_once(endpoint: &Endpoint) -> Failure {
+    let message = format!(
+        "{endpoint} cannot be reached: it accepts connections and closes them (the server may have \
+         too many connections from this machine, or a balancer may have no node)"
+    );
+    Failure::new(Outcome::NotDone, Reason::Unreachable, message)
 }
 
 /// macOS 15 reports a missing consent as "No route to host".

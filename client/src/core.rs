@@ -16,11 +16,12 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic::Status;
 
 use crate::clock::{Clock, Moment};
+use crate::connection::fallback::Fallback;
 use crate::connection::{Connection, Connections, Lane};
 use crate::endpoints::{Endpoint, Endpoints};
 use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::lease::LeaseId;
-use crate::nudge::{self, Pace};
+use crate::nudge::Pace;
 use crate::observe::Observer;
 use crate::options::{Options, OptionsError};
 use crate::patience::{Limit, Patience};
@@ -81,8 +82,9 @@ pub(crate) struct Core {
     /// The last try met an outage.
     is_down: AtomicBool,
     probe_at: Mutex<Moment>,
-    /// How long a seat call waits for the reply to a liveness probe.
-    probe_limit: Option<Duration>,
+    has_several_addresses: bool,
+    /// Answers may take much longer than connections.
+    has_slow_answers: bool,
     sessions: bool,
     renewer: Option<Arc<Renewer>>,
     random: Arc<dyn Random>,
@@ -115,10 +117,21 @@ impl Core {
         let secret = options.release_secret.or_else(|| {
             (!options.vendor_roots.is_empty()).then(|| ReleaseSecret(wide_bits(&*random)))
         });
-        // A local agent relays the probe, so its silence would be the cluster's.
-        let can_move = options.endpoints.len() > 1 && options.connector.carries_credentials();
+        let endpoints = match &options.home {
+            Some(home) => Arc::clone(&home.endpoints),
+            None => Arc::new(Mutex::new(Endpoints::new(options.endpoints.clone()))),
+        };
+        let fallback = Fallback::new(
+            options.endpoints.clone(),
+            options.fallbacks,
+            Arc::clone(&options.connector),
+            Arc::clone(&endpoints),
+        );
         Ok(Self {
-            probe_limit: can_move.then(|| (options.answer_within / 4).max(nudge::PROBE_MIN)),
+            // A local agent relays the probe, so its silence would be the cluster's.
+            has_several_addresses: options.endpoints.len() > 1
+                && options.connector.carries_credentials(),
+            has_slow_answers: options.answer_within / 2 > options.connect_within,
             proofs: secret.map(|secret| Proofs::new(options.vendor_roots.clone(), secret)),
             roots: options.vendor_roots,
             auto_sync: options.auto_sync,
@@ -155,11 +168,9 @@ impl Core {
                 options.bearer,
                 options.agents_server,
                 options.connect_within,
+                Arc::new(fallback),
             ),
-            endpoints: match &options.home {
-                Some(home) => Arc::clone(&home.endpoints),
-                None => Arc::new(Mutex::new(Endpoints::new(options.endpoints))),
-            },
+            endpoints,
             home: options.home,
             time: Mutex::default(),
             attempts: AtomicU64::new(0),
@@ -172,6 +183,11 @@ impl Core {
 
     pub(crate) fn now(&self) -> Moment {
         self.clock.now()
+    }
+
+    /// Whether there is another address to try when one is silent.
+    fn can_move(&self) -> bool {
+        self.has_several_addresses || self.connections.fallback.exists()
     }
 
     /// The server's name in messages.
@@ -289,8 +305,10 @@ impl Core {
         patience: Patience,
         call: &'a (dyn Fn(Connection) -> Boxed<'b, Result<Erased, Status>> + Sync),
     ) -> Boxed<'a, Result<Erased, CallError>> {
-        let once =
-            move |endpoint, within| async move { self.exchange(&endpoint, within, call).await };
+        let may_leave = self.has_slow_answers && self.can_move();
+        let once = move |endpoint, within| async move {
+            self.exchange_or_leave(&endpoint, within, may_leave, call).await
+        };
         Box::pin(self.persist(patience, once))
     }
 
@@ -342,7 +360,7 @@ impl Core {
             let failure = match once(endpoint.clone(), Limit { usual: within, most }).await {
                 Ok(answer) => {
                     self.is_down.store(false, Ordering::Relaxed);
-                    self.endpoints().answered(&endpoint);
+                    self.note_answer(&endpoint);
                     self.home.as_deref().into_iter().for_each(Home::answered);
                     if let Some(renewer) =
                         self.renewer.as_ref().filter(|it| it.take_turn(self.now()))
@@ -395,6 +413,14 @@ impl Core {
 
     pub(crate) fn is_wrong_guess(&self) -> bool {
         self.connections.is_wrong_guess()
+    }
+
+    fn note_answer(&self, endpoint: &Endpoint) {
+        self.endpoints().answered(endpoint);
+        if let Some(left) = self.connections.fallback.answered(endpoint, &|| self.lively_runtime())
+        {
+            self.connections.forget(&left);
+        }
     }
 
     fn turn_away(&self, endpoint: &Endpoint, failure: &Failure) {

@@ -11,6 +11,8 @@ use crate::endpoints::Endpoint;
 use crate::offline::path_in;
 
 const HOSTS: &str = "Trine-Hosts:";
+/// A comment, which releases up to 0.1.4 skip.
+const FALLBACK_HOSTS: &str = "# Trine-Fallback-Hosts:";
 const HIDDEN: &str =
     "(hidden, because it looks like a secret. Save it in a file, and name that file)";
 /// Further files are ignored.
@@ -50,6 +52,18 @@ pub fn hide_secret(value: OsString) -> OsString {
 pub fn with_codemeter(codemeter: Option<&str>, hosts: &str) -> String {
     let joined = codemeter.map(|first| format!("{},{hosts}", first.trim()));
     joined.filter(|it| Endpoint::parse_list(it).is_ok()).unwrap_or_else(|| hosts.to_owned())
+}
+
+/// The fallback addresses in a credentials file, if its hosts are among those that are `asked`.
+pub(crate) fn fallbacks(file: &[u8], asked: &[Endpoint]) -> Vec<Endpoint> {
+    let text = input::to_pem(file);
+    let list = |name: &str| {
+        let line = text.lines().find_map(|line| line.strip_prefix(name));
+        line.and_then(|line| Endpoint::parse_list(line).ok()).unwrap_or_default()
+    };
+    let hosts = list(HOSTS);
+    let applies = !hosts.is_empty() && hosts.iter().all(|host| asked.contains(host));
+    if applies { list(FALLBACK_HOSTS) } else { Vec::new() }
 }
 
 /// The user's directory of servers, and the machine's.
@@ -146,9 +160,19 @@ impl CredentialsFile {
 
     /// The file's text.
     pub fn encode(&self) -> String {
+        self.encode_with_fallbacks(&[])
+    }
+
+    /// The text of a file that also names addresses to fall back on.
+    #[doc(hidden)]
+    pub fn encode_with_fallbacks(&self, addresses: &[String]) -> String {
+        let fallbacks = match addresses {
+            [] => String::new(),
+            _ => format!("{FALLBACK_HOSTS} {}\n", addresses.join(",")),
+        };
         let blocks = [&self.certificate, &self.key, &self.ca].map(|pem| pem.trim()).join("\n");
         format!(
-            "# Set TRINE_CREDENTIALS to this file. It holds a private key.\n{HOSTS} {}\n{blocks}\n",
+            "# Set TRINE_CREDENTIALS to this file. It holds a private key.\n{HOSTS} {}\n{fallbacks}{blocks}\n",
             self.hosts
         )
     }

@@ -29,6 +29,7 @@ use self::record::Record;
 #[doc(hidden)]
 pub use self::record::is_record;
 use crate::connect::{Proxy, Tls};
+use crate::connection::fallback;
 use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::local::{invalid, proxy_from_env, refused};
 use crate::{Client, Endpoint, Options, credentials, requester};
@@ -152,8 +153,9 @@ impl Store {
             Some(kept) => (kept.token, if reply.postponed { kept.code } else { digest }),
             None => (token, digest),
         };
+        let (hosts, fallback_hosts) = (code.hosts(), fallback_hosts(&reply, &code));
         let mut record =
-            Record { hosts: code.hosts(), subject, token, code: digest, cas: Vec::new() };
+            Record { hosts, fallback_hosts, subject, token, code: digest, cas: Vec::new() };
         record.set_cas(&cas);
         record.save(&file, self.is_shared).map_err(unwritable)?;
         Ok(joined(record, is_new, reply.postponed))
@@ -197,6 +199,18 @@ pub fn servers(var: impl Fn(&str) -> Option<String>) -> Vec<(PathBuf, Vec<Endpoi
     let files = credentials::further_files(var).into_iter().filter(|path| is_record(path));
     let hosts = |path: &PathBuf| Endpoint::parse_list(&Record::read(path)?.hosts).ok();
     files.filter_map(|path| hosts(&path).map(|hosts| (path, hosts))).collect()
+}
+
+/// The balancers, at the port of the virtual IP, and then the nodes.
+fn fallback_hosts(reply: &v2::JoinReply, code: &Code) -> String {
+    let port = code.endpoints.first().map_or(wire::CLIENT_PORT, Endpoint::port);
+    let mut hosts = Vec::new();
+    for balancer in &reply.balancers {
+        hosts.push(Endpoint::new(balancer.clone(), port).to_string());
+    }
+    hosts.extend_from_slice(&reply.nodes);
+    hosts.truncate(fallback::ADDRESSES_MAX);
+    hosts.join(",")
 }
 
 /// A client without a credential. Without `cas` it accepts any server.

@@ -32,6 +32,7 @@ use std::time::Duration;
 use crate::borrow::store::Store;
 use crate::clock::{BootClock, Clock};
 use crate::connect::{Connector, OnlyNode, Proxy, Tls, local};
+use crate::connection::fallback;
 use crate::credentials;
 use crate::endpoints::{Endpoint, InvalidEndpoint};
 use crate::identity::{Bearer, Files, Named};
@@ -63,6 +64,7 @@ const CONNECTION_VARS: [&str; 7] = [
 #[derive(Clone)]
 pub struct Options {
     pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) fallbacks: fallback::Addresses,
     pub(crate) connector: Arc<dyn Connector>,
     pub(crate) bearer: Arc<Bearer>,
     pub(crate) renewer: Option<Arc<Renewer>>,
@@ -168,6 +170,7 @@ impl Options {
     pub fn new(endpoints: Vec<Endpoint>, connector: Arc<dyn Connector>) -> Self {
         Self {
             endpoints,
+            fallbacks: Arc::default(),
             connector,
             bearer: Arc::new(Bearer::none()),
             renewer: None,
@@ -199,6 +202,13 @@ impl Options {
             vendor_roots: Vec::new(),
             release_secret: None,
         }
+    }
+
+    /// Further addresses of the same cluster, for use while the usual ones cannot be reached.
+    #[doc(hidden)]
+    pub fn fall_back_on(self, mut addresses: Vec<Endpoint>) -> Self {
+        addresses.retain(|it| it.socket().is_none() && !self.endpoints.contains(it));
+        Self { fallbacks: Arc::new(addresses.into()), ..self }
     }
 
     /// Refuses every server that does not present the certificate of this node.
@@ -434,8 +444,10 @@ impl Options {
                 return Err(OptionsError::HalfPair { present, absent: "TRINE_CERT" });
             }
         };
+        let fallbacks = credentials::fallbacks(&ca.read()?, &endpoints);
         let files = Arc::new(Files::read(ca, pair)?);
-        let mut options = Self::new(endpoints, Arc::new(Tls::from_files(Arc::clone(&files))?));
+        let tls = Tls::from_files(Arc::clone(&files))?;
+        let mut options = Self::new(endpoints, Arc::new(tls)).fall_back_on(fallbacks);
         options.configured = variable.to_owned();
         options.renewer = Some(Arc::new(Renewer::new(files)));
         if let Some(token) = token {
@@ -479,6 +491,13 @@ impl Options {
         self.answer_within = limit;
         self.connect_within = limit / 2;
         self
+    }
+
+    /// Like [`answer_within`](Self::answer_within), for calls that take long. A server that does
+    /// not complete a handshake is left as soon as usual.
+    #[doc(hidden)]
+    pub fn slow_answers(self, limit: Duration) -> Self {
+        Self { answer_within: limit, connect_within: self.connect_within.min(limit / 2), ..self }
     }
 
     /// What this application calls itself to operators, unless a request says

@@ -152,11 +152,11 @@ pub(crate) fn routes(
             LicensingServer::new(grpc::v1::Licensing::new(seats.clone()))
                 .max_decoding_message_size(seat_bytes_max),
         )
-        .add_service(diagnostics::service(balancers))
+        .add_service(diagnostics::service(balancers.clone()))
         .add_service(cluster::enroll::service(cluster.clone()))
         .add_service(cluster::credentials::service(cluster.clone()))
         .add_service(cluster::credentials::callers(cluster.clone()))
-        .add_service(cluster::joining::service(cluster.clone()))
+        .add_service(cluster::joining::service(cluster.clone(), balancers))
         .add_service(licensing_v2.max_decoding_message_size(seat_bytes_max))
         .add_service(
             EntitlementsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max),

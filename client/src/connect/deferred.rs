@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::{Connecting, Connector, Misconfigured, Progress, Proxy};
+use crate::connection::fallback;
 use crate::endpoints::Endpoint;
 use crate::identity::Bearer;
 use crate::options::Options;
@@ -18,6 +19,8 @@ struct Deferred {
     loaded: OnceLock<Options>,
     /// The client's, which learns of a token file when the settings are loaded.
     bearer: Arc<Bearer>,
+    /// The client's too.
+    fallbacks: fallback::Addresses,
     dials: AtomicUsize,
 }
 
@@ -27,8 +30,10 @@ impl Options {
     #[doc(hidden)]
     pub fn deferred(load: impl Fn() -> Result<Self, String> + Send + Sync + 'static) -> Self {
         let bearer = Arc::new(Bearer::none());
-        let connector = Deferred::connector(Box::new(load), Arc::clone(&bearer));
-        Self { bearer, ..Self::new(vec![any_server()], connector) }
+        let fallbacks = fallback::Addresses::default();
+        let connector =
+            Deferred::connector(Box::new(load), Arc::clone(&bearer), Arc::clone(&fallbacks));
+        Self { bearer, fallbacks, ..Self::new(vec![any_server()], connector) }
     }
 }
 
@@ -38,8 +43,18 @@ fn any_server() -> Endpoint {
 }
 
 impl Deferred {
-    fn connector(load: Load, bearer: Arc<Bearer>) -> Arc<dyn Connector> {
-        Arc::new(Self { load, loaded: OnceLock::new(), bearer, dials: AtomicUsize::new(0) })
+    fn connector(
+        load: Load,
+        bearer: Arc<Bearer>,
+        fallbacks: fallback::Addresses,
+    ) -> Arc<dyn Connector> {
+        Arc::new(Self {
+            load,
+            loaded: OnceLock::new(),
+            bearer,
+            fallbacks,
+            dials: AtomicUsize::new(0),
+        })
     }
 
     fn options(&self) -> io::Result<&Options> {
@@ -48,6 +63,7 @@ impl Deferred {
         }
         let options = (self.load)().map_err(|why| io::Error::other(Misconfigured(why)))?;
         self.bearer.use_file_of(&options.bearer);
+        drop(self.fallbacks.set(options.fallbacks.get().cloned().unwrap_or_default()));
         Ok(self.loaded.get_or_init(|| options))
     }
 }
@@ -79,8 +95,8 @@ impl Connector for Deferred {
     }
 
     fn through(self: Arc<Self>, proxy: Proxy) -> Option<Arc<dyn Connector>> {
-        let bearer = Arc::clone(&self.bearer);
+        let (bearer, fallbacks) = (Arc::clone(&self.bearer), Arc::clone(&self.fallbacks));
         let load = move || (self.load)()?.through(proxy.clone()).map_err(|error| error.to_string());
-        Some(Self::connector(Box::new(load), bearer))
+        Some(Self::connector(Box::new(load), bearer, fallbacks))
     }
 }

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
+use super::fallback::Fallback;
 use super::load::Load;
 use super::recovery::{Doubt, Recovery, Spare};
 use super::{Connection, Lane, dial, unreachable};
@@ -52,6 +53,7 @@ const SLOTS_MAX: usize = 64;
 /// All connections of one client.
 pub(crate) struct Connections {
     dialer: Arc<Dialer>,
+    pub(crate) fallback: Arc<Fallback>,
     slots: Mutex<BTreeMap<(Endpoint, Lane), Arc<Slot>>>,
     /// When a connection was last replaced for lack of a quorum, and the gap until the next.
     redialed: Mutex<Option<(Instant, Duration)>>,
@@ -104,6 +106,7 @@ impl Connections {
         bearer: Arc<Bearer>,
         agents_server: Option<http::HeaderValue>,
         connect_within: Duration,
+        fallback: Arc<Fallback>,
     ) -> Self {
         let (load, slots, redialed, generations, recovery, connected) = Default::default();
         let dialer = Dialer {
@@ -117,7 +120,13 @@ impl Connections {
             recovery,
             connected,
         };
-        Self { dialer: Arc::new(dialer), slots, redialed, needs_leader: AtomicBool::new(false) }
+        Self {
+            dialer: Arc::new(dialer),
+            fallback,
+            slots,
+            redialed,
+            needs_leader: AtomicBool::new(false),
+        }
     }
 
     pub(crate) fn is_wrong_guess(&self) -> bool {
@@ -168,7 +177,7 @@ impl Connections {
         endpoint: &Endpoint,
         lane: Lane,
         within: Duration,
-        home: impl FnOnce() -> Handle,
+        home: impl Fn() -> Handle + Sync,
     ) -> Result<Connection, Failure> {
         if self.recovery().is_idle()
             && let Ok(dialed) = self.slot(endpoint, lane).dialed.try_lock()
@@ -178,7 +187,11 @@ impl Connections {
             return Ok(open.clone());
         }
         // Boxed, so that calls on an open connection do not carry its state.
-        Box::pin(self.reopen(endpoint, lane, within, home)).await
+        let opened = Box::pin(self.reopen(endpoint, lane, within, &home)).await;
+        if opened.as_ref().is_err_and(|why| why.reason != Reason::Overloaded) {
+            self.fallback.unreachable(endpoint, &home);
+        }
+        opened
     }
 
     async fn reopen(
@@ -186,7 +199,7 @@ impl Connections {
         endpoint: &Endpoint,
         lane: Lane,
         within: Duration,
-        home: impl FnOnce() -> Handle,
+        home: impl Fn() -> Handle + Sync,
     ) -> Result<Connection, Failure> {
         let bridge = self.recovery().bridge(endpoint);
         if let Some(spare) = bridge.filter(|spare| lane == Lane::Short && self.is_usable(spare)) {
@@ -229,6 +242,7 @@ impl Connections {
         let due = tokio::select! {
             biased;
             opened = dialing => return opened,
+            () = self.fallback.replaces(endpoint) => return Err(too_slow(endpoint)),
             due = timeout(within, overdue) => due.unwrap_or(began + within),
         };
         self.load().note_lag(due);
@@ -251,12 +265,21 @@ impl Connections {
         is_closed
     }
 
+    /// Lets go of the connections to `endpoint`. Calls still on them may finish.
+    pub(crate) fn forget(&self, endpoint: &Endpoint) {
+        for lane in [Lane::Short, Lane::Waiting] {
+            if let Ok(mut dialed) = self.slot(endpoint, lane).dialed.try_lock() {
+                *dialed = Dialed::Nothing;
+            }
+        }
+    }
+
     /// Whether the host neither accepts nor refuses a connection in time. The dial goes on.
     pub(crate) async fn is_silent(
         &self,
         endpoint: &Endpoint,
         within: Duration,
-        home: impl FnOnce() -> Handle,
+        home: impl Fn() -> Handle + Sync,
     ) -> bool {
         let opening = self.open(endpoint, Lane::Short, self.dialer.connect_within, home);
         timeout(within, opening).await.is_err()
@@ -423,7 +446,8 @@ impl Dialer {
         };
         let lags =
             !self.load.note_lag(progress.overdue(began, self.connect_within).await).is_zero();
-        let has_stalled = self.connector.is_in_handshake();
+        // The connector's latest dial may be that of a search for a fallback.
+        let has_stalled = progress.is_accepted() || self.connector.is_in_handshake();
         if has_stalled {
             let mut recovery = lock(&self.recovery);
             recovery.stalls = recovery.stalls.saturating_add(1);

@@ -67,7 +67,9 @@ impl Core {
             Ok(connection) => {
                 // A new connection may be one of thousands; replacing it would add to the load.
                 let is_established = connection.age() >= self.answer_within;
-                let limits = (limit, self.probe_limit.filter(|_| is_established), delay);
+                let probe_limit = (self.answer_within / 4).max(nudge::PROBE_MIN);
+                let probe_limit = (is_established && self.can_move()).then_some(probe_limit);
+                let limits = (limit, probe_limit, delay);
                 self.on_connection(connection, endpoint, lane, limits, |connection| async move {
                     let session = connection.session();
                     // The rarer path is boxed, so that the usual one does not carry its state.
@@ -127,15 +129,30 @@ impl Core {
     where
         F: Future<Output = Result<T, Status>>,
     {
+        self.exchange_or_leave(endpoint, limit, false, call).await
+    }
+
+    /// With `may_leave`, it gives up early on a server that has never answered, not even a probe.
+    pub(super) async fn exchange_or_leave<T, F>(
+        &self,
+        endpoint: &Endpoint,
+        limit: Limit,
+        may_leave: bool,
+        call: impl FnOnce(Connection) -> F,
+    ) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
         self.connections.prefer_leader();
         let connection = self
             .connections
             .open(endpoint, Lane::Short, limit.usual, || self.lively_runtime())
             .await?;
         let call = |connection| self.learn(Duration::ZERO, call(connection));
-        // Not every such call may be repeated, so it is not given up early.
-        self.on_connection(connection, endpoint, Lane::Short, (limit, None, Duration::ZERO), call)
-            .await
+        // Not every such call may be repeated, so it is not given up early otherwise.
+        let probe_limit = (may_leave && connection.answers() == 0).then_some(2 * nudge::PROBE_MIN);
+        let limits = (limit, probe_limit, Duration::ZERO);
+        self.on_connection(connection, endpoint, Lane::Short, limits, call).await
     }
 
     /// Learns how soon answers come.

@@ -40,6 +40,7 @@ impl Options {
         let endpoints = Endpoint::parse_list(&record.hosts).map_err(|_| damaged())?;
         let (trust, bearer) =
             (Trust::new(&record.trusted())?, Arc::new(Bearer::fixed(&record.token)?));
+        let fallbacks = Endpoint::parse_list(&record.fallback_hosts).unwrap_or_default();
         named.retain(|it| !endpoints.contains(it));
         let connector = Following {
             saved: endpoints.clone(),
@@ -51,7 +52,7 @@ impl Options {
             bearer: Arc::clone(&bearer),
             proxy: None,
         };
-        Ok(Self { bearer, ..Self::new(endpoints, Arc::new(connector)) })
+        Ok(Self { bearer, ..Self::new(endpoints, Arc::new(connector)).fall_back_on(fallbacks) })
     }
 }
 

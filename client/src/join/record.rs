@@ -16,6 +16,9 @@ const SUFFIX: &str = ".joined.json";
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) hosts: String,
+    /// Where to connect while `hosts` cannot be reached.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) fallback_hosts: String,
     pub(super) subject: String,
     pub(super) token: String,
     /// SHA-256 of the code that it joined with, in hexadecimal.
@@ -82,8 +85,15 @@ mod tests {
     fn a_server_that_claims_anothers_id_gets_its_own_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = |hosts, ca| path(dir.path(), "cluster", hosts, &[vec![ca]]);
-        let (first, (subject, token, code)) = (file("a", 1), Default::default());
-        let saved = Record { hosts: "a".into(), subject, token, code, cas: vec!["01".into()] };
+        let (first, (fallback_hosts, subject, token, code)) = (file("a", 1), Default::default());
+        let saved = Record {
+            hosts: "a".into(),
+            fallback_hosts,
+            subject,
+            token,
+            code,
+            cas: vec!["01".into()],
+        };
         saved.save(&first, false).unwrap();
         assert_eq!(
             [file("a", 2), file("b", 1), file("b", 2)].map(|it| it == first),

@@ -57,10 +57,20 @@ impl Options {
         let (sign_ins, others) = (self.sign_ins.take(), std::mem::take(&mut self.others));
         let mut all = Vec::from_iter(self.has_server.then(|| self.clone()));
         all.extend(others.into_iter().map(
-            |Self { endpoints, connector, bearer, renewer, configured, is_last_resort, .. }| Self {
+            |Self {
+                 endpoints,
+                 fallbacks,
+                 connector,
+                 bearer,
+                 renewer,
+                 configured,
+                 is_last_resort,
+                 ..
+             }| Self {
                 is_last_resort,
                 configured,
                 endpoints,
+                fallbacks,
                 connector,
                 bearer,
                 renewer,
@@ -102,6 +112,7 @@ impl Options {
         let (home, renewer, has_server) = (Some(home), None, true);
         let options = Self {
             endpoints,
+            fallbacks: Arc::default(),
             bearer,
             connector,
             home,

@@ -10,6 +10,7 @@ macro_rules! scenarios {
             mod acquire;
             mod doubt;
             mod failover;
+            mod fallback;
             mod holding;
             mod overload;
             mod reacquire;

@@ -75,7 +75,7 @@ impl Connection {
 
     /// A client of `target` that gives every try so long to be answered.
     pub async fn patient(target: Target, answer_within: Duration) -> Result<Self, Failure> {
-        let options = options(&target)?.answer_within(answer_within);
+        let options = options(&target)?.slow_answers(answer_within);
         Self::with(target, options).await
     }
 
@@ -289,7 +289,11 @@ pub fn options(target: &Target) -> Result<Options, Failure> {
         }
         _ => None,
     };
-    Options::from_vars(find).map_err(|error| match (&error, &target.credential) {
+    let options = Options::from_vars(find).map(|options| match target.fallbacks() {
+        [] => options,
+        nodes => options.fall_back_on(nodes.to_vec()),
+    });
+    options.map_err(|error| match (&error, &target.credential) {
         (OptionsError::File { variable, path, source }, _) => {
             Failure::usage(format!("{}: cannot read {path}: {source}", origin(variable)))
         }

@@ -38,7 +38,8 @@ pub struct ContextFile {
     /// The servers that commands ask, balancers or nodes: `host` or `host:port`.
     #[serde(default)]
     pub hosts: Vec<String>,
-    /// The nodes themselves, for `trine cluster status` without a quorum.
+    /// The nodes themselves, for `trine cluster status` without a quorum, and for any command
+    /// while `hosts` cannot be reached.
     #[serde(default)]
     pub nodes: Vec<String>,
     /// The cluster CA's certificate.
@@ -116,6 +117,14 @@ impl Target {
     pub fn operator_of(context: &Path) -> Result<Self, Failure> {
         let global = Global { host: None, context: Some(context.to_owned()), json: false };
         Self::resolve_in(&global, Purpose::Operator, &|_| None)
+    }
+
+    /// The nodes, if the hosts are a virtual IP or balancers in front of them.
+    #[doc(hidden)]
+    pub fn fallbacks(&self) -> &[Endpoint] {
+        let asks_a_node = self.hosts.iter().any(|host| self.nodes.contains(host));
+        // A development cluster runs on one machine, and lists both of its balancers.
+        if asks_a_node || self.development.is_some() { &[] } else { &self.nodes }
     }
 
     /// Where the user named the servers.

@@ -48,7 +48,7 @@ pub async fn enroll_node(
     force: bool,
     now: WallTime,
 ) -> Result<Enrolled, Failure> {
-    let target = Target { hosts: vec![host.clone()], ..target.clone() };
+    let target = Target { hosts: vec![host.clone()], nodes: Vec::new(), ..target.clone() };
     // Any node could claim this id, so ask again and require that node's certificate.
     let node =
         ask(&Connection::patient(target.clone(), ANSWER_WITHIN).await?, host).await?.0.node();

@@ -347,7 +347,8 @@ fn write_credentials(
         spec.entrances().iter().map(|host| Endpoint::new(host.label(), spec.port).to_string());
     let hosts = hosts.collect::<Vec<_>>().join(",");
     let file = CredentialsFile { hosts, certificate, key, ca: certificates.trusted()? };
-    files::write("file", path, file.encode().as_bytes(), Access::Secret, Existing::Replace)
+    let text = file.encode_with_fallbacks(&spec.fallbacks());
+    files::write("file", path, text.as_bytes(), Access::Secret, Existing::Replace)
 }
 
 /// `None` if the file does not exist.

@@ -326,6 +326,17 @@ impl Spec {
         if self.virtual_ip.is_some() { self.virtual_ip.as_slice() } else { &self.nodes }
     }
 
+    /// Where clients connect while the virtual IP does not answer: the balancers, then the nodes.
+    pub(crate) fn fallbacks(&self) -> Vec<String> {
+        let balancers = self.balancers.iter().map(|host| (host, Port::Balancer));
+        let nodes = self.nodes.iter().map(|host| (host, Port::Client));
+        let address = |(host, port): (&Host, Port)| {
+            Endpoint::new(host.label(), self.socket(host, port).port()).to_string()
+        };
+        let all = balancers.chain(nodes).map(address);
+        if self.virtual_ip.is_some() { all.collect() } else { Vec::new() }
+    }
+
     /// The operator whose files are in `pki`, at the three nodes.
     pub(crate) fn target(&self, pki: &Path) -> Result<Target, Failure> {
         let stem = self.operator()?.stem;

@@ -89,7 +89,7 @@ pub(super) fn of_nodes(mut nodes: Vec<v1::Node>) -> Vec<Server> {
 /// leader, so the first server that is up stands in for it.
 pub(super) async fn probe(target: &Target) -> Vec<Server> {
     let answers = async |host: &Endpoint| {
-        let alone = Target { hosts: vec![host.clone()], ..target.clone() };
+        let alone = Target { hosts: vec![host.clone()], nodes: Vec::new(), ..target.clone() };
         let ask = async {
             Connection::to(alone).await.ok()?.client.product_page(Default::default()).await.ok()
         };

@@ -2,7 +2,7 @@
 
 mod admit;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use tonic::{Request, Response, Status};
 use wire::v2::{self, joining_server};
 
 use super::Cluster;
+use crate::api::diagnostics::Balancers;
 use crate::api::roles::SEAT_REQUEST_BYTES;
 use crate::api::{convert, error};
 use crate::net::identity::Peer;
@@ -33,13 +34,17 @@ const GUESS_PERIOD: Duration = Duration::from_secs(60);
 
 pub(in crate::api) struct Joining {
     cluster: Arc<Cluster>,
+    balancers: Balancers,
     guesses: Mutex<(Instant, BTreeMap<IpAddr, u32>)>,
     refusals: Mutex<Vec<v2::RefusedJoin>>,
 }
 
-pub(in crate::api) fn service(cluster: Arc<Cluster>) -> joining_server::JoiningServer<Joining> {
+pub(in crate::api) fn service(
+    cluster: Arc<Cluster>,
+    balancers: Balancers,
+) -> joining_server::JoiningServer<Joining> {
     let guesses = Mutex::new((Instant::now(), BTreeMap::new()));
-    let joining = Joining { cluster, guesses, refusals: Mutex::default() };
+    let joining = Joining { cluster, balancers, guesses, refusals: Mutex::default() };
     joining_server::JoiningServer::new(joining)
         .max_decoding_message_size(SEAT_REQUEST_BYTES as usize)
 }
@@ -59,6 +64,23 @@ impl Joining {
             tracing::debug!(from = %address, "refused an unknown join code");
         }
         Ok(())
+    }
+
+    /// Adds the addresses that the machine falls back on.
+    fn with_fallbacks(&self, reply: v2::JoinReply) -> v2::JoinReply {
+        let members = self.cluster.formation.roster.all().into_iter();
+        let nodes: BTreeSet<_> = members.map(|(_, endpoints)| endpoints.client).collect();
+        // A single server's nodes have one address.
+        if nodes.len() == 1 {
+            return reply;
+        }
+        let reports = self.balancers.list().balancers.into_iter();
+        let balancers: BTreeSet<_> = reports.flat_map(|it| [it.address, it.peer]).collect();
+        v2::JoinReply {
+            balancers: Vec::from_iter(balancers),
+            nodes: Vec::from_iter(nodes),
+            ..reply
+        }
     }
 
     async fn change(&self, change: AccessChange) -> Result<(), Status> {
@@ -117,7 +139,8 @@ impl joining_server::Joining for Joining {
         let cluster = &self.cluster;
         let address = request.extensions().get::<Peer>().map(|peer| peer.address.to_canonical());
         let address = address.ok_or_else(|| cluster.invalid("the caller has no address"))?;
-        self.admit(request.into_inner(), address).await.map(Response::new)
+        let reply = self.admit(request.into_inner(), address).await?;
+        Ok(Response::new(self.with_fallbacks(reply)))
     }
 
     async fn add_join_code(

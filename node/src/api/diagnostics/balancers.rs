@@ -91,7 +91,7 @@ impl Balancers {
         }
     }
 
-    pub(super) fn list(&self) -> v2::ListBalancersReply {
+    pub(in crate::api) fn list(&self) -> v2::ListBalancersReply {
         let show = |(at, report): &(Instant, Report)| v2::Balancer {
             address: report.address.to_string(),
             peer: report.peer.to_string(),

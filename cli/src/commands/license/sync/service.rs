@@ -45,7 +45,8 @@ impl Service {
         let Credential::Certificate(pair) = &target.credential else {
             return Err(Failure::usage("the service needs an operator's certificate"));
         };
-        let hosts: Vec<_> = target.hosts.iter().map(ToString::to_string).collect();
+        let hosts = target.hosts.iter().chain(target.fallbacks());
+        let hosts: Vec<_> = hosts.map(ToString::to_string).collect();
         let mut settings =
             format!("TRINE_HOST={}\nTRINE_SYNC_FLAGS={}\n", hosts.join(","), reports.flag());
         let mut set = |name: &str, value: &str| _ = writeln!(settings, "{name}={value}");

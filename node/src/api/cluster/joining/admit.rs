@@ -36,7 +36,11 @@ impl Applicant {
     fn decide(&self, ledger: &Ledger) -> Result<Decision, JoinRefusal> {
         let owner = |token| ledger.find_token(token).filter(|it| ledger.machine(it).is_some());
         let keep = |subject: Subject, postponed| {
-            Ok(Decision::Keep(v2::JoinReply { subject: subject.to_string(), postponed }))
+            Ok(Decision::Keep(v2::JoinReply {
+                subject: subject.to_string(),
+                postponed,
+                ..Default::default()
+            }))
         };
         if let Some(subject) = owner(&self.machine.token) {
             return keep(subject, false);
@@ -95,7 +99,7 @@ impl Joining {
                 Decision::Keep(reply) => return Ok(reply),
                 Decision::Add(subject) => subject,
             };
-        let reply = v2::JoinReply { subject: subject.to_string(), postponed: false };
+        let reply = v2::JoinReply { subject: subject.to_string(), ..Default::default() };
         let Applicant { code, machine, claim, .. } = applicant;
         self.change(match level >= Level::FIVE {
             true => AccessChange::JoinMachine { code, subject, machine, claim },

@@ -1,0 +1,176 @@
+//! A virtual IP that fails, and the addresses behind it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::io::DuplexStream;
+use trine_client::connect::{Connecting, Connector, Progress, Stream};
+use trine_client::testing::{FakeCluster, Plaintext};
+use trine_client::{Client, Endpoint, Options};
+
+use super::support::{PRODUCT, Recorder, cluster, connect};
+
+const FALLBACKS: [&str; 5] = ["balancer-1", "balancer-2", "node-1", "node-2", "node-3"];
+
+#[derive(Debug, Clone, Copy)]
+enum Port {
+    Serves,
+    Refuses,
+    Drops,
+    /// Accepts, and does not answer the handshake.
+    Stalls,
+    /// Completes the handshake, and answers no call.
+    Hangs,
+}
+
+/// Every address leads to the same server, and serves unless it is set otherwise.
+struct Network {
+    server: Endpoint,
+    ports: Mutex<BTreeMap<String, Port>>,
+    dialed: Mutex<Vec<String>>,
+    unanswered: Mutex<Vec<DuplexStream>>,
+}
+
+impl Network {
+    fn to(cluster: &FakeCluster) -> Arc<Self> {
+        let (ports, dialed, unanswered) = Default::default();
+        Arc::new(Self { server: cluster.endpoints()[0].clone(), ports, dialed, unanswered })
+    }
+
+    fn set(&self, hosts: &[&str], port: Port) {
+        self.ports.lock().unwrap().extend(hosts.iter().map(|host| (host.to_string(), port)));
+    }
+
+    /// Its client gives up after five seconds.
+    fn options(self: &Arc<Self>) -> Options {
+        let options = Options::new(endpoints(&["virtual"]), self.clone());
+        options.fall_back_on(endpoints(&FALLBACKS)).patience(Duration::from_secs(5))
+    }
+}
+
+fn endpoints(hosts: &[&str]) -> Vec<Endpoint> {
+    hosts.iter().map(|host| Endpoint::new(*host, 1)).collect()
+}
+
+impl Connector for Network {
+    fn connect<'a>(&'a self, _: &'a Endpoint) -> Connecting<'a> {
+        unreachable!("the client asks for progress")
+    }
+
+    fn connect_reporting<'a>(&'a self, to: &'a Endpoint, progress: &'a Progress) -> Connecting<'a> {
+        self.dialed.lock().unwrap().push(to.host().to_owned());
+        match self.ports.lock().unwrap().get(to.host()).unwrap_or(&Port::Serves) {
+            Port::Serves => Plaintext.connect(&self.server),
+            Port::Refuses => Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) }),
+            Port::Drops => Box::pin(std::future::pending()),
+            Port::Stalls => {
+                progress.accepted();
+                Box::pin(std::future::pending())
+            }
+            Port::Hangs => {
+                let (near, far) = tokio::io::duplex(65_536);
+                self.unanswered.lock().unwrap().push(far);
+                Box::pin(async { Ok(Box::new(near) as Box<dyn Stream>) })
+            }
+        }
+    }
+}
+
+/// Takes a seat, and says through which address.
+async fn address_used(client: &Client, recorder: &Recorder) -> String {
+    client.acquire(PRODUCT).send().await.unwrap().release().await.unwrap();
+    recorder.acquires().last().unwrap().1.host().to_owned()
+}
+
+#[tokio::test]
+async fn the_last_fallback_is_found_however_the_addresses_before_it_fail() {
+    let mut cases = tokio::task::JoinSet::new();
+    for virtual_ip in [Port::Refuses, Port::Drops, Port::Stalls] {
+        for others in [Port::Refuses, Port::Drops, Port::Stalls] {
+            cases.spawn(async move {
+                let cluster = cluster(1, 1).await;
+                let network = Network::to(&cluster);
+                network.set(&["virtual"], virtual_ip);
+                network.set(&FALLBACKS[..4], others);
+                let seat = connect(network.options()).await.acquire(PRODUCT).send().await;
+                assert!(seat.is_ok(), "{virtual_ip:?}, {others:?}: {:?}", seat.err());
+            });
+        }
+    }
+    cases.join_all().await;
+}
+
+#[tokio::test]
+async fn fallbacks_are_not_dialed_while_the_virtual_ip_answers() {
+    let cluster = cluster(1, 1).await;
+    let network = Network::to(&cluster);
+    connect(network.options()).await.whoami().await.unwrap();
+    assert_eq!(*network.dialed.lock().unwrap(), ["virtual"]);
+}
+
+/// The client's patience is shorter than the connect timeouts of the five.
+#[tokio::test]
+async fn firewalled_fallbacks_do_not_delay_a_virtual_ip_that_moves() {
+    let cluster = cluster(1, 1).await;
+    let network = Network::to(&cluster);
+    network.set(&["virtual"], Port::Refuses);
+    network.set(&FALLBACKS, Port::Drops);
+    let client = connect(network.options()).await;
+    let moves = async {
+        super::support::comes_true(|| network.dialed.lock().unwrap().len() > 3).await;
+        network.set(&["virtual"], Port::Serves);
+    };
+    tokio::join!(client.whoami(), moves).0.unwrap();
+}
+
+#[tokio::test]
+async fn the_client_returns_to_the_virtual_ip() {
+    let (cluster, recorder) = (cluster(1, 1).await, Arc::new(Recorder::default()));
+    let network = Network::to(&cluster);
+    network.set(&["virtual"], Port::Refuses);
+    let client = connect(network.options().observer(recorder.clone())).await;
+    assert_eq!(address_used(&client, &recorder).await, "balancer-1");
+    network.set(&["virtual"], Port::Serves);
+    for _ in 0..100 {
+        if address_used(&client, &recorder).await == "virtual" {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    panic!("it stays with the fallback");
+}
+
+#[tokio::test]
+async fn a_fallback_that_answers_no_call_is_passed_over() {
+    let cluster = cluster(1, 1).await;
+    let network = Network::to(&cluster);
+    network.set(&["virtual"], Port::Refuses);
+    network.set(&["balancer-1"], Port::Hangs);
+    connect(network.options()).await.whoami().await.unwrap();
+}
+
+#[tokio::test]
+async fn settings_that_are_loaded_late_have_their_fallbacks() {
+    let cluster = cluster(1, 1).await;
+    let network = Network::to(&cluster);
+    network.set(&["virtual"], Port::Refuses);
+    connect(Options::deferred(move || Ok(network.options()))).await.whoami().await.unwrap();
+}
+
+/// As a backup does, which allows a minute for each answer.
+#[tokio::test]
+async fn a_caller_that_expects_slow_answers_leaves_a_silent_node() {
+    for first in [Port::Refuses, Port::Drops, Port::Stalls, Port::Hangs] {
+        let cluster = cluster(1, 1).await;
+        let network = Network::to(&cluster);
+        network.set(&["node-1"], first);
+        let options = Options::new(endpoints(&["node-1", "node-2"]), network.clone());
+        let options = options.slow_answers(Duration::from_secs(60));
+        let operator = connect(options.patience(Duration::from_secs(5))).await.operator();
+        // The fake cluster refuses operator calls, which is an answer too.
+        let error = operator.list_tokens().await.unwrap_err();
+        assert!(!error.reason().is_outage(), "{first:?}: {error}");
+    }
+}
