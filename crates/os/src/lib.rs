@@ -20,6 +20,13 @@ pub const SIGINT: i32 = 2;
 pub const SIGQUIT: i32 = 3;
 pub const SIGTERM: i32 = 15;
 
+/// Whether a file system keeps an entry of this name at its root. A mount point that has only
+/// such entries counts as empty.
+pub fn is_file_system_entry(name: &str) -> bool {
+    ["lost+found", ".snapshot", ".snapshots", ".zfs", "System Volume Information", "$RECYCLE.BIN"]
+        .contains(&name)
+}
+
 /// A standard directory of the user's.
 #[derive(Debug, Clone, Copy)]
 pub enum UserDir {

@@ -91,7 +91,11 @@ impl Installer {
         record.set_files(&files);
         record.save(&root)?;
         match role {
-            Role::Node => account.create_dir(&root.join(STATE), 0o700)?,
+            Role::Node => {
+                account.create_dir(&root.join(STATE), 0o700)?;
+                // A new file system that is mounted there belongs to root.
+                account.take_if_present(&root.join(STATE).join("node"))?;
+            }
             Role::Balancer => account.create_dir(&root.join("run/trine"), 0o755)?,
         }
         system::run(self.server(account, role, &[], &root).arg("--check"))?;

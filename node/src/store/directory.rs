@@ -194,7 +194,7 @@ fn refuse_foreign(dir: &Path) -> Result<(), OpenError> {
             }
             name => name == RESTORE_MARKER || name.starts_with(SET_ASIDE),
         };
-        if !ours {
+        if !ours && !trine_os::is_file_system_entry(&name) {
             return Err(OpenError::Foreign { path: dir.to_owned(), found: name });
         }
     }

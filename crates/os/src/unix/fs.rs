@@ -29,13 +29,29 @@ pub fn create_readable(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Creates a new file with the owner and permissions of `original`.
+/// Creates a new file with the owner and permissions of `original`. It also gets the same group,
+/// unless that is not permitted and the group has no rights of its own.
 pub fn create_like(path: &Path, original: &Path) -> io::Result<File> {
     let (original, file) = (original.metadata()?, create_private(path)?);
-    fchown(&file, Some(original.uid()), Some(original.gid()))
+    copy_owner(&file, &original)
         .and_then(|()| file.set_permissions(original.permissions()))
         .inspect_err(|_| _ = fs::remove_file(path))?;
     Ok(file)
+}
+
+/// The shipped units forbid `fchown`, even one that changes nothing.
+fn copy_owner(file: &File, original: &Metadata) -> io::Result<()> {
+    let created = file.metadata()?;
+    let same_user = created.uid() == original.uid();
+    if same_user && created.gid() == original.gid() {
+        return Ok(());
+    }
+    let group_matters = (original.mode() >> 3) & 0o7 != original.mode() & 0o7;
+    match fchown(file, Some(original.uid()), Some(original.gid())) {
+        // `install -o USER` leaves the group at root, which that user cannot assign.
+        Err(_) if same_user && !group_matters => Ok(()),
+        result => result,
+    }
 }
 
 /// Creates a directory and its parents, for the user alone.

@@ -151,6 +151,16 @@ impl Account {
         write().map_err(|error| Failure::writing("file", path, &error))
     }
 
+    /// Becomes the owner of `path`. A link is not followed, because the service can create one.
+    pub(super) fn take_if_present(self, path: &Path) -> Result<(), Failure> {
+        match self.0.filter(|_| path.exists()) {
+            Some(user) => {
+                user.give(path).map_err(|error| Failure::writing("directory", path, &error))
+            }
+            None => Ok(()),
+        }
+    }
+
     pub(super) fn create_dir(self, path: &Path, mode: u32) -> Result<(), Failure> {
         create_dirs(path)
             .and_then(|()| User::set_access(&File::open(path)?, self.0, mode))

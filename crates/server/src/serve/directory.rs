@@ -152,7 +152,8 @@ impl ServerDir {
         let entries = std::fs::read_dir(&self.0).map_err(unreadable)?.flatten();
         let mut names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
         let is_foreign = |name: &String| {
-            !(["lock", "lost+found", SingleServer::SETTINGS].contains(&name.as_str())
+            !(["lock", SingleServer::SETTINGS].contains(&name.as_str())
+                || trine_os::is_file_system_entry(name)
                 || name.starts_with(STATE)
                 || name.ends_with(".key")
                 || (restores && (name == "pki" || name.starts_with("node-"))))

@@ -74,6 +74,7 @@ impl RestoreFile {
             // The node's current certificate may be among the renewals.
             let stays = name == "lock"
                 || name == "renewals"
+                || trine_os::is_file_system_entry(&name.to_string_lossy())
                 || name.to_string_lossy().starts_with(SET_ASIDE);
             if !stays && !aside.join(&name).exists() {
                 fs::create_dir_all(&aside).map_err(failed)?;
