@@ -27,6 +27,7 @@ pub mod release;
 pub mod renew;
 pub mod run;
 pub mod seats;
+mod seats_at_stake;
 pub(crate) mod serve;
 pub(crate) mod slurm;
 pub mod token;

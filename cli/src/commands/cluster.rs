@@ -109,7 +109,7 @@ impl Cluster {
                 Action::Install(install) => install.run(call),
                 Action::Form(form) => form.run(call).await,
                 Action::Grow(grow) => grow.run(call).await,
-                Action::Credentials(credentials) => credentials.run(call),
+                Action::Credentials(credentials) => credentials.run(call).await,
                 Action::Init(Init {}) => init(call, target()?).await,
                 Action::Status(status) => status.run(call, target()?).await,
                 Action::Backup(backup) if backup.is_offline() => backup.run_offline(call).await,

@@ -176,6 +176,10 @@ async fn remove(
         call.console
             .confirm(&question, "other machines share this credential; add --yes to end it")?;
     }
+    // Otherwise a question was asked above.
+    if let ([subject], [], false) = (&subjects[..], &copies[..], yes) {
+        super::seats_at_stake::confirm(call, connection, subject, None).await?;
+    }
     operator.remove_machines(&subjects).await.map_err(failed)?;
     show_machines(call, "removed", &machines)
 }

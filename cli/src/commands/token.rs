@@ -75,6 +75,9 @@ Examples:
 struct Revoke {
     #[command(flatten)]
     holder: Holder,
+    /// Do not ask for confirmation, even if programs lose their seats
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -93,11 +96,22 @@ struct Holder {
 }
 
 impl Holder {
+    /// As the cluster lists its leases.
+    fn subject(&self) -> Result<String, Failure> {
+        let Some(account) = &self.account else {
+            return Ok(match self.role {
+                ClientRole::Application => format!("app:{}", self.name),
+                _ => self.name()?.replacen('/', ":", 1),
+            });
+        };
+        let subject = Subject::in_account(account, self.user.as_deref(), &self.name);
+        Ok(subject.map_err(Failure::usage)?.as_str().to_owned())
+    }
+
     /// As the cluster lists it.
     fn name(&self) -> Result<String, Failure> {
-        if let Some(account) = &self.account {
-            let subject = Subject::in_account(account, self.user.as_deref(), &self.name);
-            return Ok(account_token_name(subject.map_err(Failure::usage)?.as_str()));
+        if self.account.is_some() {
+            return Ok(account_token_name(&self.subject()?));
         }
         Ok(match self.role {
             ClientRole::Application => self.name.clone(),
@@ -215,10 +229,16 @@ impl Revoke {
     async fn run(self, call: &Call, connection: &Connection) -> Result<Exit, Failure> {
         let name = self.holder.name()?;
         let listed = tokens(connection, self.holder.account.as_ref()).await?;
+        let is_active = listed.iter().any(|token| token.name == name);
+        if is_active && !self.yes {
+            let account = self.holder.account.as_ref().map(AccountName::as_str);
+            super::seats_at_stake::confirm(call, connection, &self.holder.subject()?, account)
+                .await?;
+        }
         let revoked = connection.operator().revoke_token(&name).await;
         revoked.map_err(|error| connection.failed(&error))?;
         // Revoked all the same: one may have been issued since.
-        if !listed.iter().any(|token| token.name == name) {
+        if !is_active {
             let what = format!("{name} has no active token");
             let flag = self.holder.account.map(|it| format!(" --account {it}")).unwrap_or_default();
             return Err(Failure::refused("UNKNOWN_TOKEN", what)

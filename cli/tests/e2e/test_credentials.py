@@ -10,11 +10,12 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
+import pexpect
 import pytest
 from console_browser import http
 from test_plan import NODES, Site
 
-from conftest import eventually
+from conftest import TRINE, eventually
 
 FAKETIME = str(next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1")))
 CERTIFICATE = re.compile("-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----\n", re.S)
@@ -178,6 +179,94 @@ def test_a_crash_while_the_file_is_replaced_leaves_it_usable(site):
     eventually(lambda: subprocess.run(kill + command, env=env).returncode == -signal.SIGKILL)
     assert file.read_text() == before
     eventually(lambda: site.using(file, "products") and site.is_current(file, "application-crash"))
+
+
+@pytest.mark.parametrize(
+    ("group", "mode", "is_renewed"),
+    [(0, 0o640, True), (4242, 0o600, True), (4242, 0o644, True), (4242, 0o640, False)],
+)
+def test_a_service_that_may_not_call_chown_renews_unless_a_group_would_lose_access(
+    site, group, mode, is_renewed
+):
+    name = f"unit-{group}-{mode:o}"
+    file = site.client("application", name)
+    os.chown(file, -1, group)
+    file.chmod(mode)
+    site.autorenew()
+    # As the units' SystemCallFilter does.
+    forbid = ["strace", "-f", "-o", site.home / "calls", "-e/chown", "-einject=/chown:error=EPERM"]
+    env = site.bare_env | {"TRINE_CREDENTIALS": str(file)}
+
+    def has_tried():
+        subprocess.run([*forbid, TRINE, "products"], env=env, check=True)
+        is_refused = "EPERM" in (site.home / "calls").read_text()
+        return is_refused or site.is_current(file, f"application-{name}")
+
+    eventually(has_tried)
+    assert site.is_current(file, f"application-{name}") == is_renewed
+    assert file.stat().st_mode & 0o777 == mode
+
+
+def test_the_plans_credentials_files_can_be_copied_again_after_a_renewal(site):
+    site.run("cluster", "credentials", "nightly", "--role", "backup", env=site.on(-300))
+    site.autorenew()
+    assert site.is_current(site.dir / "backup-nightly.credentials", "backup-nightly")
+    assert site.is_current(site.dir / "app.credentials", "application-app")
+
+
+@pytest.mark.parametrize("kind", ["pki", "token"])
+def test_revoking_a_credential_with_seats_asks_on_a_terminal_and_warns_a_script(site, kind):
+    name = f"busy-{kind}"
+    if kind == "pki":
+        env = {"TRINE_CREDENTIALS": str(site.client("application", name, day=0))}
+        revoke = ["pki", "revoke", f"application-{name}", "--dir", str(site.pki)]
+    else:
+        (site.home / name).write_text(site.run("token", "issue", name).stdout)
+        env = {"TRINE_HOST": site.hosts, "TRINE_CA": site.pki / "ca.pem", "TRINE_TOKEN_FILE": name}
+        revoke = ["token", "revoke", name]
+    # The seat of a longer name does not count.
+    site.using(site.client("application", f"{name}-2", day=0), "acquire", "cad", "--ttl", "1m")
+    site.run("acquire", "cad", "--ttl", "1m", env=site.bare_env | env)
+
+    with pexpect.spawn(str(TRINE), revoke, env=site.env, cwd=site.home, timeout=60) as terminal:
+        terminal.expect(f"app:{name} holds 1 lease.*y/N")
+        terminal.sendline("n")
+        terminal.expect("nothing was done")
+    site.run("products", env=site.bare_env | env)
+
+    assert "holds 1 lease" in site.run(*revoke, stdin=subprocess.DEVNULL).stderr
+    eventually(lambda: site.run("products", env=site.bare_env | env, code=None).returncode == 5)
+
+
+@pytest.mark.parametrize("by", ["name", "file"])
+def test_a_revoked_certificate_is_never_written_again(site, by):
+    file, key = site.dir / f"by-{by}.credentials", site.pki / f"application-by-{by}.key"
+    site.run("cluster", "credentials", f"by-{by}")
+    old_key = key.read_text()
+    # Without --dir, the plan's directory has no record of the revocation.
+    site.run("pki", "revoke", *([key.stem, "--dir", site.pki] if by == "name" else [file]))
+    rewritten = site.json("cluster", "plan")["all_credentials"] if by == "name" else []
+    assert file.name not in [Path(path).name for path in rewritten]
+
+    assert site.json("cluster", "credentials", f"by-{by}")["replaced_revoked"] == [key.stem]
+    assert old_key not in file.read_text()
+    site.using(file, "products")
+    assert "replaced_revoked" not in site.json("cluster", "credentials", f"by-{by}")
+
+
+def test_neither_a_renewal_by_date_nor_a_rotation_revives_a_revoked_name(own_site):
+    site = own_site
+    site.run("pki", "revoke", site.client("application", "gone"))
+    site.run("pki", "revoke", "application-app", "--dir", site.pki)
+    assert site.json("cluster", "plan")["replaced_revoked"] == ["application-app"]
+    site.using(site.dir / "app.credentials", "products")
+
+    renewed = site.json("pki", "renew", "--expiring-within", "90d", "--dir", site.pki)["renewed"]
+    assert renewed and "trine://application/gone" not in [it["identity"] for it in renewed]
+
+    site.run("pki", "revoke", site.client("application", "last"))
+    site.run("cluster", "rotate-ca", "--wait", "0s", code=4)
+    assert not (site.pki / "application-last.pem").exists()
 
 
 @pytest.mark.parametrize("revoked", ["original", "renewal"])

@@ -92,6 +92,21 @@ def test_credentials_name_the_virtual_ip(site):
         assert f"Trine-Hosts: licenses.example:{site.port}\n" in text
 
 
+def test_prometheus_discovers_every_server_with_the_labels_of_the_alerts(site):
+    site.plan()
+    page = (Path(__file__).parents[3] / "docs/operate/alerts.md").read_text()
+    config = site.dir / "prometheus.yml"
+    config.write_text(page.split("```yaml\n")[1].split("```")[0])
+    subprocess.run(["promtool", "check", "config", config], check=True)
+    discover = ["promtool", "check", "service-discovery", "--timeout=6s", config, "trine"]
+    found = [it["labels"] for it in json.loads(subprocess.check_output(discover))]
+    assert sorted((it["job"], it["instance"]) for it in found) == [
+        *(("trine-balancer", f"127.0.0.2{n}:{site.port + 3}") for n in (1, 2)),
+        *(("trine-node", f"127.0.0.1{n}:{site.port + 2}") for n in (1, 2, 3)),
+    ]
+    assert len({it["cluster"] for it in found}) == 1
+
+
 def test_balancers_can_be_added_to_three_machines(site):
     nodes = "--nodes=127.0.0.11,127.0.0.12,127.0.0.13"
     site.run("cluster", "plan", nodes, "--vendor-root", site.vendor_root, "--port", site.port)

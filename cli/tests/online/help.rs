@@ -55,6 +55,57 @@ fn every_example_parses() {
     assert!(examples > 40, "only {examples} examples were found");
 }
 
+/// Reads the sources, because no cluster can be made to show every finding.
+#[test]
+fn every_command_in_the_doctors_advice_parses() {
+    let crates = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates");
+    let mut paths = vec![crates.join("admin/src/doctor"), crates.join("notify/src/check.rs")];
+    let (mut commands, mut wrong) = (0, Vec::new());
+    while let Some(path) = paths.pop() {
+        if path.file_stem().is_some_and(|name| name == "tests") {
+            continue;
+        }
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+            continue;
+        }
+        for command in quoted_commands(&std::fs::read_to_string(&path).unwrap()) {
+            commands += 1;
+            let words = typed(&format!("  {command}")).unwrap();
+            // After `sudo -u trine`, the name appears twice.
+            let program = words.iter().take_while(|word| *word == "trine").count() - 1;
+            if let Err(error) = Cli::try_parse_from(&words[program..]) {
+                wrong.push(format!("{}: `{command}`: {error}", path.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(commands > 25, "only {commands} commands were found");
+}
+
+/// The `trine` commands between backticks in the strings of a source file, with a license id or a
+/// number for each formatted value.
+fn quoted_commands(source: &str) -> Vec<String> {
+    let lines = source.split("#[cfg(test)]\nmod tests {").next().unwrap().lines().map(str::trim);
+    let code: String = lines
+        .filter(|line| !line.starts_with("//"))
+        .map(|line| line.strip_suffix('\\').unwrap_or(line))
+        .collect();
+    let quoted = code.split('`').skip(1).step_by(2);
+    let commands = quoted.filter(|it| it.starts_with("trine ") || it.contains(" trine "));
+    let fill = |command: &str| {
+        let value = |(index, word): (usize, &str)| match word.contains('{') {
+            true if index == 3 && command.starts_with("trine license") => {
+                "6000010:201:1".to_owned()
+            }
+            true => "1".to_owned(),
+            false => word.to_owned(),
+        };
+        command.split(' ').enumerate().map(value).collect::<Vec<_>>().join(" ")
+    };
+    commands.map(fill).collect()
+}
+
 /// The words of an example as a shell would split them; `None` for other lines.
 fn typed(line: &str) -> Option<Vec<String>> {
     let line = line.strip_prefix("  ")?;

@@ -214,6 +214,26 @@ impl Certificates {
         if self.load(subject).is_ok() { Ok(()) } else { self.set_aside(&subject.stem) }
     }
 
+    /// Whether the subject's current certificate is recorded as revoked.
+    pub(crate) fn is_revoked(&self, subject: &Subject) -> Result<bool, Failure> {
+        let path = self.path(&subject.stem, "pem");
+        // `load` reports a file that cannot be read.
+        let Ok(filed) = certificates::read(&path, subject.stem.clone(), false) else {
+            return Ok(false);
+        };
+        Ok(certificates::revoked(&self.dir)?.contains(&filed.certificate.fingerprint.to_string()))
+    }
+
+    /// Makes room for a new certificate if this one is revoked. Its key may have been stolen, so
+    /// that is deleted too.
+    pub(crate) fn retire_if_revoked(&self, subject: &Subject) -> Result<bool, Failure> {
+        let is_revoked = self.is_revoked(subject)?;
+        if is_revoked {
+            self.retire(&subject.stem)?;
+        }
+        Ok(is_revoked)
+    }
+
     /// Ends the renewal of a departed node's certificate. It can still be revoked by name.
     pub(crate) fn retire(&self, stem: &str) -> Result<(), Failure> {
         self.set_aside(stem)?;

@@ -19,9 +19,10 @@ use crate::growth::{PlannedNode, ServerChange};
 use crate::render;
 use crate::spec::{Host, Inputs, Port, Spec};
 
-const SPEC: &str = "plan.json";
+pub(crate) const SPEC: &str = "plan.json";
 const CONTEXT: &str = "context.toml";
 const CONTAINERS: &str = "containers.json";
+const SCRAPE_TARGETS: &str = "prometheus-targets.json";
 
 /// What was written. While there are `requests`, nothing else is.
 #[derive(Debug, Default, Serialize)]
@@ -38,6 +39,12 @@ pub struct Planned {
     /// All credentials files that were rewritten.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub all_credentials: Vec<PathBuf>,
+    /// The servers' health listeners, for Prometheus's `file_sd_configs`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scrape_targets: Option<PathBuf>,
+    /// The revoked certificates that were replaced, as `trine pki list` names them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaced_revoked: Vec<String>,
     /// Why the plan may be behind the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
@@ -109,6 +116,10 @@ impl PlanDir<'_> {
         }
         let mut planned = Planned::default();
         for subject in spec.subjects(&certificates)? {
+            // With an external CA, a signing request would hold back all bundles.
+            if certificates.has_ca_key() && certificates.retire_if_revoked(&subject)? {
+                planned.replaced_revoked.push(subject.stem.clone());
+            }
             planned.requests.extend(certificates.ensure(&subject)?);
         }
         self.save(spec)?;
@@ -124,6 +135,7 @@ impl PlanDir<'_> {
             }
         }
         planned.context = Some(self.write_context(spec)?);
+        planned.scrape_targets = Some(self.write_scrape_targets(spec)?);
         let first = self.0.join(format!("{}.credentials", spec.application));
         write_credentials(&first, spec, &certificates, &spec.application()?)?;
         planned.credentials = Some(first);
@@ -141,14 +153,18 @@ impl PlanDir<'_> {
                 files.extend(path.map(|path| (path, client)));
             }
         }
-        for (file, subject) in files {
-            // One that has expired must not keep the others from being written.
-            if certificates.load(&subject).is_ok() {
-                write_credentials(&file, spec, &certificates, &subject)?;
-                planned.all_credentials.push(file);
-            }
-        }
+        planned.all_credentials = rewrite_credentials(files, spec, &certificates)?;
         Ok(planned)
+    }
+
+    /// Puts the current certificates of these names, such as `backup-nightly`, into their
+    /// credentials files.
+    #[doc(hidden)]
+    pub fn refresh_credentials(self, names: &[&str], now: WallTime) -> Result<(), Failure> {
+        let _lock = self.lock()?;
+        let mut files = self.credentials_files()?;
+        files.retain(|(_, subject)| names.contains(&subject.stem.as_str()));
+        rewrite_credentials(files, &self.load()?, &self.certificates(now)).map(drop)
     }
 
     /// The bundles of the members, then that of a joining node.
@@ -173,7 +189,8 @@ impl PlanDir<'_> {
             .collect()
     }
 
-    /// Writes the credentials file of an application, with its existing certificate if any.
+    /// Writes the credentials file of an application, with its existing certificate unless that
+    /// is revoked.
     pub fn credentials(self, name: &str, now: WallTime) -> Result<Planned, Failure> {
         self.credentials_of(&Identity::new(Role::Application, name).map_err(Failure::usage)?, now)
     }
@@ -192,11 +209,15 @@ impl PlanDir<'_> {
             return Err(Failure::usage(format!("{} has another role", file.display()))
                 .next("choose another name"));
         }
+        let mut planned = Planned::default();
+        if certificates.retire_if_revoked(&subject)? {
+            planned.replaced_revoked.push(subject.stem.clone());
+        }
         if let Some(request) = certificates.ensure(&subject)? {
-            return Ok(Planned { requests: vec![request], ..Planned::default() });
+            return Ok(Planned { requests: vec![request], ..planned });
         }
         write_credentials(&file, &spec, &certificates, &subject)?;
-        Ok(Planned { credentials: Some(file), ..Planned::default() })
+        Ok(Planned { credentials: Some(file), ..planned })
     }
 
     /// The credentials files in the directory, and whose each is.
@@ -270,6 +291,13 @@ impl PlanDir<'_> {
         self.0.join(SPEC).exists()
     }
 
+    /// The plan whose CA directory is `pki`, if there is one.
+    #[doc(hidden)]
+    pub fn owning(pki: &Path) -> Option<PlanDir<'_>> {
+        let plan = PlanDir(files::parent(pki));
+        (pki.ends_with("pki") && plan.exists()).then_some(plan)
+    }
+
     /// The error for a directory without a plan.
     pub fn missing(self) -> Failure {
         Failure::usage(format!("there is no plan in {}", self.0.display()))
@@ -329,11 +357,34 @@ impl PlanDir<'_> {
         self.write(CONTEXT, format!("# Rewritten by each `trine cluster plan`.\n{text}"))
     }
 
+    fn write_scrape_targets(self, spec: &Spec) -> Result<PathBuf, Failure> {
+        let path = self.0.join(SCRAPE_TARGETS);
+        let text = to_json(&render::scrape_targets(spec))?;
+        files::write("file", &path, text.as_bytes(), Access::Shared, Existing::Replace)?;
+        Ok(path)
+    }
+
     pub(crate) fn write(self, name: &str, bytes: impl AsRef<[u8]>) -> Result<PathBuf, Failure> {
         let path = self.0.join(name);
         files::write("file", &path, bytes.as_ref(), Access::Secret, Existing::Replace)?;
         Ok(path)
     }
+}
+
+/// Returns the files that were written. An expired or revoked certificate is skipped.
+fn rewrite_credentials(
+    files: Vec<(PathBuf, Subject)>,
+    spec: &Spec,
+    certificates: &Certificates,
+) -> Result<Vec<PathBuf>, Failure> {
+    let mut written = Vec::new();
+    for (file, subject) in files {
+        if certificates.load(&subject).is_ok() && !certificates.is_revoked(&subject)? {
+            write_credentials(&file, spec, certificates, &subject)?;
+            written.push(file);
+        }
+    }
+    Ok(written)
 }
 
 fn write_credentials(

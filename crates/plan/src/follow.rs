@@ -1,5 +1,8 @@
 //! Keeping a plan in step with its running cluster.
 
+use std::time::Duration;
+
+use admin::certificates;
 use admin::connection::Connection;
 use admin::context::Target;
 use common::failure::Failure;
@@ -13,6 +16,9 @@ use crate::spec::{Host, Port, Spec, endpoint};
 /// How TLS says that one side does not know the other's CA. An expired certificate is not
 /// among them: renewing it needs a plan.
 const OTHER_CA: [&str; 4] = ["UnknownIssuer", "BadSignature", "UnknownCA", "DecryptError"];
+
+/// How long a command that also works offline waits for the cluster.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
 
 /// What came of asking the cluster.
 #[derive(Debug, Default)]
@@ -124,7 +130,40 @@ impl PlanDir<'_> {
         known.extend(spec.history.retired_cas.last().filter(|_| self.is_rotating()).cloned());
         live.check_cas(&known).await?;
         self.adopt_members(&mut spec, &live.status, now)?;
+        self.record_revocations(&live.connection).await?;
         Ok(live)
+    }
+
+    /// Records the cluster's revocations if it is formed and answers.
+    pub async fn follow_revocations(self) -> Result<(), Failure> {
+        let _lock = self.lock()?;
+        let target = self.target()?;
+        if self.containers()?.is_empty() {
+            return Ok(());
+        }
+        match Connection::to(target).await {
+            Ok(connection) => self.record_revocations(&connection).await,
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// A client's certificate may have been revoked without this directory, as in the console.
+    async fn record_revocations(self, connection: &Connection) -> Result<(), Failure> {
+        let listed = tokio::time::timeout(ANSWER_MAX, connection.operator().list_revoked()).await;
+        let revoked = listed.ok().and_then(Result::ok).unwrap_or_default().certificates;
+        if revoked.is_empty() {
+            return Ok(());
+        }
+        for filed in certificates::all(&self.pki())? {
+            let identity = filed.certificate.identity.as_ref();
+            let is_client = identity.is_ok_and(|it| it.role() != pki::Role::Peer);
+            let fingerprint = filed.certificate.fingerprint.to_string();
+            if is_client && !filed.revoked && revoked.iter().any(|it| it.fingerprint == fingerprint)
+            {
+                certificates::note_revoked(&self.pki(), &filed)?;
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn adopt_members(

@@ -117,6 +117,21 @@ notify_fifo = "/run/trine/keepalived.fifo"
     Ok(pack(Manifest::new(spec, Role::Balancer, number, host), &files))
 }
 
+/// The target groups of Prometheus's file-based discovery, with the labels that the alerts use.
+pub(crate) fn scrape_targets(spec: &Spec) -> Vec<serde_json::Value> {
+    // The plan's id outlasts replacements and restores.
+    let cluster = format!("trine-{:.8}", spec.id);
+    let jobs = [
+        ("trine-node", &spec.nodes[..], Port::NodeHealth),
+        ("trine-balancer", &spec.balancers[..], Port::BalancerHealth),
+    ];
+    let group = |(job, hosts, port): (&str, &[Host], Port)| {
+        let targets: Vec<_> = hosts.iter().map(|host| spec.socket(host, port)).collect();
+        serde_json::json!({ "targets": targets, "labels": { "job": job, "cluster": cluster } })
+    };
+    jobs.into_iter().filter(|(_, hosts, _)| !hosts.is_empty()).map(group).collect()
+}
+
 /// A table for each node, with its id, its client listener and one more.
 fn node_tables(spec: &Spec, table: &str, key: &str, port: Port) -> String {
     let one = |(id, host): (u64, &Host)| {

@@ -33,19 +33,28 @@ impl PlanDir<'_> {
         decrypt: impl FnOnce(&[u8]) -> Result<Vec<u8>, Failure>,
         check: impl FnOnce(PlanDir<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        if self.0.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        if names_in(self.0).iter().any(|name| !trine_os::is_file_system_entry(name)) {
             return Err(Failure::usage(format!(
                 "{} holds no plan, and is not empty",
                 self.0.display()
             ))
             .next("name a new directory with --dir"));
         }
-        let draft = tempfile::tempdir_in(common::files::parent(self.0))
-            .map_err(|error| Failure::writing("directory", self.0, &error))?;
+        // An existing directory may be a mount point, which cannot be replaced by a rename.
+        let exists = self.0.is_dir();
+        let draft =
+            tempfile::tempdir_in(if exists { self.0 } else { common::files::parent(self.0) })
+                .map_err(|error| Failure::writing("directory", self.0, &error))?;
         let inner = draft.path().join("plan");
         PlanDir(&inner).unpack(copy, decrypt)?;
         check(PlanDir(&inner))?;
-        rename(&inner, self.0)
+        if !exists {
+            return rename(&inner, self.0);
+        }
+        let mut names = names_in(&inner);
+        // Last, so that an interruption leaves no incomplete plan.
+        names.sort_by_key(|name| name == crate::directory::SPEC);
+        names.iter().try_for_each(|name| rename(&inner.join(name), &self.0.join(name)))
     }
 
     /// Refuses the plan of another cluster, and one from before a CA rotation that the backup has.
@@ -134,4 +143,10 @@ impl PlanDir<'_> {
         drop(std::fs::remove_dir(&dir));
         Ok(())
     }
+}
+
+/// The entries of a directory; none if it cannot be read.
+fn names_in(dir: &std::path::Path) -> Vec<String> {
+    let entries = dir.read_dir().into_iter().flatten().flatten();
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }

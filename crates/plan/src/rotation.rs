@@ -52,6 +52,8 @@ impl PlanDir<'_> {
 
     /// Makes the cluster trust the new CA and writes all files with it, unless that is done.
     pub async fn begin_rotation(self, ca: NewCa<'_>, now: WallTime) -> Result<Planned, Failure> {
+        // A revoked client must not get a certificate of the new CA.
+        self.follow_revocations().await?;
         let lock = self.lock()?;
         let mut spec = self.load()?;
         let is_fresh = !self.next_pki().exists();

@@ -9,12 +9,13 @@ use common::failure::Failure;
 use plan::PlanDir;
 
 use super::Call;
-use super::plan::{quoted, show_requests};
+use super::plan::{quoted, show_requests, tell_replaced};
 
 /// Write an application's credentials file: servers, CA, certificate and key
 ///
 /// Writes NAME.credentials in the plan's directory, or ROLE-NAME.credentials for another
-/// role. An existing certificate is reused. With your own CA, the first run writes a signing request.
+/// role. An existing certificate is reused, but a revoked one is replaced, with a new key. With
+/// your own CA, the first run writes a signing request.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -31,9 +32,12 @@ pub(super) struct Credentials {
 }
 
 impl Credentials {
-    pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
+    pub(super) async fn run(self, call: &Call) -> Result<Exit, Failure> {
         let identity = self.role.identity(&self.name)?;
-        let planned = PlanDir(&self.dir).credentials_of(&identity, call.world.wall_time())?;
+        let plan = PlanDir(&self.dir);
+        plan.follow_revocations().await?;
+        let planned = plan.credentials_of(&identity, call.world.wall_time())?;
+        tell_replaced(call, &planned);
         call.console.result(&planned, |page| match &planned.credentials {
             Some(file) => page.line(format_args!(
                 "Wrote {}. Keep it secret; the application sets TRINE_CREDENTIALS to it.",

@@ -1,5 +1,7 @@
 //! `trine cluster doctor`: what is wrong, with which node, and what to do.
 
+mod advice;
+
 use admin::connection::Connection;
 use admin::context::Target;
 use admin::doctor::diagnose::{Thresholds, diagnose};
@@ -79,6 +81,11 @@ impl Doctor {
         let now = call.world.wall_time();
         let mut findings = diagnose(&seen, &thresholds, now);
         findings.extend(queries::findings(&connection, &seen, now).await);
+        let site = advice::Site::of(&call.global, &connection.target);
+        for finding in &mut findings {
+            finding.what = site.complete_commands(&finding.what);
+            finding.advice = site.adapt(&finding.advice);
+        }
         findings.sort_by_key(|finding| finding.severity);
         let (verdict, exit) = match findings.first().map(|finding| finding.severity) {
             None => ("healthy", Exit::Done),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use admin::context::{Purpose, Target};
+use admin::terminal::Page;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
@@ -76,9 +77,24 @@ impl Form {
                     page.line("Compare the fingerprints with those printed on the nodes.");
                 }
                 page.line(format_args!("Next: {next}"));
-                page.line("To keep certificates from expiring, schedule `trine pki autorenew`.");
+                show_renewal(page, plan);
             }
         })?;
         Ok(Exit::Done)
     }
+}
+
+/// The timer runs where the CA's key is, so no bundle can set it up.
+fn show_renewal(page: &mut Page, plan: PlanDir<'_>) {
+    let has_timer = trine_os::IS_LINUX && plan.exists() && plan.pki().join("ca.key").exists();
+    let Some(context) = std::path::absolute(plan.context()).ok().filter(|_| has_timer) else {
+        return page
+            .line("Certificates expire: see docs/operate/certificates.md for their renewal.");
+    };
+    page.line("To keep certificates from expiring, enable the renewal timer on this machine:");
+    page.line(format_args!(
+        "  echo TRINE_CONTEXT={} | sudo install -Dm 644 /dev/stdin /etc/trine/autorenew.env",
+        quoted(&context)
+    ));
+    page.line("  sudo systemctl enable --now trine-autorenew@$USER.timer");
 }

@@ -6,16 +6,17 @@ use admin::terminal::Page;
 use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
-use plan::{Followed, Inputs, PlanDir, PlannedHost, Request, ServerChange};
+use plan::{Followed, Inputs, PlanDir, Planned, PlannedHost, Request, ServerChange};
 
 use super::Call;
 
 /// Plan a cluster and write one bundle for each of its servers
 ///
-/// Also writes a CA, an operator's context and an application's credentials file. A host
-/// is ADDRESS, NAME or NAME=ADDRESS. A new plan needs --nodes and --vendor-root. Without
-/// --balancers and --virtual-ip, clients list the three nodes. Running it again keeps all keys
-/// and the values of omitted flags, and takes the current nodes from the running cluster.
+/// Also writes a CA, an operator's context, an application's credentials file and Prometheus's
+/// scrape targets. A host is ADDRESS, NAME or NAME=ADDRESS. A new plan needs --nodes and
+/// --vendor-root. Without --balancers and --virtual-ip, clients list the three nodes. Running it
+/// again keeps the values of omitted flags and all keys that are not revoked, and takes the
+/// current nodes from the running cluster.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -94,6 +95,7 @@ impl Plan {
             call.console.progress(format_args!("warning: {warning}"));
         }
         planned.warning = followed.warning;
+        tell_replaced(call, &planned);
         call.console.result(&planned, |page| {
             let (Some(context), Some(credentials)) = (&planned.context, &planned.credentials)
             else {
@@ -107,6 +109,9 @@ impl Plan {
                      place, and set up backups (docs/operate/backup.md).",
                     quoted(&key)
                 ));
+            }
+            if let Some(targets) = &planned.scrape_targets {
+                page.line(format_args!("Prometheus's scrape targets are in {}.", quoted(targets)));
             }
             page.line(format_args!("The plan is in {dir}. Keep it secret and back it up. Next:"));
             for one in &planned.bundles {
@@ -138,6 +143,13 @@ impl Plan {
 /// The command that installs a bundle.
 pub(super) fn install_line(one: &PlannedHost) -> String {
     format!("ssh {} sudo trine cluster install - < {}", one.host, quoted(&one.bundle))
+}
+
+pub(super) fn tell_replaced(call: &Call, planned: &Planned) {
+    for name in &planned.replaced_revoked {
+        call.console
+            .progress(format_args!("{name} was revoked, so it gets a new key and certificate."));
+    }
 }
 
 pub(super) fn show_requests(page: &mut Page, requests: &[Request]) {

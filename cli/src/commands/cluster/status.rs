@@ -215,7 +215,7 @@ impl Status {
             // A leader is waited for, but not where there can be none.
             () = unformed(&connection, &nodes) => {
                 return Err(Failure::refused("NOT_FORMED", "the cluster is not formed")
-                    .next("form a new one with `trine --host NODE cluster init`; or, to restore a backup, `trine --host NODE,NODE,NODE cluster restore FILE` without `init`"));
+                    .next("form a new one with `trine cluster form`, or without a plan with `trine --host NODE cluster init`; or, to restore a backup, `trine --host NODE,NODE,NODE cluster restore FILE` without `init`"));
             }
         };
         let (mut words, mut confirmed) = (Vec::new(), None);

@@ -12,6 +12,7 @@ use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use pki::{Identity, Role};
+use plan::PlanDir;
 use serde_json::json;
 use trine_client::Endpoint;
 
@@ -19,10 +20,11 @@ use crate::commands::Call;
 
 /// Renew the certificates that are due, and let the cluster deliver them
 ///
-/// Run it daily on the machine with the CA key. It signs each certificate in the last
-/// third of its lifetime again, for the same key, and uploads it to the nodes. Nodes use
-/// theirs within seconds; applications fetch theirs and update their own file. Expired and
-/// revoked certificates are not renewed. A single server does all this by itself.
+/// Run it daily on the machine with the CA key, as trine-autorenew@USER.timer does. It signs
+/// each certificate in the last third of its lifetime again, for the same key, and uploads it to
+/// the nodes. Nodes use theirs within seconds; applications fetch theirs and update their own
+/// file. The credentials files in a plan are rewritten. Expired and revoked certificates are not
+/// renewed. A single server does all this by itself.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -87,6 +89,11 @@ impl Autorenew {
             let result = upload(&connection, &node.client_address, &renewals, issuers).await;
             let context = format!("uploading to node-{} (run this again)", node.id);
             uploaded = uploaded.and(result.map_err(|failure| failure.during(&context)));
+        }
+        // A copy of a file with the old certificate would expire before it could renew itself.
+        if let Some(plan) = PlanDir::owning(dir) {
+            let names: Vec<_> = renewals.iter().map(|it| it.filed.name.as_str()).collect();
+            plan.refresh_credentials(&names, call.world.wall_time())?;
         }
         uploaded?;
         let new = renewals.iter().filter(|renewal| renewal.is_new);

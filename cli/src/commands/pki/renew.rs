@@ -35,7 +35,7 @@ pub(super) struct Renew {
     /// Names of certificates, as `trine pki list` shows them
     #[arg(value_name = "NAME", required_unless_present = "expiring_within")]
     names: Vec<String>,
-    /// Renew all certificates that expire within this time, such as 30d
+    /// Renew all certificates that expire within this time, such as 30d, except revoked ones
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "names")]
     expiring_within: Option<Duration>,
     /// How long they are valid, from now
@@ -107,6 +107,7 @@ impl Renew {
             }
             // A container's is answered anew by `trine pki enroll`.
             filed.retain(|one| one.certificate.identity.is_ok() && ends_within(one, now, span));
+            filed.retain(|one| !one.revoked);
             return Ok(filed);
         }
         let find = |name: &String| {

@@ -18,7 +18,7 @@ use trine_client::Endpoint;
 use wire::v1;
 
 use self::names::Name;
-use crate::commands::Call;
+use crate::commands::{Call, seats_at_stake};
 
 /// Revoke certificates immediately on all nodes
 ///
@@ -27,7 +27,8 @@ use crate::commands::Call;
 /// superseded ones and expired ones, which a node with a slow clock would still accept.
 /// It also ends earlier ones that the directory lacks, as after a restore.
 /// A FILE selects the certificate in it. A revoked application's leases expire at their
-/// deadlines. Revocation cannot be undone; issue a new certificate instead.
+/// deadlines, so on a terminal the command asks first if there are any. Revocation cannot be
+/// undone; issue a new certificate instead.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -49,7 +50,8 @@ pub(super) struct Revoke {
     /// The CA's directory
     #[arg(long, default_value = "pki", value_name = "DIR")]
     dir: PathBuf,
-    /// Do not ask for confirmation, even if a node or the last operator may be locked out
+    /// Do not ask for confirmation, even if programs lose their seats, or a node or the last
+    /// operator may be locked out
     #[arg(long)]
     yes: bool,
 }
@@ -142,6 +144,12 @@ impl Revoke {
                 }
                 if !consequences.is_empty() {
                     confirm(call, &consequences)?;
+                }
+                // The name's leases then belong to its later certificates.
+                let is_repeated = !chosen.is_empty() && chosen.iter().all(|filed| filed.revoked);
+                let first = chosen.first().and_then(|it| it.certificate.identity.as_ref().ok());
+                if let Some(holder) = first.or(identity.as_ref()).filter(|_| !is_repeated) {
+                    seats_at_stake::confirm(call, &connection, &holder.subject(), None).await?;
                 }
             }
             let mut names = if self.again { names::recorded(&self.dir) } else { Vec::new() };

@@ -35,7 +35,7 @@ fn overdue(last: &GetLastBackupReply) -> Option<Finding> {
             "BACKUP_OLD",
             "backups",
             format_args!("the last backup is {days} days old ({})", show_date(WallTime(taken))),
-            "find out why the timer fails (journalctl -u 'trine*backup'), and take a backup now",
+            "find out why the timer fails (`journalctl -u trine-backup -u trine-server-backup`), and take a backup now",
         )),
         _ => None,
     }

@@ -62,14 +62,27 @@ fn finding(about: String, one: &Expiring, now: WallTime) -> Finding {
         what += &format!(", and was last presented from {}", one.address);
     }
     let advice = match one.kind.as_str() {
-        "token" => {
-            "issue another with `trine token issue` and replace its file, or revoke it if it is \
-             no longer needed"
-        }
-        _ => {
-            "issue another and replace its file, or revoke it if it is no longer needed; see \
+        "token" => format!(
+            "issue another with `trine token issue {}` and replace its file, or revoke it if it is \
+             no longer needed",
+            holder_arguments(&one.subject)
+        ),
+        _ => "issue another and replace its file, or revoke it if it is no longer needed; see \
              \"Renew automatically\" in docs/operate/certificates.md"
-        }
+            .to_owned(),
     };
     Finding::warning("CREDENTIAL_ENDING", about, what, advice)
+}
+
+/// The arguments of `trine token issue` for a subject such as `viewer:grafana`.
+fn holder_arguments(subject: &str) -> String {
+    let (role, name) = subject.split_once(':').unwrap_or(("app", subject));
+    let is_plain =
+        name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._=@".contains(&byte));
+    let name =
+        if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) };
+    match role {
+        "viewer" | "backup" => format!("{name} --role {role}"),
+        _ => name,
+    }
 }

@@ -19,7 +19,7 @@ pub async fn findings(connection: &Connection) -> Vec<Finding> {
             "LDAP_GROUP_STALE",
             format_args!("group {}", group.name),
             format_args!("the LDAP group {ldap:?} {state}"),
-            "run `trine policy sync`, which gives the cause if it fails",
+            "run `trine policy sync --url URL --base DN` with the flags of your scheduled sync; it gives the cause if it fails",
         ))
     });
     findings.collect()

@@ -74,7 +74,7 @@ fn of_holders(ip: &str, pair: &[&Balancer], is_closed: bool) -> Option<Finding> 
             "VIRTUAL_IP_DUPLICATE",
             format!("virtual IP {ip}"),
             format!("{} both hold it, so connections break at random", holders.join(" and ")),
-            "allow VRRP (IP protocol 112) between the balancers, and check that keepalived.router and advert_ms are the same on both. Remove the address with `ip address del` if keepalived did not add it",
+            "allow VRRP (IP protocol 112) between the balancers, and check that keepalived.router and advert_ms are the same on both. Remove the address with `ip address del ADDRESS/PREFIX dev INTERFACE` if keepalived did not add it",
         )),
     }
 }

@@ -3,7 +3,7 @@
 use common::dates::{show_date, show_millis};
 use license::product::WallTime;
 
-use super::super::finding::Finding;
+use super::super::finding::{Finding, INSTALL_CERTIFICATE};
 use super::super::observations::{Observations, name};
 
 const DAY_MILLIS: i64 = 24 * 60 * 60 * 1_000;
@@ -27,8 +27,8 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
                     "its changed certificate files were rejected: {refused}. It still uses the \
                      previous ones and may fail to restart"
                 ),
-                "fix the problems that `trine node --check` reports on that node; it reloads \
-                 the files without a restart",
+                "fix the problems that `sudo -u trine trine node --config /etc/trine/node.toml --check` \
+                 reports on that node; it reloads the files without a restart",
             ));
         }
         for certificate in &node.certificates {
@@ -49,11 +49,16 @@ pub(super) fn findings(seen: &Observations, now: WallTime) -> Vec<Finding> {
                 _ => format!("{which} expires at {until}, in {}", show_millis(left.unsigned_abs())),
             };
             let advice = match certificate.which.as_str() {
-                "ca" => "rotate the cluster CA (`trine trust`) before it expires",
-                "public" => "renew it with its CA; the node reloads the files of [tls.public]",
-                _ => {
-                    "run `trine pki autorenew`, or renew it with `trine pki renew`; the node reloads it without a restart"
+                "ca" => {
+                    "rotate the cluster CA before it expires (docs/operate/rotate-ca.md)".to_owned()
                 }
+                "public" => {
+                    "renew it with its CA; the node reloads the files of [tls.public]".to_owned()
+                }
+                _ => format!(
+                    "run `trine pki autorenew` where the CA's key is, and check its timer; or run `trine pki renew {}`, then {INSTALL_CERTIFICATE}. No restart is needed",
+                    name(node.id)
+                ),
             };
             findings.push(if left <= ERROR_MILLIS {
                 Finding::error("CERTIFICATE_ENDING", name(node.id), what, advice)

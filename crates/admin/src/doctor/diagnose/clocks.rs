@@ -148,7 +148,7 @@ fn date(clocks: &[Clock]) -> Option<Finding> {
             "DATE_AHEAD",
             "cluster",
             what,
-            "if the clocks are correct now, an earlier clock error advanced the date: ask each vendor for a clock reset and install it with `trine cluster clock-reset`",
+            "if the clocks are correct now, an earlier clock error advanced the date: ask each vendor for a clock reset and install it with `trine cluster clock-reset FILE`",
         )
     } else {
         Finding::warning(

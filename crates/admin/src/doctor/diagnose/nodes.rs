@@ -8,7 +8,7 @@ use trine_client::Reason;
 use wire::v1;
 use wire::v1::checkup::Member;
 
-use super::super::finding::Finding;
+use super::super::finding::{FORM, Finding, INSTALL_CERTIFICATE};
 use super::super::observations::{Observations, Problem, Seen, name};
 use crate::doctor::before_restore::FromBefore;
 use crate::doctor::settling::is_unheard;
@@ -49,7 +49,7 @@ fn cluster(seen: &Observations) -> Option<Finding> {
             "RESTORING",
             "cluster",
             "a restore is incomplete: the cluster is not formed and serves nothing",
-            "run the same `trine cluster restore` again to resume",
+            "repeat the interrupted restore command, with the same arguments, to resume",
         ));
     }
     let answering: Vec<_> = seen.answering().collect();
@@ -63,7 +63,7 @@ fn cluster(seen: &Observations) -> Option<Finding> {
             "NOT_FORMED",
             "cluster",
             "the nodes that answer are not formed into a cluster",
-            "form it with `trine cluster init`, or restore it with `trine cluster restore`",
+            format!("{FORM}; to restore a backup instead, see docs/operate/backup.md#restore"),
         ));
     }
     if answering.is_empty() && problem.reason.is_not_allowed() {
@@ -108,7 +108,10 @@ fn revoked(seen: &Observations) -> Vec<Finding> {
             "NODE_REVOKED",
             name(node.id),
             "its certificate was revoked: it cannot communicate with the other nodes",
-            "to keep the node, give it a new certificate (`trine pki renew`; no restart is needed); if its key was compromised, replace the node (`trine cluster replace`)",
+            format!(
+                "to keep the node, run `trine pki renew {}`, then {INSTALL_CERTIFICATE}; if its key was compromised, replace the node (docs/operate/replace-node.md)",
+                name(node.id)
+            ),
         )
     };
     shown.map(finding).collect()
@@ -137,7 +140,7 @@ fn absent(seen: &Observations, node: &Seen<v1::NodeStatusReply>) -> Option<Findi
             "NODE_NOT_TRUSTED",
             about,
             format!("certificate verification fails at {}: {message}", node.address),
-            "either the node's certificates (see its log and `trine pki renew`) or yours (TRINE_CA, TRINE_CERT, TRINE_KEY; try another machine) are expired or from another CA. Also check that the address is its client port",
+            "either the node's certificates (see its log, and `trine pki list` for their dates) or yours (TRINE_CA, TRINE_CERT, TRINE_KEY; try another machine) are expired or from another CA. Also check that the address is its client port",
         ));
     }
     let what = format!("it does not answer at {}: {message}", node.address);
@@ -234,7 +237,7 @@ fn as_the_leader_sees(
             "LEDGER_DIFFERS",
             name(node.id),
             format!("its ledger differs from that of the leader, {}", name(status.leader)),
-            "one of the two is damaged: compare versions and check both disks. Start the third node if it is down; the node that it contradicts then exits, and you can replace that one (`trine cluster replace`)",
+            "one of the two is damaged: compare versions and check both disks. Start the third node if it is down; the node that it contradicts then exits, and you can replace that one (docs/operate/replace-node.md)",
         ));
     }
     if answers && is_unheard(status, node) {
