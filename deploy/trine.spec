@@ -32,7 +32,8 @@ fi
 # A failure here would block the removal.
 if [ "$1" = 0 ]; then
   systemctl --root=/ --quiet disable %{package_units} || :
-  if [ -d /run/systemd/system ]; then systemctl stop %{package_units} || :; fi
+  # A pattern stands for the instances of a template.
+  if [ -d /run/systemd/system ]; then echo %{package_units} | sed 's/@/@*/g' | xargs systemctl stop || :; fi
 fi
 
 %postun

@@ -29,6 +29,7 @@ CGROUPS = [
 ENV = {
     "PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
     "HOME": "/root",
+    "USER": "root",
     "TRINE_VENDOR_PASSPHRASE": "only-for-these-tests",
 }
 
@@ -69,7 +70,7 @@ class Host:
     def __init__(self, lan, home, layers, name, number):
         self.lan, self.layers, self.name, self.number = lan, layers, name, number
         self.dir, self.address, self.process = home / name, f"{NET}.{number}", None
-        self.disk = self.dir / "disk"
+        self.disk, self.env = self.dir / "disk", dict(ENV)
         machine_id = uuid.uuid4().hex
         self.cgroups = [root / f"trine-host-{machine_id}" for root in CGROUPS]
         for directory in (self.disk / "etc", self.dir / "work", self.dir / "root"):
@@ -141,7 +142,7 @@ class Host:
         """Runs a shell script as root in /root, and checks its exit code unless that is None."""
         enter = ["nsenter", f"--target={self.pid}", "--all", "--root", "--wd"]
         command = [*enter, "bash", "-ec", f"cd\n{script}"]
-        options = {"env": ENV, "input": stdin, "capture_output": True, "timeout": 300}
+        options = {"env": self.env, "input": stdin, "capture_output": True, "timeout": 300}
         done = subprocess.run(command, check=False, **options)
         output = (done.stdout + done.stderr).decode(errors="replace")[-3000:]
         assert code in (None, done.returncode), f"{self.name}: {script}\n{output}"

@@ -58,6 +58,13 @@ def manual(page):
     return re.findall(r"^```sh\n(.*?)^```", (SOURCE / "docs" / page).read_text(), re.M | re.S)
 
 
+def block(page, words):
+    """The one block of `page` that contains `words`."""
+    [found] = [text for text in manual(page) if words in text]
+    # The shell would ignore a failure before `&&`.
+    return found.replace(" && ", "\n")
+
+
 def addresses(hosts):
     return ",".join(host.address for host in hosts)
 

@@ -1,16 +1,9 @@
 """Runs the shell blocks of the manual's pages as they are written."""
 
 from machines import NET, reboot
-from sites import SOURCE, VIRTUAL_IP, manual, new_site, package
+from sites import SOURCE, VIRTUAL_IP, block, new_site, package
 
 from conftest import eventually
-
-
-def block(page, words):
-    """The one block of `page` that contains `words`."""
-    [found] = [text for text in manual(page) if words in text]
-    # The shell would ignore a failure before `&&`.
-    return found.replace(" && ", "\n")
 
 
 def step(words):
