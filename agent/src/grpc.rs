@@ -8,6 +8,7 @@ use std::sync::Arc;
 use axum::Router;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _};
+use rest::idle::Activity;
 use tonic::{Request, Response, Status, Streaming};
 use trine_client::retry::BEHIND_AGENT;
 use trine_client::{Client, Outcome, Reason};
@@ -51,6 +52,10 @@ pub(crate) fn router(leases: Arc<Leases>) -> Router {
             "/trine.v2.Sources/{call}",
             sources.max_decoding_message_size(MESSAGE_BYTES_MAX),
         )
+}
+
+pub(crate) fn overloaded(why: &str) -> Status {
+    status(crate::error::failure(Outcome::NotDone, Reason::Overloaded, why))
 }
 
 /// With a client of each server, by its name in [`wire::SERVER_HEADER`].
@@ -112,8 +117,14 @@ impl v2::licensing_server::Licensing for Grpc {
     ) -> Reply<Self::SessionStream> {
         let (grpc, caller) = (self.clone(), Caller::of(request.extensions()).clone());
         let server = self.server(&request)?.cloned();
-        let calls = request.into_inner().map(move |request| {
-            grpc.clone().answer(caller.clone(), server.clone(), request).boxed()
+        let activity = request.extensions().get::<Activity>().cloned().unwrap_or_default();
+        let connection = activity.clone();
+        // It answers what it has read. The client sends the rest again.
+        let requests = request.into_inner().take_until(async move { connection.evicted().await });
+        let calls = requests.map(move |request| {
+            let call = activity.begin_call();
+            let answer = grpc.clone().answer(caller.clone(), server.clone(), request);
+            answer.inspect(|_| drop(call)).boxed()
         });
         Ok(Response::new(calls.buffer_unordered(SESSION_CALLS_MAX).boxed()))
     }

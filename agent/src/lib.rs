@@ -125,22 +125,23 @@ impl Agent {
         let leases = Leases::open(client.clone(), &config, wall, Uptime::SYSTEM)?;
         let ctrlx = ctrlx::Manager::open(&config, &target, store, Arc::clone(&leases)).await?;
         let tls = ctrlx.device.acceptor(config.tls.as_ref())?;
-        let routes = routes::build(&leases, ctrlx);
+        let counters = Arc::default();
+        let routes = routes::build(&leases, ctrlx, Arc::clone(&counters));
 
         let mut tasks = JoinSet::new();
         let Config { socket, mut listen, mut https, state_dir, .. } = config;
         let mut servers: Vec<std::pin::Pin<Box<dyn Future<Output = _> + Send>>> = Vec::new();
         if let Some(address) = &mut listen {
             let listener = listen::bind_tcp("--listen", address).await?;
-            servers.push(Box::pin(Server::new(routes.loopback).loopback(listener)));
+            servers.push(Box::pin(Server::new(routes.loopback, &counters).loopback(listener)));
         }
         if let Some(address) = &mut https {
             let listener = listen::bind_tcp("--https", address).await?;
-            servers.push(Box::pin(Server::new(routes.https).https(listener, tls)));
+            servers.push(Box::pin(Server::new(routes.https, &counters).https(listener, tls)));
         }
         if let Some(path) = &socket {
             let listener = listen::bind_socket(path).await?;
-            servers.push(Box::pin(Server::new(routes.socket).socket(listener)));
+            servers.push(Box::pin(Server::new(routes.socket, &counters).socket(listener)));
         }
         // No call is answered before the saved leases are known.
         leases.resume();

@@ -1,12 +1,14 @@
-//! The three listeners: binding, connection limits and HTTP.
+//! The three listeners: binding and HTTP.
 
-use std::collections::BTreeMap;
+mod limits;
+
 use std::error::Error;
 use std::fs::{self, Permissions};
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,23 +18,25 @@ use common::failure::Failure;
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use rest::idle::{Activity, OpenCall};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tower::ServiceExt as _;
 use trine_client::connect::Stream;
 
+pub(crate) use self::limits::Counters;
+use self::limits::{Admission, Limits};
 use crate::caller::{Caller, LoginNames, Owner};
-use crate::{ctrlx, lock};
+use crate::{ctrlx, lock, routes};
 
-const CONNECTIONS_MAX: usize = 8_192;
-const CONNECTIONS_PER_OWNER_MAX: usize = 2_048;
-const CONNECTIONS_PER_ADDRESS_MAX: usize = 128;
 const HEADER_BYTES_MAX: u32 = 16_384;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Also closes an idle HTTP/1 connection.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a connection beyond the limit stays to hear why it is not served.
+const OVERLOADED_STAY: Duration = Duration::from_secs(1);
 
 /// Binds `address`, and replaces port 0 with the chosen port.
 pub(crate) async fn bind_tcp(flag: &str, address: &mut SocketAddr) -> Result<TcpListener, Failure> {
@@ -85,19 +89,28 @@ pub(crate) struct Undo(pub(crate) Arc<dyn Fn() + Send + Sync>);
 /// Serves one listener.
 pub(crate) struct Server {
     router: Router,
-    connections: Mutex<BTreeMap<Owner, usize>>,
+    /// For connections beyond the limit.
+    overloaded: Router,
+    limits: Mutex<Limits>,
 }
 
 /// Counts against the limits until dropped.
 struct Connection {
     server: Arc<Server>,
     caller: Caller,
+    activity: Activity,
+    /// Present if the connection is beyond the limit.
+    overloaded: Option<OpenCall>,
 }
 
 impl Server {
-    pub(crate) fn new(router: Router) -> Arc<Self> {
+    pub(crate) fn new(router: Router, counters: &Arc<Counters>) -> Arc<Self> {
         // `with_state` builds the handlers once instead of for each request.
-        Arc::new(Self { router: router.with_state(()), connections: Mutex::default() })
+        Arc::new(Self {
+            router: router.with_state(()),
+            overloaded: routes::overloaded(),
+            limits: Mutex::new(Limits::new(Arc::clone(counters))),
+        })
     }
 
     pub(crate) async fn socket(self: Arc<Self>, mut socket: Socket) {
@@ -106,11 +119,14 @@ impl Server {
             let (stream, _) = Listener::accept(&mut socket.listener).await;
             let Ok(peer) = stream.peer_cred() else { continue };
             let Some(mut connection) = self.admit(Owner::Uid(peer.uid())) else { continue };
+            connection.caller.pid = peer.pid().filter(|pid| *pid > 0);
+            if let Some(pid) = connection.caller.pid {
+                connection.activity.name_caller(format!("process {pid}"));
+            }
             let names = Arc::clone(&names);
             tokio::spawn(async move {
                 let Some(name) = names.get(peer.uid()).await else { return };
                 connection.caller.user = Some(name);
-                connection.caller.pid = peer.pid().filter(|pid| *pid > 0);
                 connection.serve(Box::new(stream)).await;
             });
         }
@@ -123,6 +139,7 @@ impl Server {
             if peer.ip().is_loopback()
                 && let Some(connection) = self.admit(Owner::Loopback)
             {
+                connection.activity.name_caller(peer.to_string());
                 drop(stream.set_nodelay(true));
                 tokio::spawn(connection.serve(Box::new(stream)));
             }
@@ -136,7 +153,7 @@ impl Server {
             drop(stream.set_nodelay(true));
             let handshake = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream));
             tokio::spawn(async move {
-                if let Ok(Ok(stream)) = handshake.await {
+                if let Some(Ok(Ok(stream))) = connection.unless_closed(handshake).await {
                     connection.serve(Box::new(stream)).await;
                 }
             });
@@ -144,24 +161,31 @@ impl Server {
     }
 
     fn admit(self: &Arc<Self>, owner: Owner) -> Option<Connection> {
-        let mut open = lock(&self.connections);
-        let limit = match owner {
-            Owner::Address(_) => CONNECTIONS_PER_ADDRESS_MAX,
-            _ => CONNECTIONS_PER_OWNER_MAX,
+        let (activity, overloaded) = match lock(&self.limits).admit(&owner) {
+            Admission::Admitted(activity) => (activity, None),
+            Admission::Overloaded(activity, call) => (activity, Some(call)),
+            Admission::Refused => return None,
         };
-        if open.get(&owner) == Some(&limit) || open.values().sum::<usize>() >= CONNECTIONS_MAX {
-            tracing::debug!(?owner, "too many connections");
-            return None;
-        }
-        *open.entry(owner.clone()).or_default() += 1;
-        Some(Connection { server: Arc::clone(self), caller: Caller::anonymous(owner) })
+        let caller = Caller::anonymous(owner);
+        Some(Connection { server: Arc::clone(self), caller, activity, overloaded })
     }
 }
 
 impl Connection {
+    /// `None` if the connection is to close before `work` is done.
+    async fn unless_closed<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.activity.evicted() => None,
+            () = sleep(OVERLOADED_STAY), if self.overloaded.is_some() => None,
+        }
+    }
+
     async fn serve(self, stream: Box<dyn Stream>) {
         let mut stream = BufReader::with_capacity(512, stream);
-        let Ok(Ok(start)) = timeout(HEADER_TIMEOUT, stream.fill_buf()).await else { return };
+        let start = self.unless_closed(timeout(HEADER_TIMEOUT, stream.fill_buf())).await;
+        let Some(Ok(Ok(start))) = start else { return };
         // A ctrlX client may shut down its sending side and then read. For REST, the end
         // of input cancels a wait. On TCP, a reply to a caller that has left would not fail.
         let half_close = matches!(self.caller.owner, Owner::Uid(_))
@@ -179,14 +203,35 @@ impl Connection {
         }
         let undo = Arc::new(Mutex::new(None::<Undo>));
         let latest = Arc::clone(&undo);
+        let router =
+            if self.overloaded.is_some() { &self.server.overloaded } else { &self.server.router };
+        let (router, caller, activity) =
+            (router.clone(), self.caller.clone(), self.activity.clone());
         let service = hyper::service::service_fn(move |mut request: hyper::Request<Incoming>| {
-            request.extensions_mut().insert(self.caller.clone());
-            let (response, latest) =
-                (self.server.router.clone().oneshot(request), Arc::clone(&latest));
+            request.extensions_mut().insert(caller.clone());
+            request.extensions_mut().insert(activity.clone());
+            // Only a session has a reply that is streamed, and it counts its own calls.
+            let call = activity.begin_call();
+            let (response, latest) = (router.clone().oneshot(request), Arc::clone(&latest));
             lock(&latest).take();
-            async move { response.await.inspect(|it| *lock(&latest) = it.extensions().get().cloned()) }
+            async move {
+                let _open = call;
+                response.await.inspect(|it| *lock(&latest) = it.extensions().get().cloned())
+            }
         });
-        if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
+        let mut serving = pin!(http.serve_connection(TokioIo::new(stream), service));
+        let served = match self.unless_closed(serving.as_mut()).await {
+            Some(served) => served,
+            None => {
+                serving.as_mut().graceful_shutdown();
+                tokio::select! {
+                    served = serving => served,
+                    () = self.activity.grace_ended() => return,
+                    () = sleep(OVERLOADED_STAY), if self.overloaded.is_some() => return,
+                }
+            }
+        };
+        if let Err(error) = served {
             tracing::debug!(%error, "connection ended");
             if half_close
                 && is_broken_pipe(&*error)
@@ -205,9 +250,6 @@ fn is_broken_pipe(error: &(dyn Error + 'static)) -> bool {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let mut open = lock(&self.server.connections);
-        if let Some((owner, count @ 2..)) = open.remove_entry(&self.caller.owner) {
-            open.insert(owner, count - 1);
-        }
+        lock(&self.server.limits).closed(&self.caller.owner, &self.activity);
     }
 }

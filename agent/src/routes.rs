@@ -15,6 +15,7 @@ use axum::routing::get;
 use rest::{Problem, SharedBody};
 
 use crate::leases::Leases;
+use crate::listen::Counters;
 use crate::rest_api::RestApi;
 use crate::{ctrlx, grpc};
 
@@ -24,10 +25,15 @@ pub(crate) struct Routes {
     pub(crate) https: Router,
 }
 
-pub(crate) fn build(leases: &Arc<Leases>, ctrlx: ctrlx::Manager) -> Routes {
+pub(crate) fn build(
+    leases: &Arc<Leases>,
+    ctrlx: ctrlx::Manager,
+    counters: Arc<Counters>,
+) -> Routes {
     let ctrlx = ctrlx.router();
     let local = rest::router(RestApi(Arc::clone(leases)))
         .merge(grpc::router(Arc::clone(leases)))
+        .route("/metrics", get(move || std::future::ready(counters.text())))
         // The command line recognizes an agent by this text.
         .route("/healthz", get(async || "trine agent\n"));
     let [socket, loopback, https] = [
@@ -37,6 +43,22 @@ pub(crate) fn build(leases: &Arc<Leases>, ctrlx: ctrlx::Manager) -> Routes {
     ]
     .map(|router| router.layer(from_fn(read_whole_request)));
     Routes { socket, loopback, https }
+}
+
+/// Tells a caller beyond the connection limit why it is not served.
+pub(crate) fn overloaded() -> Router {
+    const WHY: &str = "the agent has too many connections, and none is idle; \
+                       its log names the program that holds them";
+    let refuse = async |version: Version, uri: Uri| match is_grpc(version, &uri) {
+        true => grpc::overloaded(WHY).into_http(),
+        false => Problem::new("OVERLOADED", "not-done", WHY).into_response(),
+    };
+    Router::new().fallback(refuse).layer(from_fn(read_whole_request))
+}
+
+fn is_grpc(version: Version, uri: &Uri) -> bool {
+    version == Version::HTTP_2
+        && ["/trine.", "/grpc."].iter().any(|service| uri.path().starts_with(service))
 }
 
 /// Holds an HTTP/1 response back until its request has been sent.
@@ -53,9 +75,7 @@ async fn read_whole_request(request: Request, next: Next) -> Response {
 }
 
 async fn not_found(version: Version, uri: Uri) -> Response {
-    if version == Version::HTTP_2
-        && ["/trine.", "/grpc."].iter().any(|service| uri.path().starts_with(service))
-    {
+    if is_grpc(version, &uri) {
         let status = tonic::Status::unimplemented(
             "the agent serves only application calls; send this one to the cluster",
         );

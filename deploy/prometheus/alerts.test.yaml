@@ -494,6 +494,26 @@ tests:
               summary: There is a quorum, but no node is ready to serve
               runbook: docs/operate/alerts.md#trinenonodeready
 
+  - name: a node or an agent that reaches a connection limit is named for ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'trine_connections_at_limit_total{cluster="p",instance="a",outcome="evicted"}', values: "0 5x20"}
+      - {series: 'trine_connections_at_limit_total{cluster="p",instance="b",outcome="evicted"}', values: "7x21"}
+      - {series: 'trine_agent_connections_at_limit_total{cluster="p",instance="c",outcome="refused"}', values: "0 1x20"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TrineConnectionLimit
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, instance: a}
+            exp_annotations:
+              summary: A caller has too many connections to a, whose log names it
+              runbook: docs/operate/alerts.md#trineconnectionlimit
+          - exp_labels: {severity: warning, cluster: p, instance: c}
+            exp_annotations:
+              summary: A caller has too many connections to c, whose log names it
+              runbook: docs/operate/alerts.md#trineconnectionlimit
+      - {eval_time: 12m, alertname: TrineConnectionLimit, exp_alerts: []}
+
   - name: a closed client port is named, but not that of a node that restarts or is down
     interval: 5s
     input_series:

@@ -228,6 +228,15 @@ groups:
           summary: No backup has been taken
           runbook: docs/operate/alerts.md#trinebackupmissing
 
+      - alert: TrineConnectionLimit
+        expr: >-
+          sum by (cluster, instance) (increase(trine_connections_at_limit_total[10m])) > 0
+          or sum by (cluster, instance) (increase(trine_agent_connections_at_limit_total[10m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A caller has too many connections to {{ $labels.instance }}, whose log names it"
+          runbook: docs/operate/alerts.md#trineconnectionlimit
+
       - alert: TrineCallsUnknown
         expr: sum by (cluster) (rate(trine_calls_unknown_total[5m])) > 1
         for: 5m

@@ -152,7 +152,7 @@ pub(crate) fn routes(
             LicensingServer::new(grpc::v1::Licensing::new(seats.clone()))
                 .max_decoding_message_size(seat_bytes_max),
         )
-        .add_service(diagnostics::service(balancers.clone()))
+        .add_service(diagnostics::service(balancers.clone(), metrics.clone()))
         .add_service(cluster::enroll::service(cluster.clone()))
         .add_service(cluster::credentials::service(cluster.clone()))
         .add_service(cluster::credentials::callers(cluster.clone()))

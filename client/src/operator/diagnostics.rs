@@ -14,6 +14,12 @@ impl AtNode {
         call!(self, service.list_balancers(v2::ListBalancersRequest {}))
     }
 
+    /// The client addresses that have recently reached a connection limit at this node.
+    #[doc(hidden)]
+    pub async fn crowded_addresses(&self) -> Result<v2::ListCrowdedAddressesReply, CallError> {
+        call!(self, service.list_crowded_addresses(v2::ListCrowdedAddressesRequest {}))
+    }
+
     /// The configuration and recent log of the node's process.
     #[doc(hidden)]
     pub async fn log(&self) -> Result<v2::GetLogReply, CallError> {

@@ -5,6 +5,7 @@
 pub mod backups;
 pub mod before_restore;
 mod clones;
+mod connection_limits;
 #[doc(hidden)]
 pub mod credentials;
 pub mod diagnose;

@@ -7,6 +7,8 @@ mod backend;
 mod body;
 mod extract;
 mod id;
+#[doc(hidden)]
+pub mod idle;
 mod legacy;
 mod openapi;
 mod outcome;

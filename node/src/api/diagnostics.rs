@@ -3,20 +3,27 @@
 mod balancers;
 mod process;
 
+use std::sync::Arc;
+
 use tonic::{Request, Response, Status};
 use wire::v2;
 use wire::v2::diagnostics_server::{self, DiagnosticsServer};
 
 pub(crate) use self::balancers::Balancers;
 pub use self::process::{RecentLog, remember_config};
+use crate::base::telemetry::Metrics;
 
 /// The requests have no fields.
 const REQUEST_BYTES_MAX: usize = 1_024;
 
-pub(super) struct Diagnostics(Balancers);
+pub(super) struct Diagnostics(Balancers, Arc<Metrics>);
 
-pub(super) fn service(balancers: Balancers) -> DiagnosticsServer<Diagnostics> {
-    DiagnosticsServer::new(Diagnostics(balancers)).max_decoding_message_size(REQUEST_BYTES_MAX)
+pub(super) fn service(
+    balancers: Balancers,
+    metrics: Arc<Metrics>,
+) -> DiagnosticsServer<Diagnostics> {
+    DiagnosticsServer::new(Diagnostics(balancers, metrics))
+        .max_decoding_message_size(REQUEST_BYTES_MAX)
 }
 
 #[tonic::async_trait]
@@ -26,6 +33,13 @@ impl diagnostics_server::Diagnostics for Diagnostics {
         _: Request<v2::ListBalancersRequest>,
     ) -> Result<Response<v2::ListBalancersReply>, Status> {
         Ok(Response::new(self.0.list()))
+    }
+
+    async fn list_crowded_addresses(
+        &self,
+        _: Request<v2::ListCrowdedAddressesRequest>,
+    ) -> Result<Response<v2::ListCrowdedAddressesReply>, Status> {
+        Ok(Response::new(v2::ListCrowdedAddressesReply { addresses: self.1.crowding.list() }))
     }
 
     async fn get_log(

@@ -6,6 +6,7 @@ use std::pin::Pin;
 
 use futures_util::stream::{self, FuturesUnordered};
 use futures_util::{Stream, StreamExt as _};
+use rest::idle::Activity;
 use tokio::sync::mpsc;
 use tonic::{Code, Request, Status, Streaming};
 use wire::v2::session_reply::Answer;
@@ -28,6 +29,7 @@ struct Session {
     seats: Seats,
     address: Option<IpAddr>,
     turnstile: Turnstile,
+    activity: Activity,
 }
 
 /// Where one answer goes: there is room for it before its call begins, so that no call
@@ -54,7 +56,8 @@ where
     let leaving = connection.leaving();
     let (replies, mut answered) = mpsc::channel(turnstile.calls_at_once());
     let address = answers.origin(extensions)?.address;
-    let session = Session { seats, address, turnstile: turnstile.clone() };
+    let activity = connection.activity.clone();
+    let session = Session { seats, address, turnstile: turnstile.clone(), activity };
     // Not within the stream of answers, which rests while its caller reads none.
     let served = spawn(async move { session.serve(request.into_inner(), leaving, replies).await });
     let how = stream::once(served).filter_map(async |served| match served {
@@ -113,7 +116,8 @@ impl Session {
     }
 
     async fn answer(&self, call: Option<Call>) -> Result<Answer, Status> {
-        let Self { seats, address, turnstile } = self;
+        let Self { seats, address, turnstile, activity } = self;
+        let _open = activity.begin_call();
         let no_call = || seats.answers.tell(error::invalid("the request names no call"));
         let call = call.ok_or_else(no_call)?;
         let Passage { caller, place, mut counted } = turnstile.pass(name(&call))?;

@@ -40,6 +40,7 @@
 //! | `trine_connections` | gauge | listener | node | connections open |
 //! | `trine_connections_accepted_total` | counter | listener | node | connections let in |
 //! | `trine_connections_refused_total` | counter | listener, reason | node | connections closed at the door |
+//! | `trine_connections_at_limit_total` | counter | outcome | node | client connections `evicted` or `refused` because a caller has too many |
 //! | `trine_handshakes_total` | counter | | node | TLS handshakes started for clients |
 //! | `trine_handshakes_waiting` | gauge | | node | clients that wait for a TLS handshake |
 //! | `trine_is_leader` | gauge | | node | 1 on the leader |
@@ -66,6 +67,7 @@
 //! Beside these stand the figures that [every process tells](process_metrics).
 
 mod callers;
+mod crowding;
 mod devices;
 mod labels;
 mod reading;
@@ -197,6 +199,7 @@ pub struct Metrics {
     certificate_expiry: Family<Which, Gauge>,
     certificate_reloads: Family<ReloadResult, Counter>,
     pub(crate) callers: callers::Callers,
+    pub(crate) crowding: crowding::Crowding,
 }
 
 impl Metrics {
@@ -308,6 +311,7 @@ impl Metrics {
             ),
             certificate_reloads: named(r, "certificate_reloads", "Certificate reloads, by result"),
             callers: callers::Callers::new(r),
+            crowding: crowding::Crowding::new(r),
             registry,
         };
         // `increase()` misses the first event of a counter that first appears at 1.
@@ -480,6 +484,7 @@ mod tests {
             r#"trine_clock_alarms_total{kind="jump"} 0"#,
             r#"trine_clock_alarms_total{kind="floor_behind"} 0"#,
             r#"trine_certificate_reloads_total{result="refused"} 0"#,
+            r#"trine_connections_at_limit_total{outcome="evicted"} 0"#,
             "trine_leader_changes_total 0",
             "trine_calls_unknown_total 0",
         ] {

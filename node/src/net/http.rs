@@ -14,8 +14,10 @@ pub(crate) use admission::Admission;
 use axum::Router;
 use counted::Counted;
 use http::Request;
+use http_body_util::BodyExt as _;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use rest::idle::Activity;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -147,12 +149,14 @@ const SESSIONS_MAX: usize = 2;
 pub(crate) struct Lasting {
     leaving: CancellationToken,
     sessions: Arc<Semaphore>,
+    /// A session counts its calls here.
+    pub(crate) activity: Activity,
 }
 
 impl Lasting {
-    fn new() -> Self {
+    fn new(activity: Activity) -> Self {
         let sessions = Arc::new(Semaphore::new(SESSIONS_MAX));
-        Self { leaving: CancellationToken::new(), sessions }
+        Self { leaving: CancellationToken::new(), sessions, activity }
     }
 
     /// Resolves when the connection is to end as soon as its calls have.
@@ -212,7 +216,8 @@ async fn serve_connection<S>(
     tokio::pin!(told_to_leave);
     let anonymous = bounds.anonymous.filter(|_| peer.identity.is_none());
     let admission = Admission::default();
-    let lasting = Lasting::new();
+    let activity = slot.as_ref().map(Slot::activity).cloned().unwrap_or_default();
+    let lasting = Lasting::new(activity.clone());
     let leaving = lasting.leaving.clone();
     let stays_a_stranger = stays_a_stranger(anonymous, admission.clone(), &mut slot);
     tokio::pin!(stays_a_stranger);
@@ -225,11 +230,19 @@ async fn serve_connection<S>(
         }
         request.extensions_mut().insert(admission.clone());
         request.extensions_mut().insert(lasting.clone());
+        // A session counts the calls within it instead.
+        let is_session = request.uri().path().ends_with(".Licensing/Session");
+        let call = (!is_session).then(|| lasting.activity.begin_call());
         let (answering, answered) = (routes.clone().oneshot(request), answered.clone());
         async move {
             let answer = answering.await;
             answered.notify_one();
-            answer
+            // The body owns the call, which stays open while a stream is sent.
+            let keep_open = move |error| {
+                let _open = &call;
+                error
+            };
+            answer.map(|response| response.map(|body| body.map_err(keep_open)))
         }
     });
     let http = http(bounds);
@@ -263,6 +276,7 @@ async fn serve_connection<S>(
             drop(timeout_at(deadline, serving).await);
             return;
         }
+        () = activity.evicted() => {}
         () = closing.until(|wish| has_notice(wish) || wish.moves != moves) => {}
     }
     leaving.cancel();
@@ -272,6 +286,7 @@ async fn serve_connection<S>(
     tokio::select! {
         result = &mut serving => return log_end(address, result),
         () = &mut stays_a_stranger => return,
+        () = async { activity.evicted().await; activity.grace_ended().await } => return,
         deadline = &mut told_to_leave => {
             drop(timeout_at(deadline, serving).await);
             return;

@@ -141,7 +141,7 @@ async fn viewers_and_backup_credentials_make_exactly_these_calls() {
     let viewer = "Clock Products Holders GetRenewal ListExpiring Status NodeStatus Seats \
         ListLicenses UsagePages ListTokens ListRevoked ListTrust ListValidity ListLicenseRoots \
         ListHolders ListWaiters ListTerms ListNamedUsers ListChanges GetPolicy ListReservations \
-        ListDeviceQuotas ListBalancers GetLastBackup ListAccounts GetAccount \
+        ListDeviceQuotas ListBalancers ListCrowdedAddresses GetLastBackup ListAccounts GetAccount \
         ListRevokedNames ListJoinCodes ListMachines GetAdmission products holders license-usage \
         product-usage seat-usage";
     let backup = "Clock GetRenewal Backup UsagePages Status NodeStatus GetRecovery RecordBackup \

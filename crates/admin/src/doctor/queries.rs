@@ -18,6 +18,7 @@ pub async fn findings(connection: &Connection, seen: &Observations, now: WallTim
     let connection = bypass.as_ref().unwrap_or(connection);
     let mut findings = virtual_ip::findings(connection, seen).await;
     findings.extend(credentials::findings(connection, seen, now).await);
+    findings.extend(super::connection_limits::findings(connection, seen).await);
     if seen.cluster.is_ok() {
         // At once, so that a quorum that is lost meanwhile costs one timeout.
         let (groups, backups, clones, tokens, syncs) = tokio::join!(

@@ -1,17 +1,24 @@
 //! How many connections there are: in all, per client address, of callers that
 //! have not yet said who they are, and of nodes that are gone.
+//!
+//! At a limit, the client listener makes room by evicting the connection that is idle longest.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pki::Summary;
+use rest::idle::{Activity, CLOSING_MAX, longest_idle};
 
 use crate::base::telemetry::{Listener, Metrics};
 use crate::net::identity::subject_of;
 
 /// Connections of one node that is gone: it dials twice, and needs one answer.
 const OF_GONE_MAX: u32 = 2;
+
+/// Connections of one client that is working as it should. Only an address with more loses one to
+/// the total limit. Otherwise, in a site that is too large, every renewal would need a handshake.
+const OF_CLIENT_MAX: usize = 2;
 
 /// The connections of one listener. Cloning shares the count.
 #[derive(Debug, Clone)]
@@ -42,8 +49,8 @@ struct Taken {
 /// The connections of one address.
 #[derive(Debug, Default)]
 struct Held {
-    all: u32,
-    anonymous: u32,
+    all: Vec<Activity>,
+    anonymous: Vec<Activity>,
 }
 
 /// How many of so many connections may be anonymous.
@@ -56,6 +63,7 @@ fn quarter(connections: u32) -> u32 {
 pub(crate) struct Slot {
     shared: Arc<Shared>,
     address: Option<IpAddr>,
+    activity: Activity,
     is_anonymous: bool,
     /// The node at the other end, if it is gone.
     gone: Option<u64>,
@@ -83,7 +91,10 @@ impl Slots {
         let shared = &self.shared;
         {
             let mut taken = shared.taken();
-            if taken.total >= shared.total_max {
+            let crowded =
+                taken.by_address.iter().filter(|(_, held)| held.all.len() > OF_CLIENT_MAX);
+            let crowded = crowded.flat_map(|(address, held)| of_address(*address, &held.all));
+            if !shared.make_room(taken.total as usize, shared.total_max, crowded) {
                 drop(taken);
                 self.refused("limit");
                 return None;
@@ -91,8 +102,15 @@ impl Slots {
             taken.total += 1;
         }
         shared.metrics.connection_opened(shared.listener);
-        let (address, gone, certificate) = Default::default();
-        Some(Slot { shared: shared.clone(), address, is_anonymous: false, gone, certificate })
+        let (address, activity, gone, certificate) = Default::default();
+        Some(Slot {
+            shared: shared.clone(),
+            address,
+            activity,
+            is_anonymous: false,
+            gone,
+            certificate,
+        })
     }
 
     /// Counts a connection that was closed at the door.
@@ -129,10 +147,10 @@ impl Slot {
         let station = station(address);
         let mut taken = self.shared.taken();
         let held = taken.by_address.entry(station).or_default();
-        if held.all >= self.shared.per_address_max {
+        if !self.shared.make_room_at(station, &held.all, self.shared.per_address_max) {
             return false;
         }
-        held.all += 1;
+        held.all.push(self.activity.clone());
         drop(taken);
         self.address = Some(station);
         true
@@ -145,11 +163,12 @@ impl Slot {
         if taken.anonymous >= quarter(self.shared.total_max) {
             return false;
         }
-        if let Some(held) = taken.of(self.address) {
-            if held.anonymous >= quarter(self.shared.per_address_max) {
+        if let Some((address, held)) = self.address.zip(taken.of(self.address)) {
+            let limit = quarter(self.shared.per_address_max);
+            if !self.shared.make_room_at(address, &held.anonymous, limit) {
                 return false;
             }
-            held.anonymous += 1;
+            held.anonymous.push(self.activity.clone());
         }
         taken.anonymous += 1;
         drop(taken);
@@ -175,8 +194,14 @@ impl Slot {
     pub(super) fn note_certificate(&mut self, shown: &Summary, address: IpAddr) {
         let caller = shown.identity.as_ref().ok().filter(|it| it.node_id().is_none());
         if let Some(Ok(subject)) = caller.map(subject_of) {
+            self.activity.name_caller(subject.to_string());
             self.certificate = Some(self.shared.metrics.callers.saw(subject, shown, address));
         }
+    }
+
+    /// Where the connection's calls are counted.
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.activity
     }
 
     /// Whether its caller is to be told that it is gone, and nothing else.
@@ -190,7 +215,7 @@ impl Slot {
             let mut taken = self.shared.taken();
             taken.anonymous -= 1;
             if let Some(held) = taken.of(self.address) {
-                held.anonymous -= 1;
+                held.anonymous.retain(|it| *it != self.activity);
             }
         }
     }
@@ -209,8 +234,8 @@ impl Drop for Slot {
         if let Some(address) = self.address
             && let Some(held) = taken.by_address.get_mut(&address)
         {
-            held.all -= 1;
-            if held.all == 0 {
+            held.all.retain(|it| *it != self.activity);
+            if held.all.is_empty() {
                 taken.by_address.remove(&address);
             }
         }
@@ -228,6 +253,33 @@ impl Drop for Slot {
 }
 
 impl Shared {
+    /// Whether one more connection fits beside `open`, if need be in place of a candidate.
+    fn make_room<'a>(
+        &self,
+        open: usize,
+        limit: u32,
+        candidates: impl Iterator<Item = (IpAddr, &'a Activity)>,
+    ) -> bool {
+        let Some(excess) = open.checked_sub(limit as usize) else { return true };
+        if self.listener != Listener::Client || excess >= CLOSING_MAX {
+            return false;
+        }
+        let Some((address, idle)) = longest_idle(candidates) else { return false };
+        idle.evict();
+        self.metrics.crowding.evicted(address, idle.caller(), limit);
+        true
+    }
+
+    /// The same among the connections of one address.
+    fn make_room_at(&self, address: IpAddr, open: &[Activity], limit: u32) -> bool {
+        let has_room = self.make_room(open.len(), limit, of_address(address, open));
+        if !has_room && self.listener == Listener::Client {
+            let caller = open.get(open.len() / 2).map_or("", Activity::caller);
+            self.metrics.crowding.refused(address, caller, limit);
+        }
+        has_room
+    }
+
     fn refused(&self, reason: &'static str) {
         self.metrics.connection_refused(self.listener, reason);
     }
@@ -236,6 +288,10 @@ impl Shared {
         // Nothing panics under this lock, and counts would still be counts.
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn of_address(address: IpAddr, open: &[Activity]) -> impl Iterator<Item = (IpAddr, &Activity)> {
+    open.iter().map(move |activity| (address, activity))
 }
 
 /// What one client can be told by: an IPv4 address, or the /64 of an IPv6
@@ -251,6 +307,8 @@ pub(crate) fn station(address: IpAddr) -> IpAddr {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
 
     fn slots(total: u32, per_address: u32) -> Slots {
@@ -272,12 +330,60 @@ mod tests {
         let slots = slots(10, 1);
         let mut first = slots.take().expect("room");
         let mut second = slots.take().expect("room");
+        let _call = first.activity().begin_call();
         assert!(first.count_address([10, 0, 0, 1].into()));
         assert!(!second.count_address([10, 0, 0, 1].into()));
         assert!(second.count_address([10, 0, 0, 2].into()));
         drop(first);
         let mut third = slots.take().expect("room");
         assert!(third.count_address([10, 0, 0, 1].into()));
+    }
+
+    fn connect(slots: &Slots, host: u8) -> Option<Slot> {
+        slots
+            .take()
+            .and_then(|mut slot| slot.count_address([10, 0, 0, host].into()).then_some(slot))
+    }
+
+    fn evicted(slots: &[Slot]) -> Vec<usize> {
+        let is_evicted = |slot: &Slot| slot.activity().evicted().now_or_never().is_some();
+        (0..slots.len()).filter(|index| is_evicted(&slots[*index])).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_address_loses_its_longest_idle_connection_without_a_call() {
+        let slots = slots(10, 3);
+        let mut held: Vec<_> = [2, 1, 1, 1].map(|host| connect(&slots, host).unwrap()).into();
+        let _open = held[1].activity().begin_call();
+        tokio::time::advance(std::time::Duration::from_secs(1)).await;
+        drop(held[2].activity().begin_call());
+        assert!(evicted(&held).is_empty());
+        held.push(connect(&slots, 1).expect("room is made"));
+        assert_eq!(evicted(&held), [3]);
+    }
+
+    #[test]
+    fn the_total_limit_evicts_only_from_an_address_with_many_connections() {
+        let slots = slots(5, 5);
+        let mut held: Vec<_> = [1, 1, 2, 2, 3].map(|host| connect(&slots, host).unwrap()).into();
+        assert!(connect(&slots, 4).is_none());
+        held.pop();
+        held.extend([2, 4].map(|host| connect(&slots, host).expect("room")));
+        assert_eq!(evicted(&held), [2]);
+    }
+
+    #[test]
+    fn connections_that_do_not_close_are_bounded() {
+        let slots = slots(10_000, 4);
+        let held: Vec<_> = std::iter::from_fn(|| connect(&slots, 1)).take(1_000).collect();
+        assert_eq!(held.len(), 4 + CLOSING_MAX);
+    }
+
+    #[test]
+    fn a_peer_is_never_evicted() {
+        let slots = Slots::new(Listener::Peer, 10, 1, Arc::new(Metrics::new("embedded")));
+        let _first = connect(&slots, 1).expect("room");
+        assert!(connect(&slots, 1).is_none());
     }
 
     #[test]
@@ -300,6 +406,7 @@ mod tests {
     fn one_address_cannot_take_the_quarter_either() {
         let slots = slots(100, 8);
         let mut held: Vec<Slot> = (0..4).map(|_| slots.take().expect("room")).collect();
+        let _calls: Vec<_> = held.iter().map(|slot| slot.activity().begin_call()).collect();
         for slot in &mut held[..3] {
             assert!(slot.count_address([10, 0, 0, 1].into()));
         }
@@ -328,6 +435,7 @@ mod tests {
         let slots = slots(10, 1);
         let mut first = slots.take().expect("room");
         let mut second = slots.take().expect("room");
+        let _call = first.activity().begin_call();
         assert!(first.count_address("fd00::1".parse().expect("an address")));
         assert!(!second.count_address("fd00::2".parse().expect("an address")));
         assert!(second.count_address("fd00:0:0:1::2".parse().expect("an address")));

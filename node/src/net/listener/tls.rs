@@ -79,6 +79,8 @@ enum Refused {
     Proxy(#[from] ProxyError),
     #[error("it got no turn under limits.handshakes_per_second")]
     HandshakeRate,
+    #[error("it had sent nothing, and another connection needed its place")]
+    Evicted,
     #[error("its address has too many connections")]
     TooManyFromAddress,
     #[error(
@@ -102,6 +104,7 @@ impl Refused {
             Self::TooSlow(_) => "timeout",
             Self::Proxy(_) => "proxy_header",
             Self::HandshakeRate => "handshake_rate",
+            Self::Evicted => "evicted",
             Self::TooManyFromAddress => "address_limit",
             Self::TooManyAnonymous => "anonymous_limit",
             Self::TooManyOfGone => "gone_limit",
@@ -246,8 +249,15 @@ impl Door {
     ) -> Result<Connection<Stream>, Refused> {
         let too_slow = |_| Refused::TooSlow(self.handshake);
         let deadline = Instant::now() + self.handshake;
+        let activity = slot.activity().clone();
         let first_bytes = self.first_bytes(&mut stream, from, &mut slot, &warnings.proxy);
-        let (address, has_begun) = timeout_at(deadline, first_bytes).await.map_err(too_slow)??;
+        let (address, has_begun) = tokio::select! {
+            biased;
+            () = activity.evicted() => return Err(Refused::Evicted),
+            first = timeout_at(deadline, first_bytes) => first.map_err(too_slow)??,
+        };
+        // A caller in the queue or in its handshake is not idle.
+        let _handshake = activity.begin_call();
         let (mut stream, queued) = (Announced::new(stream), Instant::now());
         // A caller that closed without a byte, such as a TCP health check, needs no turn.
         let turn = match handshakes.filter(|_| has_begun) {

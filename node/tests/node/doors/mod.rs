@@ -304,8 +304,12 @@ fn one_address_cannot_take_all_the_room() {
         let served = Served::start(limits, &["127.0.0.0/8"]).await;
         let own = served.application();
         let greedy = proxy_header("198.51.100.7:4000");
-        let mut first = served.client(Some(&own), greedy.clone()).await.expect("room");
-        first.clock(v1::ClockRequest {}).await.expect("an answer");
+        // A caller in its handshake is not idle.
+        let mut first = TcpStream::connect(served.address).await.expect("a connection");
+        first.write_all(&[&greedy[..], &[0x16]].concat()).await.expect("sent");
+        while !served.metrics.text().contains("trine_handshakes_total 1\n") {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
         assert!(served.ask(&own, greedy).await.is_err());
         served.refused("address_limit").await;
         let other = served.ask(&own, proxy_header("198.51.100.8:4000")).await;

@@ -1,0 +1,118 @@
+//! Finds the connection that a server closes when it has reached a connection limit.
+
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+/// How far connections that are closing may exceed a limit.
+pub const CLOSING_MAX: usize = 256;
+
+/// How long an evicted connection without a call gets to read its GOAWAY.
+const GRACE: Duration = Duration::from_secs(1);
+/// The same in multiples of [`GRACE`], if a call has crossed the GOAWAY.
+const GRACES_MAX: u32 = 10;
+
+/// Whether a connection has open calls, and since when it has none. Clones share it.
+#[derive(Debug, Clone)]
+pub struct Activity(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    calls: Mutex<Calls>,
+    is_evicted: watch::Sender<bool>,
+    caller: OnceLock<String>,
+}
+
+#[derive(Debug)]
+struct Calls {
+    open: usize,
+    last_ended: Instant,
+}
+
+/// Keeps its connection from being evicted until it is dropped.
+#[derive(Debug)]
+pub struct OpenCall(Activity);
+
+impl Default for Activity {
+    fn default() -> Self {
+        Self(Arc::new(Shared {
+            calls: Mutex::new(Calls { open: 0, last_ended: Instant::now() }),
+            is_evicted: watch::Sender::new(false),
+            caller: OnceLock::new(),
+        }))
+    }
+}
+
+impl PartialEq for Activity {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Activity {
+    /// Counts a call as open.
+    pub fn begin_call(&self) -> OpenCall {
+        self.calls().open += 1;
+        OpenCall(self.clone())
+    }
+
+    /// Says who is at the other end, for the log.
+    pub fn name_caller(&self, caller: String) {
+        drop(self.0.caller.set(caller));
+    }
+
+    /// Who is at the other end; empty if that is unknown.
+    pub fn caller(&self) -> &str {
+        self.0.caller.get().map_or("", String::as_str)
+    }
+
+    /// `None` while it has an open call, and once it is evicted.
+    pub fn idle_since(&self) -> Option<Instant> {
+        let calls = self.calls();
+        (calls.open == 0 && !*self.0.is_evicted.borrow()).then_some(calls.last_ended)
+    }
+
+    /// Asks the connection to close.
+    pub fn evict(&self) {
+        self.0.is_evicted.send_replace(true);
+    }
+
+    /// Resolves when the connection is asked to close.
+    pub async fn evicted(&self) {
+        drop(self.0.is_evicted.subscribe().wait_for(|is_evicted| *is_evicted).await);
+    }
+
+    /// Resolves when an evicted connection has had its time. A leaked client may never read the
+    /// GOAWAY, and a graceful shutdown would wait for that.
+    pub async fn grace_ended(&self) {
+        for _ in 0..GRACES_MAX {
+            sleep(GRACE).await;
+            let calls = self.calls();
+            if calls.open == 0 && calls.last_ended.elapsed() >= GRACE {
+                return;
+            }
+        }
+    }
+
+    fn calls(&self) -> MutexGuard<'_, Calls> {
+        self.0.calls.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for OpenCall {
+    fn drop(&mut self) {
+        let mut calls = self.0.calls();
+        calls.open -= 1;
+        calls.last_ended = Instant::now();
+    }
+}
+
+/// The connection that has been idle longest, and its owner.
+pub fn longest_idle<'a, Owner>(
+    connections: impl Iterator<Item = (Owner, &'a Activity)>,
+) -> Option<(Owner, &'a Activity)> {
+    let idle = connections.filter_map(|connection| Some((connection.1.idle_since()?, connection)));
+    idle.min_by_key(|(since, _)| *since).map(|(_, connection)| connection)
+}
