@@ -421,6 +421,10 @@ impl Entry {
             Standing::Held { until } | Standing::AtRisk { until, .. } => {
                 Ok(ttl_ms.min(millis(until.since(now))))
             }
+            // The seat waits for the freeze here. With a log position, its holder would queue too.
+            Standing::Overdue { why: Some(why) } if why.reason == Reason::Restored => {
+                Err(Failure { at: None, ..why })
+            }
             Standing::Overdue { why } => Err(behind_agent(why.unwrap_or_else(|| {
                 failure(Outcome::Unknown, Reason::NoAnswer, "the renewal is late")
             }))),

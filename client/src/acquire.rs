@@ -75,7 +75,7 @@ impl Acquire {
     /// Waits for a new lease if this one ends and no seat is free, as after the machine has slept
     /// or been offline. The seat is [overdue](crate::Standing::Overdue) and queues without a time
     /// limit. It comes back with a new [token](Seat::token). Without this, it comes back only if
-    /// a seat is free when the server answers again.
+    /// a seat is free when the server answers again, or if the server was restored from a backup.
     ///
     /// The seat is still lost if it is revoked, or refused for a reason that waiting does not
     /// change, such as an expired license. The seats of several products come back separately.
@@ -146,6 +146,15 @@ impl Acquire {
     #[doc(hidden)]
     pub fn retry(mut self, retry: impl Fn(&AcquireError) -> bool + Send + Sync + 'static) -> Self {
         self.retry = Some(Box::new(retry));
+        self
+    }
+
+    /// Asks for a paused program, which goes before new ones after a restore. While the request is
+    /// queued, `hear` is told every few seconds whether a grant freeze is the cause.
+    #[doc(hidden)]
+    pub fn paused(mut self, hear: impl Fn(bool) + Send + Sync + 'static) -> Self {
+        self.edit().paused = true;
+        self.ask.on_freeze = Some(Arc::new(move |it| hear(it == crate::source::Freeze::Active)));
         self
     }
 

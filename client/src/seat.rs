@@ -58,7 +58,8 @@ pub enum Standing {
     /// Stop using it now: the counted hold ran out. The cluster may still keep
     /// the seat (its clock stands still in an outage), so renewals go on; after
     /// one succeeds it is [`Held`](Self::Held) again. If the lease has expired by then, the seat
-    /// takes a new one, with a new [token](Seat::token), or is lost if none is free. A seat that is
+    /// takes a new one, with a new [token](Seat::token), or is lost if none is free. After a restore
+    /// of the server, it waits for one instead. A seat that is
     /// [waiting for a new lease](crate::Acquire::reacquire) or
     /// [for its user](Seat::report_activity) is overdue too.
     Overdue {

@@ -190,7 +190,14 @@ impl Source for Server {
 
     fn resume(&self, request: &Arc<SeatRequest>, grant: Grant, hold: Hold) -> Option<Held> {
         let lease = Arc::new(ServerLease::new(&self.core, Arc::clone(request), &grant, false));
-        Some(Held { lease, grant: grant.into(), hold, details: None, proof: None })
+        Some(Held {
+            lease,
+            epoch: grant.at.epoch,
+            grant: grant.into(),
+            hold,
+            details: None,
+            proof: None,
+        })
     }
 
     fn consume<'a>(&'a self, charge: &'a Charge) -> Boxed<'a, Result<Consumed, CallError>> {

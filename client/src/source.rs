@@ -163,6 +163,17 @@ pub(crate) struct Ask {
     pub(crate) lease: Option<LeaseId>,
     pub(crate) not_after_ms: Option<u64>,
     pub(crate) on_place: Option<Arc<dyn Fn(Place) + Send + Sync>>,
+    /// Called with every reply that queues the request.
+    pub(crate) on_freeze: Option<Arc<dyn Fn(Freeze) + Send + Sync>>,
+}
+
+/// What a server says about its grant freeze when it queues a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freeze {
+    Active,
+    Over,
+    /// Its release or its feature level is too old.
+    Unknown,
 }
 
 /// A request for units.
@@ -188,6 +199,8 @@ pub(crate) struct Held {
     pub(crate) lease: Arc<dyn Lease>,
     pub(crate) grant: Arc<Grant>,
     pub(crate) hold: Hold,
+    /// The server's restore epoch at that time.
+    pub(crate) epoch: u64,
     pub(crate) details: Option<v2::Details>,
     /// `None` unless a vendor root is pinned.
     pub(crate) proof: Option<Arc<Verified>>,
@@ -205,6 +218,7 @@ impl Held {
             lease,
             grant: grant.into(),
             hold,
+            epoch: 0,
             details: Some(details),
             proof: proof.map(Arc::new),
         }

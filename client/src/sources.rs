@@ -137,9 +137,20 @@ impl Sources {
 
     /// A request with the client's patience, which does not wait.
     pub(crate) fn ask(&self, request: Arc<SeatRequest>) -> Ask {
-        let (offer, wait, fail_fast, lease, not_after_ms, on_place) = Default::default();
+        let (offer, wait, fail_fast, lease, not_after_ms, on_place, on_freeze) = Default::default();
         let Core { patience, extension, .. } = *self.core;
-        Ask { request, offer, wait, patience, extension, fail_fast, lease, not_after_ms, on_place }
+        Ask {
+            request,
+            offer,
+            wait,
+            patience,
+            extension,
+            fail_fast,
+            lease,
+            not_after_ms,
+            on_place,
+            on_freeze,
+        }
     }
 
     /// The servers to tell about a product: all but the sign-ins that do not list it. Never empty.

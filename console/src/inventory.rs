@@ -109,7 +109,8 @@ impl Inventory {
     }
 
     pub(crate) fn state(&self, product: &v2::Product) -> Label {
-        let paused = self.status.withheld || self.status.quiet_ms.is_some_and(|left| left > 0);
+        let freeze_ms = product.freeze_ms.or(self.status.quiet_ms);
+        let paused = self.status.withheld || freeze_ms.is_some_and(|left| left > 0);
         match product.state.as_str() {
             "serving" if paused => Label::new("bad", "Grants paused"),
             "serving" if product.emergency => Label::new("warn", "Emergency mode"),

@@ -54,6 +54,7 @@ use wire::v2::devices_server::DevicesServer;
 use wire::v2::entitlements_server::EntitlementsServer;
 use wire::v2::freeze_server::FreezeServer;
 use wire::v2::preview_server::PreviewServer;
+use wire::v2::product_freeze_server::ProductFreezeServer;
 use wire::v2::reports_server::ReportsServer;
 use wire::v2::site_server::SiteServer;
 use wire::v2::sources_server::SourcesServer;
@@ -172,6 +173,9 @@ pub(crate) fn routes(
         .add_service(cluster::policy::service(cluster.clone()))
         .add_service(cluster::recovery::service(cluster.clone()))
         .add_service(FreezeServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
+        .add_service(
+            ProductFreezeServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max),
+        )
         .add_service(PreviewServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(SiteServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))
         .add_service(AccountsServer::from_arc(cluster.clone()).max_decoding_message_size(bytes_max))

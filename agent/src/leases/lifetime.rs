@@ -135,7 +135,9 @@ impl Leases {
                         return true;
                     }
                     self.log_availability(Some(&why));
-                    if why.reason == Reason::NoSeatFree {
+                    if why.reason == Reason::NoSeatFree
+                        && lease.request.lifetime == Lifetime::Reboot
+                    {
                         tracing::warn!(%why, "a ctrlX application is running without a seat");
                     }
                     // The library may still find another lease.

@@ -66,8 +66,7 @@ fn owner(command: &Command) -> Option<Option<&str>> {
         Command::Release(it) => &it.subject,
         Command::Cancel(it) => &it.subject,
         Command::Unlock(it) => &it.subject,
-        Command::Consume(it) | Command::ConsumeFor(it, _) => &it.subject,
-        _ => return None,
+        other => &other.consumption()?.subject,
     };
     Some(subject.account())
 }

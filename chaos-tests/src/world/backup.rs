@@ -1,6 +1,7 @@
 //! Backups of a cluster, and a whole cluster that begins anew from one.
 
 use ledger::backup::Backup;
+use ledger::level::Level;
 use wire::v1::{BeginRestoreReply, BeginRestoreRequest, RestorePartRequest};
 
 use super::callers::endpoint;
@@ -28,16 +29,34 @@ impl World {
 
     /// The first step of it: the three have a leader that knows what is to come.
     pub async fn lose_all_and_begin(&self, backup: &Backup) -> BeginRestoreReply {
+        self.lose_all().await;
+        self.begin(backup, 0).await
+    }
+
+    /// Stops all three nodes for a restore.
+    pub async fn lose_all(&self) {
         for node in NODES {
             self.crash(node, Survives::Nothing).await;
         }
+    }
+
+    /// Restores after [`Self::lose_all`], as `trine cluster restore` does without `--quiet`.
+    pub async fn restore_with_default_freeze(&self, backup: &Backup) {
+        let begun = self.begin(backup, backup.ledger.default_freeze_ms()).await;
+        self.hand_over(backup, &begun).await;
+        if backup.ledger.level() >= Level::SIX {
+            self.operator().operator().narrow_freeze().await.expect("the freeze is narrowed");
+        }
+    }
+
+    async fn begin(&self, backup: &Backup, quiet_ms: u64) -> BeginRestoreReply {
         for node in NODES {
             self.put_back(node, &Platter::new());
             self.restart(node).await;
         }
         let at = self.operator().operator().at(endpoint(1));
         let front = backup.header.encode();
-        let request = BeginRestoreRequest { front, quiet_ms: 0, epoch: None };
+        let request = BeginRestoreRequest { front, quiet_ms, epoch: None };
         self.until("the restore begins", async || {
             let begun = at.begin_restore(request.clone()).await;
             begun.inspect_err(|error| self.note(format_args!("not begun: {error}"))).ok()

@@ -123,7 +123,7 @@ impl Plan {
     pub(super) fn of(seed: u64) -> Self {
         let rng = &mut Seed::new(seed).stream("site", 0);
         let is_single_server = rng.random_bool(0.25);
-        let levels: &[&[u16]] = &[&[5], &[2, 3, 4, 5], &[1, 4], &[1, 2, 3, 5]];
+        let levels: &[&[u16]] = &[&[6], &[2, 3, 4, 5, 6], &[1, 4], &[1, 2, 3, 5]];
         let levels = levels[..if is_single_server { 1 } else { 4 }].choose(rng).expect("some");
         let mut plan = Self {
             is_single_server,

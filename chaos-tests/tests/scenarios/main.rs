@@ -13,4 +13,5 @@ mod shares;
 mod slow;
 mod snapshots;
 mod storm;
+mod survivors;
 mod usage;

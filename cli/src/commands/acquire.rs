@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, UNIX_EPOCH};
 
 use admin::connection::{self, Connection};
@@ -15,12 +15,14 @@ use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::WallTime;
 use serde::Serialize;
+use trine_client::clock::{BootClock, Clock};
 use trine_client::proof::ReleaseSecret;
 use trine_client::{AcquireError, Client, Details, Item, LeaseId, Place, Reason, Seat};
 
 use super::Call;
 use super::checkout::{Product, Requester, parse_count, parse_map};
 use super::proof::{Pinned, Proved};
+use super::run::pause_limit::PauseLimit;
 
 /// Acquire a seat
 ///
@@ -115,6 +117,9 @@ pub(super) struct Wish {
     /// Which failures the wait outlasts, instead of only outages.
     #[arg(skip)]
     pub(super) may_pass: Option<fn(&Failure) -> bool>,
+    /// Present if the request is for a paused job.
+    #[arg(skip)]
+    pub(super) pause_limit: Option<Arc<PauseLimit>>,
 }
 
 impl Wish {
@@ -375,6 +380,9 @@ async fn request(
         .wait(wish.wait.unwrap_or_default())
         .on_place(move |place| show_place(console, place));
     request = wish.alternatives.iter().map(item).fold(request, trine_client::Acquire::or);
+    if let Some(limit) = wish.pause_limit.clone() {
+        request = request.paused(move |is_frozen| limit.note(is_frozen, BootClock.now()));
+    }
     if let Some(id) = name.id {
         request = request.id(id);
     }

@@ -8,6 +8,7 @@ mod doctor;
 mod end_freeze;
 mod enroll;
 mod form;
+mod freezes;
 mod grow;
 mod install;
 mod maintenance;

@@ -9,6 +9,7 @@ pub(super) mod connect;
 mod courier;
 mod idle;
 mod lease;
+pub(super) mod pause_limit;
 mod protected;
 
 use std::ffi::OsString;
@@ -88,7 +89,7 @@ pub struct Run {
     /// else TRINE_ON_LOSS, else pause]
     #[arg(long, value_enum, value_name = "ACTION")]
     on_loss: Option<OnLoss>,
-    /// End a job that an outage has paused for this long: up to a day
+    /// End a job that an outage has paused for this long, not counting a grant freeze: up to a day
     #[arg(long, value_name = "TIME", default_value = "2h", value_parser = parse_short_duration)]
     pause_limit: Duration,
     /// Pause the job while it has no seat, and take a new one: short for --on-loss suspend

@@ -124,7 +124,7 @@ struct BackUpServer {
 /// Restore a backup into a new directory, for `trine serve` to start
 ///
 /// Applications keep their credentials files. Seats granted after the backup may still be
-/// in use, so grants are frozen for the longest recent lease, or for --quiet.
+/// in use, so each product is frozen for its longest recent lease, or all for --quiet.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:

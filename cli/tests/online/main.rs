@@ -52,6 +52,7 @@ mod seats;
 mod servers;
 mod shared;
 mod startup;
+mod survivors;
 mod terminal;
 mod trust;
 mod up;

@@ -3,6 +3,7 @@
 use wire::v1;
 use wire::v2::freeze_client::FreezeClient;
 use wire::v2::preview_client::PreviewClient;
+use wire::v2::product_freeze_client::ProductFreezeClient;
 use wire::v2::{self, cluster_client::ClusterClient, site_client::SiteClient};
 
 use super::{Operator, cluster as v1_cluster};
@@ -111,6 +112,12 @@ impl Operator {
         call!(self, freeze.end_freeze(v2::EndFreezeRequest {}))
     }
 
+    /// Shortens the default grant freeze to each product's own length. Needs feature level 6.
+    #[doc(hidden)]
+    pub async fn narrow_freeze(&self) -> Result<(), CallError> {
+        call!(self, product_freeze.narrow_freeze(v2::NarrowFreezeRequest {})).map(drop)
+    }
+
     /// The maintenance window, and the holders that would not outlast it.
     #[doc(hidden)]
     pub async fn maintenance(&self) -> Result<v2::Maintenance, CallError> {
@@ -124,6 +131,10 @@ fn cluster(connection: Connection) -> ClusterClient<Connection> {
 
 fn freeze(connection: Connection) -> FreezeClient<Connection> {
     FreezeClient::with_origin(connection, origin())
+}
+
+fn product_freeze(connection: Connection) -> ProductFreezeClient<Connection> {
+    ProductFreezeClient::with_origin(connection, origin())
 }
 
 fn preview(connection: Connection) -> PreviewClient<Connection> {

@@ -115,8 +115,11 @@ impl Keeper {
         if wanted.is_brief {
             (ask.patience, ask.extension) = (sources.core.answer_within, Duration::ZERO);
         }
-        if !wait.is_zero() {
-            ask.wait = wait;
+        ask.wait = wait;
+        if wanted.follows_restore {
+            ask.on_freeze =
+                Some(Arc::new(move |freeze| state.send_modify(|it| it.freeze = Some(freeze))));
+        } else if !wait.is_zero() {
             ask.on_place = Some(Arc::new(move |place| state.send_modify(|it| it.queued(place))));
         }
         let lease = Arc::clone(&self.state.borrow().held.lease);

@@ -33,6 +33,8 @@ pub(crate) struct Limits {
     pub(super) present: Option<(usize, Present)>,
     /// The features that the program has read and still relies on.
     pub(super) feature: Option<Feature>,
+    /// What the request tells the source of the program's lease, in case that was restored.
+    pub(super) survivor: Option<Survivor>,
     pub(super) without_trials: bool,
     /// Another part of the seat uses the borrow.
     pub(super) without_borrows: bool,
@@ -48,8 +50,15 @@ pub(super) enum Present {
     Decides,
     /// The same, and it may change the features, as it can in a renewal.
     Replaces,
-    /// The request says that a restore has lost the lease.
-    Reclaims,
+}
+
+/// A program that had a seat before a restore. It goes before new programs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Survivor {
+    /// It is served during the grant freeze.
+    Running,
+    /// It waits for the end of the freeze.
+    Paused,
 }
 
 impl Limits {

@@ -2,6 +2,7 @@
 //! reports events and carries out the actions.
 
 mod renewals;
+mod restore;
 #[cfg(test)]
 mod tests;
 
@@ -12,7 +13,7 @@ use license::terms::Feature;
 
 use self::renewals::Renewals;
 use super::Loss;
-use super::order::{self, Limits, PAUSE, Present};
+use super::order::{self, Limits, PAUSE, Present, Survivor};
 use super::search::Found;
 use super::state::{Recovery, State};
 use crate::borrow::lease::OVER;
@@ -61,6 +62,8 @@ pub(super) struct Wanted {
     until: Moment,
     /// An unreachable server gets one try.
     pub(super) is_brief: bool,
+    /// The lease's server was restored, and its queue replies tell whether grants are frozen.
+    pub(super) follows_restore: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -82,8 +85,9 @@ enum Phase {
 enum Then {
     Lost,
     Notice,
-    /// A restore has lost the lease. Its hold is still good, and the search goes on until that ends.
-    Reclaim,
+    /// A restore has lost the lease. The seat queues ahead of new programs, and stays usable within
+    /// its hold and the outage tolerance.
+    Survive,
     /// Lost if the lease's server refuses a new one. While that server is down, the search goes on.
     Recover {
         /// The program may run meanwhile, within its hold and the outage tolerance.
@@ -104,6 +108,8 @@ pub(super) struct Plan {
     phase: Phase,
     is_renewing: bool,
     searches: Searches,
+    /// When a restored server last confirmed its grant freeze.
+    frozen_at: Moment,
 }
 
 impl Plan {
@@ -118,7 +124,7 @@ impl Plan {
 
     fn live(renewals: Renewals, now: Moment) -> Self {
         let searches = Searches { next: now, failures: 0, running: None };
-        Self { phase: Phase::Live(renewals), is_renewing: false, searches }
+        Self { phase: Phase::Live(renewals), is_renewing: false, searches, frozen_at: now }
     }
 
     /// `active` is the user's last reported activity.
@@ -159,6 +165,7 @@ impl Plan {
             Event::NotFound(error) => self.not_found(state, error, now, jitter()),
         }
         actions.extend(self.time_passes(state, now, active));
+        actions.extend(self.follow_freeze(state, now));
         match (self.renewal_due(state, active), &mut self.phase) {
             (None, _) if std::mem::take(&mut self.is_renewing) => {
                 actions.push(Action::StopRenewing)
@@ -260,6 +267,10 @@ impl Plan {
                 state.give_notice(why, now + state.ttl());
             }
             (_, Phase::Live(renewals)) => {
+                // Without a log position, it is an agent that waits for the freeze itself.
+                if why.reason == Reason::Restored && why.at.is_some() && !hold.is_safe(now) {
+                    (renewals.is_frozen, self.frozen_at) = (true, now);
+                }
                 if !renewals.postpone(now, jitter) {
                     state.failed(why);
                 }
@@ -273,13 +284,13 @@ impl Plan {
     fn lease_ended(&mut self, state: &mut State, why: Failure, has_moved: bool, now: Moment) {
         let hold = state.held.hold;
         let is_unknown = why.reason == Reason::NoSuchLease;
-        let is_restored = why.at.is_some_and(|at| at.epoch > state.held.grant.at.epoch);
+        let was_on_purpose = retry::was_ended_on_purpose(&why);
         let is_tolerated =
             (hold.until()..state.usable_until()).contains(&now) || (has_moved && is_unknown);
         let then = match state.rules.recovery {
             Recovery::Never => Then::Lost,
-            _ if is_unknown && is_restored && hold.is_safe(now) => Then::Reclaim,
-            _ if retry::was_ended_on_purpose(&why) && !state.rules.queues() => Then::Lost,
+            _ if state.is_from_later_restore(&why) && !was_on_purpose => Then::Survive,
+            _ if was_on_purpose && !state.rules.queues() => Then::Lost,
             _ if is_tolerated => Then::Recover { is_tolerated },
             Recovery::Queue | Recovery::Forever => Then::Again,
             Recovery::Once => Then::Recover { is_tolerated },
@@ -310,9 +321,9 @@ impl Plan {
         }
         let Phase::Ended(mut why, then) = self.phase.clone() else { return };
         match (then, state.kind) {
-            _ if !is_last => searches.next = now,
+            _ if !is_last => self.searches.next = now,
             (Then::Lost, Kind::Local) if state.held.hold.is_safe(now) => {
-                searches.next = searches.next.min(state.held.hold.until());
+                self.searches.next = self.searches.next.min(state.held.hold.until());
             }
             (Then::Lost, Kind::Borrowed) => {
                 why.message = format!("{OVER}, and {error}");
@@ -324,12 +335,18 @@ impl Plan {
             }
             (Then::Lost, _) => state.lose(Loss::Ended(why)),
             (Then::Notice, _) => self.give_notice(state, why, now),
-            (Then::Reclaim, _) => {
-                let message = format!("the restored server does not know the lease, and {error}");
-                state.failed(Failure { reason: Reason::Restored, message, ..why });
+            (Then::Recover { .. }, _) if error.reason() == Reason::Restored => {
+                self.goes_on_after(state, (&why, &error), now);
+                self.end(why, Then::Survive, now);
             }
-            (Then::Recover { is_tolerated }, _) => match error.failure().cloned() {
-                Some(outage) if outage.reason.is_outage() && is_tolerated => state.failed(outage),
+            (Then::Survive, _) if self.goes_on_after(state, (&why, &error), now) => {}
+            (Then::Recover { .. } | Then::Survive, _) => match error.failure().cloned() {
+                Some(outage)
+                    if outage.reason.is_outage()
+                        && then == (Then::Recover { is_tolerated: true }) =>
+                {
+                    state.failed(outage)
+                }
                 Some(outage) if outage.reason.is_outage() => state.vacate(outage),
                 _ => {
                     why.message = format!("the lease expired during an outage, and {error}");
@@ -381,10 +398,6 @@ impl Plan {
                     let is_fixed = state.rules.recovery == Recovery::Never;
                     self.end(why, if is_fixed { Then::Lost } else { Then::Again }, now);
                 }
-                // From here on it waits for the end of the grant freeze, like a new start.
-                Phase::Ended(why, Then::Reclaim) if !state.held.hold.is_safe(now) => {
-                    self.lease_ended(state, why, false, now);
-                }
                 Phase::Ended(why, Then::Lost) if is_stuck => state.lose(Loss::Ended(why)),
                 Phase::Ended(why, Then::Notice) if is_stuck => self.give_notice(state, why, now),
                 // Only the application knows when it has stopped, so only it releases the seat.
@@ -399,16 +412,25 @@ impl Plan {
         let is_server = state.kind == Kind::Server;
         let (then, move_at) = match &self.phase {
             _ if state.lost.is_some() => return None,
+            // The lease may expire just as the freeze ends, so the request must be queued before.
+            Phase::Live(it) if it.is_frozen && state.rules.may_move => (Some(Then::Survive), None),
             Phase::Live(it) if now >= it.move_at && (state.rules.may_move || !is_server) => {
                 (None, Some(it.move_at))
             }
             Phase::Ended(_, then) => (Some(*then), None),
             _ => return None,
         };
+        let survivor = match then {
+            Some(Then::Survive) => Some(state.survivor(now)),
+            // The server may be restored while the seat waits.
+            Some(Then::Again) if is_server => Some(Survivor::Paused),
+            _ => None,
+        };
         // An application that asked to reacquire reads its features again after a pause.
         let pauses = match then {
             _ if state.kind == Kind::Borrowed => state.rules.queues(),
             None => is_server && state.rules.queues() && now >= state.usable_until(),
+            Some(Then::Survive) => state.rules.queues() && survivor == Some(Survivor::Paused),
             Some(then) => then == Then::Again,
         };
         let present = match then {
@@ -422,25 +444,30 @@ impl Plan {
             Some(Then::Again) => Present::Asked,
             Some(Then::Recover { is_tolerated: false }) => Present::Decides,
             Some(Then::Recover { is_tolerated: true }) => Present::Replaces,
-            Some(Then::Reclaim) => Present::Reclaims,
+            Some(Then::Survive) if survivor == Some(Survivor::Paused) => Present::Decides,
+            Some(Then::Survive) if state.held.hold.is_safe(now) => Present::Asked,
+            Some(Then::Survive) => Present::Replaces,
         };
         let grant = &state.held.grant;
         let feature = Feature { map: grant.feature_map, text: grant.feature_text.clone() };
         let limits = Limits {
             present: Some((state.source, present)),
             feature: (!pauses).then_some(feature),
+            survivor,
             // A trial's days are not spent on an outage that the license tolerates.
             without_trials: is_server && move_at.is_some_and(|at| now < at + state.tolerance()),
             without_borrows: !state.rules.may_borrow,
         };
+        let follows_restore = then == Some(Then::Survive);
         let until = match state.kind {
-            _ if pauses => Moment::NEVER,
+            _ if pauses || follows_restore => Moment::NEVER,
             Kind::Borrowed => state.ends_at + State::BRIDGE,
             Kind::Local => state.held.hold.until(),
             Kind::Server if then.is_none() => Moment::NEVER,
             Kind::Server => Moment(Duration::ZERO),
         };
-        let is_brief = !is_server || !(state.is_vacant || present == Present::Replaces);
-        Some(Wanted { limits, until, is_brief })
+        let is_brief =
+            !is_server || !(state.is_vacant || present == Present::Replaces || follows_restore);
+        Some(Wanted { limits, until, is_brief, follows_restore })
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use wire::seats::SeatRequest;
 
-use super::order::{self, Attempt, Limits, Present, Race, Turn};
+use super::order::{self, Attempt, Limits, Present, Race, Survivor, Turn};
 use crate::clock::Moment;
 use crate::error::{AcquireError, Failure, Outcome, Reason};
 use crate::request;
@@ -214,8 +214,12 @@ impl Search<'_> {
         if let (Some(feature), Kind::Server) = (self.limits.feature_at(source), kind) {
             Arc::make_mut(&mut ask.request).items[0].features |= feature.map;
         }
-        if self.limits.treats(source, Present::Reclaims) {
-            Arc::make_mut(&mut ask.request).reclaim = true;
+        if let Some((present, _)) = self.limits.present {
+            let survivor = self.limits.survivor.filter(|_| source == present);
+            let request = Arc::make_mut(&mut ask.request);
+            request.reclaim = survivor == Some(Survivor::Running);
+            request.paused = survivor == Some(Survivor::Paused);
+            ask.on_freeze.take_if(|_| source != present);
         }
         let leases = self.sources.all[source].take(ask).await?;
         if !leases.iter().all(|held| self.limits.admits_grant(source, held)) {

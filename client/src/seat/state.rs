@@ -14,7 +14,7 @@ use crate::error::{Failure, Outcome, Reason};
 use crate::hold::Hold;
 use crate::lease::Place;
 use crate::local::GRACE_MAX;
-use crate::source::{Held, Kind, signed_details};
+use crate::source::{Freeze, Held, Kind, signed_details};
 
 /// A lease and its license. With a pinned vendor root, all but the site's idle timeout comes
 /// from the proof.
@@ -53,7 +53,8 @@ impl Details {
     }
 }
 
-/// When a seat takes a new lease at its server, after the last one has ended.
+/// When a seat takes a new lease at its server, after the last one has ended. After a restore of that
+/// server, all but `Never` queue for one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Recovery {
@@ -106,6 +107,8 @@ pub(super) struct State {
     is_bridged: bool,
     /// The lease has ended, and a new one is being acquired.
     pub(super) is_vacant: bool,
+    /// The last queue reply of a restored server, until the plan has read it.
+    pub(super) freeze: Option<Freeze>,
     pub(super) lost: Option<Loss>,
     /// The application has given the seat up, so it takes no further lease.
     pub(super) is_closed: bool,
@@ -130,6 +133,7 @@ impl State {
             stop_at: Moment::NEVER,
             is_bridged: false,
             is_vacant: false,
+            freeze: None,
             lost: None,
             is_closed: false,
         };

@@ -93,7 +93,8 @@ impl Lease for ServerLease {
             let hold =
                 held.hold.or_later(Hold::counted(answered.sent, stamp_ms, reply.deadline_ms));
             *lock(&self.length) = hold.length();
-            Ok(Some(Held { hold, details, proof, ..held }))
+            let epoch = reply.envelope.map_or(held.epoch, |envelope| envelope.epoch);
+            Ok(Some(Held { hold, epoch, details, proof, ..held }))
         })
     }
 

@@ -142,7 +142,14 @@ impl Sending<'_> {
             let request = request::granted(&self.ask.request, position, &grant.product);
             let lease =
                 Arc::new(ServerLease::new(self.core, request, &grant, self.ask.lease.is_some()));
-            Held { lease, grant: grant.into(), hold, details, proof: proofs.next() }
+            Held {
+                lease,
+                epoch: grant.at.epoch,
+                grant: grant.into(),
+                hold,
+                details,
+                proof: proofs.next(),
+            }
         };
         Ok(grants.into_iter().enumerate().map(held).collect())
     }

@@ -15,6 +15,7 @@ use crate::error::{CallError, Failure};
 use crate::patience::Limit;
 use crate::proof::{Verified, covers, exchange};
 use crate::protocol::{Answer, Call};
+use crate::source::Freeze;
 
 /// A reply with grants.
 pub(super) struct Granted {
@@ -58,6 +59,13 @@ impl Sending<'_> {
             let moved = attempts.place().filter(|place| before != Some(*place));
             if let Some((hear, place)) = self.ask.on_place.as_ref().zip(moved) {
                 hear(place);
+            }
+            if let Some(hear) = &self.ask.on_freeze {
+                hear(match reply.frozen {
+                    Some(true) => Freeze::Active,
+                    Some(false) => Freeze::Over,
+                    None => Freeze::Unknown,
+                });
             }
             goes_on?;
         }

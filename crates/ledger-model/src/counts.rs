@@ -1,6 +1,6 @@
 //! Seat counts and borrowing, for products that count every instance.
 
-use super::{Ask, Edition, Extras, Fate, Id, Known, Mode, Model, Said, Seat, Subject};
+use super::{Ask, Edition, Extras, Fate, Id, Known, Mode, Model, Rank, Said, Seat, Subject};
 
 /// Seats by license.
 pub(super) type Parts = Vec<(u32, u64)>;
@@ -62,6 +62,9 @@ impl Model {
         else {
             return renewed;
         };
+        if self.is_frozen(ask.product) {
+            return Said::Refused("restored");
+        }
         if self.denies(&ask, &known.options, Some(period)) {
             return Said::Refused("policy_denied");
         }
@@ -225,7 +228,9 @@ impl Model {
         let (mut claims, product) = (Parts::new(), ask.product);
         let line = self.line(product).into_iter().take_while(|id| *id != ask.id);
         let waiters = line.filter_map(|id| self.asked(id));
-        for waiter in waiters.filter(|waiter| self.priority(waiter) >= self.priority(ask)) {
+        // A running program that has just arrived goes before everybody.
+        let is_first = self.options(ask.id).rank == Rank::Running && !self.queue.contains(&ask.id);
+        for waiter in waiters.filter(|waiter| !is_first && self.turn(waiter) <= self.turn(ask)) {
             let (count, reserved) =
                 (self.extras(waiter.id).count, self.reserved_against(waiter, true));
             let away = self.leases(product).filter(|(known, seat)| {

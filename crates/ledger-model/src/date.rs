@@ -80,6 +80,11 @@ impl Date {
     /// Another node has the place of this one.
     pub(super) fn replace(&mut self, node: Node, now: u64) {
         self.clocks.remove(&node);
+        self.restart(now);
+    }
+
+    /// The members have changed, or were restored.
+    pub(super) fn restart(&mut self, now: u64) {
         self.members_since = now;
     }
 }

@@ -10,6 +10,7 @@
 mod counts;
 mod date;
 mod devices;
+mod freeze;
 mod licenses;
 mod policy;
 mod pools;
@@ -28,6 +29,7 @@ pub use words::{Ask, Edition, Extras, Id, Mode, Node, Said, Sold, Stands, Subjec
 #[doc(hidden)]
 pub use {
     devices::DeviceOrder,
+    freeze::Rank,
     policy::{Effect, Per, Rule},
     requests::{Item, Options},
     terms::{Station, Terms},
@@ -101,8 +103,8 @@ pub struct Model {
     /// The leader grants nothing.
     withheld: bool,
     members: [Node; 3],
-    /// When each was heard last, and its count then.
-    heard: BTreeMap<Node, (u64, u64)>,
+    /// When each was heard last, unless that was before a restore, and its count then.
+    heard: BTreeMap<Node, (Option<u64>, u64)>,
     /// The last term that each has signed for all its shares.
     signed: BTreeMap<Node, u64>,
     date: Date,
@@ -121,6 +123,7 @@ pub struct Model {
     rules: Vec<Rule>,
     /// When the maintenance window ends.
     maintenance: u64,
+    freeze: freeze::Freeze,
     /// By license and serial.
     sold: BTreeMap<(u32, u64), Sold>,
     terms: BTreeMap<(u32, u64), Terms>,
@@ -161,6 +164,7 @@ impl Model {
             tokens: 0,
             rules: Vec::new(),
             maintenance: 0,
+            freeze: freeze::Freeze::default(),
             sold: BTreeMap::new(),
             terms: BTreeMap::new(),
             used: BTreeMap::new(),
@@ -217,8 +221,12 @@ impl Model {
         match known.fate {
             Fate::Live(_) => self.end_or_linger(id, "expired"),
             Fate::Waiting { ask_before } => {
-                let in_vain = known.ask.unwrap().wait_until.unwrap() <= ask_before;
-                self.end_wait(id, if in_vain { "waited_in_vain" } else { "withdrawn" });
+                let ask = known.ask.unwrap();
+                let why = if self.is_frozen(ask.product) { "restored" } else { "waited_in_vain" };
+                self.end_wait(
+                    id,
+                    if ask.wait_until.unwrap() <= ask_before { why } else { "withdrawn" },
+                );
             }
             _ => {}
         }
@@ -277,7 +285,9 @@ impl Model {
         let over = editions().any(|it| {
             it.mode != Mode::Unlimited && self.taken(it.id, ask.product) > self.limit(it)
         }) || charged.mode == Mode::Exclusive && has_two
-            || charged.mode == Mode::Station && self.shares_beside(charged.id, &ask);
+            || charged.mode == Mode::Station
+                && self.shares_beside(charged.id, &ask)
+                && !self.is_frozen(ask.product);
         let carries = |it: &Edition| {
             let agrees = self.terms(it).features == self.terms(&charged).features;
             if agrees && self.covers(it, &ask).is_ok() {
@@ -304,6 +314,9 @@ impl Model {
         if let Err(why) = why {
             if why == "term_unsigned" {
                 return Said::Refused(why);
+            }
+            if self.is_frozen(ask.product) {
+                return Said::Refused(if why == "shares_missing" { why } else { "restored" });
             }
             let before = self.get(id).unwrap().fate.clone();
             self.get_mut(id).unwrap().fate = Fate::Open;
@@ -410,6 +423,7 @@ impl Model {
         for id in self.line(product) {
             let ask = self.get(id).unwrap().ask.clone().unwrap();
             match self.decide(&ask) {
+                _ if self.is_frozen_out(&ask) => continue,
                 Ok(parts) => {
                     self.queue.retain(|waiting| *waiting != id);
                     let granted = self.grant(id, parts);

@@ -93,7 +93,7 @@ impl Model {
         if self.heard.get(&node).is_some_and(|(_, last)| count <= *last) {
             return Said::Refused("heartbeat_stale");
         }
-        self.heard.insert(node, (self.clock, count));
+        self.heard.insert(node, (Some(self.clock), count));
         if let Some(lasted) = self.date.hear(node, wall, self.clock, self.members, self.level) {
             let date = self.date.at(self.clock).map(|date| date - lasted);
             self.used.values_mut().for_each(|used| used.first = used.first.min(date));

@@ -118,7 +118,10 @@ impl Model {
     }
 
     pub(super) fn is_heard(&self, node: Node) -> bool {
-        self.heard.get(&node).is_some_and(|(heard, _)| self.clock - heard <= 3_000)
+        self.heard
+            .get(&node)
+            .and_then(|(heard, _)| *heard)
+            .is_some_and(|heard| self.clock - heard <= 3_000)
     }
 
     pub(super) fn seats_on(&self, license: u32, product: &str) -> Vec<Subject> {

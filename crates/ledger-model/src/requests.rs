@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 
 use super::counts::{Parts, Refused};
 use super::policy::{Effect, Rule};
-use super::{AHEAD, Ask, Extras, Fate, Id, Known, Model, SESSION, Said, Seat, Stands, Subject};
+use super::{
+    AHEAD, Ask, Extras, Fate, Id, Known, Model, Rank, SESSION, Said, Seat, Stands, Subject,
+};
 
 /// What a request states besides [`Ask`] and [`Extras`]. Users and machines are numbered like
 /// subjects.
@@ -26,6 +28,8 @@ pub struct Options {
     pub more: Vec<Item>,
     /// Products to take instead. A request that has any does not wait.
     pub alternatives: Vec<Item>,
+    /// What it says about its program. It counts only during a grant freeze.
+    pub rank: Rank,
     /// Set by the model: the product and count asked for, if tokens pay for them.
     pub priced: Option<(&'static str, u64)>,
     /// Set by the model: whether it arrived at level 5 or later.
@@ -69,6 +73,9 @@ impl Model {
             match known.fate {
                 Fate::Open => {}
                 Fate::Waiting { .. } => return self.wait(ask),
+                Fate::Live(seat) if self.is_in_doubt(ask, &seat) => {
+                    return Said::Refused("restored");
+                }
                 Fate::Live(seat) => return told(&seat, seat.lingering),
                 Fate::Ended(seat, how, _) => return told(&seat, Some(how)),
                 Fate::Refused(why, _) => return Said::Refused(why),
@@ -85,13 +92,14 @@ impl Model {
         }
         let who = |ask: &Ask, it: &Options| (ask.product, ask.subject, it.user, it.machine);
         self.refused.retain(|it| who(&it.0, &it.1) != who(ask, &options));
+        let rank = if self.is_frozen(ask.product) { options.rank } else { Rank::Newcomer };
         let known = Known {
             id: ask.id,
             subject: ask.subject,
             sent,
             ask: Some(ask.clone()),
             extras,
-            options: Options { is_by_product: self.level >= 5, ..options },
+            options: Options { is_by_product: self.level >= 5, rank, ..options },
             not_after: ask.not_after,
             fate: Fate::Open,
         };
@@ -102,6 +110,9 @@ impl Model {
         match granted {
             Ok(granted) => granted,
             Err((_, true)) if ask.wait_until.is_some_and(|until| until > self.clock) => {
+                if self.level < 6 {
+                    self.get_mut(ask.id).unwrap().options.rank = Rank::Newcomer;
+                }
                 self.queue.push(ask.id);
                 self.wait(ask)
             }
@@ -123,7 +134,10 @@ impl Model {
         let line = self.in_tokens(line);
         let ask = line.ask.clone().unwrap();
         self.known.insert(line.id, line);
-        self.decide(&ask)
+        match self.decide(&ask) {
+            Ok(_) | Err((_, true)) if self.is_frozen_out(&ask) => Err(("restored", true)),
+            decided => decided,
+        }
     }
 
     /// All products or none. A refusal that waiting cannot change is told first.
@@ -180,6 +194,7 @@ impl Model {
             self.end(lingering, "released");
         }
         parts.iter().for_each(|(license, _)| self.note_use(*license, &self.options(id).clone()));
+        self.note_hold(&ask);
         self.tokens += 1;
         self.granted += 1;
         let (token, at) = (self.tokens, self.clock);
@@ -215,12 +230,16 @@ impl Model {
         Said::Queued { position, length: line.len() as u32, ask_before }
     }
 
-    /// A product's waiters, by priority and then by arrival.
+    /// A product's waiters, by rank, priority and arrival.
     pub(super) fn line(&self, product: &str) -> Vec<Id> {
         let waiters = self.queue.iter().map(|id| self.asked(*id).unwrap());
         let mut line: Vec<_> = waiters.filter(|ask| ask.product == product).collect();
-        line.sort_by_key(|ask| Reverse(self.priority(ask)));
+        line.sort_by_key(|ask| self.turn(ask));
         line.into_iter().map(|ask| ask.id).collect()
+    }
+
+    pub(super) fn turn(&self, ask: &Ask) -> (Rank, Reverse<i32>) {
+        (self.options(ask.id).rank, Reverse(self.priority(ask)))
     }
 
     /// Releases a seat or, without a token, cancels a request. `shown` is the digest of its key.

@@ -12,6 +12,8 @@ pub(super) struct Conditions {
     licenses: Vec<(u32, u64, u64, Result<(), &'static str>)>,
     /// From level 3: the term, and the members.
     cluster: Option<(u64, [Member; 3])>,
+    /// Whether this product is frozen, and whether any is.
+    frozen: (bool, bool),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,6 +55,7 @@ impl Model {
         Conditions {
             licenses: editions.iter().map(license).collect(),
             cluster: (self.level >= 3).then(|| (self.term, self.members.map(member))),
+            frozen: (self.is_frozen(product), self.is_any_frozen()),
         }
     }
 

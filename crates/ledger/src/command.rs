@@ -1,11 +1,12 @@
 //! Everything that can be asked of the ledger, and everything it can answer.
 //!
 //! These types are the log format: a rule never changes under an old command,
-//! so a changed rule is a new variant at the end (S22).
+//! so a changed rule is a new command (S22). New commands go in `later.rs`.
 
 mod account;
 mod devices;
 mod firm;
+mod later;
 mod options;
 mod replace;
 mod restore;
@@ -18,6 +19,8 @@ use std::fmt;
 pub use account::{AccountChange, AccountCommand, AccountToken, LicenseUse};
 pub use devices::{DeviceCommand, DeviceItem, DeviceOrder, DeviceRefusal};
 pub use firm::{FirmRefusal, RecordPortal, RemoveLicense, RotateRoot};
+#[doc(hidden)]
+pub use later::LaterCommand;
 use license::build::Level;
 use license::container::{NodeTerm, SignedHeartbeat};
 use license::product::{
@@ -192,12 +195,24 @@ pub enum Command {
     /// A renewal whose holder accepts a lease beyond its TTL.
     #[doc(hidden)]
     RenewLonger(RenewIdle),
-    /// Changes who may call, or who may start after a restore.
+    /// Changes who may call. It also holds the commands that this enum cannot gain.
     #[doc(hidden)]
     Access(Box<AccessChange>),
     /// Uses up units for a project.
     #[doc(hidden)]
     ConsumeFor(Consume, crate::name::Name),
+}
+
+impl Command {
+    /// The request for units, in any of its three encodings.
+    #[doc(hidden)]
+    pub fn consumption(&self) -> Option<&Consume> {
+        match self {
+            Self::Consume(body) | Self::ConsumeFor(body, _) => Some(body),
+            Self::Access(change) if let AccessChange::Consume(body, ..) = &**change => Some(body),
+            _ => None,
+        }
+    }
 }
 
 /// Who forms the cluster, and whom it trusts.

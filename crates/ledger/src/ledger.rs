@@ -1,7 +1,10 @@
 //! The ledger: who holds which seat, as a pure function of the commands so far.
 
-use crate::command::{Batch, Command, GenesisRefusal, LogId, Outcome, Refusal, Reply};
+use crate::command::{
+    Batch, Command, GenesisRefusal, LaterCommand, LogId, Outcome, Refusal, Reply,
+};
 use crate::event::{Applied, Event};
+use crate::level::Level;
 use crate::limits::{CHECKPOINT_EVERY, CHECKPOINTS_KEPT};
 use crate::seats::requests::Request;
 use crate::seats::serve::Chances;
@@ -105,6 +108,7 @@ impl Ledger {
             return self.refuse_stale(index, batch);
         }
         let handed_on = self.hands_on();
+        let (since, was_withheld) = (self.clock(), self.withholds());
         let mut entry = self.advance(index, batch.stamp);
         self.turn_part(&mut entry);
         self.end_due(&mut entry);
@@ -113,6 +117,9 @@ impl Ledger {
         self.refresh_for_time(&mut entry);
         if !handed_on {
             self.hand_on_again(&mut entry);
+        }
+        if self.level() >= Level::SIX {
+            self.thaw(since, was_withheld, &mut entry);
         }
         self.hand_on(&mut entry);
         let replies =
@@ -231,6 +238,17 @@ impl Ledger {
         answer.unwrap_or_else(Outcome::Refused)
     }
 
+    pub(crate) fn run_later(
+        &mut self,
+        command: &LaterCommand,
+        entry: &mut Entry,
+    ) -> Result<(), Refusal> {
+        match command {
+            LaterCommand::NarrowFreeze => self.narrow_freeze(entry),
+        }
+        Ok(())
+    }
+
     /// S18: nodes compare the hash at these indexes.
     fn take_checkpoint(&mut self, index: u64) {
         let last = self.state.scalars.checkpoints.last().map_or(0, |(index, _)| *index);
@@ -322,8 +340,11 @@ impl Ledger {
         let with_options = with_options.chain(tagged.counted.iter().map(|(id, _)| id));
         let with_options = with_options.chain(tagged.payments.iter().map(|(id, _)| id));
         let mut with_rows = with_options.chain(tagged.accounting.iter().map(|(id, _)| id));
+        let mut survivors = tagged.survivors.iter();
         let mut with_features = tagged.needed_features.iter();
         if with_rows.any(|id| self.state.demand(*id).is_none())
+            || survivors
+                .any(|(id, _)| self.state.requests.get(id).and_then(Request::rank).is_none())
             || with_features
                 .any(|(id, _)| self.state.requests.get(id).and_then(Request::features).is_none())
         {

@@ -6,8 +6,8 @@
 //! every node can and an operator raises the level, so that two builds in one
 //! cluster write and apply the same.
 //!
-//! To add or change a rule: append a [`Command`] variant, give it the next
-//! level in [`Command::level`], raise [`HIGHEST`], say in [`CHANGES`] what it
+//! To add or change a rule: append a variant in `command/later.rs`, give it the
+//! next level there, raise [`HIGHEST`], say in [`CHANGES`] what it
 //! brings. Below its level nothing of it may show: no new command, refusal,
 //! event or behavior, and not one byte of state, snapshot or hash.
 
@@ -22,7 +22,7 @@ use crate::policy::PolicyRefusal;
 use crate::usage::Fact;
 
 /// The highest level this build knows.
-pub const HIGHEST: Level = Level::FIVE;
+pub const HIGHEST: Level = Level::SIX;
 
 /// What each level brings, in the words an operator reads before raising it.
 pub const CHANGES: &[(Level, &str)] = &[
@@ -42,6 +42,10 @@ pub const CHANGES: &[(Level, &str)] = &[
     (
         Level::FIVE,
         "a grant freeze that fits the site's leases and can be ended, seats for running programs during that freeze, maintenance windows that notice a restart, idle time that counts as linger time, machines that are recognized by their hardware, removed machines that stay removed, returning a borrow under a new credential, and policies, queues and reports by product when tokens pay",
+    ),
+    (
+        Level::SIX,
+        "a grant freeze of its own length for each product, and seats for running and paused programs before new ones after a restore",
     ),
 ];
 
@@ -273,6 +277,9 @@ impl Ledger {
             let queued = self.index.queued.iter();
             let awaited = queued.filter(|it| self.index.prices.by_product.contains_key(*it));
             awaited.for_each(|product| entry.chances.for_everybody(product));
+        }
+        if level < Level::SIX && asked >= Level::SIX {
+            self.begin_product_holds();
         }
         Ok(())
     }

@@ -50,7 +50,14 @@ impl Catalog {
                     .into_iter()
                     .map(|(it, price)| (it.bare().to_string(), price))
                     .collect();
-                v2::Product { vendor_roots, pools, ..message(&name, product) }
+                let left =
+                    ledger.frozen_until(pool).map(|until| until.millis_since(ledger.clock()));
+                v2::Product {
+                    vendor_roots,
+                    pools,
+                    freeze_ms: left.or(Some(0)),
+                    ..message(&name, product)
+                }
             })
         };
         let (products, next) = listing.finish(&self.service, show).await;
@@ -164,5 +171,6 @@ fn message(name: &ProductName, product: ProductView) -> v2::Product {
             .any(|license| license.emergencies_left < license.model.emergencies),
         usage_period_ms: periods.into_iter().flatten().max(),
         node_locked: String::new(),
+        freeze_ms: None,
     }
 }

@@ -28,6 +28,7 @@ const CHANGES: &[(&str, &str, &[&str])] = &[
     ("Upgrade", "raise-level", &["level", "target"]),
     ("FinishRestore", "restore", &[]),
     ("EndFreeze", "end-freeze", &["leftMs"]),
+    ("NarrowFreeze", "narrow-freeze", &[]),
     ("TransferLeader", "request-leader-transfer", &["to"]),
     ("SetMaintenance", "set-maintenance", &["lengthMs"]),
     ("ReplaceNode", "replace-node", &["oldNode", "newNode", "undo"]),

@@ -38,6 +38,7 @@ const ACCOUNTS: &str = "trine.v2.Accounts";
 const SITE: &str = "trine.v2.Site";
 const SOURCES: &str = "trine.v2.Sources";
 const FREEZE: &str = "trine.v2.Freeze";
+const PRODUCT_FREEZE: &str = "trine.v2.ProductFreeze";
 const CALLERS: &str = "trine.v2.Callers";
 const JOINING: &str = "trine.v2.Joining";
 const REFLECTION: &str = "grpc.reflection.v1.ServerReflection";
@@ -136,6 +137,7 @@ pub const CALLS: &[Call] = &[
     call(SITE, "SetMaintenance", OPERATORS),
     call(SITE, "GetMaintenance", OPERATORS),
     call(FREEZE, "EndFreeze", OPERATORS),
+    call(PRODUCT_FREEZE, "NarrowFreeze", OPERATORS),
     call("trine.v2.Preview", "GetInstallable", OPERATORS),
     call(DIAGNOSTICS, "ListBalancers", OPERATORS),
     call(DIAGNOSTICS, "ListCrowdedAddresses", OPERATORS),

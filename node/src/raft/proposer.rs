@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ledger::Ledger;
-use ledger::command::{AccessChange, AcquireOption, Batch, Command, Reply, Restore};
+use ledger::command::{AcquireOption, Batch, Command, Reply, Restore};
 use ledger::time::{ClusterTime, Stamp};
 use license::product::NodeId;
 use openraft::async_runtime::WatchReceiver as _;
@@ -479,10 +479,9 @@ fn is_for_a_seat(ledger: &Ledger, command: &Command) -> bool {
         Command::Acquire(body) => !ledger.is_waiting(body.lease),
         Command::AcquireWith(body) => !ledger.is_waiting(body.acquire.lease),
         Command::Renew(_) | Command::RenewIdle(_) | Command::RenewLonger(_) => true,
-        Command::ExtendBorrow(_) | Command::Consume(_) | Command::ConsumeFor(..) => true,
-        Command::Access(change) => matches!(**change, AccessChange::Consume(..)),
+        Command::ExtendBorrow(_) => true,
         Command::Device(command) => command.spends(),
-        _ => false,
+        other => other.consumption().is_some(),
     }
 }
 

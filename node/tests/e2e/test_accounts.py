@@ -218,7 +218,8 @@ WITHOUT_DATA = {
 }
 FORBIDDEN = re.compile(
     r"POST /v1/reports/|trine\.v[12]\.(Accounts|Backups|Cluster|Credentials|DeviceAdmin|Devices"
-    r"|Diagnostics|Enrollment|Entitlements|Freeze|Preview|Reports|SitePolicy|Site|Callers|Joining)/"
+    r"|Diagnostics|Enrollment|Entitlements|Freeze|ProductFreeze|Preview|Reports|SitePolicy|Site"
+    r"|Callers|Joining)/"
 )
 
 

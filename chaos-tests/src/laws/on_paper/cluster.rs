@@ -13,7 +13,7 @@ use license::device::DeviceId;
 use license::package::Package;
 use license::product::{ClusterId, LicenseId};
 use license::trust::VendorRoot;
-use paper::{Ask, DeviceOrder, Extras, Model, Node, Options, Said};
+use paper::{Ask, DeviceOrder, Extras, Model, Node, Options, Rank, Said};
 
 use super::translate::{self, Names};
 
@@ -77,7 +77,7 @@ impl Cluster {
                 let token = it.token.map(|token| token.0);
                 model.unlock(it.lease.0, names.subject(&it.subject), token, Some(hash(&it.key)))
             }
-            Command::Consume(it) | Command::ConsumeFor(it, _) => {
+            _ if let Some(it) = command.consumption() => {
                 let pool = names.text(it.subject.pool(&it.product));
                 model.consume(it.id.0, (names.subject(&it.subject), pool, it.units), it.not_after.0)
             }
@@ -121,8 +121,9 @@ impl Cluster {
                 AcquireOption::Alternatives(others) if asked.wait_until.is_none() => {
                     options.alternatives = items(others, names);
                 }
-                // It differs from a new request only during a grant freeze, which no run has.
-                AcquireOption::Project(_) | AcquireOption::Reclaim => {}
+                AcquireOption::Reclaim => options.rank = Rank::Running,
+                AcquireOption::Paused => options.rank = Rank::Paused,
+                AcquireOption::Project(_) => {}
                 // Only the simulator's own machine shows traits, and it has one name.
                 AcquireOption::Machine(_) => {}
                 other => return Err(format!("the model has no option {other:?}")),

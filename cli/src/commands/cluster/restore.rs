@@ -31,6 +31,7 @@ use wire::v1;
 
 use super::backup::contents::Opened;
 use super::backup::{Opening, tell_progress};
+use super::freezes::Freezes;
 use super::{Call, nodes};
 
 /// How long one answer may take: three containers are asked for, a leader elected.
@@ -51,8 +52,9 @@ const PARTS_AT_ONCE: usize = 8;
 ///
 /// The cluster keeps its identity and starts a new epoch. Licenses, holders, queues and
 /// bearer tokens return to their state in the backup. Seats granted after the backup
-/// may still be in use, so grants are frozen for as long as the site's longest recent lease,
-/// or 24h if the backup does not record that. Programs that are running keep their seats.
+/// may still be in use, so each product's grants are frozen for as long as its longest recent
+/// lease. An older backup freezes all products for the site's longest lease, or for 24h if it does
+/// not record that. Running programs keep their seats, and paused ones go before new ones.
 /// Without --quiet, you are asked to confirm. `trine cluster end-freeze` ends the freeze.
 ///
 /// Never restore a single node of a running cluster; use `trine cluster replace`.
@@ -102,8 +104,8 @@ pub(crate) struct Restore {
     /// file. It exits with 3 if a license would be lost, or none would serve.
     #[arg(long)]
     pub(crate) rehearse: bool,
-    /// Freeze grants for this long; less than the longest lease in use can grant a seat twice
-    /// [default: the longest recent lease]
+    /// Freeze all grants for this long; less than the longest lease in use can grant a seat twice
+    /// [default: each product's longest recent lease]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     quiet: Option<Duration>,
     /// Accept the default grant freeze without confirmation
@@ -126,8 +128,10 @@ pub(crate) struct Restored {
     epoch: u64,
     /// When the backup was taken, RFC 3339.
     taken: String,
-    /// For so long nothing is granted, in milliseconds of cluster time.
+    /// What is left of the longest grant freeze, in milliseconds of cluster time.
     quiet_ms: u64,
+    /// The same for each product, if the products differ; else empty.
+    freeze_ms: Freezes,
     /// Seats held when the backup was taken, which their holders may renew.
     seats: u64,
     /// Licenses of which two shares at least are in these nodes' containers.
@@ -207,6 +211,14 @@ impl Restore {
             Err(failure) => return Err(failure),
         };
         let afterwards = |failure: Failure| failure.after("the cluster is restored");
+        let mut freeze_ms = Freezes::default();
+        if self.quiet.is_none() && !self.rehearse && backup.ledger.level() >= Level::SIX {
+            let narrowed = connection.operator().narrow_freeze().await;
+            narrowed.map_err(|error| {
+                afterwards(connection.failed(&error)).next("run the same command again")
+            })?;
+            freeze_ms = Freezes::read(connection).await;
+        }
         if let Some(reach) = history {
             history::wait(connection, reach).await.map_err(afterwards)?;
         } else if opened.history.is_some() {
@@ -216,7 +228,7 @@ impl Restore {
             );
         }
         let restored = self.restored(connection, backup).await.map_err(afterwards)?;
-        Ok(Restored { already, history: history.is_some(), ..restored })
+        Ok(Restored { already, freeze_ms, history: history.is_some(), ..restored })
     }
 
     fn request(&self, backup: &Backup) -> v1::BeginRestoreRequest {
@@ -257,6 +269,7 @@ impl Restore {
             epoch: status.as_of.map_or(0, |as_of| as_of.epoch),
             taken: show_date(backup.header.taken),
             quiet_ms: status.quiet_ms.unwrap_or(0),
+            freeze_ms: Freezes::default(),
             seats: backup.ledger.live(),
             licenses,
             with_two_shares,
@@ -270,8 +283,13 @@ impl Restore {
 
 /// The freeze can last a day, which must not come as a surprise.
 fn confirm(call: &Call, backup: &Backup) -> Result<(), Failure> {
+    let shorter = backup.ledger.shorter_freezes_ms();
+    let shorter = match Freezes::from_iter(shorter.iter().map(|(it, ms)| (it.to_string(), *ms))) {
+        none if none.is_empty() => String::new(),
+        some => format!(" (less for {some})"),
+    };
     let question = format!(
-        "the cluster will be restored as of {} and will start no program for {} of cluster time, because seats granted after the backup may still be in use (releases and renewals of unexpired leases work).\nContinue?",
+        "the cluster will be restored as of {} and will start no program for {} of cluster time{shorter}, because seats granted after the backup may still be in use (releases and renewals of unexpired leases work).\nContinue?",
         show_date(backup.header.taken),
         show_millis(backup.ledger.default_freeze_ms())
     );
@@ -435,12 +453,16 @@ impl Restored {
         };
         let title = page.tone(Tone::Good, title);
         page.line(title);
+        let grants = match self.freeze_ms.is_empty() {
+            true => format!("none for {} (cluster time)", show_millis(self.quiet_ms)),
+            false => format!("frozen by product (cluster time): {}", self.freeze_ms),
+        };
         page.facts(&[
             ("cluster", self.cluster.clone()),
             ("as of", self.taken.clone()),
             ("epoch", self.epoch.to_string()),
             ("seats held", format!("{}, which their holders may renew", self.seats)),
-            ("grants", format!("none for {} (cluster time)", show_millis(self.quiet_ms))),
+            ("grants", grants),
             ("usage history", if self.history { "restored" } else { "begins now" }.to_owned()),
             ("licenses", summary::some_of(&self.licenses)),
         ]);

@@ -22,6 +22,7 @@ use trine_client::{CallError, Endpoint};
 use wire::v1;
 
 use super::Call;
+use super::freezes::Freezes;
 
 /// Show the leader, node health and the live shares of each license
 ///
@@ -107,8 +108,10 @@ struct Whole {
     live: u64,
     /// The restore epoch; 0 until a backup was restored.
     epoch: u64,
-    /// After a restore: how long nothing is granted yet, in milliseconds of cluster time.
+    /// After a restore: what is left of the longest grant freeze, in milliseconds of cluster time.
     quiet_ms: Option<u64>,
+    /// The same for each product, if the products differ; else empty.
+    freeze_ms: Freezes,
     /// The replacement of a member that is under way, or null.
     replacement: Option<Replacement>,
     /// Whether nothing is granted or renewed, though licenses serve.
@@ -240,7 +243,10 @@ impl Status {
         }
         match status {
             Ok((status, validity)) => {
-                let report = Report::whole(&connection, status, validity).await;
+                let mut report = Report::whole(&connection, status, validity).await;
+                if let Some(whole) = report.cluster.as_mut().filter(|it| it.quiet_ms.is_some()) {
+                    whole.freeze_ms = Freezes::read(&connection).await;
+                }
                 call.console.result(&report, |page| report.show(page, call.world.wall_time()))?;
                 Ok(Exit::Done)
             }
@@ -317,6 +323,7 @@ impl Report {
             live: counts.live,
             epoch: status.as_of.map_or(0, |as_of| as_of.epoch),
             quiet_ms: status.quiet_ms,
+            freeze_ms: Freezes::default(),
             replacement: status.replacement.map(|pending| Replacement {
                 old: pending.old_node,
                 new: pending.new_node,

@@ -1,6 +1,7 @@
 //! Ties the job to its seat: decides when it runs, is suspended or is terminated.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use admin::connection::Connection;
@@ -19,6 +20,7 @@ use trine_client::{Grant, Loss, Reason, Seat, Standing};
 
 use super::acquire::{self, Name, SETTLE_MAX, Wish};
 use super::idle::{Meter, Pause};
+use super::pause_limit::PauseLimit;
 use super::{OnLoss, Run, courier};
 
 /// The grace period is at most this fraction of a lease. Renewal starts at a third, and
@@ -150,7 +152,7 @@ impl<'a> Lease<'a> {
                 || reason(&standing) == Some(Reason::SeatIdle);
             let pauses = self.run.on_loss() == OnLoss::Pause
                 && !is_denied_a_lease(seat)
-                && may_return(&standing);
+                && (may_return(&standing) || is_queued(seat));
             let deadlines = Deadlines::of(hold, tolerance, self.grace());
             // No renewal extends a borrowed seat, so its grace period follows its end.
             let stop_at = if suspends || pauses || is_borrowed {
@@ -256,7 +258,7 @@ impl<'a> Lease<'a> {
         let input = self.input.take().unwrap_or_else(|| job.observer.input());
         self.give_up(until_stopped(job).await).await;
         let is_needed = pause.until_needed(|| input.has_arrived(), self.run.idle_retry).await;
-        let taken = self.take(Moment::NEVER, OnLoss::Suspend).await;
+        let taken = self.take(Moment::NEVER, OnLoss::Suspend, None).await;
         pause.set(false);
         let retry = (!is_needed).then_some(self.run.idle_retry);
         self.meter.iter_mut().for_each(|meter| meter.resume(retry));
@@ -313,14 +315,21 @@ impl<'a> Lease<'a> {
         is_outage: bool,
     ) -> Result<(), Failure> {
         // Even without time to wait, one renewal must tell whether the lease has ended.
-        let renewal_limit = limit.max(BootClock.now() + RETRY_INTERVAL);
+        let first_answer = BootClock.now() + RETRY_INTERVAL;
+        let limit = Arc::new(PauseLimit::new(limit));
         // Cluster time stops during an outage, so the old lease may still be renewed.
         loop {
-            let seat = self.first_to_end();
+            let (seat, now) = (self.first_to_end(), BootClock.now());
+            let is_frozen = self.seats.iter().any(waits_for_freeze);
+            limit.note(is_outage && is_frozen, now);
             match seat.standing() {
                 _ if is_lost(seat) => break,
                 standing if standing.is_usable() => return Ok(()),
-                standing if BootClock.now() >= renewal_limit => {
+                // Several products must be asked for together.
+                _ if self.seats.len() > 1 && is_queued(seat) && !is_frozen => break,
+                standing
+                    if now >= limit.end(now).max(first_answer) && !(is_outage && is_frozen) =>
+                {
                     return Err(lost(&seat.grant().product, &standing));
                 }
                 _ => sleep(Duration::from_millis(50)).await,
@@ -342,7 +351,7 @@ impl<'a> Lease<'a> {
             sleep(RETRY_INTERVAL).await;
         }
         loop {
-            self.take(limit, self.run.on_loss()).await?;
+            self.take_again(&limit, is_outage).await?;
             let is_kept = |(old, new): (&Grant, &Seat)| {
                 old.feature_text.is_empty() || old.feature_text == new.grant().feature_text
             };
@@ -350,7 +359,7 @@ impl<'a> Lease<'a> {
                 return Ok(());
             }
             self.give_up(true).await;
-            if BootClock.now() >= limit {
+            if BootClock.now() >= limit.end(BootClock.now()) {
                 return Err(Failure::refused(
                     "FEATURE_MISSING",
                     "no free seat has the job's features",
@@ -369,12 +378,38 @@ impl<'a> Lease<'a> {
         self.release_all(kept).await;
     }
 
+    /// Queues for new seats as a paused job. After an outage, a grant freeze moves the limit.
+    async fn take_again(
+        &mut self,
+        limit: &Arc<PauseLimit>,
+        is_outage: bool,
+    ) -> Result<(), Failure> {
+        let (now, on_loss) = (BootClock.now(), self.run.on_loss());
+        let end = limit.end(now);
+        if !is_outage || end <= now {
+            return self.take(end, on_loss, Some(Arc::new(PauseLimit::new(end)))).await;
+        }
+        tokio::select! {
+            biased;
+            taken = self.take(Moment::NEVER, on_loss, Some(Arc::clone(limit))) => taken,
+            () = limit.until_reached() => {
+                Err(Failure::refused(Reason::WaitedInVain.as_str(), "no seat came free in time"))
+            }
+        }
+    }
+
     /// Queues for new seats until `limit`.
-    async fn take(&mut self, limit: Moment, on_loss: OnLoss) -> Result<(), Failure> {
+    async fn take(
+        &mut self,
+        limit: Moment,
+        on_loss: OnLoss,
+        paused: Option<Arc<PauseLimit>>,
+    ) -> Result<(), Failure> {
         let Self { run, connection, console, .. } = *self;
         let (mut wish, holder, name) = (self.wish.clone(), run.holder(), Name::default());
         wish.wait =
             Some(if limit == Moment::NEVER { Duration::MAX } else { limit.since(BootClock.now()) });
+        wish.pause_limit = paused;
         wish.may_pass = Some(match on_loss {
             OnLoss::Suspend => {
                 |failure| matches!(failure.exit(), Exit::Refused | Exit::Unreachable)
@@ -464,6 +499,15 @@ fn may_return(standing: &Standing) -> bool {
         }
         Standing::Lost(_) => false,
     }
+}
+
+/// Whether the seat waits at a restored server that has no free seat.
+fn is_queued(seat: &Seat) -> bool {
+    !seat.details().borrowed && reason(&seat.standing()) == Some(Reason::NoSeatFree)
+}
+
+fn waits_for_freeze(seat: &Seat) -> bool {
+    matches!(seat.standing(), Standing::Overdue { why: Some(why) } if why.reason == Reason::Restored)
 }
 
 fn is_idle(seat: &Seat) -> bool {

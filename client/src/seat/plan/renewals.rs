@@ -29,6 +29,8 @@ pub(super) struct Renewals {
     needed_at: Moment,
     failures: u32,
     pub(super) move_at: Moment,
+    /// A restored server has the lease, and does not renew it during the grant freeze.
+    pub(super) is_frozen: bool,
 }
 
 impl Renewals {
@@ -45,8 +47,15 @@ impl Renewals {
             Kind::Server => usual.start() + usual.length() / 2,
         };
         let next = needed_at.min(check_at);
-        let mut renewals =
-            Self { began: now, reported: None, next, needed_at, failures: 0, move_at };
+        let mut renewals = Self {
+            began: now,
+            reported: None,
+            next,
+            needed_at,
+            failures: 0,
+            move_at,
+            is_frozen: false,
+        };
         renewals.check_again(state, now);
         renewals
     }

@@ -1,3 +1,5 @@
+mod restore;
+
 use license::content::ContentKey;
 use wire::seats::{Item, SeatRequest};
 
@@ -53,7 +55,7 @@ fn found(second: u64) -> Found {
     let granted = wire::v1::Granted { granted: Some(Default::default()), ..Default::default() };
     let grant = Grant::from_wire(LeaseId(second.into()), granted).unwrap().into();
     let hold = Hold::counted(at(second), 0, 60_000);
-    let held = Held { lease: Arc::new(Unused), grant, hold, details: None, proof: None };
+    let held = Held { lease: Arc::new(Unused), grant, hold, epoch: 0, details: None, proof: None };
     Found { source: 0, kind: Kind::Server, request: request.into(), held }
 }
 
@@ -165,18 +167,6 @@ fn a_server_that_refuses_a_renewal_is_asked_for_another_license() {
     // Each try would be granted, and then rejected here.
     let unproved = Failure::new(Outcome::Refused, Reason::ProofRefused, "");
     assert_eq!(Story::new(Recovery::Once).renewal_fails(20, unproved), Some(Present::Skipped));
-}
-
-#[test]
-fn a_lease_that_a_restore_has_lost_keeps_its_time_and_then_waits_for_the_freeze() {
-    let mut seat = Story::new(Recovery::Once);
-    let search = seat.renewal_fails(20, refusal(Reason::NoSuchLease, "", 7));
-    assert_eq!(search, Some(Present::Reclaims));
-    seat.search_fails(21, refusal(Reason::NoSeatFree, "", 7));
-    assert_eq!(seat.standing(53), "usable");
-    assert_eq!(seat.step(54, Event::Tick), Some(Present::Decides));
-    seat.search_fails(55, refusal(Reason::Restored, "", 7));
-    assert_eq!(seat.standing(55), "paused");
 }
 
 #[test]

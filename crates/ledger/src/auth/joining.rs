@@ -13,7 +13,7 @@ use license::product::WallTime;
 use serde::{Deserialize, Serialize};
 
 use crate::bound::check_table;
-use crate::command::{Consume, Refusal, Revoke, RuleRefusal};
+use crate::command::{Consume, LaterCommand, Refusal, Revoke, RuleRefusal};
 use crate::ledger::{Entry, Ledger};
 use crate::level::Level;
 use crate::limits::{JOIN_CODES_MAX, MACHINE_UNUSED_MILLIS, MACHINES_MAX, REVOKED_NAMES_MAX};
@@ -25,7 +25,7 @@ use crate::time::wall::moved_on;
 /// A machine's last use is stored no more precisely than this.
 const USE_MILLIS: u64 = 3_600_000;
 
-/// A change to who may call. Repeating it changes nothing. New variants go at the end.
+/// A change to who may call. Repeating it changes nothing. New commands go in [`LaterCommand`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AccessChange {
@@ -69,6 +69,8 @@ pub enum AccessChange {
     /// Uses up units, for a project or none, on a machine with these traits (level 5). It is here
     /// because [`Command`](crate::command::Command) cannot gain variants.
     Consume(Consume, Option<Name>, MachineClaim),
+    /// Every command from level 6 on. Use [`Command::later`](crate::command::Command::later).
+    Later(LaterCommand),
 }
 
 impl AccessChange {
@@ -83,6 +85,7 @@ impl AccessChange {
             | Self::JoinMachine { .. }
             | Self::AllowMachines(_)
             | Self::Consume(..) => Level::FIVE,
+            Self::Later(command) => command.level(),
         }
     }
 }
@@ -162,6 +165,7 @@ impl Ledger {
     ) -> Result<(), Refusal> {
         match change {
             AccessChange::AddCode(digest, code) => self.add_code(*digest, code)?,
+            AccessChange::Later(command) => self.run_later(command, entry)?,
             AccessChange::EndFreeze => self.end_freeze(entry),
             AccessChange::EndCodes(name) => self.remove_codes(|code| code.name == *name),
             AccessChange::Join { code, subject, machine } => {

@@ -1,30 +1,48 @@
 //! The grant freeze after a restore, which lasts until the leases that the backup lacks have ended.
 //!
-//! From level 5, the ledger records how long its leases last, the holders of such leases may take
-//! new ones during the freeze, and an operator can end it.
+//! From level 5, the holders of such leases may take new ones during the freeze, and an operator
+//! can end it. From level 6, each product can have a freeze of its own length.
+
+mod length;
+
+use license::product::ProductName;
 
 use crate::command::Refusal;
 use crate::ledger::{Entry, Ledger};
-use crate::level::Level;
-use crate::seats::requests::Lease;
-use crate::time::{ClusterTime, Ttl};
-
-const DAY_MS: u64 = 86_400_000;
-/// A weekly job's TTL is still known a week later.
-const DAYS_KEPT: u64 = 8;
-/// The default TTL of `trine run` and of REST, which a site may first use after its backup.
-const FREEZE_MS_MIN: u64 = 60_000;
+use crate::seats::requests::{Lease, Wanted};
+use crate::state::State;
+use crate::time::ClusterTime;
 
 impl Ledger {
-    /// Until when nothing is granted, while that is so.
+    /// When the grant freeze ends for the last product, while it lasts.
     pub fn quiet_until(&self) -> Option<ClusterTime> {
         let until = self.state.scalars.restored.as_ref()?.quiet_until;
         (self.clock() < until).then_some(until)
     }
 
-    /// The refusal of every grant during the freeze.
-    pub(crate) fn check_not_quiet(&self) -> Result<(), Refusal> {
-        match self.quiet_until() {
+    /// When the grant freeze of a product ends, while it lasts.
+    #[doc(hidden)]
+    pub fn frozen_until(&self, product: &ProductName) -> Option<ClusterTime> {
+        self.freeze_end(product).filter(|until| self.clock() < *until)
+    }
+
+    /// The end of a product's freeze, which may have passed. `None` once no product is frozen.
+    fn freeze_end(&self, product: &ProductName) -> Option<ClusterTime> {
+        let (last, tagged) = (self.quiet_until()?, &self.state.tagged);
+        if tagged.freeze_narrowed.len() == 0 {
+            return Some(last);
+        }
+        // A token pool may have been installed since the restore.
+        let pools = self.index.prices.pools(product).into_iter().chain([product]);
+        pools.map(|pool| tagged.product_freezes.get(pool).map_or(last, |end| last.min(*end))).max()
+    }
+
+    /// Refuses a grant while any of these products is frozen.
+    pub(crate) fn check_not_frozen<'a>(
+        &self,
+        products: impl IntoIterator<Item = &'a Wanted>,
+    ) -> Result<(), Refusal> {
+        match products.into_iter().filter_map(|wanted| self.frozen_until(&wanted.product)).max() {
             Some(until) => Err(Refusal::Restored { until, now: self.clock() }),
             None => Ok(()),
         }
@@ -32,7 +50,10 @@ impl Ledger {
 
     /// Refuses to hand out a lease of the backup, whose seat may have gone to somebody else since.
     pub(crate) fn check_not_from_backup(&self, lease: &Lease) -> Result<(), Refusal> {
-        if lease.grant.log_id.epoch == self.epoch() { Ok(()) } else { self.check_not_quiet() }
+        if lease.grant.log_id.epoch == self.epoch() {
+            return Ok(());
+        }
+        self.check_not_frozen([&lease.wanted])
     }
 
     pub(crate) fn end_freeze(&mut self, entry: &mut Entry) {
@@ -43,35 +64,37 @@ impl Ledger {
         }
     }
 
-    /// Records the length of a new lease.
-    pub(crate) fn note_hold(&mut self, lease: &Lease) {
-        if self.level() < Level::FIVE {
-            return;
-        }
-        let (today, hold_ms) = (self.clock().0 / DAY_MS, lease.usual_hold_ms());
-        let holds = &mut self.state.tagged.longest_holds;
-        if holds.get(&today).is_none_or(|longest| *longest < hold_ms) {
-            holds.insert(today, hold_ms);
-        }
-        if holds.len() > DAYS_KEPT {
-            holds.pop_first();
+    /// Puts in force the ends that the restore has computed for each product.
+    pub(crate) fn narrow_freeze(&mut self, entry: &mut Entry) {
+        let tagged = &mut self.state.tagged;
+        if tagged.product_freezes.len() > 0 && tagged.freeze_narrowed.len() == 0 {
+            tagged.freeze_narrowed.insert((), true);
+            self.index.queued.iter().for_each(|product| entry.chances.for_everybody(product));
         }
     }
 
-    /// The freeze that outlasts the leases that this site grants. It reads every lease.
-    #[doc(hidden)]
-    pub fn default_freeze_ms(&self) -> u64 {
-        let recorded = self.state.tagged.longest_holds.iter().map(|(_, hold_ms)| *hold_ms).max();
-        let Some(recorded) = recorded else { return Ttl::MILLIS_MAX };
-        let live = self.index.ends.iter().filter_map(|(_, id)| self.state.lease(*id));
-        let longest = live.map(|(lease, _)| lease.usual_hold_ms()).fold(recorded, u64::max);
-        (longest + self.maintenance_hold_ms()).clamp(FREEZE_MS_MIN, Ttl::MILLIS_MAX)
+    /// Serves the queues that have opened while other products are still frozen. `since` and
+    /// `was_withheld` describe the previous entry.
+    pub(crate) fn thaw(&mut self, since: ClusterTime, was_withheld: bool, entry: &mut Entry) {
+        if self.quiet_until().is_none() {
+            return self.state.forget_product_freezes();
+        }
+        let has_ended = |end| since < end && end <= self.clock();
+        for product in &self.index.queued {
+            if !self.withholds()
+                && (was_withheld || self.freeze_end(product).is_some_and(has_ended))
+            {
+                entry.chances.for_everybody(product);
+            }
+        }
     }
 }
 
-impl Lease {
-    /// How long a renewal lasts without a maintenance window. No freeze waits for a borrow.
-    fn usual_hold_ms(&self) -> u64 {
-        if self.is_borrowed() { 0 } else { self.wanted.ttl().millis().max(self.minimum_ms()) }
+impl State {
+    pub(crate) fn forget_product_freezes(&mut self) {
+        if self.tagged.product_freezes.len() > 0 {
+            self.tagged.product_freezes = Default::default();
+            self.tagged.freeze_narrowed = Default::default();
+        }
     }
 }

@@ -119,7 +119,7 @@ impl Ledger {
     }
 
     /// The ledger that the parts make, if they make one that may be restored.
-    fn backed_up(&mut self, plan: &RestorePlan) -> Result<State, RestoreRefusal> {
+    fn backed_up(&mut self, plan: &RestorePlan) -> Result<Self, RestoreRefusal> {
         let damaged = |detail: String| RestoreRefusal::Damaged { detail };
         // Moved, not copied: the parts and the whole are never both in memory.
         let mut bytes = Vec::new();
@@ -173,7 +173,7 @@ impl Ledger {
         if backup.level() >= Level::TWO {
             backup.state.verify_licenses().map_err(damaged)?;
         }
-        Ok(backup.state)
+        Ok(backup)
     }
 
     /// Begins where the backup ends.
@@ -185,7 +185,14 @@ impl Ledger {
     /// Anew: the epoch; who the members are; which shares are proved and which
     /// terms signed, because it is other processes, perhaps other containers,
     /// that must show they can.
-    fn adopt(&mut self, mut state: State, plan: RestorePlan) {
+    fn adopt(&mut self, backup: Self, plan: RestorePlan) {
+        let mut shorter = backup.shorter_freezes_ms();
+        if !shorter.is_empty() && plan.quiet_ms != backup.default_freeze_ms() {
+            // The operator has chosen a length, which applies to every product.
+            shorter.clear();
+        }
+        let Self { mut state, index } = backup;
+        drop(index);
         let now = &self.state.scalars;
         let scalars = &mut state.scalars;
         scalars.clock = scalars.clock.max(now.clock);
@@ -202,6 +209,13 @@ impl Ledger {
             from: scalars.clock,
             quiet_until: scalars.clock.plus_millis(plan.quiet_ms),
         });
+        state.forget_product_freezes();
+        for (product, freeze_ms) in shorter {
+            state
+                .tagged
+                .product_freezes
+                .insert(product, state.scalars.clock.plus_millis(freeze_ms));
+        }
         forget_vitals(&mut state, &plan);
         join(&mut state, plan);
         unprove(&mut state);

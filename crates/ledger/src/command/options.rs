@@ -51,12 +51,17 @@ pub enum AcquireOption {
     /// order (level 4). A retry may differ in it; the first attempt counts.
     Features(Vec<u32>),
     /// The caller runs on a lease that a restore has lost, so the grant freeze and the queue do
-    /// not apply to it (level 5). A retry may differ in it.
+    /// not apply to it (level 5). From level 6, it waits ahead of all others, and is served during
+    /// the freeze. A retry may differ in it.
     #[doc(hidden)]
     Reclaim,
     /// The traits of the requester's machine (level 5). A retry may differ in it.
     #[doc(hidden)]
     Machine(Box<MachineClaim>),
+    /// The caller is a program that has lost its seat and is paused. If it queues during the grant
+    /// freeze, it goes before all new programs (level 6). A retry may differ in it.
+    #[doc(hidden)]
+    Paused,
 }
 
 /// The user and machine behind a request, as the node that received it determined them.
@@ -109,6 +114,7 @@ impl AcquireOption {
             Self::Features(_) => (8, Level::FOUR),
             Self::Reclaim => (9, Level::FIVE),
             Self::Machine(_) => (10, Level::FIVE),
+            Self::Paused => (11, Level::SIX),
         }
     }
 }
@@ -136,7 +142,7 @@ impl AcquireWith {
                         && !self.options.iter().any(|it| matches!(it, AcquireOption::More(_)))
                 }
                 AcquireOption::Features(masks) => masks.len() == 1 + self.items().count(),
-                AcquireOption::Reclaim => {
+                AcquireOption::Reclaim | AcquireOption::Paused => {
                     !self.options.iter().any(|it| matches!(it, AcquireOption::Borrow(_)))
                 }
                 _ => true,

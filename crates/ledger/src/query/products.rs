@@ -212,7 +212,9 @@ impl Ledger {
             service: best.service,
             total: room.capacity,
             used: self.in_use(pool),
-            free: room.capacity.map(|_| if self.quiet_until().is_some() { 0 } else { free }),
+            free: room
+                .capacity
+                .map(|_| if self.frozen_until(&pool.name).is_some() { 0 } else { free }),
             overdraft: room.overdraft,
             reserved: pool.quotas.unused() + (free - unreserved),
             borrowed: pool.borrowed,

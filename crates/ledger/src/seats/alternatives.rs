@@ -73,7 +73,9 @@ impl Ledger {
         for member in preferred.chain([id]) {
             let Some((waiting, request)) = self.waiting(member) else { continue };
             let pool = self.index.pools.get(&waiting.wanted.product);
-            if member != id && pool.is_some_and(|pool| pool.ahead_of(waiting.turn()) > 0) {
+            if member != id && pool.is_some_and(|pool| pool.ahead_of(waiting.turn()) > 0)
+                || self.is_frozen_for(&waiting.wanted.product, waiting.turn())
+            {
                 continue;
             }
             let (waiting, request) = (waiting.clone(), request.with(RequestState::Open));

@@ -13,6 +13,7 @@ use crate::command::{Ending, LeaseId, Requester};
 use crate::machines::counted::Counted;
 use crate::name::Subject;
 use crate::seats::payment::Payment;
+use crate::seats::pool::Rank;
 use crate::seats::prices::Priced;
 use crate::seats::requests::{Lease, Request, RequestState, Wanted};
 use crate::state::State;
@@ -191,6 +192,12 @@ impl Request {
     pub(crate) fn features(&self) -> Option<u32> {
         Some(self.demand()?.wanted.features).filter(|features| *features != 0)
     }
+
+    /// The rank of a waiter that is not a newcomer.
+    pub(crate) fn rank(&self) -> Option<Rank> {
+        let RequestState::Waiting(waiting) = &self.state else { return None };
+        Some(waiting.rank).filter(|rank| *rank != Rank::Newcomer)
+    }
 }
 
 impl State {
@@ -224,6 +231,12 @@ impl State {
         for (id, features) in self.tagged.needed_features.iter() {
             if let Some(wanted) = self.requests.unhashed_mut(id).and_then(Request::wanted_mut) {
                 wanted.features = *features;
+            }
+        }
+        for (id, rank) in self.tagged.survivors.iter() {
+            let state = self.requests.unhashed_mut(id).map(|request| &mut request.state);
+            if let Some(RequestState::Waiting(waiting)) = state {
+                waiting.rank = *rank;
             }
         }
     }

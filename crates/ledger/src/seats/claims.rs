@@ -200,8 +200,14 @@ impl Ledger {
     pub(crate) fn claim_of(&self, id: LeaseId, is_lasting: bool) -> Option<Need<'_>> {
         let request = self.state.requests.get(&id)?;
         let RequestState::Waiting(waiting) = &request.state else { return None };
+        let is_frozen = |product| self.is_frozen_for(product, waiting.turn());
         for other in waiting.wanted.checkout().group.iter().filter(|other| **other != id) {
-            self.need(self.state.demand(*other)?, waiting.wait_until, false)?;
+            let other = self.state.demand(*other)?;
+            // The freeze of another product must not block this one.
+            if is_frozen(&other.wanted.product) && !is_frozen(&waiting.wanted.product) {
+                return None;
+            }
+            self.need(other, waiting.wait_until, false)?;
         }
         self.need(waiting.wanted.by(&request.subject), waiting.wait_until, is_lasting)
     }

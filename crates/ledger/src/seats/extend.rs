@@ -26,7 +26,7 @@ impl Ledger {
             return Ok(renewed);
         };
         // A restore may have forgotten that these seats were returned and granted again.
-        self.check_not_quiet()?;
+        self.check_not_frozen([&lease.wanted])?;
         let (product, demand) = (lease.wanted.product.clone(), lease.wanted.by(subject));
         let asked = (lease.wanted.version, Some(period_ms));
         let wanted =

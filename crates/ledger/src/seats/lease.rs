@@ -8,11 +8,12 @@ use crate::command::{
 };
 use crate::event::Event;
 use crate::ledger::{Entry, Ledger};
+use crate::level::Level;
 use crate::limits::{NOT_AFTER_AHEAD_MILLIS, SUBJECT_SEATS_MAX, WAIT_AHEAD_MILLIS};
 use crate::name::Subject;
 use crate::seats::admission::{Admitted, Blocked, Line};
 use crate::seats::options;
-use crate::seats::pool::Turn;
+use crate::seats::pool::{Rank, Turn};
 use crate::seats::requests::{BodyDigest, Lease, Request, RequestState, Wanted};
 use crate::time::{ClusterTime, Ttl};
 use crate::usage::{Fact, Held};
@@ -51,7 +52,8 @@ impl Ledger {
             not_after: body.not_after,
             state: RequestState::Open,
         };
-        let reclaims = self.quiet_until().is_some() && options.contains(&AcquireOption::Reclaim);
+        let rank = self.rank(&lines, options);
+        let reclaims = rank == Rank::Running;
         let admitted = self.check_subject_room(&body.subject, &lines).and_then(|()| {
             if are_alternatives(&lines) {
                 self.admit_first(&body.subject, &mut lines, reclaims)
@@ -73,8 +75,9 @@ impl Ledger {
         if let Some(until) =
             body.wait_until.filter(|until| blocked.may_wait && *until > self.clock())
         {
+            let rank = if self.level() >= Level::SIX { rank } else { Rank::Newcomer };
             match self.check_queues(&lines) {
-                Ok(()) => return Ok(self.enqueue(&open, lines, until)),
+                Ok(()) => return Ok(self.enqueue(&open, lines, until, rank)),
                 Err(full) => blocked = full,
             }
         }
@@ -91,6 +94,22 @@ impl Ledger {
             self.put(body.lease, Request { state, ..open });
         }
         Err(refusal)
+    }
+
+    /// A request's claim to an earlier seat counts only if the grant freeze is in its way.
+    fn rank(&self, lines: &[Line], options: &[AcquireOption]) -> Rank {
+        let is_frozen = |line: &Line| self.frozen_until(&line.wanted.product).is_some();
+        let is_blocked = match are_alternatives(lines) {
+            true => lines.iter().all(is_frozen),
+            false => lines.iter().any(is_frozen),
+        };
+        if is_blocked && options.contains(&AcquireOption::Reclaim) {
+            Rank::Running
+        } else if is_blocked && options.contains(&AcquireOption::Paused) {
+            Rank::Paused
+        } else {
+            Rank::Newcomer
+        }
     }
 
     /// What is remembered of the id, if it settles the matter.
@@ -164,7 +183,10 @@ impl Ledger {
         }
         match self.admit(subject, lines, Turn::of(&lines[0].wanted, u64::MAX)) {
             Err(blocked) if !blocked.may_wait => Err(blocked),
-            admitted => self.check_not_quiet().map_err(Blocked::for_now).and(admitted),
+            admitted => {
+                let products = lines.iter().map(|line| &line.wanted);
+                self.check_not_frozen(products).map_err(Blocked::for_now).and(admitted)
+            }
         }
     }
 
@@ -190,15 +212,23 @@ impl Ledger {
                 Err(blocked) if !(blocked.may_wait && self.lingering_for(demand).covers) => {
                     refusals.push(blocked);
                 }
-                _ if are_alternatives(&lines) => return self.check_not_quiet().and(Ok(terms)),
+                _ if are_alternatives(&lines) => match self.check_not_frozen([wanted]) {
+                    Ok(()) => return Ok(terms),
+                    Err(frozen) => {
+                        refusals.push(Blocked::for_now(frozen));
+                        terms = None;
+                    }
+                },
                 _ => {}
             }
         }
         // One alternative that is only taken is enough to wait for, and one missing product is not.
         let first = refusals.into_iter().min_by_key(|it| it.may_wait != are_alternatives(&lines));
+        let needed = if are_alternatives(&lines) { &lines[..1] } else { &lines };
+        let unfrozen = self.check_not_frozen(needed.iter().map(|line| &line.wanted));
         match first {
             Some(blocked) if !blocked.may_wait => Err(blocked.refusal),
-            first => self.check_not_quiet().and(first.map_or(Ok(terms), |it| Err(it.refusal))),
+            first => unfrozen.and(first.map_or(Ok(terms), |it| Err(it.refusal))),
         }
     }
 
@@ -429,7 +459,11 @@ impl Ledger {
             let (was_priced, was_counted) =
                 (request.priced().is_some(), request.counted().is_some());
             let paid = request.payments().cloned();
+            let had_rank = request.rank().is_some();
             let result = change(request);
+            if had_rank && request.rank().is_none() {
+                tagged.survivors.remove(&id);
+            }
             match request.payments() {
                 after if after == paid.as_ref() => {}
                 Some(row) => tagged.payments.insert(id, row.clone()),
@@ -484,6 +518,9 @@ impl Ledger {
         if let Some(features) = request.features() {
             self.state.tagged.needed_features.insert(id, features);
         }
+        if let Some(rank) = request.rank() {
+            self.state.tagged.survivors.insert(id, rank);
+        }
         self.state.requests.insert(id, request);
     }
 
@@ -508,6 +545,9 @@ impl Ledger {
         }
         if request.features().is_some() {
             self.state.tagged.needed_features.remove(&id);
+        }
+        if request.rank().is_some() {
+            self.state.tagged.survivors.remove(&id);
         }
         if self.state.tagged.extended.len() > 0 {
             self.state.tagged.extended.remove(&id);

@@ -16,8 +16,8 @@ use crate::seats::checkout::{Checkout, PLAIN};
 use crate::seats::requests::{BodyDigest, Wanted};
 
 /// The digest of all that a retry must repeat, which leaves out the requester, the release date,
-/// the features, a reclaim and the machine's traits. Lower levels do not log them, and the level may
-/// rise between two attempts.
+/// the features, a reclaim, a pause and the machine's traits. Lower levels do not log them, and the
+/// level may rise between two attempts.
 pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
     let is_compared = |option: &&AcquireOption| {
         !matches!(
@@ -28,6 +28,7 @@ pub(crate) fn digest(body: &Acquire, options: &[AcquireOption]) -> BodyDigest {
                 | AcquireOption::Features(_)
                 | AcquireOption::Reclaim
                 | AcquireOption::Machine(_)
+                | AcquireOption::Paused
         )
     };
     let compared: Vec<_> = options.iter().filter(is_compared).collect();
@@ -78,7 +79,7 @@ impl Ledger {
                 AcquireOption::Project(name) => project = Some(name),
                 AcquireOption::Alternatives(items) => more = items.as_slice(),
                 AcquireOption::Features(masks) => features = masks.as_slice(),
-                AcquireOption::Reclaim | AcquireOption::Machine(_) => {}
+                AcquireOption::Reclaim | AcquireOption::Machine(_) | AcquireOption::Paused => {}
             }
         }
         let is_group = !first.group.is_empty();

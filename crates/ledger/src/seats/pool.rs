@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use license::product::{LicenseId, ProductName, Version};
 use license::terms::{Counting, Terms};
+use serde::{Deserialize, Serialize};
 
 use crate::command::{LeaseId, Refusal, ShareState, Token};
 use crate::ledger::Ledger;
@@ -56,36 +57,56 @@ pub(crate) struct Pool {
     stations: BTreeSet<(Name, Turn)>,
 }
 
-/// The order of a queue: by priority, then by arrival. It is the same in every queue, so
+/// Who goes first after a restore (level 6). Only a request that arrives during the grant freeze
+/// can be anything but a newcomer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Rank {
+    /// A program that still runs. It is served during the freeze.
+    Running,
+    /// A program that has stopped. Its seat may have gone to another, so it waits for the freeze.
+    Paused,
+    #[default]
+    Newcomer,
+}
+
+/// The order of a queue: by rank, priority and arrival. It is the same in every queue, so
 /// requests for several products cannot wait for each other in a cycle. The last number tells
 /// apart the products of one request in a token pool, and is 0 elsewhere.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Turn(Reverse<i32>, u64, u32);
+pub(crate) struct Turn(Rank, Reverse<i32>, u64, u32);
 
 impl Turn {
     /// Ahead of every waiter.
-    pub(crate) const FIRST: Self = Self(Reverse(i32::MAX), 0, 0);
-    pub(crate) const LAST: Self = Self(Reverse(i32::MIN), u64::MAX, 0);
+    pub(crate) const FIRST: Self = Self(Rank::Running, Reverse(i32::MAX), 0, 0);
+    pub(crate) const LAST: Self = Self(Rank::Newcomer, Reverse(i32::MIN), u64::MAX, 0);
 
     pub(crate) fn of(wanted: &Wanted, ticket: u64) -> Self {
-        Self(Reverse(wanted.ruling().priority), ticket, 0)
+        Self(Rank::Newcomer, Reverse(wanted.ruling().priority), ticket, 0)
+    }
+
+    pub(crate) fn with_rank(self, rank: Rank) -> Self {
+        Self(rank, self.1, self.2, self.3)
+    }
+
+    pub(crate) fn rank(self) -> Rank {
+        self.0
     }
 
     pub(crate) fn next(self) -> Self {
-        Self(self.0, self.1, self.2 + 1)
+        Self(self.0, self.1, self.2, self.3 + 1)
     }
 
     /// The same request's turn in its product's queue.
     pub(crate) fn of_product(self) -> Self {
-        Self(self.0, self.1, 0)
+        Self(self.0, self.1, self.2, 0)
     }
 
     fn in_pool(lease: LeaseId, waiting: &Waiting, demand: Demand<'_>) -> Self {
         let mut members = demand.checkout().group.iter().chain(demand.wanted.alternatives());
         let number =
             demand.payment.map_or(0, |_| 1 + members.position(|id| *id == lease).unwrap_or(0));
-        let Self(priority, ticket, _) = waiting.turn();
-        Self(priority, ticket, number as u32)
+        let Self(rank, priority, ticket, _) = waiting.turn();
+        Self(rank, priority, ticket, number as u32)
     }
 }
 

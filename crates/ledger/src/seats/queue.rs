@@ -12,6 +12,7 @@ use crate::limits::{
     ACCOUNT_QUEUE_MAX, ENDINGS_PER_ENTRY, FORGETS_PER_ENTRY, QUEUE_MAX, SESSION_MILLIS,
 };
 use crate::seats::admission::{Blocked, Line};
+use crate::seats::pool::Rank;
 use crate::seats::requests::{Due, Request, RequestState, Waiting};
 use crate::time::ClusterTime;
 use crate::usage::detail::Detail;
@@ -35,6 +36,7 @@ impl Ledger {
         request: &Request,
         lines: Vec<Line>,
         wait_until: ClusterTime,
+        rank: Rank,
     ) -> Outcome {
         let ask_before = self.clock().plus_millis(SESSION_MILLIS);
         let scalars = &mut self.state.scalars;
@@ -48,7 +50,7 @@ impl Ledger {
             let ticket =
                 *tickets.entry(wanted.product.clone()).and_modify(|it| *it += 1).or_insert(ticket);
             self.state.scalars.last_ticket = self.state.scalars.last_ticket.max(ticket);
-            let waiting = Waiting { ticket, wanted, since, wait_until, ask_before };
+            let waiting = Waiting { ticket, wanted, since, wait_until, ask_before, rank };
             self.put(id, request.with(RequestState::Waiting(Box::new(waiting))));
         }
         self.group_place(&ids)
@@ -196,6 +198,8 @@ impl Ledger {
         let short = short.or_else(|| self.state.demand(*waiting.wanted.alternatives().first()?));
         let product = short.map_or(&waiting.wanted, |demand| demand.wanted).product.bare();
         let in_vain = Refusal::WaitedInVain { product };
-        self.check_not_quiet().err().unwrap_or(in_vain)
+        let others = waiting.wanted.checkout().group.iter().filter_map(|id| self.state.demand(*id));
+        let products = others.map(|demand| demand.wanted).chain([&waiting.wanted]);
+        self.check_not_frozen(products).err().unwrap_or(in_vain)
     }
 }

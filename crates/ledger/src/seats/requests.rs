@@ -15,7 +15,7 @@ use crate::name::{HolderName, Subject};
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
 use crate::seats::payment::Payment;
-use crate::seats::pool::Turn;
+use crate::seats::pool::{Rank, Turn};
 use crate::seats::prices::Priced;
 use crate::seats::quota::Ruling;
 use crate::state::encoding;
@@ -74,11 +74,14 @@ pub(crate) struct Waiting {
     pub(crate) wait_until: ClusterTime,
     /// The caller must ask again before this, or it no longer wants the seat.
     pub(crate) ask_before: ClusterTime,
+    /// Its row of the `survivors` table, unless it is a newcomer.
+    #[serde(skip)]
+    pub(crate) rank: Rank,
 }
 
 impl Waiting {
     pub(crate) fn turn(&self) -> Turn {
-        Turn::of(&self.wanted, self.ticket)
+        Turn::of(&self.wanted, self.ticket).with_rank(self.rank)
     }
 
     /// When it stops waiting, unless asked again.

@@ -19,15 +19,15 @@ use crate::seats::checkout::Demand;
 use crate::seats::claims::Claims;
 use crate::seats::headroom::Headroom;
 use crate::seats::placement::Stage;
-use crate::seats::pool::{Pool, Queued, Turn};
+use crate::seats::pool::{Pool, Queued, Rank, Turn};
 use crate::seats::quota::NO_RULE;
 use crate::seats::requests::{Lease, Request, RequestState};
 use crate::time::ClusterTime;
 use crate::view::Service;
 
 impl Ledger {
-    /// Whether a free seat goes to who waits: not in the quiet after a restore,
-    /// nor under a leader that grants nothing.
+    /// Whether the free seats of every product go to its waiters. They do not during a grant freeze,
+    /// or under a leader that grants nothing.
     pub fn hands_on(&self) -> bool {
         self.quiet_until().is_none() && !self.withholds()
     }
@@ -36,6 +36,11 @@ impl Ledger {
     /// to grant.
     pub fn withholds(&self) -> bool {
         self.state.scalars.withheld
+    }
+
+    /// Whether the grant freeze keeps a waiter from the seats of a product.
+    pub(crate) fn is_frozen_for(&self, product: &ProductName, turn: Turn) -> bool {
+        turn.rank() != Rank::Running && self.frozen_until(product).is_some()
     }
 
     /// Once seats are handed on again, who waited meanwhile is served.
@@ -175,7 +180,10 @@ impl Ledger {
     /// The first waiter that may be served: by a free seat, of those from `from` on, or for a
     /// reason of its own.
     fn next_in_turn(&self, product: &ProductName, from: Turn, chance: &Chance) -> Option<&Queued> {
-        let pool = self.index.pools.get(product).filter(|_| self.hands_on())?;
+        let pool = self.index.pools.get(product).filter(|_| !self.withholds())?;
+        let is_unfrozen = |queued: &&Queued| !self.is_frozen_for(product, queued.turn);
+        // Running programs are at the head, so this saves a search of a frozen queue.
+        pool.queue.front().filter(is_unfrozen)?;
         let suited =
             if chance.everybody && (self.level() >= Level::TWO || self.counts_stations_in(pool)) {
                 pool.queue.get(pool.ahead_of(from))
@@ -183,7 +191,7 @@ impl Ledger {
                 self.next_suited(pool, from)
             };
         let named = chance.turns.iter().find_map(|turn| pool.queued(*turn));
-        suited.into_iter().chain(named).min_by_key(|queued| queued.turn)
+        suited.into_iter().chain(named).min_by_key(|queued| queued.turn).filter(is_unfrozen)
     }
 
     /// Skips waiters that certainly cannot use the free seats, without trying to admit them.
@@ -317,6 +325,9 @@ impl Ledger {
         let request = request.with(RequestState::Open);
         let line = |id| Some(Line { id, wanted: self.waiting(id)?.0.wanted.clone() });
         let lines: Vec<_> = group.into_iter().filter_map(line).collect();
+        if lines.iter().any(|line| self.is_frozen_for(&line.wanted.product, turn)) {
+            return;
+        }
         // Earlier waiters for its other products go first, so leave it to the last pass.
         let mut others = lines
             .iter()

@@ -93,7 +93,7 @@ impl Ledger {
         }
         let (pool, demand) = self.first_payer(lease, subject).ok_or_else(gone)?;
         // The station's other leases may have moved before this one.
-        let may_follow = self.quiet_until().is_none()
+        let may_follow = self.frozen_until(&lease.wanted.product).is_none()
             && self.licenses_beside(lease, subject).any(|id| {
                 self.check_usable(pool, id, demand).is_ok() && !self.room_on(pool, id).is_over()
             });
@@ -215,7 +215,7 @@ impl Ledger {
     /// The lease already has its seats, so neither the queue nor the policy applies.
     fn new_place(&self, lease: &Lease, subject: &Subject) -> Result<Placement, Refusal> {
         // The room on another license may be taken by seats that a restore forgot.
-        self.check_not_quiet()?;
+        self.check_not_frozen([&lease.wanted])?;
         let gone = || Refusal::LicenseGone { deadline: lease.deadline };
         let pool = self.index.pools.get(&lease.wanted.product).ok_or_else(gone)?;
         let wanted = self.with_offers(lease, subject);

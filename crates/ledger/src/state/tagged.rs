@@ -29,6 +29,7 @@ use crate::policy::StoredPolicy;
 use crate::seats::accounting::Accounting;
 use crate::seats::checkout::Checkout;
 use crate::seats::payment::Payment;
+use crate::seats::pool::Rank;
 use crate::seats::prices::Priced;
 use crate::seats::reclaim::Refused;
 use crate::seats::requests::BodyDigest;
@@ -184,6 +185,15 @@ tables! {
     70, Level::FIVE, returned: LicenseId => ();
     /// The latest request for more units than each license and its pool had left.
     71, Level::FIVE, shortages: LicenseId => Shortage;
+    /// The longest lease of each product on the days of `longest_holds`. A record without a product
+    /// is from level 5.
+    72, Level::SIX, product_holds: (u64, Option<ProductName>) => u64;
+    /// During a default grant freeze: the end of each product's own freeze, if that is earlier.
+    73, Level::SIX, product_freezes: ProductName => ClusterTime;
+    /// Present if those ends are in force.
+    74, Level::SIX, freeze_narrowed: () => bool;
+    /// The queued requests of programs that had a seat before a restore.
+    75, Level::SIX, survivors: LeaseId => Rank;
 }
 
 #[cfg(test)]

@@ -6,13 +6,14 @@
 //! an auditor that knows only the usage records must come to the same seats.
 
 use crate::history_of_chance::{
-    IDS, Op, PAPERS, PRODUCTS, Step, TERMS, archive, model_of, op, op_of_level_2, op_of_level_4,
-    paper, step, terms_of,
+    IDS, Op, PAPERS, PRODUCTS, Step, TERMS, archive, model_of, op, op_of_a_restore, op_of_level_2,
+    op_of_level_4, paper, step, terms_of,
 };
 use crate::support::{ISSUED, World, audit, digest_of, subject, terms};
 use ledger::command::{
-    Acquire, AcquireOption, AcquireWith, Batch, Cancel, Command, Consume, ExtendBorrow, LeaseId,
-    LogId, Outcome, Refusal, Release, Renew, Reply, Revoke, Standing, Token, Unlock, WithdrawShare,
+    AccessChange, Acquire, AcquireOption, AcquireWith, Batch, Cancel, Command, Consume,
+    ExtendBorrow, LaterCommand, LeaseId, LogId, Outcome, Refusal, Release, Renew, Reply, Restore,
+    RestoreFinish, Revoke, Standing, Token, Unlock, WithdrawShare,
 };
 use ledger::level::Level;
 use ledger::name::{HolderName, Subject};
@@ -21,12 +22,14 @@ use ledger::time::{ClusterTime, Stamp, Ttl};
 use ledger::usage::WrittenPage;
 use ledger::{Event, Ledger};
 use license::product::{LicenseId, NodeId, ProductName, Version};
-use paper::{Ask, Extras, Model, Options, Said, Stands};
+use paper::{Ask, Extras, Model, Options, Rank, Said, Stands};
 use proptest::prelude::*;
 
 /// The ledger and the model side by side.
 struct Pair {
     level: Level,
+    /// 1 after a restore.
+    epoch: u64,
     policy_revision: u64,
     ledger: Ledger,
     model: Model,
@@ -44,6 +47,7 @@ impl Pair {
     fn new(level: Level) -> Self {
         let mut pair = Self {
             level,
+            epoch: 0,
             policy_revision: 0,
             ledger: Ledger::new(),
             model: Model::new([1, 2, 3]),
@@ -60,7 +64,7 @@ impl Pair {
             pair.model.sell(&paper(edition), model_of(edition, level));
             pair.model.set_terms(&paper(edition), terms_of(edition, level));
         }
-        pair.enter(vec![(archive(level).genesis.clone(), Said::Done)]);
+        pair.enter(vec![(archive(level, 0).genesis.clone(), Said::Done)]);
         pair
     }
 
@@ -135,7 +139,7 @@ impl Pair {
         for node in (0..3usize).filter(|node| step.heard & (1 << node) != 0) {
             let wall = ISSUED.plus_millis(self.model.clock as i64);
             let count = self.beats.len() as u64 + 1;
-            let world = archive(self.level).world.lock().unwrap();
+            let world = archive(self.level, self.epoch).world.lock().unwrap();
             let beat = world.beat_as(node as u64 + 1, count, wall, (0, [0; 32]));
             self.beats.push((node, count, beat.clone()));
             commands.push((beat, self.model.beat(node as u64 + 1, count, wall.0)));
@@ -154,6 +158,27 @@ impl Pair {
             self.ledger.entitlements().iter().map(|it| it.units_used).sum()
         );
         assert_eq!(self.model.granted, self.model.ended + self.model.live(), "S2, on paper");
+    }
+
+    /// Restores a backup of this moment into a new log, and proves all shares again.
+    fn restore(&mut self, freeze_ms: Option<u64>) {
+        assert_eq!(self.ledger.default_freeze_ms(), self.model.default_freeze());
+        let freeze_ms = freeze_ms.unwrap_or(self.model.default_freeze());
+        let snapshot = std::mem::take(&mut self.ledger).snapshot();
+        (self.epoch, self.log, self.pages) = (1, Vec::new(), Vec::new());
+        let world = archive(self.level, self.epoch).world.lock().unwrap();
+        let steps = [
+            Restore::Begin(world.plan(&snapshot, self.epoch, freeze_ms)),
+            Restore::Part(world.part(&snapshot, 0)),
+            Restore::Finish(RestoreFinish { backup: digest_of(&snapshot) }),
+        ];
+        drop(world);
+        let applied = self.apply(self.term, steps.map(Command::Restore).into());
+        assert!(applied.replies.iter().all(|reply| reply.outcome == Outcome::Done));
+        self.model.restore(self.epoch, freeze_ms);
+        let attests = (0..PAPERS.len())
+            .flat_map(|edition| (0..3).map(move |node| Op::Attest { edition, node }));
+        self.play(&entry(0, 0b111, attests.chain([Op::SignAll]).collect()));
     }
 
     fn put(&mut self, op: &Op, commands: &mut Vec<(Command, Said)>) {
@@ -236,6 +261,14 @@ impl Pair {
         }
     }
 
+    /// A retry names none, and level 5 has no paused programs.
+    fn rank(&self, op: &Op) -> Rank {
+        match op {
+            Op::Acquire { rank, .. } if *rank == Rank::Running || self.level >= Level::SIX => *rank,
+            _ => Rank::Newcomer,
+        }
+    }
+
     /// Renewals, releases and the like are mostly of requests that hold or wait.
     fn about_somebody(&self, op: &Op) -> Op {
         let mut op = op.clone();
@@ -264,6 +297,7 @@ impl Pair {
             ahead: 0,
             extras: Extras::default(),
             features: 0,
+            rank: Rank::Newcomer,
         })
     }
 
@@ -278,7 +312,7 @@ impl Pair {
             |id: &u8, wrong: &bool| Token(self.model.token(u128::from(*id)) + u64::from(*wrong));
         match op {
             Op::Acquire { .. } | Op::Again { .. } => {
-                acquire(&self.ask(op), self.extras(op), features(op))
+                acquire(&self.ask(op), self.extras(op), features(op), self.rank(op))
             }
             Op::Consume { id, product, units, ahead } => Command::Consume(Consume {
                 id: lease(id),
@@ -292,7 +326,7 @@ impl Pair {
                 lease: lease(id),
                 subject: self.owner(*id, *subject),
                 token: token(id, wrong),
-                hold_ended: *wrong,
+                hold_ended: *wrong || self.log.len().is_multiple_of(2),
             }),
             Op::Release { id, wrong, subject } => Command::Release(Release {
                 lease: lease(id),
@@ -305,14 +339,22 @@ impl Pair {
             Op::Revoke { id } => {
                 Command::Revoke(Revoke { seat: token(id, &false), by: subject("ops") })
             }
-            Op::Install { edition } => World::install(&archive(self.level).issued[*edition]),
-            Op::Attest { edition, node } => archive(self.level).attests[*edition][*node].clone(),
-            Op::Sign { edition, term } => archive(self.level).signs[&(*edition, *term)].clone(),
+            Op::Install { edition } => {
+                World::install(&archive(self.level, self.epoch).issued[*edition])
+            }
+            Op::Attest { edition, node } => {
+                archive(self.level, self.epoch).attests[*edition][*node].clone()
+            }
+            Op::Sign { edition, term } => {
+                archive(self.level, self.epoch).signs[&(*edition, *term)].clone()
+            }
             Op::Withdraw { edition, node } => Command::WithdrawShare(WithdrawShare {
                 license: license_id(PAPERS[*edition].0),
                 node: NodeId(*node as u64 + 1),
                 by: subject("ops"),
             }),
+            Op::NarrowFreeze => Command::later(LaterCommand::NarrowFreeze),
+            Op::EndFreeze => Command::Access(AccessChange::EndFreeze.into()),
             Op::SignAll | Op::Reserve(_) | Op::Update { .. } | Op::Replay { .. } => {
                 unreachable!("put spells it out")
             }
@@ -360,8 +402,23 @@ impl Pair {
             (_, Command::Acquire(_) | Command::AcquireWith(_)) => {
                 let ask = self.ask(op);
                 let lock = self.extras(op).borrow.map(|_| digest_of(&KEY));
-                let options = Options { features: features(op), lock, ..Options::default() };
+                let (features, rank) = (features(op), self.rank(op));
+                let options = Options { features, lock, rank, ..Options::default() };
                 self.model.acquire_as(&ask, self.extras(op), options)
+            }
+            (_, Command::Renew(r) | Command::ExtendBorrow(ExtendBorrow { renew: r, .. }))
+                if r.hold_ended
+                    && self.model.refuses_lapsed(r.lease.0, who(&r.subject), r.token.0) =>
+            {
+                Said::Refused("restored")
+            }
+            (Op::NarrowFreeze, _) => {
+                self.model.narrow_freeze();
+                Said::Done
+            }
+            (Op::EndFreeze, _) => {
+                self.model.end_freeze();
+                Said::Done
             }
             (_, Command::Renew(r)) => self.model.renew(r.lease.0, who(&r.subject), r.token.0),
             (_, Command::ExtendBorrow(ExtendBorrow { renew: r, period_ms })) => {
@@ -427,7 +484,7 @@ fn features(op: &Op) -> u32 {
     if let Op::Acquire { features, .. } = op { *features } else { 0 }
 }
 
-fn acquire(ask: &Ask, extras: Extras, features: u32) -> Command {
+fn acquire(ask: &Ask, extras: Extras, features: u32, rank: Rank) -> Command {
     let acquire = Acquire {
         lease: LeaseId(ask.id),
         subject: subject(NAMES[ask.subject as usize]),
@@ -438,7 +495,7 @@ fn acquire(ask: &Ask, extras: Extras, features: u32) -> Command {
         not_after: ClusterTime(ask.not_after),
         wait_until: ask.wait_until.map(ClusterTime),
     };
-    if extras == Extras::default() && features == 0 {
+    if extras == Extras::default() && features == 0 && rank == Rank::Newcomer {
         return Command::Acquire(acquire);
     }
     let lock = extras.borrow.map(|_| AcquireOption::ReleaseLock(digest_of(&KEY)));
@@ -447,6 +504,8 @@ fn acquire(ask: &Ask, extras: Extras, features: u32) -> Command {
         Some(AcquireOption::Count(extras.count as u32)),
         extras.borrow.map(AcquireOption::Borrow),
         (features != 0).then(|| AcquireOption::Features(vec![features])),
+        (rank == Rank::Running).then_some(AcquireOption::Reclaim),
+        (rank == Rank::Paused).then_some(AcquireOption::Paused),
     ];
     Command::AcquireWith(AcquireWith { acquire, options: options.into_iter().flatten().collect() })
 }
@@ -497,6 +556,27 @@ fn compare(level: Level, steps: &[Step]) -> Pair {
     pair
 }
 
+/// Plays the first phase before a restore, and the others after it. The last two begin shortly before
+/// the shortest freeze ends, and before the longest does or is ended.
+fn compare_restore(level: Level, freeze_ms: Option<u64>, is_ended: bool, phases: &[Vec<Step>; 4]) {
+    let mut pair = compare(level, &phases[0]);
+    // A restored ledger takes a heartbeat at time 0 for none. No backup is that early.
+    pair.play(&entry(1 - pair.now.min(0), 0b111, vec![]));
+    let from = pair.model.clock as i64;
+    let length = freeze_ms.unwrap_or(pair.model.default_freeze()) as i64;
+    pair.restore(freeze_ms);
+    pair.play(&entry(0, 0b111, Vec::from_iter((level >= Level::SIX).then_some(Op::NarrowFreeze))));
+    for (steps, begins) in phases[1..].iter().zip([0, 52_000, length - 8_000]) {
+        let elapsed = if is_ended { 0 } else { (from + begins - pair.now).max(0) };
+        let end = (is_ended && begins == length - 8_000).then_some(Op::EndFreeze);
+        pair.play(&entry(elapsed, 0b111, Vec::from_iter(end)));
+        steps.iter().for_each(|step| pair.play(step));
+    }
+    pair.replay();
+    // The history begins at the restore, while the counters go on.
+    audit(&pair.ledger, &pair.pages).expect("the history holds");
+}
+
 fn entry(elapsed: i64, heard: u8, asked: Vec<Op>) -> Step {
     Step { elapsed, heard, asked, new_term: false, stale: false, restart: false }
 }
@@ -512,6 +592,7 @@ fn wait_for(id: u8, count: u64) -> Op {
         ahead: 0,
         extras: Extras { count, borrow: None },
         features: 0,
+        rank: Rank::Newcomer,
     }
 }
 
@@ -603,5 +684,15 @@ proptest! {
     #[test]
     fn level_5_matches_the_model(steps in prop::collection::vec(step(op_of_level_4()), 1..40)) {
         compare(Level::FIVE, &steps);
+    }
+
+    #[test]
+    fn a_restore_matches_the_model(
+        level in prop::sample::select(vec![Level::FIVE, Level::SIX, Level::SIX, Level::SIX]),
+        freeze_ms in prop::option::weighted(0.2, Just(90_000)),
+        is_ended in prop::bool::weighted(0.2),
+        phases in prop::array::uniform4(prop::collection::vec(step(op_of_a_restore()), 1..14)),
+    ) {
+        compare_restore(level, freeze_ms, is_ended, &phases);
     }
 }

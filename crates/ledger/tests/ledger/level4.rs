@@ -7,6 +7,7 @@ mod outages;
 mod payments;
 mod reclaim;
 mod shortages;
+mod survivors;
 mod tokens;
 
 use ledger::command::{

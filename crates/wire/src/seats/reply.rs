@@ -14,6 +14,9 @@ pub struct SeatReply {
     pub grants: Vec<SeatGrant>,
     /// The request's position, while it is queued.
     pub queued: Option<v1::Queued>,
+    /// Whether a grant freeze covers the queued request, if the server says so.
+    #[doc(hidden)]
+    pub frozen: Option<bool>,
 }
 
 /// The lease of one product.
@@ -33,20 +36,22 @@ pub struct SeatGrant {
 impl SeatReply {
     /// The reply to a granted request.
     pub fn granted(envelope: v1::Envelope, grants: Vec<SeatGrant>) -> Self {
-        Self { envelope, grants, queued: None }
+        Self { envelope, grants, queued: None, frozen: None }
     }
 
     /// The reply to a queued request.
     pub fn queued(envelope: v1::Envelope, position: v1::Queued) -> Self {
-        Self { envelope, grants: Vec::new(), queued: Some(position) }
+        Self { envelope, grants: Vec::new(), queued: Some(position), frozen: None }
     }
 
     /// `None` if the message has no envelope, or neither a grant nor a queue position.
     pub fn decode(message: v2::AcquireReply) -> Option<Self> {
-        let v2::AcquireReply { reply, proof, details, more } = message;
+        let v2::AcquireReply { reply, proof, details, more, frozen } = message;
         let v1::AcquireReply { envelope, outcome } = reply?;
         let first = match outcome? {
-            Outcome::Queued(position) => return Some(Self::queued(envelope?, position)),
+            Outcome::Queued(position) => {
+                return Some(Self { frozen, ..Self::queued(envelope?, position) });
+            }
             Outcome::Granted(granted) => SeatGrant { lease: Vec::new(), granted, proof, details },
         };
         let more = more.into_iter().map(|v2::ItemGrant { lease, granted, proof, details }| {
@@ -57,7 +62,7 @@ impl SeatReply {
 }
 
 impl From<SeatReply> for v2::AcquireReply {
-    fn from(SeatReply { envelope, grants, queued }: SeatReply) -> Self {
+    fn from(SeatReply { envelope, grants, queued, frozen }: SeatReply) -> Self {
         let mut grants = grants.into_iter();
         let (outcome, proof, details) = match grants.next() {
             Some(first) => (Some(Outcome::Granted(first.granted)), first.proof, first.details),
@@ -70,7 +75,7 @@ impl From<SeatReply> for v2::AcquireReply {
             details,
         });
         let reply = Some(v1::AcquireReply { envelope: Some(envelope), outcome });
-        Self { reply, proof, details, more: more.collect() }
+        Self { reply, proof, details, more: more.collect(), frozen }
     }
 }
 

@@ -39,6 +39,9 @@ pub struct SeatRequest {
     pub alternatives: Vec<Item>,
     /// The caller still runs on a lease that a restore has lost.
     pub reclaim: bool,
+    /// The caller is a program that has lost its seat and is paused.
+    #[doc(hidden)]
+    pub paused: bool,
 }
 
 impl SeatRequest {
@@ -96,6 +99,7 @@ impl From<SeatRequest> for v2::AcquireRequest {
             project,
             alternatives,
             reclaim,
+            paused,
         } = request;
         let mut items = items.into_iter();
         let Item { product, count, version, lease, release_lock, features } =
@@ -127,6 +131,7 @@ impl From<SeatRequest> for v2::AcquireRequest {
             product: moved,
             features,
             reclaim,
+            paused,
         }
     }
 }
@@ -148,6 +153,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             product: moved,
             features,
             reclaim,
+            paused,
         } = message;
         let v1::AcquireRequest {
             lease,
@@ -176,6 +182,7 @@ impl From<v2::AcquireRequest> for SeatRequest {
             project,
             alternatives,
             reclaim,
+            paused,
         }
     }
 }
@@ -190,6 +197,7 @@ pub(super) fn fits_v1(message: &v2::AcquireRequest) -> bool {
         proof_format: _,
         features: _,
         reclaim: _,
+        paused: _,
         release_lock,
         nonce,
         count,

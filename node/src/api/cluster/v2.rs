@@ -1,18 +1,21 @@
 //! `trine.v2.Cluster`: the paged status, license dates and removal, and the roots of firms.
 //! `trine.v2.Site`: their portals, and the maintenance window. `trine.v2.Freeze`: ending the
-//! grant freeze. `trine.v2.Preview`: whether a license would install.
+//! grant freeze. `trine.v2.ProductFreeze`: shortening it for each product. `trine.v2.Preview`:
+//! whether a license would install.
 
 use std::collections::BTreeMap;
 
 use ledger::Ledger;
 use ledger::command::{
-    AccessChange, Command, RecordPortal, RemoveLicense, RotateRoot, SetMaintenance,
+    AccessChange, Command, LaterCommand, RecordPortal, RemoveLicense, RotateRoot, SetMaintenance,
 };
 use ledger::limits::MAINTENANCE_MILLIS_MAX;
 use license::key::fingerprint;
 use license::product::{FirmCode, LicenseId};
 use tonic::{Request, Response, Status};
-use wire::v2::{self, cluster_server, freeze_server, preview_server, site_server};
+use wire::v2::{
+    self, cluster_server, freeze_server, preview_server, product_freeze_server, site_server,
+};
 
 use super::trust::unhex;
 use super::{Cluster, envelope};
@@ -165,6 +168,18 @@ impl freeze_server::Freeze for Cluster {
         let left_ms = until.map_or(0, |until| until.millis_since(reply.stamp));
         tracing::warn!(%by, left_ms, "grant freeze ended");
         Ok(Response::new(v2::EndFreezeReply { envelope: envelope(&reply), left_ms }))
+    }
+}
+
+#[tonic::async_trait]
+impl product_freeze_server::ProductFreeze for Cluster {
+    async fn narrow_freeze(
+        &self,
+        request: Request<v2::NarrowFreezeRequest>,
+    ) -> Result<Response<v2::NarrowFreezeReply>, Status> {
+        self.operator(&request)?;
+        let reply = self.command(Command::later(LaterCommand::NarrowFreeze)).await?;
+        Ok(Response::new(v2::NarrowFreezeReply { envelope: envelope(&reply) }))
     }
 }
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ledger::command::{AccessChange, Command, Restore};
+use ledger::command::{Command, Restore};
 use tonic::{Request, Response, Status};
 use wire::peer::{ForwardReply, ForwardRequest, forward_reply};
 use wire::peer_v2::forwarder_server::Forwarder;
@@ -68,9 +68,9 @@ fn may_be_forwarded(command: &Command) -> bool {
         // Nodes take no seats: such a command is always some caller's.
         Command::Acquire(acquire) => is_caller(&acquire.subject),
         Command::AcquireWith(with) => is_caller(&with.acquire.subject) && with.is_canonical(),
-        Command::Consume(consume) | Command::ConsumeFor(consume, _) => is_caller(&consume.subject),
-        Command::Access(change) if let AccessChange::Consume(consume, ..) = &**change => {
-            is_caller(&consume.subject)
+        // Of the commands in `Access`, only a request for units is a caller's.
+        Command::Consume(_) | Command::ConsumeFor(..) | Command::Access(_) => {
+            command.consumption().is_some_and(|consume| is_caller(&consume.subject))
         }
         Command::Unlock(unlock) => is_caller(&unlock.subject),
         Command::Renew(renew) => is_caller(&renew.subject),
@@ -113,7 +113,6 @@ fn may_be_forwarded(command: &Command) -> bool {
         | Command::RecordAction(_)
         | Command::RecordPortal(_)
         | Command::SetMaintenance(_)
-        | Command::Access(_)
         | Command::RotateRoot(_)
         | Command::RemoveLicense(_) => false,
     }

@@ -45,6 +45,10 @@ impl Seats {
         let longest_ms = if is_borrow { u64::MAX } else { acquire.ttl.millis() };
         let nonce = nonce.map(|nonce| (nonce, longest_ms));
         let asked = acquire.product.clone();
+        let reclaims = options.contains(&AcquireOption::Reclaim);
+        let awaited =
+            request::products(&acquire, &options).filter(|_| acquire.wait_until.is_some());
+        let awaited = Vec::from_iter(awaited.map(|product| acquire.subject.pool(product)));
         let reply = self.acquire_or_wait(acquire, options, hold_open, origin.place).await;
         if let Ok(Reply { log_id, stamp, outcome: Outcome::Refused(refusal) }) = &reply
             && let Some(product) = holders::short_of(refusal)
@@ -62,7 +66,13 @@ impl Seats {
         let (grant, standing) = match outcome {
             Outcome::Granted(grant, standing) => (*grant, standing),
             Outcome::Queued(place) => {
-                return Ok(SeatReply::queued(envelope, convert::queued(place)));
+                let mut reply = SeatReply::queued(envelope, convert::queued(place));
+                reply.frozen = self.service.peek(|ledger| {
+                    let is_frozen = awaited.iter().any(|pool| ledger.frozen_until(pool).is_some());
+                    // Lower levels serve no queued reclaim during the freeze.
+                    (!(is_frozen && reclaims) || ledger.level() >= Level::SIX).then_some(is_frozen)
+                });
+                return Ok(reply);
             }
             _ => return Err(self.answers.mismatched()),
         };
@@ -108,6 +118,7 @@ impl Seats {
         // Below level 4, as with an older release, the caller checks the features of its grant.
         options.retain(|it| level >= Level::FOUR || !matches!(it, AcquireOption::Features(_)));
         options.retain(|it| level >= Level::FIVE || *it != AcquireOption::Reclaim);
+        options.retain(|it| level >= Level::SIX || *it != AcquireOption::Paused);
         let is_plain = options.iter().all(request::is_ignored_at_level_one);
         let command = if is_plain && level < Level::TWO {
             Command::Acquire(acquire)

@@ -98,6 +98,7 @@ pub(in crate::api) fn acquire(origin: &Origin, request: SeatRequest) -> Result<P
         features.iter().any(|mask| *mask != 0).then_some(AcquireOption::Features(features)),
         (request.reclaim && request.borrow_ms == 0).then_some(AcquireOption::Reclaim),
         claim.map(Box::new).map(AcquireOption::Machine),
+        (request.paused && request.borrow_ms == 0).then_some(AcquireOption::Paused),
     ];
     let options = options.into_iter().flatten().collect();
     let hold_open = Duration::from_millis(request.hold_open_ms.into());
@@ -110,16 +111,24 @@ pub(in crate::api) fn drop_unused_traits(
     acquire: &Acquire,
     options: &mut Vec<AcquireOption>,
 ) {
+    let traits = options.iter().position(|option| matches!(option, AcquireOption::Machine(_)));
+    if let Some(position) = traits
+        && !ledger.counts_machines(&acquire.subject, products(acquire, options))
+    {
+        options.remove(position);
+    }
+}
+
+/// Every product that a request names.
+pub(super) fn products<'a>(
+    acquire: &'a Acquire,
+    options: &'a [AcquireOption],
+) -> impl Iterator<Item = &'a ProductName> + Clone {
     let others = options.iter().flat_map(|option| match option {
         AcquireOption::More(items) | AcquireOption::Alternatives(items) => &items[..],
         _ => &[],
     });
-    let products = others.map(|item| &item.product).chain([&acquire.product]);
-    if matches!(options.last(), Some(AcquireOption::Machine(_)))
-        && !ledger.counts_machines(&acquire.subject, products)
-    {
-        options.pop();
-    }
+    others.map(|item| &item.product).chain([&acquire.product])
 }
 
 pub(super) fn challenge(nonce: &[u8], format: u32) -> Result<Option<Challenge>, No> {

@@ -92,7 +92,7 @@ fn expected(service: &str, name: &str, at: Listener, caller: Caller) -> Heard {
         "trine.v2.Diagnostics" | "trine.v2.Freeze" | "trine.v2.Preview" | "trine.v2.Sources" => {
             Listener::Clients
         }
-        "trine.v2.Backups" | "trine.v2.Accounts" => Listener::Clients,
+        "trine.v2.Backups" | "trine.v2.Accounts" | "trine.v2.ProductFreeze" => Listener::Clients,
         "trine.v2.Credentials" | "trine.v2.Callers" | "trine.v2.Site" | "trine.v2.Joining" => {
             Listener::Clients
         }

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use ledger::command::{Batch, Command, Restore};
+use ledger::command::{Batch, Command, LaterCommand, Restore};
 use ledger::name::Subject;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request};
@@ -20,7 +20,7 @@ use wire::peer_v2::forwarder_client::ForwarderClient;
 use super::bed::{self, Doors, connect};
 
 /// Every kind of command, once each or more: the golden files of the levels hold them all.
-const EVERY_COMMAND: [&[u8]; 11] = [
+const EVERY_COMMAND: [&[u8]; 12] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-2-devices.bin"),
@@ -32,6 +32,7 @@ const EVERY_COMMAND: [&[u8]; 11] = [
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-maintenance.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-4-access.bin"),
     include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-5.bin"),
+    include_bytes!("../../../../crates/ledger/tests/golden/batch-2-level-6.bin"),
 ];
 
 /// How commands are packed; another format is refused in other words.
@@ -53,10 +54,10 @@ enum Hand {
 }
 
 macro_rules! table {
-    ($($pattern:pat => $name:literal $hand:ident,)*) => {
+    ($($pattern:pat $(if $guard:expr)? => $name:literal $hand:ident,)*) => {
         /// No wildcard: a new command does not compile until it stands here.
         fn classified(command: &Command) -> (&'static str, Hand) {
-            match command { $($pattern => ($name, Hand::$hand),)* }
+            match command { $($pattern $(if $guard)? => ($name, Hand::$hand),)* }
         }
 
         const NAMES: &[&str] = &[$($name),*];
@@ -110,6 +111,7 @@ table! {
     Command::RecordPortal(_) => "RecordPortal" Nobody,
     Command::SetMaintenance(_) => "SetMaintenance" Nobody,
     Command::RenewLonger(_) => "RenewLonger" OnBehalf,
+    it if it.as_later() == Some(&LaterCommand::NarrowFreeze) => "NarrowFreeze" Nobody,
     Command::Access(_) => "Access" Nobody,
     Command::ConsumeFor(..) => "ConsumeFor" OnBehalf,
 }

@@ -280,6 +280,9 @@ impl Site {
             operator.restore_part(v1::RestorePartRequest { backup, number, bytes }).await.unwrap();
         }
         operator.finish_restore(header.digest).await.unwrap();
+        if freeze.is_none() {
+            operator.narrow_freeze().await.unwrap();
+        }
     }
 
     /// A program takes a long lease at the first server, and ends while it has no network.

@@ -132,11 +132,11 @@ impl Whole {
             page.line(line);
         }
         if let Some(quiet_ms) = self.quiet_ms {
-            let line = format!(
-                "Restored from a backup (epoch {}): nothing is granted for another {}",
-                self.epoch,
-                show_millis(quiet_ms)
-            );
+            let freeze = match self.freeze_ms.is_empty() {
+                true => format!("nothing is granted for another {}", show_millis(quiet_ms)),
+                false => format!("grants are frozen by product: {}", self.freeze_ms),
+            };
+            let line = format!("Restored from a backup (epoch {}): {freeze}", self.epoch);
             let line = page.tone(Tone::Warning, &line);
             page.line(line);
         }

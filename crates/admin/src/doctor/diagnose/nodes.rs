@@ -124,10 +124,10 @@ fn quiet(seen: &Observations) -> Option<Finding> {
         "RESTORED",
         "cluster",
         format!(
-            "it was restored from a backup, and nothing is granted for another {} of cluster time: new requests get RESTORED, as do holders whose lease had already lapsed locally; other renewals and releases work",
+            "it was restored from a backup, and grants are frozen for up to {} of cluster time: new requests for a frozen product get RESTORED, and its paused programs wait; running programs keep their seats",
             show_millis(left)
         ),
-        "the freeze ends automatically, and queued requests are then served; if no program from after the backup can still be running, `trine cluster end-freeze` ends it now",
+        "the freeze ends automatically, and queued requests are then served; `trine cluster status` shows whether it ends earlier for some products; if no program from after the backup can still be running, `trine cluster end-freeze` ends it now",
     ))
 }
 

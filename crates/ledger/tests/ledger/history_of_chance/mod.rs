@@ -7,9 +7,9 @@ use std::sync::{Mutex, OnceLock};
 use crate::support::{ISSUED, Issued, World, terms};
 use ledger::command::Command;
 use ledger::level::Level;
-use license::product::{Version, WallTime};
+use license::product::{Epoch, Version, WallTime};
 use license::terms::Counting;
-use paper::{Edition, Extras, Mode, Sold, Terms};
+use paper::{Edition, Extras, Mode, Rank, Sold, Terms};
 use proptest::prelude::*;
 
 /// Fresh requests draw from these; all else is about what is held or awaited.
@@ -40,6 +40,7 @@ pub(crate) enum Op {
         ahead: u64,
         extras: Extras,
         features: u32,
+        rank: Rank,
     },
     Consume {
         id: u8,
@@ -82,6 +83,8 @@ pub(crate) enum Op {
         term: u64,
     },
     SignAll,
+    NarrowFreeze,
+    EndFreeze,
     /// Installed, attested and signed at once.
     Update {
         edition: usize,
@@ -127,6 +130,7 @@ pub(crate) fn op() -> impl Strategy<Value = Op> {
             ahead,
             extras: Extras::default(),
             features: 0,
+            rank: Rank::Newcomer,
         });
     let edition = 0..PAPERS.len();
     prop_oneof![
@@ -178,6 +182,18 @@ pub(crate) fn op_of_level_4() -> impl Strategy<Value = Op> {
         op
     });
     prop_oneof![30 => seats, 1 => (6..17usize).prop_map(|edition| Op::Update { edition })]
+}
+
+/// The same with survivors of a restore, and with long leases of two products.
+pub(crate) fn op_of_a_restore() -> impl Strategy<Value = Op> {
+    let ranks = [Rank::Running, Rank::Paused, Rank::Newcomer, Rank::Newcomer];
+    (op_of_level_4(), prop::sample::select(ranks.to_vec())).prop_map(|(mut op, chosen)| {
+        if let Op::Acquire { product, ttl, extras, rank, .. } = &mut op {
+            *rank = if extras.borrow.is_some() { Rank::Newcomer } else { chosen };
+            *ttl *= if [1, 5].contains(product) { 5 } else { 1 };
+        }
+        op
+    })
 }
 
 pub(crate) fn step(op: impl Strategy<Value = Op>) -> impl Strategy<Value = Step> {
@@ -281,10 +297,12 @@ pub(crate) struct Archive {
     pub(crate) signs: BTreeMap<(usize, u64), Command>,
 }
 
-pub(crate) fn archive(level: Level) -> &'static Archive {
-    static ARCHIVES: [OnceLock<Archive>; 5] = [const { OnceLock::new() }; 5];
-    ARCHIVES[usize::from(level.number() - 1)].get_or_init(|| {
+/// The licenses are the same in both epochs, 0 and 1. Their proofs differ.
+pub(crate) fn archive(level: Level, epoch: u64) -> &'static Archive {
+    static ARCHIVES: [[OnceLock<Archive>; 2]; 6] = [const { [const { OnceLock::new() }; 2] }; 6];
+    ARCHIVES[usize::from(level.number() - 1)][epoch as usize].get_or_init(|| {
         let mut world = World::new(2);
+        world.epoch = Epoch(epoch);
         let issue = |edition: usize| {
             let paper = paper(edition);
             let (code, tmr) = (paper.id / 10, paper.id % 10);

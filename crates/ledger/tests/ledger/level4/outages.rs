@@ -33,12 +33,12 @@ fn end_freeze() -> Command {
     Command::Access(AccessChange::EndFreeze.into())
 }
 
-fn window(length_ms: u64) -> Command {
+pub(super) fn window(length_ms: u64) -> Command {
     Command::SetMaintenance(SetMaintenance { length_ms })
 }
 
 impl Cluster {
-    fn changed(&self, ask: Ask, change: impl FnOnce(&mut AcquireWith)) -> Command {
+    pub(super) fn changed(&self, ask: Ask, change: impl FnOnce(&mut AcquireWith)) -> Command {
         let Command::AcquireWith(mut body) = self.command(ask) else { panic!("an acquire") };
         change(&mut body);
         Command::AcquireWith(body)

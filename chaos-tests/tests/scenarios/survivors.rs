@@ -1,0 +1,122 @@
+//! After a restore, the programs that had seats get them again before any new program.
+
+use std::time::Duration;
+
+use chaos_tests::world::{PRODUCT, World, play_coarsely};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
+use trine_client::{Seat, Standing};
+
+const SEATS: u32 = 3;
+const MINUTE: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Clone, Copy)]
+struct Case {
+    level: u16,
+    /// The programs run through the outage, instead of being paused.
+    is_tolerated: bool,
+    /// So many of their leases are in the backup.
+    backed_up: u32,
+    /// The backup also has leases of programs that have ended since.
+    ended: u32,
+}
+
+async fn sell(world: &World, case: Case) {
+    world.limit_level(case.level);
+    world.form().await;
+    let request = world.request().await;
+    let mut terms = world.terms(&request, SEATS);
+    let mut model = terms.model();
+    model.outage_tolerance_ms = if case.is_tolerated { 900_000 } else { 0 };
+    terms.set_model(&model);
+    world.install(&world.issue(|vendor, rng| vendor.issue(&request, terms, rng).unwrap())).await;
+    world.until_serving().await;
+}
+
+/// A TTL of a minute makes the leases in the backup expire just as the freeze ends.
+async fn start(world: &World, names: std::ops::Range<u32>) -> Vec<Seat> {
+    let mut seats = Vec::new();
+    for name in names {
+        let program = world.application(&format!("old-{name}"));
+        seats.push(program.acquire(PRODUCT).ttl(MINUTE).send().await.unwrap());
+    }
+    seats
+}
+
+fn is_held(seat: &Seat) -> bool {
+    matches!(seat.standing(), Standing::Held { .. })
+}
+
+fn survivors_go_first(seed: u64, case: Case) {
+    play_coarsely(seed, async move |world| {
+        sell(&world, case).await;
+        // Without any recorded lease, the freeze would last a day.
+        world.work(1).await?;
+        let mut seats = start(&world, 0..case.backed_up).await;
+        let ended = start(&world, 10..10 + case.ended).await;
+        let backup = world.back_up().await;
+        for seat in ended {
+            seat.release().await?;
+        }
+        seats.extend(start(&world, case.backed_up..SEATS).await);
+        world.lose_all().await;
+        sleep(MINUTE).await;
+        assert!(seats.iter().all(|it| it.standing().is_usable() == case.is_tolerated));
+
+        world.restore_with_default_freeze(&backup).await;
+        world.until_serving().await;
+        let newcomers = [0, 1, 2].map(|name| {
+            let program = world.application(&format!("new-{name}"));
+            spawn_local(async move { program.acquire(PRODUCT).wait(10 * MINUTE).send().await })
+        });
+        for second in 0..70 {
+            sleep(Duration::from_secs(1)).await;
+            let standings = Vec::from_iter(seats.iter().map(Seat::standing));
+            let usable = standings.iter().filter(|it| it.is_usable()).count();
+            if case.is_tolerated {
+                assert_eq!(usable, seats.len(), "{case:?} at {second} s: {standings:?}");
+            } else if second < 50 {
+                assert_eq!(usable, 0, "{case:?} at {second} s: {standings:?}");
+            }
+            if second == 20 && case.is_tolerated && case.backed_up + case.ended == 0 {
+                assert!(seats.iter().all(is_held), "{case:?}: not counted during the freeze");
+            }
+        }
+        assert!(
+            seats.iter().all(is_held),
+            "{case:?}: {:?}",
+            Vec::from_iter(seats.iter().map(Seat::standing))
+        );
+        assert_eq!(world.taken_and_waiting(world.leader().await), Some((3, 3)), "{case:?}");
+        assert!(!newcomers.iter().any(|it| it.is_finished()), "{case:?}");
+        drop(seats);
+        for newcomer in newcomers {
+            newcomer.await??.release().await?;
+        }
+        Ok(())
+    });
+}
+
+/// `TRINE_SURVIVOR_SEEDS=N` plays the first N seeds of each test.
+fn play_seeds(is_tolerated: bool) {
+    let seeds = std::env::var("TRINE_SURVIVOR_SEEDS").map_or(3, |it| it.parse().unwrap());
+    for seed in 0..seeds {
+        let (backed_up, ended) = [(0, 0), (3, 0), (1, 2), (0, 3), (1, 0)][seed as usize % 5];
+        survivors_go_first(seed, Case { level: 6, is_tolerated, backed_up, ended });
+    }
+}
+
+#[test]
+fn running_programs_keep_their_seats() {
+    play_seeds(true);
+}
+
+#[test]
+fn paused_programs_get_their_seats_before_new_ones() {
+    play_seeds(false);
+}
+
+#[test]
+fn running_programs_keep_their_seats_with_a_backup_of_level_5() {
+    survivors_go_first(0, Case { level: 5, is_tolerated: true, backed_up: 0, ended: 0 });
+}

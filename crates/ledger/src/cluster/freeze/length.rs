@@ -1,0 +1,148 @@
+//! How long a grant freeze must last. The ledger records the length of its leases for the site from
+//! level 5, and for each product from level 6.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use license::product::ProductName;
+
+use crate::ledger::Ledger;
+use crate::level::Level;
+use crate::seats::requests::Lease;
+use crate::time::Ttl;
+
+const DAY_MS: u64 = 86_400_000;
+/// A weekly job's TTL is still known a week later.
+const DAYS_KEPT: u64 = 8;
+/// The default TTL of `trine run` and of REST, which a site may first use after its backup.
+const FREEZE_MS_MIN: u64 = 60_000;
+/// Each new record of a product removes this many outdated ones, so that they cannot pile up.
+const REMOVALS_PER_RECORD: usize = 2;
+
+impl Ledger {
+    /// Records the length of a new lease.
+    pub(crate) fn note_hold(&mut self, lease: &Lease) {
+        if self.level() < Level::FIVE {
+            return;
+        }
+        let (today, hold_ms) = (self.clock().0 / DAY_MS, lease.usual_hold_ms());
+        let holds = &mut self.state.tagged.longest_holds;
+        if holds.get(&today).is_none_or(|longest| *longest < hold_ms) {
+            holds.insert(today, hold_ms);
+        }
+        if holds.len() > DAYS_KEPT {
+            holds.pop_first();
+        }
+        if self.level() >= Level::SIX {
+            self.note_product_hold((today, Some(lease.wanted.product.clone())), hold_ms);
+        }
+    }
+
+    fn note_product_hold(&mut self, key: (u64, Option<ProductName>), hold_ms: u64) {
+        if hold_ms <= self.state.tagged.product_holds.get(&key).copied().unwrap_or(0) {
+            return;
+        }
+        let first_day = self.first_recorded_day();
+        let holds = &mut self.state.tagged.product_holds;
+        holds.insert(key, hold_ms);
+        for _ in 0..REMOVALS_PER_RECORD {
+            if holds.iter().next().is_some_and(|((day, _), _)| *day < first_day) {
+                holds.pop_first();
+            }
+        }
+    }
+
+    fn first_recorded_day(&self) -> u64 {
+        self.state.tagged.longest_holds.iter().next().map_or(0, |(day, _)| *day)
+    }
+
+    /// Level 5 has not recorded products, so each of its records counts for all of them.
+    pub(crate) fn begin_product_holds(&mut self) {
+        let tagged = &mut self.state.tagged;
+        for (day, hold_ms) in tagged.longest_holds.iter() {
+            tagged.product_holds.insert((*day, None), *hold_ms);
+        }
+    }
+
+    /// The freeze that outlasts the leases that this site grants. It reads every lease.
+    #[doc(hidden)]
+    pub fn default_freeze_ms(&self) -> u64 {
+        let recorded = self.state.tagged.longest_holds.iter().map(|(_, hold_ms)| *hold_ms).max();
+        let Some(recorded) = recorded else { return Ttl::MILLIS_MAX };
+        self.freeze_for(self.live_leases().map(Lease::usual_hold_ms).fold(recorded, u64::max))
+    }
+
+    /// The products whose own freeze is shorter than the default, with its length. None below
+    /// level 6. It reads every lease.
+    #[doc(hidden)]
+    pub fn shorter_freezes_ms(&self) -> BTreeMap<ProductName, u64> {
+        if self.level() < Level::SIX || self.state.tagged.longest_holds.len() == 0 {
+            return BTreeMap::new();
+        }
+        let (default_ms, holds) = (self.default_freeze_ms(), self.longest_by_product());
+        let of_any_product = holds.get(&None).copied().unwrap_or(0);
+        let own = self.index.pools.values().map(|pool| match holds.get(&Some(&pool.name)) {
+            Some(hold_ms) => (self.freeze_for(of_any_product.max(*hold_ms)), &pool.name),
+            // A token pool's use is recorded under its products.
+            None if self.index.prices.is_pool(pool) => (0, &pool.name),
+            None => (default_ms, &pool.name),
+        });
+        let mut freezes = self.shared_in_token_pools(own.collect());
+        freezes.retain(|_, freeze_ms| *freeze_ms < default_ms);
+        freezes
+    }
+
+    /// The longest recent or live lease of each product that has one.
+    fn longest_by_product(&self) -> BTreeMap<Option<&ProductName>, u64> {
+        let recorded = self.state.tagged.product_holds.iter();
+        let first_day = self.first_recorded_day();
+        let recorded = recorded
+            .filter(|((day, _), _)| *day >= first_day)
+            .map(|((_, product), hold_ms)| (product.as_ref(), *hold_ms));
+        let live = self.live_leases().map(|it| (Some(&it.wanted.product), it.usual_hold_ms()));
+        let mut longest = BTreeMap::new();
+        for (product, hold_ms) in recorded.chain(live).filter(|(_, hold_ms)| *hold_ms > 0) {
+            let known = longest.entry(product).or_insert(0);
+            *known = hold_ms.max(*known);
+        }
+        longest
+    }
+
+    /// Gives all products that token pools connect the longest freeze among them.
+    fn shared_in_token_pools(
+        &self,
+        mut own: Vec<(u64, &ProductName)>,
+    ) -> BTreeMap<ProductName, u64> {
+        own.sort_by_key(|(freeze_ms, _)| Reverse(*freeze_ms));
+        let (prices, mut shared) = (&self.index.prices, BTreeMap::new());
+        for (freeze_ms, first) in own {
+            let mut connected = vec![first];
+            while let Some(product) = connected.pop() {
+                if shared.contains_key(product) {
+                    continue;
+                }
+                shared.insert(product.clone(), freeze_ms);
+                connected.extend(prices.pools(product));
+                connected.extend(
+                    self.licenses_of(product).iter().flat_map(|id| prices.products_of(*id)),
+                );
+            }
+        }
+        shared
+    }
+
+    fn freeze_for(&self, hold_ms: u64) -> u64 {
+        (hold_ms + self.maintenance_hold_ms()).clamp(FREEZE_MS_MIN, Ttl::MILLIS_MAX)
+    }
+
+    fn live_leases(&self) -> impl Iterator<Item = &Lease> {
+        self.index.ends.iter().filter_map(|(_, id)| Some(self.state.lease(*id)?.0))
+    }
+}
+
+impl Lease {
+    /// How long a renewal lasts without a maintenance window. No freeze waits for a borrow.
+    fn usual_hold_ms(&self) -> u64 {
+        if self.is_borrowed() { 0 } else { self.wanted.ttl().millis().max(self.minimum_ms()) }
+    }
+}
