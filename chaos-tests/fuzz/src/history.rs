@@ -18,7 +18,7 @@ const PREVIOUS: Range<usize> = 7..39;
 const MONTH_MS: i64 = 31 * 24 * 3_600_000;
 
 pub(crate) fn seeds() -> Seeds {
-    let exports = ["0.1.0", "0.1.1", "0.1.2", "0.1.3"]
+    let exports = ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"]
         .map(|it| read(format!("cli/tests/fixtures/{it}/history.usage")));
     let ends = support::ends(&BUSY.ledger);
     let mut histories = Vec::from(exports.each_ref().map(|file| read_export(file).unwrap()));

@@ -219,7 +219,7 @@ fn backups() -> Seeds {
         decryptor.decrypt([&key as _].into_iter()).unwrap().read_to_end(&mut plain).unwrap();
         plain
     };
-    [files(GOLDEN, "backup"), ["0.1.0", "0.1.1", "0.1.2", "0.1.3"].map(decrypt).into()].concat()
+    [files(GOLDEN, "backup"), ["0.1.0", "0.1.1", "0.1.2", "0.1.3", "0.1.4"].map(decrypt).into()].concat()
 }
 
 pub(crate) fn backup_seeds() -> Seeds {

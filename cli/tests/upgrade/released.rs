@@ -12,7 +12,8 @@ use crate::caller::{Caller, eventually};
 use crate::cluster::{Cluster, prepared_on};
 
 /// Each release's version and highest feature level.
-const RELEASES: [(&str, u16); 4] = [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4)];
+const RELEASES: [(&str, u16); 5] =
+    [("0.1.0", 1), ("0.1.1", 2), ("0.1.2", 3), ("0.1.3", 4), ("0.1.4", 5)];
 
 /// The line of `node.toml` that makes the nodes of [`cluster`] take snapshots often.
 pub(crate) const SNAPSHOT_OFTEN: &str = "snapshot_every = 100\n";

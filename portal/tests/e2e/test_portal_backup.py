@@ -69,7 +69,9 @@ def test_every_row_moves_to_postgresql_and_back(tmp_path, postgres):
         assert actions == ["portal.backup", "portal.restore"]
 
 
-@pytest.mark.parametrize(("release", "schema"), [("0.1.1", 2), ("0.1.2", 9), ("0.1.3", 12)])
+@pytest.mark.parametrize(
+    ("release", "schema"), [("0.1.1", 2), ("0.1.2", 9), ("0.1.3", 12), ("0.1.4", 14)]
+)
 def test_a_released_database_migrates(tmp_path, new_database, release, schema):
     old, new = released(tmp_path / "old", release), Portal(tmp_path, new_database())
     before = contents(old)

@@ -129,8 +129,9 @@ fn the_database_and_backup_of_0_1_2_open() {
 }
 
 #[test]
-fn the_database_and_backup_of_0_1_3_open() {
-    for portal in [Portal::from_database("0.1.3"), Portal::from_backup("0.1.3")] {
+fn the_databases_and_backups_since_0_1_3_open() {
+    let both = |release| [Portal::from_database(release), Portal::from_backup(release)];
+    for portal in ["0.1.3", "0.1.4"].into_iter().flat_map(both) {
         assert_serves_its_catalog_tickets_and_licenses(&portal);
         assert_eq!(portal.oldest("tickets?reference=hosted")["terms"]["hosted"], "enterprise");
         assert_eq!(portal.get_with_new_key("devices")["items"][0]["name"], "laptop");
@@ -141,6 +142,27 @@ fn the_database_and_backup_of_0_1_3_open() {
         assert_eq!(pool["metadata"], json!({"order": "42"}));
         let customer = portal.get_with_new_key(&format!("customers/{}", pool["customer_id"]));
         assert_eq!(customer["metadata"], json!({"region": "north"}));
+    }
+}
+
+/// Reports may gain columns, but a recorded day keeps its rows and figures.
+#[test]
+fn the_books_of_0_1_4_read_as_they_did() {
+    for portal in [Portal::from_database("0.1.4"), Portal::from_backup("0.1.4")] {
+        let days = portal.read("reports/query");
+        for report in ["invoice", "sales", "renewals", "changes"] {
+            let recorded = portal.read(&format!("reports/{report}.json"));
+            let recorded: Value = serde_json::from_str(&recorded).expect("JSON");
+            let present = portal.get_with_new_key(&format!("reports/{report}?{}", days.trim()));
+            let [recorded, present] =
+                [&recorded, &present].map(|it| it["rows"].as_array().expect("rows"));
+            assert!(!recorded.is_empty() && recorded.len() == present.len(), "{report}");
+            for (before, now) in recorded.iter().zip(present) {
+                for (column, value) in before.as_object().expect("a row") {
+                    assert_eq!(now[column], *value, "{report}, {column}");
+                }
+            }
+        }
     }
 }
 

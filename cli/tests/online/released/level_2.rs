@@ -38,6 +38,11 @@ fn its_backup_is_restored_and_its_agent_station_and_borrow_carry_on() {
         if level >= 4 {
             super::level_4::assert_pool_machines_and_window_are_restored(&user);
         }
+        if level == 4 {
+            super::level_4::assert_tokens_cannot_be_reserved(&user);
+        } else if level >= 5 {
+            super::level_5::assert_machines_and_payments_are_restored(&user);
+        }
     }
 }
 

@@ -23,7 +23,9 @@ pub(super) fn assert_pool_machines_and_window_are_restored(user: &Caller) {
     assert!(run(user, "cluster maintenance")["left_ms"].as_u64() > Some(0));
     assert!(user.page(&["policy", "show"]).contains("[[min_ttl]]"));
     assert_eq!(user.refused(3, &["acquire", "mesh", "--wait", "30s"]).reason, "POLICY_DENIED");
+}
 
+pub(super) fn assert_tokens_cannot_be_reserved(user: &Caller) {
     let rule = "reserve = [{ products = 'mesh', users = 'erin', seats = 1 }]";
     fs::write(user.dir().join("reserve.toml"), rule).unwrap();
     let refusal = user.refused(2, &["policy", "apply", "reserve.toml", "--yes"]);
@@ -36,12 +38,14 @@ fn its_history_has_prices_and_projects_and_its_pseudonyms_stay_the_same() {
         let user = files.user();
         let records = user.told(&["--file", "history.usage", "--last", "1000"]);
         let charged = records.into_iter().filter(|it| it["project"] == "Apollo").collect();
+        // From level 5 on, a lease that tokens pay for is recorded under its product.
+        let granted = match files.backup().ledger.level().number() {
+            4 => json!(["granted", "tokens", "mesh", 50, null]),
+            _ => json!(["granted", "mesh", null, 2, null]),
+        };
         assert_eq!(
             rows(&charged, "what product paid_for count units"),
-            json!([
-                ["granted", "tokens", "mesh", 50, null],
-                ["consumed", "tokens", null, null, 15]
-            ])
+            json!([granted, ["consumed", "tokens", null, null, 15]])
         );
 
         let recorded: Value = serde_json::from_slice(&files.read("pseudonyms.json")).expect("JSON");
