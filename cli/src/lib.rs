@@ -44,10 +44,13 @@ pub fn main(world: World) -> ExitCode {
         Err(error) => return not_understood(&error),
     };
     let console = Console::of_process(cli.global.json);
-    match commands::run(cli, console, world) {
+    let result = commands::run(cli, console, world);
+    // A server must exit even if nobody reads its log, so that it is restarted.
+    let is_read = trine_os::log::flush();
+    match result {
         Ok(exit) => exit.into(),
         Err(failure) => {
-            if failure.exit() != exit::Exit::Done {
+            if failure.exit() != exit::Exit::Done && is_read {
                 console.failure(&failure);
             }
             failure.exit().into()

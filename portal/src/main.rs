@@ -24,19 +24,30 @@ mod tests;
 use std::process::ExitCode;
 
 use clap::Parser;
+use common::failure::Failure;
 use tracing_subscriber::EnvFilter;
+use trine_os::{log, watchdog};
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let cli = cli::Cli::parse();
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| "info,sqlx=warn".into());
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(log::Queue::default);
     if cli.json {
-        log.json().init();
+        logs.json().init();
     } else {
-        log.with_ansi(false).init();
+        logs.with_ansi(false).init();
     }
-    let Err(failure) = cli.run().await else { return ExitCode::SUCCESS };
-    eprintln!("{}", if cli.json { failure.to_json() } else { format!("error: {failure}") });
+    tokio::spawn(watchdog::run());
+    let on_gap = |lines| tracing::warn!(lines, "standard error did not take some log lines");
+    let result = match log::start(on_gap) {
+        Ok(()) => cli.run().await,
+        Err(error) => Err(Failure::failed(format!("cannot start logging: {error}"))),
+    };
+    let is_read = log::flush();
+    let Err(failure) = result else { return ExitCode::SUCCESS };
+    if is_read {
+        eprintln!("{}", if cli.json { failure.to_json() } else { format!("error: {failure}") });
+    }
     failure.exit().code().into()
 }

@@ -71,6 +71,7 @@ impl Agent {
         process::log_to_stderr(LogStyle { level: "info", json: call.global.json })?;
         // One thread, because handing a call between threads costs more than relaying it.
         admin::connection::runtime()?.block_on(async {
+            tokio::spawn(trine_os::watchdog::run());
             let ending = Ending::listen(false)?;
             // SIGHUP must not end the agent.
             process::reload_wishes()?;

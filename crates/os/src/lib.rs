@@ -5,8 +5,12 @@
 
 #![doc(hidden)]
 
+#[cfg(feature = "programs")]
+pub mod log;
 #[cfg(unix)]
 mod unix;
+#[cfg(feature = "programs")]
+pub mod watchdog;
 #[cfg(windows)]
 mod windows;
 

@@ -8,6 +8,8 @@
 //! | `process_open_fds` | gauge | files and connections that are open |
 //! | `process_max_fds` | gauge | the most there may be; absent without a limit |
 //! | `process_start_time_seconds` | gauge | when it started, since 1970; absent where the system hides when it booted |
+//! | `trine_log_failing` | gauge | 1 while standard error has stalled, or refuses writes |
+//! | `trine_log_lines_dropped_total` | counter | log lines that were lost for that reason |
 #![forbid(unsafe_code)]
 
 use std::fmt;
@@ -18,7 +20,7 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
-use trine_os::process;
+use trine_os::{log, process};
 
 /// Adds the figures to a registry. It must have no prefix, or they get it.
 pub fn register(registry: &mut Registry) {
@@ -52,11 +54,19 @@ struct Reader {
 
 impl Collector for Reader {
     fn encode(&self, mut encoder: DescriptorEncoder) -> fmt::Result {
-        // Where the system tells nothing, neither do we.
-        let Some(usage) = process::usage() else { return Ok(()) };
         let mut tell = |name: &str, help, unit, metric: &dyn EncodeMetric| {
             metric.encode(encoder.encode_descriptor(name, help, unit, metric.metric_type())?)
         };
+        let is_failing = ConstGauge::new(i64::from(log::is_failing()));
+        tell("trine_log_failing", "1 while the log cannot be written", None, &is_failing)?;
+        tell(
+            "trine_log_lines_dropped",
+            "Log lines lost",
+            None,
+            &ConstCounter::new(log::dropped()),
+        )?;
+        // Where the system tells nothing, neither do we.
+        let Some(usage) = process::usage() else { return Ok(()) };
         let cpu = ConstCounter::new(usage.cpu.as_secs_f64());
         tell("process_cpu", "Processor time used", Some(&Unit::Seconds), &cpu)?;
         let memory = ConstGauge::new(usage.memory_bytes);
@@ -92,7 +102,7 @@ mod tests {
         encode(&mut page, &registry).expect("a String takes all that is written");
         let table = include_str!("lib.rs").lines().filter_map(|line| line.strip_prefix("//! | `"));
         let names: Vec<_> = table.filter_map(|row| row.split('`').next()).collect();
-        assert_eq!(names.len(), 5);
+        assert_eq!(names.len(), 7);
         for name in names {
             let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
             let value: f64 = line

@@ -134,6 +134,7 @@ impl Entropy for SystemEntropy {
             // A node without randomness would sign with nonces that can be
             // guessed, and so give its share away.
             tracing::error!(%error, "the operating system's random number generator failed; exiting");
+            trine_os::log::flush();
             std::process::exit(1);
         }
     }

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::writer::MakeWriterExt as _;
 use trine_os::process::Signals;
-use trine_os::{SIGHUP, SIGINT, SIGTERM};
+use trine_os::{SIGHUP, SIGINT, SIGTERM, log, watchdog};
 
 /// The flags of every server.
 #[derive(Debug, Args)]
@@ -84,10 +84,12 @@ impl Checked {
 
 /// The runtime of a server: as many threads as the machine has cores.
 pub fn runtime() -> Result<Runtime, Failure> {
-    Builder::new_multi_thread()
+    let runtime = Builder::new_multi_thread()
         .enable_all()
         .build()
-        .map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))
+        .map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))?;
+    runtime.spawn(watchdog::run());
+    Ok(runtime)
 }
 
 /// Listens at an address of the configuration; `key` names it in a failure.
@@ -107,7 +109,7 @@ pub struct LogStyle<'a> {
     pub json: bool,
 }
 
-/// Sends the process's logs to stderr from now on.
+/// Sends the process's logs to stderr from now on, through a queue that never blocks.
 pub fn log_to_stderr(style: LogStyle<'_>) -> Result<(), Failure> {
     // Below trace, libraries are heard only when something is wrong: their
     // info is about themselves, not about seats.
@@ -122,13 +124,15 @@ pub fn log_to_stderr(style: LogStyle<'_>) -> Result<(), Failure> {
     let filter = EnvFilter::try_new(&directives)
         .map_err(|error| Failure::usage(format!("log level {:?}: {error}", style.level)))?;
     let color = std::io::stderr().is_terminal() && environment("NO_COLOR").is_none();
-    let writer = std::io::stderr.and(RecentLog::default);
+    let writer = log::Queue::default.and(RecentLog::default);
     let logs = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
     let started = if style.json {
         logs.json().flatten_event(true).try_init()
     } else {
         logs.with_ansi(color).try_init()
     };
+    let on_gap = |lines| tracing::warn!(lines, "standard error did not take some log lines");
+    let started = started.and_then(|()| Ok(log::start(on_gap)?));
     started.map_err(|error| Failure::failed(format!("cannot start logging: {error}")))
 }
 
@@ -164,6 +168,7 @@ impl Ending {
             self.stdin_closed = None;
             let (cause, code) = self.next().await;
             tracing::warn!(cause, "exiting without draining");
+            log::flush();
             std::process::exit(code);
         });
     }
