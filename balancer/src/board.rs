@@ -2,33 +2,29 @@
 //! goes down, and whether the balancer is leaving.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use serde::Serialize;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::config::{Config, HostPort};
 use crate::keepalived::{Fitness, Standing};
 use crate::probe::ProbeError;
-use crate::report::Reporter;
+use crate::report::{Ports, Reporter};
 use crate::telemetry::Telemetry;
 use crate::topology::{Change, Health, Leadership, NodeId, Observation, Report, Topology};
-
-/// How long a node is tried last after a connection to its client port timed out. Probes use
-/// the health port, so they do not notice a firewall that drops only clients.
-const AVOIDED_FOR: Duration = Duration::from_secs(10);
 
 pub(crate) struct Board {
     pub(crate) telemetry: Telemetry,
     state: Mutex<State>,
     nodes: BTreeMap<NodeId, (HostPort, HostPort)>,
-    /// Whether each node has sent bytes to a client since its last probe ended.
-    heard: BTreeMap<NodeId, Arc<AtomicBool>>,
+    /// How often each node has sent bytes to a client.
+    heard: BTreeMap<NodeId, Arc<AtomicU64>>,
     /// Present if keepalived is configured.
     pub(crate) reporter: Option<Reporter>,
     standing: watch::Sender<Standing>,
@@ -41,9 +37,42 @@ struct State {
     cuts: BTreeMap<NodeId, CancellationToken>,
     /// Why each node's last probe failed.
     errors: BTreeMap<NodeId, String>,
-    /// When a connection to each node's client port last timed out.
-    timeouts: BTreeMap<NodeId, Instant>,
+    /// The value of [`Board::heard`] when each node's last probe ended.
+    heard_before: BTreeMap<NodeId, u64>,
+    /// The nodes that are up, and whose client port failed its last probe.
+    closed: BTreeMap<NodeId, ClosedPort>,
+    /// Whether the other balancer's client port answers, if that is known.
+    peer_answers: Option<bool>,
     draining: bool,
+}
+
+struct ClosedPort {
+    error: String,
+    /// Whether the node sent nothing to any client during the probe. Otherwise it may only be slow.
+    is_silent: bool,
+}
+
+/// The start of a probe of a node's client port.
+pub(crate) struct PortProbe {
+    node: NodeId,
+    heard: u64,
+}
+
+impl State {
+    fn is_up(&self, node: NodeId) -> bool {
+        self.topology.views().iter().any(|view| view.node == node && view.report.is_some())
+    }
+
+    fn has_open_port(&self) -> bool {
+        self.cuts.keys().any(|node| self.is_up(*node) && !self.closed.contains_key(node))
+    }
+
+    /// Ends the connections to `node`.
+    fn cut(&mut self, node: NodeId) {
+        if let Some(cut) = self.cuts.insert(node, CancellationToken::new()) {
+            cut.cancel();
+        }
+    }
 }
 
 /// A node to try, and the signal that ends what is connected to it.
@@ -51,7 +80,7 @@ pub(crate) struct Target {
     pub(crate) node: NodeId,
     pub(crate) address: HostPort,
     pub(crate) cut: CancellationToken,
-    pub(crate) heard: Arc<AtomicBool>,
+    pub(crate) heard: Arc<AtomicU64>,
 }
 
 /// What `/status` shows.
@@ -76,6 +105,8 @@ struct NodeStatus {
     probes_missed: u32,
     report: Option<Report>,
     error: Option<String>,
+    /// Why its client port failed its last probe.
+    client_error: Option<String>,
 }
 
 impl Board {
@@ -90,7 +121,9 @@ impl Board {
                 topology: Topology::new(ids(), config.probe.failures),
                 cuts: ids().map(|id| (id, CancellationToken::new())).collect(),
                 errors: BTreeMap::new(),
-                timeouts: BTreeMap::new(),
+                heard_before: BTreeMap::new(),
+                closed: BTreeMap::new(),
+                peer_answers: None,
                 draining: false,
             }),
             nodes: addresses.collect(),
@@ -110,7 +143,8 @@ impl Board {
     ) {
         let mut state = self.state();
         let failure = found.as_ref().err().map(ToString::to_string);
-        let was_heard = self.heard.get(&node).is_some_and(|it| it.swap(false, Ordering::Relaxed));
+        let heard = self.times_heard(node);
+        let was_heard = state.heard_before.insert(node, heard).unwrap_or(0) != heard;
         let changes = match found {
             Ok(report) => state.topology.observe(node, Observation::Answered(report)),
             // A node that still serves is slow, not dead. Cutting its clients off would add
@@ -122,10 +156,7 @@ impl Board {
         };
         for change in &changes {
             match change {
-                Change::CameUp(node) => {
-                    state.timeouts.remove(node);
-                    info!(%node, "node is up");
-                }
+                Change::CameUp(node) => info!(%node, "node is up"),
                 Change::LeaderMoved(Some(Leadership { node, term })) => {
                     info!(%node, term, "leader moved");
                 }
@@ -135,9 +166,8 @@ impl Board {
                     let error =
                         failure.as_ref().or(state.errors.get(node)).map_or("", String::as_str);
                     warn!(%node, error, "node is down: closing its connections");
-                    if let Some(cut) = state.cuts.insert(*node, CancellationToken::new()) {
-                        cut.cancel();
-                    }
+                    state.cut(*node);
+                    state.closed.remove(node);
                 }
             }
         }
@@ -159,7 +189,53 @@ impl Board {
         for view in state.topology.views() {
             let up = matches!(view.health, Health::Up | Health::Suspect);
             self.telemetry.node_is(view.node, up, leader == Some(view.node));
+            self.telemetry.client_port_is(view.node, up && !state.closed.contains_key(&view.node));
         }
+    }
+
+    /// `None` while the node is down.
+    pub(crate) fn begin_port_probe(&self, node: NodeId) -> Option<PortProbe> {
+        self.state().is_up(node).then(|| PortProbe { node, heard: self.times_heard(node) })
+    }
+
+    /// A node whose client port fails is tried last. If it serves nobody, its clients are cut off,
+    /// so that they go to a node that does.
+    pub(crate) fn port_probed(&self, PortProbe { node, heard }: PortProbe, found: io::Result<()>) {
+        let mut state = self.state();
+        let Some(error) = found.err().filter(|_| state.is_up(node)) else {
+            if state.closed.remove(&node).is_some() {
+                info!(%node, "its client port answers again");
+            }
+            return;
+        };
+        let is_silent = self.times_heard(node) == heard;
+        if state.closed.insert(node, ClosedPort { error: error.to_string(), is_silent }).is_none() {
+            warn!(%node, %error, "its client port does not answer: using the other nodes");
+        }
+        if is_silent && state.has_open_port() {
+            state.cut(node);
+        }
+    }
+
+    pub(crate) fn reaches_a_node(&self) -> bool {
+        self.state().topology.anyone_up()
+    }
+
+    pub(crate) fn peer_probed(&self, answers: Option<bool>) {
+        let before = std::mem::replace(&mut self.state().peer_answers, answers);
+        match (before == Some(false), answers) {
+            (false, Some(false)) => warn!("the other balancer's client port does not answer"),
+            (true, Some(true)) => info!("the other balancer's client port answers"),
+            _ => {}
+        }
+    }
+
+    pub(crate) fn peer_answers(&self) -> Option<bool> {
+        self.state().peer_answers
+    }
+
+    fn times_heard(&self, node: NodeId) -> u64 {
+        self.heard.get(&node).map_or(0, |times| times.load(Ordering::Relaxed))
     }
 
     /// Resolves while an election is likely.
@@ -173,9 +249,7 @@ impl Board {
         let mut state = self.state();
         let mut order =
             if is_spread { state.topology.route_preferring(None) } else { state.topology.route() };
-        order.sort_by_key(|node| {
-            state.timeouts.get(node).is_some_and(|at| at.elapsed() < AVOIDED_FOR)
-        });
+        order.sort_by_key(|node| state.closed.contains_key(node));
         order
             .into_iter()
             .filter_map(|node| {
@@ -185,10 +259,6 @@ impl Board {
                 Some(Target { node, address: address.clone(), cut, heard })
             })
             .collect()
-    }
-
-    pub(crate) fn connect_timed_out(&self, node: NodeId) {
-        self.state().timeouts.insert(node, Instant::now());
     }
 
     /// From here on `/readyz` says no.
@@ -203,7 +273,6 @@ impl Board {
             info!(standing = standing.word(), "keepalived reported this balancer's state");
             self.reporter.iter().for_each(Reporter::state_changed);
         }
-        self.telemetry.stands(standing);
     }
 
     /// Resolves once the other balancer of the pair has the virtual IP; without a pair never.
@@ -220,6 +289,10 @@ impl Board {
         // A node that has not answered yet is not up: a balancer that has just
         // started must not take the address from one that knows its way.
         let up = views.iter().filter(|view| view.report.is_some()).count();
+        // One closed client port does not count. The two balancers notice it at different
+        // moments, and the virtual IP would move for nothing.
+        let silent = state.closed.values().filter(|port| port.is_silent).count();
+        let up = if silent == up { 0 } else { up };
         Fitness { nodes: views.len(), up, draining: state.draining, standing: self.standing() }
     }
 
@@ -247,12 +320,13 @@ impl Board {
                 probes_missed: view.failures,
                 report: view.report.clone(),
                 error: state.errors.get(&view.node).cloned(),
+                client_error: state.closed.get(&view.node).map(|port| port.error.clone()),
             })
         });
         Status {
             ready,
             draining: state.draining,
-            standing: self.reporter.as_ref().map(|_| self.standing()),
+            standing: self.reporter.as_ref().map(|reporter| reporter.verified(self.standing())),
             leader: state.topology.leader(),
             connections: self.telemetry.connections(),
             nodes: nodes.collect(),
@@ -261,7 +335,23 @@ impl Board {
 
     /// What the nodes are told with each probe.
     pub(crate) fn report(&self) -> Option<String> {
-        Some(self.reporter.as_ref()?.report(self.standing()))
+        let (reporter, state) = (self.reporter.as_ref()?, self.state());
+        let down = state.topology.views().iter().filter(|view| view.health == Health::Down);
+        let ports = Ports {
+            closed_client: state.closed.keys().copied().collect(),
+            closed_health: down.map(|view| view.node).collect(),
+            peer_answers: state.peer_answers,
+        };
+        Some(reporter.report(self.standing(), ports))
+    }
+
+    /// All series in OpenMetrics text.
+    pub(crate) fn metrics(&self) -> Result<String, std::fmt::Error> {
+        if let Some(reporter) = &self.reporter {
+            self.telemetry.stands(reporter.verified(self.standing()));
+            self.telemetry.peer_is(reporter.peer(), self.peer_answers());
+        }
+        self.telemetry.text()
     }
 
     fn standing(&self) -> Standing {

@@ -86,6 +86,10 @@ pub struct HostPort {
 }
 
 impl HostPort {
+    pub(crate) fn of(address: std::net::IpAddr, port: u16) -> Self {
+        Self { host: address.to_string(), port }
+    }
+
     /// The name or address, an IPv6 address without brackets.
     pub fn host(&self) -> &str {
         &self.host

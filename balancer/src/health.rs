@@ -15,6 +15,7 @@ use proxy_protocol::{begins_header, skip_header};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader};
 
 use crate::board::Board;
+use crate::report::Check;
 
 /// Longest life of a connection here. One request each, so that nobody holds one.
 const CONNECTION_PERIOD: Duration = Duration::from_secs(10);
@@ -48,11 +49,13 @@ pub(crate) async fn serve(router: Router, stream: impl AsyncRead + AsyncWrite + 
     let _ = tokio::time::timeout(CONNECTION_PERIOD, answer).await;
 }
 
-/// `trine balancer check` says in the query whether the host has the virtual IP.
+/// `trine balancer check` says in the query what it found on the host.
 async fn checked(State(board): State<Arc<Board>>, uri: Uri) -> &'static str {
-    let holds_ip = uri.query().and_then(|query| query.strip_prefix("holds_ip=")?.parse().ok());
-    if let Some((reporter, holds_ip)) = board.reporter.as_ref().zip(holds_ip) {
-        reporter.checked(holds_ip);
+    let mut fields = uri.query().unwrap_or_default().split('&');
+    let holds_ip = fields.next().and_then(|field| field.strip_prefix("holds_ip=")?.parse().ok());
+    let has_stale_interface = fields.any(|field| field == "stale_interface");
+    if let Some(reporter) = board.reporter.as_ref().filter(|_| holds_ip.is_some()) {
+        reporter.checked(Check { holds_ip, has_stale_interface });
     }
     "live\n"
 }
@@ -65,7 +68,7 @@ async fn ready(State(board): State<Arc<Board>>) -> Response {
 }
 
 async fn metrics(State(board): State<Arc<Board>>) -> Response {
-    match board.telemetry.text() {
+    match board.metrics() {
         Ok(page) => ([(header::CONTENT_TYPE, OPEN_METRICS)], page).into_response(),
         Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }

@@ -15,6 +15,7 @@ mod health;
 pub mod keepalived;
 pub mod net;
 pub mod pair;
+mod ports;
 mod probe;
 mod proxy;
 mod report;

@@ -23,6 +23,11 @@ const TELL_INTERVAL: Duration = Duration::from_secs(1);
 /// move of the virtual IP breaks all connections, and the two others serve meanwhile.
 const HOLD_DOWN: Duration = Duration::from_secs(3);
 
+/// What a balancer adds to its weight while the other one's client port does not answer. That one
+/// cannot see a firewall in front of it. This outweighs its holding the virtual IP and one missing
+/// node. If neither reaches the other, both add it.
+const PEER_CLOSED: i32 = 40;
+
 /// The way to keepalived and back.
 pub struct Pair {
     /// What keepalived writes to the notify FIFO; never ends.
@@ -50,7 +55,10 @@ pub(crate) async fn keep(board: &Board, config: &Keepalived, pair: Pair) {
             standing = notices.next() => board.set_standing(standing),
             _ = look.tick() => {}
         }
-        telling.tell(config.weight(hold_down.apply(board.fitness())), &config.track_file);
+        let fitness = hold_down.apply(board.fitness());
+        let is_needed = board.peer_answers() == Some(false) && !fitness.draining;
+        let weight = config.weight(fitness) + if is_needed { PEER_CLOSED } else { 0 };
+        telling.tell(weight, &config.track_file);
     }
 }
 

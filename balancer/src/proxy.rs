@@ -3,10 +3,11 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use dial::probe;
 use ppp::v2::{Builder, Command, Protocol, Version};
 use prometheus_client::metrics::counter::Counter;
 use tokio::io::{
@@ -20,6 +21,7 @@ use crate::admission::{Admission, Place, SILENCE_MAX};
 use crate::board::{Board, Target};
 use crate::config::Limits;
 use crate::net::{Accepted, Connector};
+use crate::report::Reporter;
 use crate::telemetry::{End, RefusalReason};
 
 /// Per direction and connection. Most connections carry only short messages.
@@ -52,16 +54,23 @@ pub(crate) async fn carry<S, C>(
     C: Connector,
 {
     let Accepted { mut stream, caller, called } = accepted;
+    let peer = board.reporter.as_ref().map(Reporter::peer);
     let mut place = None;
     let reaching = async {
         let mut hello = Vec::new();
-        if board.telemetry.connections() > SPREAD_FROM {
+        let is_crowded = board.telemetry.connections() > SPREAD_FROM;
+        if is_crowded || peer == Some(caller.ip().to_canonical()) {
             hello.reserve(1_024);
             // Copying finds an end or an error again.
             drop(tokio::time::timeout(HELLO_WAIT, stream.read_buf(&mut hello)).await);
+            if probe::begins(&hello) {
+                probe::answer(&mut stream).await;
+                return Ok(None);
+            }
             board.telemetry.bytes_to_node.inc_by(hello.len() as u64);
         }
-        let takes_any_node = hello.windows(ANY_NODE.len()).any(|name| name == ANY_NODE);
+        let takes_any_node =
+            is_crowded && hello.windows(ANY_NODE.len()).any(|name| name == ANY_NODE);
         place =
             (takes_any_node && is_one_record(&hello)).then(|| admission.enter(caller)).flatten();
         if let Some(place) = &mut place {
@@ -77,7 +86,7 @@ pub(crate) async fn carry<S, C>(
                 reached.await
             }
         };
-        reached.ok_or(RefusalReason::NoNode)
+        reached.map(Some).ok_or(RefusalReason::NoNode)
     };
     let reached = tokio::select! {
         biased;
@@ -85,7 +94,8 @@ pub(crate) async fn carry<S, C>(
         reached = reaching => reached,
     };
     let (mut node, target) = match reached {
-        Ok(reached) => reached,
+        Ok(Some(reached)) => reached,
+        Ok(None) => return,
         Err(reason) => return board.telemetry.refused(reason),
     };
     let _open = board.telemetry.connected(target.node);
@@ -151,9 +161,6 @@ async fn reach<C: Connector>(
             Err(error) => {
                 debug!(node = %target.node, %error, "connecting failed");
                 board.telemetry.connect_failed(target.node);
-                if error.kind() == io::ErrorKind::TimedOut {
-                    board.connect_timed_out(target.node);
-                }
             }
         }
     }
@@ -197,7 +204,7 @@ struct Counted<'a, S> {
     moved: &'a AtomicU64,
     /// Told when nothing more will be written to it.
     parted: &'a Notify,
-    node_heard: &'a AtomicBool,
+    node_heard: &'a AtomicU64,
     read: &'a Counter,
     written: &'a Counter,
 }
@@ -230,7 +237,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Counted<'_, S> {
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         self.count(self.written, written);
-        self.node_heard.store(true, Ordering::Relaxed);
+        self.node_heard.fetch_add(1, Ordering::Relaxed);
         Poll::Ready(Ok(written))
     }
 

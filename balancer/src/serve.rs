@@ -13,11 +13,11 @@ use tracing::{info, warn};
 
 use crate::admission::Admission;
 use crate::board::Board;
-use crate::config::Config;
+use crate::config::{Config, HostPort};
 use crate::net::{Accepted, Connector, Incoming};
 use crate::pair::{self, Pair};
 use crate::telemetry::RefusalReason;
-use crate::{health, probe, proxy};
+use crate::{health, ports, probe, proxy};
 
 /// Health connections at once; more wait in the listener's backlog.
 const HEALTH_CONNECTIONS_MAX: usize = 64;
@@ -75,15 +75,22 @@ pub async fn run<I: Incoming, H: Incoming, C: Connector>(
     for node in config.nodes.clone() {
         let (board, connector, probe) = (board.clone(), connector.clone(), config.probe.clone());
         helpers.spawn(async move {
-            probe::watch(&board, &*connector, &node, &probe).await;
+            tokio::join!(
+                probe::watch(&board, &*connector, &node, &probe),
+                ports::watch_node(&board, &*connector, &node),
+            );
             Ok(())
         });
     }
     helpers.spawn(serve_health(health, board.clone()));
-    if let (Some(pair), Some(config)) = (pair, config.keepalived.clone()) {
-        let board = board.clone();
+    if let (Some(pair), Some(keepalived)) = (pair, config.keepalived.clone()) {
+        let (board, connector) = (board.clone(), connector.clone());
+        let peer = HostPort::of(keepalived.peer, config.listen.port());
         helpers.spawn(async move {
-            pair::keep(&board, &config, pair).await;
+            tokio::join!(
+                pair::keep(&board, &keepalived, pair),
+                ports::watch_peer(&board, &*connector, &peer),
+            );
             Ok(())
         });
     }

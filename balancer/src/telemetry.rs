@@ -1,6 +1,7 @@
 //! What a balancer counts, for Prometheus, beside what [every process tells](process_metrics).
 
 use std::fmt;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use prometheus_client::encoding::{EncodeLabelSet, EncodeLabelValue, LabelValueEncoder, text};
@@ -101,6 +102,11 @@ struct StandingLabel {
     standing: &'static str,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct PeerLabel {
+    peer: String,
+}
+
 const PREFIX: &str = "trine_balancer";
 
 type LatencyByNode = Family<NodeLabel, Histogram, fn() -> Histogram>;
@@ -116,6 +122,8 @@ pub(crate) struct Telemetry {
     node_open: Family<NodeLabel, Gauge>,
     node_up: Family<NodeLabel, Gauge>,
     node_leader: Family<NodeLabel, Gauge>,
+    client_port_up: Family<NodeLabel, Gauge>,
+    peer_up: Family<PeerLabel, Gauge>,
     connect_failures: Family<NodeLabel, Counter>,
     probe_latency: LatencyByNode,
     standing: Family<StandingLabel, Gauge>,
@@ -139,6 +147,8 @@ impl Telemetry {
             node_open: Family::default(),
             node_up: Family::default(),
             node_leader: Family::default(),
+            client_port_up: Family::default(),
+            peer_up: Family::default(),
             connect_failures: Family::default(),
             probe_latency: LatencyByNode::new_with_constructor(|| {
                 Histogram::new([0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0])
@@ -155,13 +165,13 @@ impl Telemetry {
             drop(telemetry.node_open.get_or_create(&label));
             drop(telemetry.node_up.get_or_create(&label));
             drop(telemetry.node_leader.get_or_create(&label));
+            drop(telemetry.client_port_up.get_or_create(&label));
             drop(telemetry.connect_failures.get_or_create(&label));
             drop(telemetry.probe_latency.get_or_create(&label));
         }
         for reason in [RefusalReason::Limit, RefusalReason::NoNode, RefusalReason::Busy] {
             drop(telemetry.refused.get_or_create(&RefusalLabel { reason }));
         }
-        telemetry.stands(Standing::Unknown);
         telemetry
     }
 
@@ -188,6 +198,11 @@ impl Telemetry {
         registry.register("node_up", "1 if the node counts as up", self.node_up.clone());
         registry.register("node_leader", "1 if the node leads", self.node_leader.clone());
         registry.register(
+            "client_port_up",
+            "1 if the node's client port answers",
+            self.client_port_up.clone(),
+        );
+        registry.register(
             "connect_failures",
             "Connections to a node that failed or took too long",
             self.connect_failures.clone(),
@@ -201,7 +216,13 @@ impl Telemetry {
     }
 
     fn name_standing(&mut self) {
-        self.registry.sub_registry_with_prefix(PREFIX).register(
+        let registry = self.registry.sub_registry_with_prefix(PREFIX);
+        registry.register(
+            "peer_up",
+            "1 if the other balancer's client port answers",
+            self.peer_up.clone(),
+        );
+        registry.register(
             "vrrp",
             "1 for the VRRP state that keepalived reports, 0 for the other states",
             self.standing.clone(),
@@ -241,6 +262,17 @@ impl Telemetry {
         let label = NodeLabel { node: node.0 };
         self.node_up.get_or_create(&label).set(up.into());
         self.node_leader.get_or_create(&label).set(leader.into());
+    }
+
+    pub(crate) fn client_port_is(&self, node: NodeId, up: bool) {
+        self.client_port_up.get_or_create(&NodeLabel { node: node.0 }).set(up.into());
+    }
+
+    pub(crate) fn peer_is(&self, peer: IpAddr, up: Option<bool>) {
+        self.peer_up.clear();
+        if let Some(up) = up {
+            self.peer_up.get_or_create(&PeerLabel { peer: peer.to_string() }).set(up.into());
+        }
     }
 
     pub(crate) fn stands(&self, standing: Standing) {

@@ -103,6 +103,34 @@ async fn when_connecting_fails_the_next_node_is_tried() {
     assert!(door.metric(r#"connect_failures_total{node="2"}"#).await >= 1.0);
 }
 
+#[tokio::test]
+async fn a_leader_that_accepts_connections_and_answers_none_is_avoided_until_it_answers() {
+    let (nodes, door) = led_by(2, "").await;
+    nodes[1].hangs(true);
+    let mut stuck = door.knock().await;
+    assert!(stuck.ends().await, "its client is free to try again");
+    assert_ne!(door.who_answers().await, 2);
+    eventually(async || door.metric(r#"client_port_up{node="2"}"#).await == 0.0).await;
+    assert_eq!(door.metric(r#"node_up{node="2"}"#).await, 1.0);
+    assert!(door.get("/status").await.1.contains(r#""client_error":"no answer in time""#));
+    nodes[1].hangs(false);
+    eventually(async || door.who_answers().await == 2).await;
+}
+
+#[tokio::test]
+async fn a_node_that_admits_nobody_keeps_the_clients_that_it_serves() {
+    let (nodes, door) = led_by(2, "").await;
+    let mut client = door.knock().await;
+    client.meet().await.expect("an answer");
+    nodes[1].hangs(true);
+    // Longer than two probes take.
+    for _ in 0..45 {
+        assert_eq!(client.echo(b"renew").await.expect("it is not cut"), b"renew");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    assert_ne!(door.who_answers().await, 2);
+}
+
 /// The machine is gone without a word: its connections stay open on this side.
 #[tokio::test]
 async fn a_dead_leaders_connections_are_cut() {

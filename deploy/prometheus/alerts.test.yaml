@@ -517,11 +517,11 @@ tests:
   - name: a closed client port is named, but not that of a node that restarts or is down
     interval: 5s
     input_series:
-      - {series: 'trine_balancer_connect_failures_total{cluster="p",instance="x",node="1"}', values: "0+1x60"}
+      - {series: 'trine_balancer_client_port_up{cluster="p",instance="x",node="1"}', values: "0x60"}
       - {series: 'trine_balancer_node_up{cluster="p",instance="x",node="1"}', values: "1x60"}
-      - {series: 'trine_balancer_connect_failures_total{cluster="p",instance="x",node="2"}', values: "0x2 9x57"}
+      - {series: 'trine_balancer_client_port_up{cluster="p",instance="x",node="2"}', values: "1x46 0x13"}
       - {series: 'trine_balancer_node_up{cluster="p",instance="x",node="2"}', values: "1x60"}
-      - {series: 'trine_balancer_connect_failures_total{cluster="p",instance="x",node="3"}', values: "0+1x60"}
+      - {series: 'trine_balancer_client_port_up{cluster="p",instance="x",node="3"}', values: "0x60"}
       - {series: 'trine_balancer_node_up{cluster="p",instance="x",node="3"}', values: "0x60"}
     alert_rule_test:
       - eval_time: 4m
@@ -531,3 +531,41 @@ tests:
             exp_annotations:
               summary: Balancer x cannot reach the client port of node 1, which is running
               runbook: docs/operate/alerts.md#trineclientportunreachable
+
+  - name: a server that does not serve is named, but not servers with a firewall between them
+    interval: 5s
+    input_series:
+      - {series: 'trine_client_port_up{cluster="p",instance="a",peer="2"}', values: "0x60"}
+      - {series: 'trine_client_port_up{cluster="p",instance="a",peer="3"}', values: "1x60"}
+      - {series: 'trine_client_port_up{cluster="q",instance="a",peer="2"}', values: "0x60"}
+      - {series: 'trine_client_port_up{cluster="q",instance="a",peer="3"}', values: "0x60"}
+      - {series: 'trine_peer_link_up{cluster="p",instance="a",peer="2"}', values: "1x60"}
+      - {series: 'trine_peer_link_up{cluster="q",instance="a",peer="2"}', values: "1x60"}
+      - {series: 'trine_balancer_peer_up{cluster="p",instance="x",peer="y"}', values: "0x60"}
+      - {series: 'trine_balancer_peer_up{cluster="p",instance="y",peer="x"}', values: "1x60"}
+      - {series: 'trine_balancer_peer_up{cluster="q",instance="x",peer="y"}', values: "0x60"}
+      - {series: 'trine_balancer_peer_up{cluster="q",instance="y",peer="x"}', values: "0x60"}
+      - {series: 'trine_log_failing{cluster="p",instance="a"}', values: "1x60"}
+      - {series: 'trine_log_failing{cluster="p",instance="x"}', values: "0x20 1x39"}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: TrineNodeNotServing
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, instance: a, peer: "2"}
+            exp_annotations:
+              summary: Node 2 is running, but its client port does not answer a
+              runbook: docs/operate/alerts.md#trinenodenotserving
+      - eval_time: 2m
+        alertname: TrineBalancerNotServing
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, instance: x, peer: "y"}
+            exp_annotations:
+              summary: Balancer y is running, but its client port does not answer the other balancer
+              runbook: docs/operate/alerts.md#trinebalancernotserving
+      - eval_time: 2m
+        alertname: TrineLogBlocked
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: p, instance: a}
+            exp_annotations:
+              summary: a cannot write its log
+              runbook: docs/operate/alerts.md#trinelogblocked

@@ -30,6 +30,25 @@ groups:
           summary: "{{ $labels.instance }} gets no answer from the peer port of node {{ $labels.peer }}"
           runbook: docs/operate/alerts.md#trinepeerunreachable
 
+      # A node that reaches no client port at all is behind a firewall between the nodes.
+      - alert: TrineNodeNotServing
+        expr: |
+          trine_client_port_up == 0 and trine_peer_link_up == 1
+            and on (cluster, instance) trine_client_port_up == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.peer }} is running, but its client port does not answer {{ $labels.instance }}"
+          runbook: docs/operate/alerts.md#trinenodenotserving
+
+      - alert: TrineLogBlocked
+        expr: trine_log_failing == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its log"
+          runbook: docs/operate/alerts.md#trinelogblocked
+
       - alert: TrineNodeDown
         expr: up{job="trine-node"} == 0
         for: 30s
@@ -269,14 +288,22 @@ groups:
           summary: "Balancer {{ $labels.instance }} cannot reach the health port of node {{ $labels.node }}"
           runbook: docs/operate/alerts.md#trinebalancerblind
 
-      # `for` is longer than the range, so the failures during a node's restart do not fire it.
       - alert: TrineClientPortUnreachable
-        expr: increase(trine_balancer_connect_failures_total[2m]) > 0 and trine_balancer_node_up == 1
-        for: 3m
+        expr: trine_balancer_client_port_up == 0 and trine_balancer_node_up == 1
+        for: 30s
         labels: {severity: warning}
         annotations:
           summary: "Balancer {{ $labels.instance }} cannot reach the client port of node {{ $labels.node }}, which is running"
           runbook: docs/operate/alerts.md#trineclientportunreachable
+
+      # Balancers that both miss each other have a firewall between them.
+      - alert: TrineBalancerNotServing
+        expr: trine_balancer_peer_up == 0 and on (cluster) trine_balancer_peer_up == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "Balancer {{ $labels.peer }} is running, but its client port does not answer the other balancer"
+          runbook: docs/operate/alerts.md#trinebalancernotserving
 
       - alert: TrineTwoMasters
         expr: sum by (cluster) (trine_balancer_vrrp{standing="master"}) > 1

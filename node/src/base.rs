@@ -1,6 +1,7 @@
 //! Types that every subsystem uses: configuration, the injected clock and random
 //! source, metrics, the certificates in use, and Raft's type definitions.
 
+pub(crate) mod activity;
 pub(crate) mod build;
 pub mod certificates;
 pub mod clock;

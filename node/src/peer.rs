@@ -3,6 +3,7 @@
 //! Nodes exchange a handshake with the highest vote and log id that each has
 //! acknowledged. Startup fencing uses it to stop a node that lost data or was cloned.
 
+pub(crate) mod client_ports;
 pub mod fencing;
 pub(crate) mod handshake;
 pub(crate) mod links;

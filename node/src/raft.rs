@@ -13,6 +13,7 @@ pub(crate) mod message;
 pub(crate) mod network;
 pub(crate) mod proposer;
 pub mod service;
+pub(crate) mod serving;
 pub(crate) mod snapshot_schedule;
 pub(crate) mod speed;
 pub mod status;

@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use balancer::keepalived::AWAY;
 use balancer::pair::Pair;
 use tokio::io::{AsyncWriteExt, DuplexStream};
+use tokio::net::TcpListener;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::stage::{Door, FakeNode, eventually};
 use super::{A_WHILE, all_say, three};
@@ -23,6 +25,8 @@ const PAIR: &str = r#"
 struct Keepalived {
     fifo: DuplexStream,
     told: Arc<Mutex<Vec<i32>>>,
+    /// The other balancer's client port.
+    peer: AbortOnDropHandle<()>,
 }
 
 impl Keepalived {
@@ -40,7 +44,13 @@ impl Keepalived {
         };
         let pair = Pair { notices: Box::new(notices), tell: Box::new(tell) };
         let door = Door::open_with(nodes, settings, Some(pair)).await;
-        (Self { fifo, told }, door)
+        let port = TcpListener::bind(("127.0.0.12", door.address().port())).await.expect("free");
+        let peer = AbortOnDropHandle::new(tokio::spawn(async move {
+            while let Ok((mut stream, _)) = port.accept().await {
+                dial::probe::answer(&mut stream).await;
+            }
+        }));
+        (Self { fifo, told, peer }, door)
     }
 
     async fn says(&mut self, line: &str) {
@@ -61,6 +71,43 @@ async fn keepalived_is_told_how_many_nodes_are_seen() {
     keepalived.is_told(0).await;
     nodes[2].answers_raw("no JSON");
     keepalived.is_told(-20).await;
+}
+
+#[tokio::test]
+async fn a_balancer_that_reaches_no_client_port_gives_up_the_virtual_ip() {
+    let nodes = three().await;
+    all_say(&nodes, 7, Some(1), true);
+    let (keepalived, door) = Keepalived::beside(&nodes).await;
+    keepalived.is_told(0).await;
+    nodes[0].hangs(true);
+    eventually(async || door.get("/status").await.1.contains("no answer in time")).await;
+    tokio::time::sleep(A_WHILE).await;
+    assert_eq!(keepalived.told.lock().expect("lock").last(), Some(&0), "two others serve");
+    nodes.iter().for_each(|node| node.hangs(true));
+    keepalived.is_told(-60).await;
+}
+
+#[tokio::test]
+async fn a_balancer_claims_the_virtual_ip_while_the_others_client_port_is_closed() {
+    let nodes = three().await;
+    all_say(&nodes, 7, Some(1), true);
+    let (keepalived, door) = Keepalived::beside(&nodes).await;
+    keepalived.is_told(0).await;
+    keepalived.peer.abort();
+    keepalived.is_told(40).await;
+    assert_eq!(door.metric(r#"peer_up{peer="127.0.0.12"}"#).await, 0.0);
+}
+
+#[tokio::test]
+async fn a_keepalived_that_has_lost_its_interface_counts_as_faulty() {
+    let nodes = three().await;
+    let (mut keepalived, door) = Keepalived::beside(&nodes).await;
+    keepalived.says("INSTANCE \"trine\" BACKUP 150\n").await;
+    eventually(async || door.metric(r#"vrrp{standing="backup"}"#).await == 1.0).await;
+    door.get("/livez?holds_ip=false&stale_interface").await;
+    assert_eq!(door.metric(r#"vrrp{standing="fault"}"#).await, 1.0);
+    door.get("/livez?holds_ip=false").await;
+    assert_eq!(door.metric(r#"vrrp{standing="backup"}"#).await, 1.0);
 }
 
 #[tokio::test]

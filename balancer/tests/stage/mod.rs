@@ -48,6 +48,7 @@ pub(crate) struct FakeNode {
     health: SocketAddr,
     line: Line,
     shows_out: Arc<AtomicBool>,
+    hangs: Arc<AtomicBool>,
     serving: JoinHandle<()>,
 }
 
@@ -68,22 +69,32 @@ impl FakeNode {
         tokio::spawn(serve_http(healths, router));
         let shows_out = Arc::new(AtomicBool::new(false));
         let closed = shows_out.clone();
+        let hangs = Arc::new(AtomicBool::new(false));
+        let hung = hangs.clone();
         let serving = tokio::spawn(async move {
+            let mut unanswered = Vec::new();
             while let Ok((mut stream, _)) = clients.accept().await {
                 if closed.load(Ordering::Relaxed) {
                     // What was not read would make it a reset.
-                    tokio::spawn(async move { stream.read_exact(&mut [0; HEADER_BYTES]).await });
+                    tokio::spawn(async move { stream.read(&mut [0; HEADER_BYTES]).await });
+                } else if hung.load(Ordering::Relaxed) {
+                    unanswered.push(stream);
                 } else {
                     tokio::spawn(echo(id, stream));
                 }
             }
         });
-        Self { id, client, health, line, shows_out, serving }
+        Self { id, client, health, line, shows_out, hangs, serving }
     }
 
     /// From now on it ends connections as soon as they come.
     pub(crate) fn shows_out(&self) {
         self.shows_out.store(true, Ordering::Relaxed);
+    }
+
+    /// While it hangs, its client port accepts connections and answers none.
+    pub(crate) fn hangs(&self, hangs: bool) {
+        self.hangs.store(hangs, Ordering::Relaxed);
     }
 
     pub(crate) fn lets_in(&self) {
@@ -127,6 +138,10 @@ async fn serve_http(listener: TcpListener, router: Router) {
 async fn echo(id: u64, mut stream: TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let mut header = [0; HEADER_BYTES];
+    // A probe begins with a zero.
+    if stream.peek(&mut header).await? > 0 && header[0] == 0 {
+        return stream.write_all(b"\n").await;
+    }
     stream.read_exact(&mut header).await?;
     let parsed = ppp::v2::Header::try_from(&header[..]).expect("a PROXY header, version 2");
     let ppp::v2::Addresses::IPv4(seen) = parsed.addresses else { panic!("no IPv4 addresses") };

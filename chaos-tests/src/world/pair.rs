@@ -89,8 +89,8 @@ impl Balancer {
                 format!("[[nodes]]\nid = {node}\nclient = \"{client}\"\nhealth = \"{health}\"\n")
             })
             .collect();
-        let own = |number: usize| format!("10.0.0.{}", 11 + number);
-        let (own, peer) = (own(self.number), own(1 - self.number));
+        let both = [1, 2].map(|number| turmoil::lookup(format!("{BALANCER}{number}")));
+        let (own, peer) = (both[self.number], both[1 - self.number]);
         Config::parse(&format!(
             "listen = \"0.0.0.0:{CLIENT_PORT}\"\nhealth = \"0.0.0.0:{HEALTH_PORT}\"\n{nodes}\
              [keepalived]\nvirtual_ip = \"10.0.0.10/24\"\ninterface = \"eth0\"\nrouter = 7\n\

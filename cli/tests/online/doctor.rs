@@ -63,7 +63,7 @@ fn a_node_that_is_stopped_is_named_and_then_the_quorum() {
 }
 
 #[test]
-fn a_leader_with_a_closed_client_port_is_no_lost_quorum() {
+fn a_leader_with_a_closed_client_port_hands_over_or_is_no_lost_quorum() {
     let cluster = Cluster::for_failover();
     let caller = cluster.caller();
     cluster.license("cad", 50);
@@ -75,8 +75,13 @@ fn a_leader_with_a_closed_client_port_is_no_lost_quorum() {
     // The first `client` is the listener; the member's address stays.
     let written = fs::read_to_string(&config).expect("the configuration");
     let client = |host| format!("client = \"{host}:{port}\"");
-    fs::write(&config, written.replacen(&client("127.0.0.1"), &client("127.0.0.9"), 1))
-        .expect("the configuration");
+    let closed = written.replacen(&client("127.0.0.1"), &client("127.0.0.9"), 1);
+    // It does not reach the others' client ports either, so it has no successor.
+    let isolated = [1, 2].into_iter().fold(closed.clone(), |text, other| {
+        let port = cluster.servers().ports().client(Server::Node(other));
+        text.replace(&format!("127.0.0.1:{port}"), &format!("127.0.0.9:{port}"))
+    });
+    fs::write(&config, isolated).expect("the configuration");
     cluster.restart_as(node, super::cluster::trine());
     let status = eventually("node-3 leads", || {
         caller.run(&["cluster", "transfer-leader", "--to", "3"]);
@@ -93,7 +98,16 @@ fn a_leader_with_a_closed_client_port_is_no_lost_quorum() {
     until_found(caller, &[], 8, &[("LEADER_UNREACHABLE", "cluster"), ("NODE_DOWN", "node-3")]);
 
     // The doctor's advice works.
+    fs::write(&config, closed).expect("the configuration");
     cluster.restart_as(node, super::cluster::trine());
+    until_found(caller, &[], 8, &[("NODE_DOWN", "node-3")]);
+
+    let log = cluster.servers().layout().log(node);
+    eventually("node-3 leads again, and hands over by itself", || {
+        caller.run(&["cluster", "transfer-leader", "--to", "3"]);
+        let log = fs::read_to_string(&log).expect("its log");
+        log.contains("this leader's client port does not answer").then_some(())
+    });
     until_found(caller, &[], 8, &[("NODE_DOWN", "node-3")]);
 }
 

@@ -22,6 +22,7 @@ pub mod queries;
 pub mod quorum;
 pub mod settling;
 #[doc(hidden)]
+mod silent;
 pub mod single_server;
 pub mod stale_groups;
 mod syncing;

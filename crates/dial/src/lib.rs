@@ -5,11 +5,13 @@
 //! nothing: whoever waits for it alone uses up all the time there is.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod probe;
 mod resolver;
 
 use std::future::Future;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -71,6 +73,18 @@ pub async fn connect_from(source: Option<IpAddr>, to: SocketAddr) -> io::Result<
     let stream = socket.connect(to).await?;
     tune(&stream)?;
     Ok(stream)
+}
+
+/// Where a listener, which may be on all addresses, is reached from its own host.
+#[doc(hidden)]
+pub fn from_own_host(mut listener: SocketAddr) -> SocketAddr {
+    if listener.ip().is_unspecified() {
+        listener.set_ip(match listener.ip() {
+            IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
+        });
+    }
+    listener
 }
 
 /// Dials these addresses in their order, each when the last has failed or has not answered

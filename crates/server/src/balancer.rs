@@ -3,6 +3,7 @@
 mod check;
 mod fifo;
 mod guard;
+mod interface;
 mod keepalived_config;
 
 use std::path::Path;

@@ -131,6 +131,7 @@ async fn figures(State(health): State<Health>) -> Response {
     let reading = health.service.peek(|ledger| reading(ledger, &status));
     // An inbound link is the peer's outbound one, so one series for each direction is enough.
     let links = health.service.links().into_iter().map(|(peer, it)| (peer, it.outbound)).collect();
+    let reading = Reading { client_ports: health.service.client_ports(), ..reading };
     health.metrics.set(&Reading { epochs_differing, disk, pools, licenses, links, ..reading });
     ([(CONTENT_TYPE, OPEN_METRICS)], health.metrics.text()).into_response()
 }

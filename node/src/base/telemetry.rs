@@ -47,6 +47,7 @@
 //! | `trine_has_quorum` | gauge | | node | 1 while it hears its leader or, on the leader, a quorum confirms it |
 //! | `trine_ready` | gauge | | node | 1 when `/readyz` answers 200 |
 //! | `trine_peer_link_up` | gauge | peer | node | 1 while that node answers this node's calls |
+//! | `trine_client_port_up` | gauge | peer | node | 1 while that node's client port answers this node's probes |
 //! | `trine_leader_changes_total` | counter | | node | changes of leader this node saw |
 //! | `trine_raft_term` | gauge | | node | current term |
 //! | `trine_raft_last_log_index` | gauge | | node | last entry in its log |
@@ -91,6 +92,7 @@ pub(crate) use reading::{Counts, LicenseReading, PoolReading, Reading};
 pub(crate) use recent::Quantiles;
 use recent::Recent;
 
+use crate::base::activity::{Activity, Served};
 use crate::base::certificates::InUse;
 
 /// Which listener a figure is about.
@@ -182,6 +184,7 @@ pub struct Metrics {
     has_quorum: Gauge,
     ready: Gauge,
     peer_link_up: Family<Peer, Gauge>,
+    client_port_up: Family<Peer, Gauge>,
     leader_changes: Counter,
     term: Gauge<i64, AtomicI64>,
     last_log: Gauge,
@@ -200,6 +203,7 @@ pub struct Metrics {
     certificate_reloads: Family<ReloadResult, Counter>,
     pub(crate) callers: callers::Callers,
     pub(crate) crowding: crowding::Crowding,
+    pub(crate) activity: Activity,
 }
 
 impl Metrics {
@@ -271,6 +275,7 @@ impl Metrics {
             has_quorum: named(r, "has_quorum", "1 while a leader has a quorum"),
             ready: named(r, "ready", "1 when this node can serve"),
             peer_link_up: named(r, "peer_link_up", "1 while the peer answers this node's calls"),
+            client_port_up: named(r, "client_port_up", "1 while the peer's client port answers"),
             leader_changes: named(r, "leader_changes", "Changes of leader seen"),
             term: named(r, "raft_term", "Current term"),
             last_log: named(r, "raft_last_log_index", "Last entry in the log"),
@@ -312,6 +317,7 @@ impl Metrics {
             certificate_reloads: named(r, "certificate_reloads", "Certificate reloads, by result"),
             callers: callers::Callers::new(r),
             crowding: crowding::Crowding::new(r),
+            activity: Activity::new(),
             registry,
         };
         // `increase()` misses the first event of a counter that first appears at 1.
@@ -394,6 +400,7 @@ impl Metrics {
     /// A call was answered.
     pub(crate) fn request_ended(&self, call: &'static str, code: &'static str, took: Duration) {
         self.in_flight.dec();
+        self.activity.note(Served::Call);
         self.requests.get_or_create(&CallCode { call, code }).inc();
         self.request_duration.get_or_create(&Call { call }).observe(took.as_secs_f64());
     }
@@ -510,6 +517,7 @@ mod tests {
             }],
             devices: vec![("sensor".into(), Default::default())],
             links: vec![(2, true)],
+            client_ports: vec![(2, true)],
             ..Reading::default()
         });
         metrics.call_turned_away("OVERLOADED");

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::client_ports::ClientPorts;
+
 /// A peer that has answered nothing for this long is probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -36,6 +38,7 @@ impl Link {
 /// The last calls to and from each peer.
 #[derive(Default)]
 pub(crate) struct Links {
+    pub(crate) client_ports: ClientPorts,
     contacts: Mutex<BTreeMap<u64, Contact>>,
     /// This node's share heartbeat, until it is logged.
     unlogged: Mutex<Option<Vec<u8>>>,

@@ -98,6 +98,15 @@ fn better_connected(raft: &Raft, service: &Service, links: &Links) -> Option<u64
         .max_by_key(|node| (links.two_way_of(*node), service.speeds().is_well(*node)))
 }
 
+/// Whether `node` is a voter that would not hand back to this node for its links.
+pub(super) fn is_no_worse_connected(raft: &Raft, links: &Links, node: u64) -> bool {
+    other_voters(raft).contains(&node) && links.two_way_of(node) >= two_way_links(raft, links)
+}
+
+pub(super) fn term(raft: &Raft) -> u64 {
+    raft.server_metrics().borrow_watched().vote.leader_id().term
+}
+
 fn two_way_links(raft: &Raft, links: &Links) -> usize {
     other_voters(raft).into_iter().filter(|node| links.to(*node).is_two_way()).count()
 }
@@ -110,6 +119,7 @@ fn other_voters(raft: &Raft) -> Vec<u64> {
 
 pub(crate) fn tell_leader(raft: &Raft, links: &Links, answer: &mut MetadataMap) {
     answer.insert(LINKS_HEADER, two_way_links(raft, links).into());
+    links.client_ports.tell_leader(term(raft), answer);
     if let Some(heartbeat) = links.unlogged() {
         answer.insert_bin(HEARTBEAT_HEADER, MetadataValue::from_bytes(&heartbeat));
     }
@@ -117,6 +127,7 @@ pub(crate) fn tell_leader(raft: &Raft, links: &Links, answer: &mut MetadataMap) 
 
 pub(super) fn hear_follower(follower: u64, links: &Links, answer: &MetadataMap) {
     let reported = answer.get(LINKS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    links.client_ports.hear_follower(follower, answer);
     links.note_two_way(follower, reported.unwrap_or(0));
     if reported.is_none() {
         // Releases before 0.1.4 send no probes, so their silence proves nothing.

@@ -392,6 +392,13 @@ impl Service {
         peers.ids().into_iter().map(|peer| (peer, peers.links().to(peer))).collect()
     }
 
+    /// Each other node that was probed, and whether its client port answers.
+    pub(crate) fn client_ports(&self) -> Vec<(u64, bool)> {
+        let peers = &self.inner.peers;
+        let with_result = |peer| Some((peer, peers.links().client_ports.is_open(peer)?));
+        peers.ids().into_iter().filter_map(with_result).collect()
+    }
+
     pub(crate) fn speeds(&self) -> &Speeds {
         &self.inner.speeds
     }

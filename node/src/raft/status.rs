@@ -142,6 +142,7 @@ impl NodeStatus {
             () if leader.is_none() => Some("no leader is known"),
             () if !is_confirmed => Some(unconfirmed),
             () if !is_linked => Some("cannot dial the leader"),
+            () if links.client_ports.is_stuck() => Some("the client port does not answer"),
             () if speeds.are_disks_stuck() => Some("the disks do not finish their syncs"),
             () if role != RaftRole::Leader && speeds.is_to_be_avoided() => Some("short of CPU"),
             () if !catch_up.is_done(applied_index) => Some("catching up with the leader"),

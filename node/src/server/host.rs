@@ -19,7 +19,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use container::ChainFile;
-use dial::TlsDial;
+use dial::{ClientPortDial, TlsDial};
 use license::enrollment::EnrollmentRequest;
 use license::hostseal::OtherHost;
 use license::trust::VendorRoot;
@@ -159,13 +159,19 @@ pub async fn run_with_extras(
     let world = world.listening(
         TlsIncoming::new(bind("listen.client", listen.client)?, client_door)
             .on(&threads)
+            .noting(&metrics.activity)
             .handshakes_per_second(extras.handshakes_per_second),
         TlsIncoming::new(bind("listen.peer", listen.peer)?, peer_door),
         health_listener("listen.health", listen.health, limits, &metrics)?,
     );
     let _following_accounts = accounts.clone().map(keep_current);
     let replaces = extras.replaces.into_iter().map(|member| (member.id, member.endpoints));
-    let additions = Additions { accounts, replaces: replaces.collect(), ..Additions::default() };
+    let additions = Additions {
+        accounts,
+        replaces: replaces.collect(),
+        client_dial: Some(Arc::new(ClientPortDial::new(config.id.0, listen.client))),
+        ..Additions::default()
+    };
     // Boxed, so that a caller's future stays within the compiler's depth limit.
     Box::pin(crate::raft::seeded(seed, run_with(setup, world, additions, shutdown))).await?;
     Ok(())

@@ -52,7 +52,8 @@ use crate::raft::proposer::{Proposer, SUBMISSIONS_MAX};
 use crate::raft::service::Service;
 use crate::raft::speed::Speeds;
 use crate::raft::{
-    Endpoints, Raft, connectivity, fast_election, leader_transfer, snapshot_schedule, spawn, timing,
+    Endpoints, Raft, connectivity, fast_election, leader_transfer, serving, snapshot_schedule,
+    spawn, timing,
 };
 use crate::server::inspect::Window;
 use crate::server::{stop_reason, watchdog};
@@ -144,6 +145,8 @@ pub(super) struct Additions {
     pub(super) hosting: Hosting,
     /// The nodes of the single server that this node helps to replace.
     pub(super) replaces: Vec<(NodeId, Endpoints)>,
+    /// Opens plain connections to the members' client ports. Without it, they are not probed.
+    pub(super) client_dial: Option<Arc<dyn Dial>>,
 }
 
 /// Why a node stopped, or did not start.
@@ -230,7 +233,7 @@ where
 pub(super) async fn run_with(
     setup: Setup,
     world: World<impl Incoming + 'static, impl Incoming + 'static, impl Incoming + 'static>,
-    Additions { accounts, hosting, replaces }: Additions,
+    Additions { accounts, hosting, replaces, client_dial }: Additions,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
     let World {
@@ -415,7 +418,7 @@ pub(super) async fn run_with(
         acquaintances: acquaintances.clone(),
         clearance: clearance.clone(),
         reach: reach.clone(),
-        roster,
+        roster: roster.clone(),
         repairs: repairs.clone(),
         snapshots: Arrivals::default(),
         peers: links.clone(),
@@ -441,11 +444,22 @@ pub(super) async fn run_with(
     let monitors = within({
         let (raft, service, links) = (raft.clone(), service.clone(), links.clone());
         let (own, clearance) = (setup.id.0, clearance.clone());
+        let activity = metrics.activity.clone();
         async move {
+            let (raft, service, peers) = (&raft, &service, &links);
+            let (roster, activity) = (&roster, &activity);
+            let serving = async {
+                if let Some(dial) = client_dial.as_deref() {
+                    serving::Monitor { own, raft, service, peers, roster, activity, dial }
+                        .run()
+                        .await;
+                }
+            };
             tokio::join!(
-                fast_election::run(own, &raft, &service, &links, &clearance),
-                speeds.run(&raft, &service, &*clock),
-                connectivity::run(&raft, &service, &links),
+                serving,
+                fast_election::run(own, raft, service, peers, &clearance),
+                speeds.run(raft, service, &*clock),
+                connectivity::run(raft, service, peers),
             );
         }
     });

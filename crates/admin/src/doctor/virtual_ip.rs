@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use trine_client::{AtNode, Endpoint};
+use trine_client::Endpoint;
+use wire::v1;
 use wire::v2::{Balancer, ListBalancersReply};
 
 use super::finding::Finding;
-use super::observations::Observations;
+use super::observations::{Observations, Seen};
+use super::silent;
 use crate::connection::Connection;
 
 /// Longer than the virtual IP takes to move, during which both or neither may hold it.
@@ -16,29 +18,42 @@ const SETTLE: Duration = Duration::from_millis(1_500);
 
 /// Asks the nodes what the balancers report. Nodes of release 0.1.1 know nothing.
 pub(super) async fn findings(connection: &Connection, seen: &Observations) -> Vec<Finding> {
-    let nodes = seen.nodes.iter().filter(|node| node.answer.is_ok());
-    let nodes = nodes.filter_map(|node| Endpoint::parse(&node.address).ok());
-    let nodes: Vec<_> = nodes.map(|node| connection.operator().at(node)).collect();
     let is_closed = seen.doors.iter().any(|door| door.answer.is_err());
-    let ask = || join_all(nodes.iter().map(AtNode::balancers));
-    let mut findings = judge(ask().await.into_iter().flatten().collect(), is_closed);
+    let ask = async |node: &Seen<v1::NodeStatusReply>| {
+        let (id, address) = (node.answer.as_ref().ok()?.id, Endpoint::parse(&node.address).ok()?);
+        Some((id, connection.operator().at(address).balancers().await.ok()?))
+    };
+    let look = async || {
+        let replies: Vec<_> =
+            join_all(seen.nodes.iter().map(&ask)).await.into_iter().flatten().collect();
+        let failing = replies.iter().filter(|(_, reply)| reply.log_is_failing);
+        let logs: Vec<_> = failing.map(|(node, _)| silent::node_log(seen, *node)).collect();
+        let replies: Vec<_> = replies.into_iter().map(|(_, reply)| reply).collect();
+        [silent::findings(seen, &latest(&replies)), judge(replies, is_closed), logs].concat()
+    };
+    let mut findings = look().await;
     if !findings.is_empty() {
         tokio::time::sleep(SETTLE).await;
-        let later = judge(ask().await.into_iter().flatten().collect(), is_closed);
+        let later = look().await;
         findings.retain(|finding| later.contains(finding));
     }
     findings
 }
 
-/// `is_closed` is whether an address that clients use fails to answer.
-fn judge(replies: Vec<ListBalancersReply>, is_closed: bool) -> Vec<Finding> {
-    let is_older = |peer: &String| replies.iter().any(|reply| reply.other_sources.contains(peer));
+/// The latest report of each balancer.
+fn latest(replies: &[ListBalancersReply]) -> Vec<&Balancer> {
     let mut reports: Vec<_> = replies.iter().flat_map(|reply| &reply.balancers).collect();
     reports
         .sort_by_key(|report| (report.virtual_ip.clone(), report.address.clone(), report.age_ms));
     reports.dedup_by_key(|report| (report.virtual_ip.clone(), report.address.clone()));
+    reports
+}
+
+/// `is_closed` is whether an address that clients use fails to answer.
+fn judge(replies: Vec<ListBalancersReply>, is_closed: bool) -> Vec<Finding> {
+    let is_older = |peer: &String| replies.iter().any(|reply| reply.other_sources.contains(peer));
     let mut pairs = BTreeMap::<_, Vec<_>>::new();
-    for balancer in reports {
+    for balancer in latest(&replies) {
         pairs.entry(&balancer.virtual_ip).or_default().push(balancer);
     }
     let mut findings = Vec::new();
@@ -91,7 +106,7 @@ fn of_keepalived(balancer: &Balancer) -> Option<Finding> {
         "fault" => Some(Finding::error(
             "KEEPALIVED_FAULT",
             about,
-            "its keepalived is in the FAULT state, so it cannot take the virtual IP",
+            "its keepalived is in the FAULT state or has lost its interface, so it cannot take the virtual IP",
             "check that keepalived.interface is up and has keepalived.address, then `systemctl restart keepalived`",
         )),
         _ => None,
@@ -110,8 +125,9 @@ mod tests {
             state: state.into(),
             holds_ip: state == "master",
             age_ms,
+            ..Balancer::default()
         };
-        ListBalancersReply { balancers: vec![balancer], other_sources: Vec::new() }
+        ListBalancersReply { balancers: vec![balancer], ..ListBalancersReply::default() }
     }
 
     fn codes(replies: Vec<ListBalancersReply>) -> Vec<&'static str> {

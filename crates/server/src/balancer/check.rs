@@ -1,15 +1,16 @@
 //! `trine balancer check`: keepalived's health script. Cheap and strict.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, UdpSocket};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use admin::health;
 use clap::Args;
+use dial::from_own_host;
 use serde::Serialize;
 use tokio::net::TcpStream;
 
-use super::{Call, Exit, Failure, read, read_pair};
+use super::{Call, Exit, Failure, interface, read, read_pair};
 
 /// Below keepalived's own timeout of one second.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(800);
@@ -19,6 +20,7 @@ const ANSWER_WAIT_MAX: Duration = Duration::from_millis(800);
 /// keepalived runs this every second. It checks that the process responds and accepts
 /// connections. It does not check the nodes, because a balancer must respond even
 /// without a quorum. The number of reachable nodes affects the priority separately.
+/// If keepalived's interface was deleted and created again, it has keepalived reload.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -44,15 +46,17 @@ impl Check {
             return check_address(call, read_pair(&self.config)?.address);
         }
         let config = read(&self.config)?;
+        let is_stale = config.keepalived.as_ref().is_some_and(|pair| !interface::follow(pair));
+        let stale = if is_stale { "&stale_interface" } else { "" };
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()
             .map_err(|error| Failure::failed(format!("cannot start the runtime: {error}")))?;
-        let (door, health) = (local(config.listen), local(config.health));
+        let (door, health) = (from_own_host(config.listen), from_own_host(config.health));
         // For `trine cluster doctor`. The balancer's sandbox hides the interfaces from it.
         let holds_ip = config.keepalived.is_some_and(|pair| is_own(pair.virtual_ip.address));
         let asked = async {
-            match health::get_at(health, &format!("/livez?holds_ip={holds_ip}")).await {
+            match health::get_at(health, &format!("/livez?holds_ip={holds_ip}{stale}")).await {
                 Some(answer) if answer.status == 200 => {}
                 Some(answer) => return Err(format!("{health} answers {}", answer.status)),
                 None => return Err(format!("no response from {health}")),
@@ -73,11 +77,15 @@ impl Check {
     }
 }
 
-fn check_address(call: &Call, address: IpAddr) -> Result<Exit, Failure> {
+pub(super) fn has_address(address: IpAddr) -> bool {
     // A new IPv6 address is listed before it can be used. A link-local one is not listed,
     // and cannot be bound without its interface.
     let is_link_local = matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
-    if !(is_link_local || is_own(address) && UdpSocket::bind((address, 0)).is_ok()) {
+    is_link_local || is_own(address) && UdpSocket::bind((address, 0)).is_ok()
+}
+
+fn check_address(call: &Call, address: IpAddr) -> Result<Exit, Failure> {
+    if !has_address(address) {
         let what = format!("this host does not have the address {address} yet");
         return Err(Failure::unreachable("NO_ADDRESS", what)
             .next("check the host's network, and keepalived.address in the configuration"));
@@ -89,15 +97,4 @@ fn check_address(call: &Call, address: IpAddr) -> Result<Exit, Failure> {
 
 fn is_own(address: IpAddr) -> bool {
     if_addrs::get_if_addrs().is_ok_and(|all| all.iter().any(|own| own.ip() == address))
-}
-
-/// Where a listener on all addresses is reached from its own machine.
-fn local(mut address: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() {
-        address.set_ip(match address.ip() {
-            IpAddr::V4(_) => Ipv4Addr::LOCALHOST.into(),
-            IpAddr::V6(_) => Ipv6Addr::LOCALHOST.into(),
-        });
-    }
-    address
 }

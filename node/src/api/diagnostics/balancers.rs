@@ -20,6 +20,7 @@ use crate::net::identity::Peer;
 
 const HEADER: &str = "trine-balancer";
 const BALANCERS_MAX: usize = 32;
+const NODES_MAX: usize = 32;
 /// Above what a balancer with the slowest permitted probes asks for.
 const VALID_MAX: Duration = Duration::from_secs(300);
 
@@ -50,6 +51,18 @@ struct Report {
     holds_ip: bool,
     /// The next probe is due well within this time.
     valid_ms: u64,
+    #[serde(flatten)]
+    faults: Faults,
+}
+
+/// Releases before 0.1.5 send none of these.
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Faults {
+    closed_client_ports: Vec<u64>,
+    closed_health_ports: Vec<u64>,
+    peer_answers: Option<bool>,
+    log_is_failing: bool,
 }
 
 impl Balancers {
@@ -92,6 +105,7 @@ impl Balancers {
     }
 
     pub(in crate::api) fn list(&self) -> v2::ListBalancersReply {
+        let some = |nodes: &[u64]| nodes.iter().copied().take(NODES_MAX).collect();
         let show = |(at, report): &(Instant, Report)| v2::Balancer {
             address: report.address.to_string(),
             peer: report.peer.to_string(),
@@ -99,11 +113,16 @@ impl Balancers {
             state: report.state.clone(),
             holds_ip: report.holds_ip,
             age_ms: at.elapsed().as_millis() as u64,
+            closed_client_ports: some(&report.faults.closed_client_ports),
+            closed_health_ports: some(&report.faults.closed_health_ports),
+            peer_answers: report.faults.peer_answers,
+            log_is_failing: report.faults.log_is_failing,
         };
         let reports = self.current();
         v2::ListBalancersReply {
             balancers: reports.paired.values().map(show).collect(),
             other_sources: reports.plain.keys().map(IpAddr::to_string).collect(),
+            log_is_failing: trine_os::log::is_failing(),
         }
     }
 

@@ -36,6 +36,8 @@ pub(crate) struct Reading {
     pub(crate) ready: bool,
     /// Each other node, and whether it answers this node's calls.
     pub(crate) links: Vec<(u64, bool)>,
+    /// Each other node, and whether its client port answers this node's probes.
+    pub(crate) client_ports: Vec<(u64, bool)>,
     pub(crate) term: u64,
     pub(crate) last_log_index: u64,
     pub(crate) applied_index: u64,
@@ -149,9 +151,13 @@ impl Metrics {
         self.is_leader.set(i64::from(reading.is_leader));
         self.has_quorum.set(i64::from(reading.has_quorum));
         self.ready.set(i64::from(reading.ready));
-        self.peer_link_up.clear();
-        for &(peer, is_up) in &reading.links {
-            self.peer_link_up.get_or_create(&Peer { peer }).set(i64::from(is_up));
+        for (family, peers) in
+            [(&self.peer_link_up, &reading.links), (&self.client_port_up, &reading.client_ports)]
+        {
+            family.clear();
+            for &(peer, is_up) in peers {
+                family.get_or_create(&Peer { peer }).set(i64::from(is_up));
+            }
         }
         self.term.set(figure(reading.term));
         self.last_log.set(figure(reading.last_log_index));

@@ -7,6 +7,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use dial::probe;
 use pki::{IdentityError, Summary, Trust};
 use rustls::ServerConfig;
 use tokio::net::TcpStream;
@@ -15,11 +16,13 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use trine_os::watchdog;
 
 use super::handshakes::{Handshakes, Turn};
 use super::proxy::{self, Forwarded, ProxyError};
 use super::slots::{Slot, station};
 use super::{Announced, ClientThreads, Connection, Incoming, Slots};
+use crate::base::activity::{Activity, Served};
 use crate::base::certificates::wall;
 use crate::base::config::Network;
 use crate::base::throttle::Throttle;
@@ -62,6 +65,9 @@ pub struct TlsIncoming {
     warnings: Arc<Warnings>,
     handshakes: Option<Handshakes>,
     runtime: Option<Handle>,
+    activity: Activity,
+    /// Registered by the first call of `accept`.
+    watched: Option<watchdog::Loop>,
 }
 
 #[derive(Debug, Default)]
@@ -73,6 +79,8 @@ struct Warnings {
 /// Why a connection was closed at the door.
 #[derive(Debug, thiserror::Error)]
 enum Refused {
+    #[error("it was a probe, and got its answer")]
+    Probe,
     #[error("the handshake did not finish within {} ms", .0.as_millis())]
     TooSlow(Duration),
     #[error(transparent)]
@@ -101,6 +109,7 @@ impl Refused {
     /// Its label in `trine_connections_refused_total`.
     fn reason(&self) -> &'static str {
         match self {
+            Self::Probe => "probe",
             Self::TooSlow(_) => "timeout",
             Self::Proxy(_) => "proxy_header",
             Self::HandshakeRate => "handshake_rate",
@@ -126,12 +135,19 @@ impl TlsIncoming {
             warnings,
             handshakes: None,
             runtime: None,
+            activity: Activity::new(),
+            watched: None,
         }
     }
 
     /// Serves on these threads. Call it before [`Self::handshakes_per_second`].
     pub(crate) fn on(self, threads: &ClientThreads) -> Self {
         Self { runtime: Some(threads.handle().clone()), ..self }
+    }
+
+    /// Notes its probes and handshakes in `activity`.
+    pub(crate) fn noting(self, activity: &Activity) -> Self {
+        Self { activity: activity.clone(), ..self }
     }
 
     /// Starts at most `rate` TLS handshakes a second. Call it inside a runtime.
@@ -145,10 +161,17 @@ impl TlsIncoming {
         // Beyond the limit the socket is closed unheard: a handshake costs more.
         let Some(slot) = self.door.slots.take() else { return };
         let (door, warnings) = (self.door.clone(), self.warnings.clone());
-        let handshakes = self.handshakes.clone();
+        let (handshakes, activity) = (self.handshakes.clone(), self.activity.clone());
         self.knocking.spawn(async move {
             match door.enter(stream, from, slot, &warnings, handshakes.as_ref()).await {
-                Ok(connection) => Some(connection),
+                Ok(connection) => {
+                    activity.note(Served::Handshake);
+                    Some(connection)
+                }
+                Err(Refused::Probe) => {
+                    activity.note(Served::Probe);
+                    None
+                }
                 Err(refused) => {
                     door.slots.refused(refused.reason());
                     let listener = door.slots.listener().name();
@@ -173,7 +196,9 @@ impl Incoming for TlsIncoming {
 
     async fn accept(&mut self) -> Connection<Self::Stream> {
         loop {
+            self.watched.get_or_insert_with(watchdog::Loop::register).turned();
             tokio::select! {
+                () = sleep(watchdog::TURN_MAX) => {}
                 Some(entered) = self.knocking.join_next() => {
                     if let Ok(Some(connection)) = entered {
                         return connection;
@@ -236,7 +261,13 @@ impl Door {
             };
             tracing::warn!(from = %from.ip().to_canonical(), "refused a PROXY header: {remedy}");
         }
-        Ok((address, matches!(stream.peek(&mut [0]).await, Ok(1))))
+        let mut first = [0];
+        let length = stream.peek(&mut first).await.unwrap_or(0);
+        if probe::begins(&first[..length]) {
+            probe::answer(stream).await;
+            return Err(Refused::Probe);
+        }
+        Ok((address, length == 1))
     }
 
     async fn enter(

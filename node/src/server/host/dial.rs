@@ -1,6 +1,7 @@
 //! How a node reaches the others: TCP, and TLS that proves which node it is.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,31 @@ pub(super) struct TlsDial {
 impl TlsDial {
     pub(super) fn new(tls: Arc<ClientConfig>, trust: Trust) -> Self {
         Self { tls: tls.into(), trust, resolver: Arc::default() }
+    }
+}
+
+/// Dials client ports by TCP alone, for probes.
+pub(super) struct ClientPortDial {
+    own: u64,
+    /// The member's address may lead through a translation that works only from outside.
+    listener: SocketAddr,
+    resolver: Arc<dial::Resolver>,
+}
+
+impl ClientPortDial {
+    pub(super) fn new(own: u64, listen: SocketAddr) -> Self {
+        Self { own, listener: dial::from_own_host(listen), resolver: Arc::default() }
+    }
+}
+
+impl Dial for ClientPortDial {
+    fn dial(&self, id: u64, address: &str) -> Dialing {
+        let address = if id == self.own { self.listener.to_string() } else { address.to_owned() };
+        let resolver = Arc::clone(&self.resolver);
+        Box::pin(async move {
+            let (host, port) = parts(&address).ok_or(io::ErrorKind::InvalidInput)?;
+            Ok(Box::new(resolver.connect(host, port).await?) as Box<dyn Stream>)
+        })
     }
 }
 

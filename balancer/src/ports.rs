@@ -1,0 +1,33 @@
+//! Probes the client ports of the nodes and of the other balancer.
+//!
+//! A server's health listener can answer while its client port is closed or hung.
+
+use dial::probe;
+use tokio::time::{Instant, sleep_until};
+
+use crate::board::Board;
+use crate::config::{HostPort, Node};
+use crate::net::Connector;
+
+/// Probes a node's client port for ever, except while the node is down.
+pub(crate) async fn watch_node<C: Connector>(board: &Board, connector: &C, node: &Node) {
+    loop {
+        let next = Instant::now() + probe::INTERVAL;
+        if let Some(began) = board.begin_port_probe(node.id) {
+            board.port_probed(began, probe::send(|| connector.connect(&node.client)).await);
+        }
+        sleep_until(next).await;
+    }
+}
+
+/// Probes the other balancer's client port for ever.
+pub(crate) async fn watch_peer<C: Connector>(board: &Board, connector: &C, peer: &HostPort) {
+    loop {
+        let next = Instant::now() + probe::INTERVAL;
+        // Without a node, the fault may be this balancer's own network.
+        let was_connected = board.reaches_a_node();
+        let answers = probe::send(|| connector.connect(peer)).await.is_ok();
+        board.peer_probed((was_connected && board.reaches_a_node()).then_some(answers));
+        sleep_until(next).await;
+    }
+}

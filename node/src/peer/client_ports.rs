@@ -1,0 +1,105 @@
+//! What the probes of the members' client ports have found.
+//!
+//! A leader cannot see a firewall in front of its own port. So its followers probe that port, and
+//! report the result in their answers to its heartbeats.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+use tonic::metadata::MetadataMap;
+
+const HEADER: &str = "trine-client-port";
+
+#[derive(Default)]
+pub(crate) struct ClientPorts {
+    state: Mutex<State>,
+    suspected: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    is_stuck: bool,
+    /// Whether each other member passed its last probe.
+    members: BTreeMap<u64, bool>,
+    /// The leader's result, and the term in which that probe began.
+    leader: Option<(bool, u64)>,
+    /// What each follower last reported of this node's port.
+    reports: BTreeMap<u64, Option<bool>>,
+}
+
+impl ClientPorts {
+    /// Whether this node's listener fails its own probe, and serves nobody else either.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.state().is_stuck
+    }
+
+    pub(crate) fn set_stuck(&self, is_stuck: bool) {
+        self.state().is_stuck = is_stuck;
+        if is_stuck {
+            self.suspected.notify_one();
+        }
+    }
+
+    /// Records a probe of another member. `leads_in` is its term, if it is the leader.
+    pub(crate) fn probed(&self, member: u64, is_open: bool, leads_in: Option<u64>) {
+        let mut state = self.state();
+        state.members.insert(member, is_open);
+        state.leader = leads_in.map(|term| (is_open, term)).or(state.leader);
+    }
+
+    /// Whether `member` passed its last probe.
+    pub(crate) fn is_open(&self, member: u64) -> Option<bool> {
+        self.state().members.get(&member).copied()
+    }
+
+    /// Whether `follower` reports this node's port as open. Releases before 0.1.5 report nothing.
+    pub(crate) fn report_of(&self, follower: u64) -> Option<bool> {
+        self.state().reports.get(&follower).copied().flatten()
+    }
+
+    /// Resolves when this node's port has failed a probe.
+    pub(crate) async fn suspected(&self) {
+        self.suspected.notified().await;
+    }
+
+    pub(crate) fn tell_leader(&self, term: u64, answer: &mut MetadataMap) {
+        if let Some((is_open, _)) = self.state().leader.filter(|(_, probed)| *probed == term) {
+            answer.insert(HEADER, u16::from(is_open).into());
+        }
+    }
+
+    pub(crate) fn hear_follower(&self, follower: u64, answer: &MetadataMap) {
+        let is_open = answer.get(HEADER).map(|value| value == "1");
+        self.state().reports.insert(follower, is_open);
+        if is_open == Some(false) {
+            self.suspected.notify_one();
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A node that has just restarted failed its probes, and may be elected before the next one.
+    #[test]
+    fn a_leader_hears_only_of_probes_in_its_own_term() {
+        let (follower, leader) = (ClientPorts::default(), ClientPorts::default());
+        let report_in = |term| {
+            let mut answer = MetadataMap::new();
+            follower.tell_leader(term, &mut answer);
+            leader.hear_follower(2, &answer);
+            leader.report_of(2)
+        };
+        follower.probed(1, false, Some(7));
+        follower.probed(3, true, None);
+        assert_eq!([7, 8].map(report_in), [Some(false), None]);
+        follower.probed(1, true, Some(8));
+        assert_eq!(report_in(8), Some(true));
+    }
+}
