@@ -17,6 +17,7 @@ use super::scenario::Scenario;
 const SCRIPT: &str = include_str!("../../lab/lab");
 const WRONG_CLOCK: &str = include_str!("../../lab/wrongclock.c");
 const SLOW_SYNC: &str = include_str!("../../lab/slowsync.c");
+const HANG: &str = include_str!("../../lab/hang.c");
 
 /// The product its license is for, and the seats of it.
 pub(super) const PRODUCT: &str = "lab";
@@ -67,6 +68,7 @@ impl Script {
         let script = Self { dir };
         std::fs::write(script.dir.path().join("wrongclock.c"), WRONG_CLOCK).map_err(failed)?;
         std::fs::write(script.dir.path().join("slowsync.c"), SLOW_SYNC).map_err(failed)?;
+        std::fs::write(script.dir.path().join("hang.c"), HANG).map_err(failed)?;
         std::fs::write(script.path(), SCRIPT).map_err(failed)?;
         let mode = std::fs::Permissions::from_mode(0o700);
         std::fs::set_permissions(script.path(), mode).map_err(failed)?;

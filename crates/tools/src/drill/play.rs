@@ -99,6 +99,20 @@ impl<'a> Play<'a> {
                 tokio::time::sleep(FAULT).await;
                 self.heal().await?;
             }
+            Scenario::LeaderLogStalled => {
+                let leader = self.leader().await?;
+                self.mark(format_args!("nobody reads the log of {leader}"));
+                self.lab.run(&["block-log", &leader.to_string(), "stall"]).await?;
+                self.heal().await?;
+            }
+            Scenario::LeaderSilent => {
+                let leader = self.leader().await?;
+                self.mark(format_args!("{leader} answers no client"));
+                self.lab.run(&["close", &leader.to_string(), "client", "silence"]).await?;
+                tokio::time::sleep(FAULT).await;
+                self.heal().await?;
+            }
+            Scenario::StandbyInterfaceRecreated => self.recreate_standby().await?,
             Scenario::BalancerUnplugged => {
                 let master = self.master().await?;
                 self.unplug(master).await?;
@@ -156,7 +170,7 @@ impl<'a> Play<'a> {
 
     async fn heal(&mut self) -> Result<(), Failure> {
         tokio::time::sleep(FAULT).await;
-        self.mark("the network heals");
+        self.mark("the fault ends");
         self.lab.run(&["heal"]).await
     }
 
@@ -172,6 +186,15 @@ impl<'a> Play<'a> {
         }
         self.heal().await?;
         both_are_master(&masters)
+    }
+
+    async fn recreate_standby(&mut self) -> Result<(), Failure> {
+        let master = self.master().await?;
+        let standby = Host::BALANCERS.into_iter().find(|other| *other != master).expect("two");
+        self.mark(format_args!("the interface of {standby} is deleted and created again"));
+        self.lab.run(&["recreate", &standby.to_string()]).await?;
+        tokio::time::sleep(FAULT).await;
+        self.unplug(master).await
     }
 
     /// From the leader to a follower, the other way, and between followers.

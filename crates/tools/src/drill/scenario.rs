@@ -14,6 +14,12 @@ pub(super) enum Scenario {
     LeaderUnplugged,
     /// Packets to the leader's peer port are dropped for ten seconds; its own connections work
     LeaderPortClosed,
+    /// The leader's standard error is a full pipe for five seconds
+    LeaderLogStalled,
+    /// The leader accepts clients' connections and answers none, for ten seconds
+    LeaderSilent,
+    /// The standby's network interface is deleted and created again; then the other balancer is disconnected
+    StandbyInterfaceRecreated,
     /// A follower gets SIGKILL, and is started again
     FollowerKilled,
     /// A follower is paused (SIGSTOP) for five seconds
@@ -61,6 +67,9 @@ impl Scenario {
             Self::LeaderFrozen => "leader-frozen",
             Self::LeaderUnplugged => "leader-unplugged",
             Self::LeaderPortClosed => "leader-port-closed",
+            Self::LeaderLogStalled => "leader-log-stalled",
+            Self::LeaderSilent => "leader-silent",
+            Self::StandbyInterfaceRecreated => "standby-interface-recreated",
             Self::FollowerKilled => "follower-killed",
             Self::FollowerFrozen => "follower-frozen",
             Self::BalancerKilled => "balancer-killed",
