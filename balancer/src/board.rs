@@ -212,7 +212,8 @@ impl Board {
         if state.closed.insert(node, ClosedPort { error: error.to_string(), is_silent }).is_none() {
             warn!(%node, %error, "its client port does not answer: using the other nodes");
         }
-        if is_silent && state.has_open_port() {
+        // A node that drains refuses new connections, and must finish its calls on the others.
+        if is_silent && error.kind() != io::ErrorKind::ConnectionRefused && state.has_open_port() {
             state.cut(node);
         }
     }
@@ -221,11 +222,11 @@ impl Board {
         self.state().topology.anyone_up()
     }
 
-    pub(crate) fn peer_probed(&self, answers: Option<bool>) {
-        let before = std::mem::replace(&mut self.state().peer_answers, answers);
-        match (before == Some(false), answers) {
-            (false, Some(false)) => warn!("the other balancer's client port does not answer"),
-            (true, Some(true)) => info!("the other balancer's client port answers"),
+    pub(crate) fn peer_probed(&self, answers: bool) {
+        let before = self.state().peer_answers.replace(answers);
+        match (before.unwrap_or(true), answers) {
+            (true, false) => warn!("the other balancer's client port does not answer"),
+            (false, true) => info!("the other balancer's client port answers"),
             _ => {}
         }
     }

@@ -27,7 +27,9 @@ pub(crate) async fn watch_peer<C: Connector>(board: &Board, connector: &C, peer:
         // Without a node, the fault may be this balancer's own network.
         let was_connected = board.reaches_a_node();
         let answers = probe::send(|| connector.connect(peer)).await.is_ok();
-        board.peer_probed((was_connected && board.reaches_a_node()).then_some(answers));
+        if answers || (was_connected && board.reaches_a_node()) {
+            board.peer_probed(answers);
+        }
         sleep_until(next).await;
     }
 }

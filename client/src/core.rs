@@ -419,6 +419,7 @@ impl Core {
         self.endpoints().answered(endpoint);
         if let Some(left) = self.connections.fallback.answered(endpoint, &|| self.lively_runtime())
         {
+            self.endpoints().hint(endpoint.clone());
             self.connections.forget(&left);
         }
     }

@@ -14,6 +14,7 @@ from test_serve import site, vendor_keys  # noqa: F401
 from conftest import eventually, read_json
 
 HANG = Path(__file__).parents[3] / "deploy/lab/hang.c"
+ALIVE = b"WATCHDOG_USEC=30000000\nWATCHDOG=1"
 
 
 def full_pipe():
@@ -66,7 +67,7 @@ def test_the_watchdog_hears_of_a_server_only_while_its_listener_runs(site):  # n
                 pass
         # Twice the longest time between two messages.
         systemd.settimeout(12)
-        assert [systemd.recv(64) for _ in range(3)] == [b"WATCHDOG=1"] * 3
+        assert [systemd.recv(64) for _ in range(3)] == [ALIVE] * 3
         hang.touch()
         try:
             with pytest.raises(TimeoutError):
@@ -74,4 +75,4 @@ def test_the_watchdog_hears_of_a_server_only_while_its_listener_runs(site):  # n
                     systemd.recv(64)
         finally:
             hang.unlink()
-        assert systemd.recv(64) == b"WATCHDOG=1"
+        assert systemd.recv(64) == ALIVE

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::connect::{Connecting, Connector, Progress};
@@ -20,6 +20,9 @@ use crate::task::Boxed;
 
 /// Further fallback addresses are ignored.
 pub(crate) const ADDRESSES_MAX: usize = 8;
+
+/// A virtual IP moves within this time. A search meanwhile would multiply the reconnect storm.
+const FIRST_SEARCH_AFTER: Duration = Duration::from_secs(1);
 
 /// How long a search waits before it also dials the next address. A busy server signals sooner.
 const STAGGER: Duration = Duration::from_millis(300);
@@ -31,7 +34,7 @@ const SEARCH_EVERY: Duration = Duration::from_secs(1);
 /// The least time between two tries of the usual addresses while a fallback serves.
 const RETURN_EVERY: Duration = Duration::from_secs(5);
 /// A search has ended by then, unless its runtime stands still.
-const SEARCH_MAX: Duration = Duration::from_secs(5);
+const SEARCH_MAX: Duration = Duration::from_secs(6);
 
 /// The fallback addresses. Settings that are loaded late set them late.
 pub(crate) type Addresses = Arc<OnceLock<Vec<Endpoint>>>;
@@ -132,7 +135,11 @@ impl Fallback {
             }
         }
         let (fallback, connector) = (Arc::downgrade(self), Arc::clone(&self.connector));
+        let is_first = state.search.is_none();
         let search: Boxed<'_, ()> = Box::pin(async move {
+            if is_first {
+                sleep(FIRST_SEARCH_AFTER).await;
+            }
             let Some(found) = first_to_answer(&*connector, &candidates).await else { return };
             let Some(fallback) = fallback.upgrade() else { return };
             tracing::debug!(endpoint = %found, "changing the server's address");

@@ -110,6 +110,20 @@ async fn fallbacks_are_not_dialed_while_the_virtual_ip_answers() {
     assert_eq!(*network.dialed.lock().unwrap(), ["virtual"]);
 }
 
+#[tokio::test]
+async fn one_refused_connection_starts_no_search() {
+    let cluster = cluster(1, 1).await;
+    let network = Network::to(&cluster);
+    network.set(&["virtual"], Port::Refuses);
+    let client = connect(network.options()).await;
+    let moves = async {
+        super::support::comes_true(|| !network.dialed.lock().unwrap().is_empty()).await;
+        network.set(&["virtual"], Port::Serves);
+    };
+    tokio::join!(client.whoami(), moves).0.unwrap();
+    assert!(network.dialed.lock().unwrap().iter().all(|host| host == "virtual"));
+}
+
 /// The client's patience is shorter than the connect timeouts of the five.
 #[tokio::test]
 async fn firewalled_fallbacks_do_not_delay_a_virtual_ip_that_moves() {
@@ -119,7 +133,7 @@ async fn firewalled_fallbacks_do_not_delay_a_virtual_ip_that_moves() {
     network.set(&FALLBACKS, Port::Drops);
     let client = connect(network.options()).await;
     let moves = async {
-        super::support::comes_true(|| network.dialed.lock().unwrap().len() > 3).await;
+        super::support::comes_true(|| network.dialed.lock().unwrap().iter().any(|it| it != "virtual")).await;
         network.set(&["virtual"], Port::Serves);
     };
     tokio::join!(client.whoami(), moves).0.unwrap();

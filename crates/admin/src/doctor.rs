@@ -21,8 +21,8 @@ pub mod queries;
 #[doc(hidden)]
 pub mod quorum;
 pub mod settling;
-#[doc(hidden)]
 mod silent;
+#[doc(hidden)]
 pub mod single_server;
 pub mod stale_groups;
 mod syncing;

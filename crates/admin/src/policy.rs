@@ -145,5 +145,6 @@ pub(crate) fn unread(error: CallError) -> Failure {
 #[doc(hidden)]
 pub async fn uploader(target: Target) -> Result<Connection, Failure> {
     let (attempt, total) = (Duration::from_secs(20), Duration::from_secs(60));
-    Connection::configured(target, |options| options.slow_answers(attempt).patience(total)).await
+    // Not `slow_answers`: on a slow link, its probe would wait behind the upload.
+    Connection::configured(target, |options| options.answer_within(attempt).patience(total)).await
 }

@@ -4,13 +4,15 @@
 //! lines to one thread instead, and drops them when that thread falls behind. Unlike the queue of
 //! `tracing-appender`, it reports a stall before it overflows, and can be flushed more than once.
 
-use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// About 5,000 lines.
 const QUEUED_BYTES_MAX: usize = 1 << 20;
+
+/// A longer write to a slow reader would look like a stall.
+const WRITE_BYTES_MAX: usize = 4_096;
 
 /// A write that takes this long counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
@@ -85,11 +87,12 @@ fn write_forever(on_gap: fn(u64)) {
     let mut reported = 0;
     loop {
         let waited = CHANGED.wait_while(state(), |state| state.queued.is_empty());
-        let mut lines = VecDeque::from(waited.unwrap_or_else(PoisonError::into_inner).take());
+        let taken = waited.unwrap_or_else(PoisonError::into_inner).take();
+        let mut lines = &taken[..];
         while !lines.is_empty() {
-            match io::stderr().write(lines.as_slices().0) {
+            match io::stderr().write(&lines[..lines.len().min(WRITE_BYTES_MAX)]) {
                 Ok(written @ 1..) => {
-                    lines.drain(..written);
+                    lines = &lines[written..];
                     state().writing_since = Some(now());
                 }
                 _ => std::thread::sleep(RETRY_AFTER),
@@ -109,12 +112,12 @@ fn now() -> Instant {
     Instant::now()
 }
 
-/// Waits until the queue is written. Returns `false` if standard error does not take it, in which
-/// case a further write would block.
+/// Waits a moment for the queue to be written. Returns `false` if standard error has stalled, so
+/// that a further write would block.
 pub fn flush() -> bool {
     let is_busy = |state: &mut State| !state.is_idle() && !state.is_stalled();
     let waited = CHANGED.wait_timeout_while(state(), FLUSH_MAX, is_busy);
-    waited.unwrap_or_else(PoisonError::into_inner).0.is_idle()
+    !waited.unwrap_or_else(PoisonError::into_inner).0.is_stalled()
 }
 
 /// Whether standard error has stalled, or refuses writes.

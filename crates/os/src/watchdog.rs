@@ -1,7 +1,10 @@
-//! Keep-alive messages for systemd's `WatchdogSec=`.
+//! Keep-alive messages for systemd's watchdog.
 //!
 //! They show that the runtime and each registered [`Loop`] make progress. They ignore the quorum,
 //! the network and the load, because a restart would not fix those.
+//!
+//! Each message also sets the timeout, to the value of `WATCHDOG_USEC`. The units set that variable
+//! instead of `WatchdogSec=`, which would kill an older release after a rollback.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -37,12 +40,14 @@ impl Loop {
 pub async fn run() {
     let variable = |name| std::env::var(name).ok();
     let is_ours = variable("WATCHDOG_PID").is_none_or(|pid| pid == std::process::id().to_string());
-    let socket = variable("WATCHDOG_USEC").and(variable("NOTIFY_SOCKET"));
-    let Some(socket) = socket.filter(|_| is_ours) else { return };
+    let timeout = variable("WATCHDOG_USEC").and_then(|text| text.parse::<u64>().ok());
+    let asked = timeout.zip(variable("NOTIFY_SOCKET")).filter(|_| is_ours);
+    let Some((timeout, socket)) = asked else { return };
+    let message = format!("WATCHDOG_USEC={timeout}\nWATCHDOG=1");
     loop {
         if all_have_turned() {
-            // If every message fails, systemd restarts the service and logs why.
-            drop(notify(&socket));
+            // The next message makes up for a lost one.
+            drop(notify(&socket, &message));
         }
         tokio::time::sleep(INTERVAL).await;
     }
@@ -63,7 +68,7 @@ fn loops() -> MutexGuard<'static, Vec<Weak<AtomicBool>>> {
 }
 
 #[cfg(target_os = "linux")]
-fn notify(socket: &str) -> std::io::Result<()> {
+fn notify(socket: &str, message: &str) -> std::io::Result<()> {
     use std::os::linux::net::SocketAddrExt as _;
     use std::os::unix::net::{SocketAddr, UnixDatagram};
 
@@ -73,10 +78,10 @@ fn notify(socket: &str) -> std::io::Result<()> {
     };
     let sender = UnixDatagram::unbound()?;
     sender.set_nonblocking(true)?;
-    sender.send_to_addr(b"WATCHDOG=1", &address).map(drop)
+    sender.send_to_addr(message.as_bytes(), &address).map(drop)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn notify(_socket: &str) -> std::io::Result<()> {
+fn notify(_socket: &str, _message: &str) -> std::io::Result<()> {
     Err(std::io::ErrorKind::Unsupported.into())
 }

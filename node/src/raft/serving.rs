@@ -34,7 +34,7 @@ const TRANSFER_GAP: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Default)]
 struct Evidence {
     is_stuck: bool,
-    /// The results of the followers that probe it.
+    /// What each follower that it hears has found. One that reports nothing counts in its favor.
     reports: Vec<bool>,
     admits_clients: bool,
     answers_calls: bool,
@@ -141,7 +141,7 @@ impl Monitor<'_> {
         let heard = self.service.links().into_iter().filter(|(_, link)| link.outbound);
         Evidence {
             is_stuck: self.ports().is_stuck(),
-            reports: heard.filter_map(|(node, _)| self.ports().report_of(node)).collect(),
+            reports: heard.map(|(node, _)| self.ports().report_of(node).unwrap_or(true)).collect(),
             admits_clients: self.activity.has(&[Handshake], probe::TIMEOUT),
             answers_calls: self.activity.has(&[Call], probe::TIMEOUT),
             is_quick,
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn a_leader_hands_over_only_if_no_follower_reaches_its_client_port() {
         assert!(reported(&[false, false]).must_hand_over());
-        assert!(reported(&[false]).must_hand_over(), "the other follower is down, or older");
+        assert!(reported(&[false]).must_hand_over(), "the other follower is down");
         assert!(!reported(&[false, true]).must_hand_over());
         assert!(!reported(&[]).must_hand_over());
         assert!(Evidence { is_stuck: true, ..reported(&[]) }.must_hand_over());

@@ -5,11 +5,14 @@
 //! which keepalived's health script can see.
 
 use std::fs;
+use std::io::{self, Read as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use balancer::keepalived::Keepalived;
 use common::files::{self, Access, Existing};
 use nix::sys::signal::{SigSet, Signal, kill};
-use nix::unistd::{Pid, getppid};
+use nix::unistd::{Pid, geteuid, getppid};
 
 /// Has keepalived reload if its interface has changed. Returns `false` if it needs a reload that
 /// this process cannot ask for. Does nothing unless keepalived has started this process.
@@ -18,7 +21,7 @@ pub(super) fn follow(pair: &Keepalived) -> bool {
     let (Some(main), Some(index)) = (parent_of_keepalived(vrrp), index(pair)) else { return true };
     // In a file, because the balancer may be stopped while its host's network is changed.
     let file = pair.track_file.with_extension("interface");
-    let recorded = files::read_text("keepalived's interface", &file, 64).unwrap_or_default();
+    let recorded = read_own(&file).unwrap_or_default();
     let current = format!("{vrrp} {index}\n");
     if recorded == current {
         return true;
@@ -35,6 +38,13 @@ pub(super) fn follow(pair: &Keepalived) -> bool {
     // A script user who may not write there goes without this check.
     drop(files::write("record", &file, current.as_bytes(), Access::Shared, Existing::Replace));
     true
+}
+
+/// This may run as root, in a directory of the balancer's user.
+fn read_own(path: &Path) -> Option<String> {
+    let is_own = |found: fs::Metadata| found.is_file() && found.uid() == geteuid().as_raw();
+    let file = trine_os::fs::open_untrusted(path, false).ok()?;
+    file.metadata().is_ok_and(is_own).then(|| io::read_to_string(file.take(64)).ok())?
 }
 
 /// The parent of `process`, if `process` is one of keepalived's.
