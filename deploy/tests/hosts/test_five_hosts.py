@@ -171,3 +171,30 @@ def test_a_stopped_cluster_gives_support_bundles_without_its_keys(site):
         assert not [key for key in keys for text in files.values() if key in text]
     for host in site.nodes:
         host.run("systemctl start trine-node")
+
+
+def test_the_watchdog_restarts_what_hangs_and_outlasts_a_pause_and_a_lost_quorum(site):
+    units = {host: "trine-node" for host in site.nodes}
+    units |= {host: "trine-balancer" for host in site.balancers}
+
+    def pids():
+        return {host: host.unit(unit, "MainPID") for host, unit in units.items()}
+
+    def signal(name, hosts):
+        for host in hosts:
+            host.run(f"kill -{name} {before[host]}")
+
+    before = pids()
+    for host, unit in units.items():
+        host.run("systemctl daemon-reload")
+        eventually(lambda host=host, unit=unit: host.unit(unit, "WatchdogUSec") == "30s")
+    signal("STOP", units)
+    time.sleep(12)  # The fault under test.
+    hung = [*site.nodes[1:], site.balancers[0]]
+    resumed = [host for host in units if host not in hung]
+    signal("CONT", resumed)
+    eventually(lambda: all(pids()[host] not in ("0", before[host]) for host in hung))
+    for host in hung:
+        assert "Watchdog timeout" in host.journal(units[host])
+    time.sleep(5)  # The others' timeouts would have come by now too.
+    assert all(pids()[host] == before[host] for host in resumed)
