@@ -81,7 +81,7 @@ fn of_holders(ip: &str, pair: &[&Balancer], is_closed: bool) -> Option<Finding> 
         0 if is_certain => Some(Finding::error(
             "VIRTUAL_IP_MISSING",
             format!("virtual IP {ip}"),
-            "no running balancer holds it, so applications cannot connect",
+            "no running balancer holds it, so applications without a fallback address cannot connect",
             "read `journalctl -u keepalived` on both balancers, then `systemctl restart keepalived`",
         )),
         0 | 1 => None,
