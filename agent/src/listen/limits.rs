@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use rest::idle::{Activity, CLOSING_MAX, OpenCall, longest_idle};
+use rest::idle::{Activity, CLOSING_MAX, OpenCall, busiest_caller, longest_idle};
 use tokio::time::Instant;
 
 use crate::caller::Owner;
@@ -83,29 +83,23 @@ impl Limits {
         Admission::Overloaded(activity, call)
     }
 
-    /// Evicts a connection of `owner`, or of anyone. Logs whose it was, or who holds the most.
+    /// Evicts a connection of `owner`, or of whoever has the most. Logs who has the most.
     fn make_room(&mut self, owner: Option<&Owner>, may_evict: bool) -> bool {
-        let lists = || self.open.iter().filter(|(it, _)| owner.is_none_or(|owner| owner == *it));
-        let all = lists().flat_map(|(owner, list)| list.iter().map(move |it| (owner, it)));
-        let idle = if may_evict { longest_idle(all) } else { None };
+        let lists = self.open.iter().filter(|(it, _)| owner.is_none_or(|owner| owner == *it));
+        let Some((owner, list)) = lists.max_by_key(|(_, list)| list.len()) else { return false };
+        let idle = if may_evict { longest_idle(list) } else { None };
         let (counter, what) = match idle {
-            Some((_, idle)) => {
+            Some(idle) => {
                 idle.evict();
                 (&self.counters.evicted, "closing the longest idle connections")
             }
             None => (&self.counters.refused, "none is idle, so new connections are refused"),
         };
         counter.fetch_add(1, Ordering::Relaxed);
-        let busiest = || {
-            let (owner, list) = lists().max_by_key(|(_, list)| list.len())?;
-            Some((owner, &list[list.len() / 2]))
-        };
-        if self.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY)
-            && let Some((owner, connection)) = idle.or_else(busiest)
-        {
+        if self.warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             tracing::warn!(
                 ?owner,
-                caller = connection.caller(),
+                caller = busiest_caller(list),
                 "connection limit reached; {what}"
             );
             self.warned = Some(Instant::now());

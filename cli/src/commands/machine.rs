@@ -178,7 +178,7 @@ async fn remove(
     }
     // Otherwise a question was asked above.
     if let ([subject], [], false) = (&subjects[..], &copies[..], yes) {
-        super::seats_at_stake::confirm(call, connection, subject, None).await?;
+        super::seats_at_stake::warn(call, connection, subject, None).await;
     }
     operator.remove_machines(&subjects).await.map_err(failed)?;
     show_machines(call, "removed", &machines)

@@ -75,9 +75,6 @@ Examples:
 struct Revoke {
     #[command(flatten)]
     holder: Holder,
-    /// Do not ask for confirmation, even if programs lose their seats
-    #[arg(long)]
-    yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -230,10 +227,9 @@ impl Revoke {
         let name = self.holder.name()?;
         let listed = tokens(connection, self.holder.account.as_ref()).await?;
         let is_active = listed.iter().any(|token| token.name == name);
-        if is_active && !self.yes {
+        if is_active {
             let account = self.holder.account.as_ref().map(AccountName::as_str);
-            super::seats_at_stake::confirm(call, connection, &self.holder.subject()?, account)
-                .await?;
+            super::seats_at_stake::warn(call, connection, &self.holder.subject()?, account).await;
         }
         let revoked = connection.operator().revoke_token(&name).await;
         revoked.map_err(|error| connection.failed(&error))?;

@@ -215,7 +215,7 @@ def test_the_plans_credentials_files_can_be_copied_again_after_a_renewal(site):
 
 
 @pytest.mark.parametrize("kind", ["pki", "token"])
-def test_revoking_a_credential_with_seats_asks_on_a_terminal_and_warns_a_script(site, kind):
+def test_revoking_a_credential_with_seats_warns_and_for_a_certificate_asks(site, kind):
     name = f"busy-{kind}"
     if kind == "pki":
         env = {"TRINE_CREDENTIALS": str(site.client("application", name, day=0))}
@@ -229,12 +229,15 @@ def test_revoking_a_credential_with_seats_asks_on_a_terminal_and_warns_a_script(
     site.run("acquire", "cad", "--ttl", "1m", env=site.bare_env | env)
 
     with pexpect.spawn(str(TRINE), revoke, env=site.env, cwd=site.home, timeout=60) as terminal:
-        terminal.expect(f"app:{name} holds 1 lease.*y/N")
-        terminal.sendline("n")
-        terminal.expect("nothing was done")
-    site.run("products", env=site.bare_env | env)
-
-    assert "holds 1 lease" in site.run(*revoke, stdin=subprocess.DEVNULL).stderr
+        terminal.expect(f"app:{name} holds 1 lease")
+        if kind == "pki":
+            terminal.expect("y/N")
+            terminal.sendline("n")
+            terminal.expect("nothing was done")
+        terminal.expect(pexpect.EOF)
+    if kind == "pki":
+        site.run("products", env=site.bare_env | env)
+        assert "holds 1 lease" in site.run(*revoke, stdin=subprocess.DEVNULL).stderr
     eventually(lambda: site.run("products", env=site.bare_env | env, code=None).returncode == 5)
 
 

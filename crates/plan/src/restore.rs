@@ -33,6 +33,10 @@ impl PlanDir<'_> {
         decrypt: impl FnOnce(&[u8]) -> Result<Vec<u8>, Failure>,
         check: impl FnOnce(PlanDir<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        // An interrupted attempt may have left its draft, with the CA's key.
+        for draft in names_in(self.0).iter().filter(|name| name.starts_with(DRAFT_PREFIX)) {
+            drop(std::fs::remove_dir_all(self.0.join(draft)));
+        }
         if names_in(self.0).iter().any(|name| !trine_os::is_file_system_entry(name)) {
             return Err(Failure::usage(format!(
                 "{} holds no plan, and is not empty",
@@ -42,9 +46,9 @@ impl PlanDir<'_> {
         }
         // An existing directory may be a mount point, which cannot be replaced by a rename.
         let exists = self.0.is_dir();
-        let draft =
-            tempfile::tempdir_in(if exists { self.0 } else { common::files::parent(self.0) })
-                .map_err(|error| Failure::writing("directory", self.0, &error))?;
+        let home = if exists { self.0 } else { common::files::parent(self.0) };
+        let draft = tempfile::TempDir::with_prefix_in(DRAFT_PREFIX, home)
+            .map_err(|error| Failure::writing("directory", self.0, &error))?;
         let inner = draft.path().join("plan");
         PlanDir(&inner).unpack(copy, decrypt)?;
         check(PlanDir(&inner))?;
@@ -146,6 +150,8 @@ impl PlanDir<'_> {
 }
 
 /// The entries of a directory; none if it cannot be read.
+const DRAFT_PREFIX: &str = ".trine-draft-";
+
 fn names_in(dir: &std::path::Path) -> Vec<String> {
     let entries = dir.read_dir().into_iter().flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()

@@ -1,5 +1,6 @@
 //! Finds the connection that a server closes when it has reached a connection limit.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -109,10 +110,15 @@ impl Drop for OpenCall {
     }
 }
 
-/// The connection that has been idle longest, and its owner.
-pub fn longest_idle<'a, Owner>(
-    connections: impl Iterator<Item = (Owner, &'a Activity)>,
-) -> Option<(Owner, &'a Activity)> {
-    let idle = connections.filter_map(|connection| Some((connection.1.idle_since()?, connection)));
+/// The caller with the most of these connections. An idle one may be its neighbor's.
+pub fn busiest_caller(connections: &[Activity]) -> &str {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    connections.iter().for_each(|connection| *counts.entry(connection.caller()).or_default() += 1);
+    counts.into_iter().max_by_key(|(_, count)| *count).map_or("", |(caller, _)| caller)
+}
+
+/// The connection that has been idle longest.
+pub fn longest_idle(connections: &[Activity]) -> Option<&Activity> {
+    let idle = connections.iter().filter_map(|it| Some((it.idle_since()?, it)));
     idle.min_by_key(|(since, _)| *since).map(|(_, connection)| connection)
 }

@@ -147,9 +147,10 @@ impl Revoke {
                 }
                 // The name's leases then belong to its later certificates.
                 let is_repeated = !chosen.is_empty() && chosen.iter().all(|filed| filed.revoked);
+                let has_successor = is_repeated || self.superseded;
                 let first = chosen.first().and_then(|it| it.certificate.identity.as_ref().ok());
-                if let Some(holder) = first.or(identity.as_ref()).filter(|_| !is_repeated) {
-                    seats_at_stake::confirm(call, &connection, &holder.subject(), None).await?;
+                if let Some(holder) = first.or(identity.as_ref()).filter(|_| !has_successor) {
+                    seats_at_stake::confirm(call, &connection, &holder.subject()).await?;
                 }
             }
             let mut names = if self.again { names::recorded(&self.dir) } else { Vec::new() };

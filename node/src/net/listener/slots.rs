@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pki::Summary;
-use rest::idle::{Activity, CLOSING_MAX, longest_idle};
+use rest::idle::{Activity, CLOSING_MAX, busiest_caller, longest_idle};
 
 use crate::base::telemetry::{Listener, Metrics};
 use crate::net::identity::subject_of;
@@ -16,8 +16,8 @@ use crate::net::identity::subject_of;
 /// Connections of one node that is gone: it dials twice, and needs one answer.
 const OF_GONE_MAX: u32 = 2;
 
-/// Connections of one client that is working as it should. Only an address with more loses one to
-/// the total limit. Otherwise, in a site that is too large, every renewal would need a handshake.
+/// Connections of one client that is working as it should. At the total limit, the address with the
+/// most loses one, if it has more. Otherwise, in a site that is too large, every renewal would need a handshake.
 const OF_CLIENT_MAX: usize = 2;
 
 /// The connections of one listener. Cloning shares the count.
@@ -91,9 +91,10 @@ impl Slots {
         let shared = &self.shared;
         {
             let mut taken = shared.taken();
-            let crowded =
-                taken.by_address.iter().filter(|(_, held)| held.all.len() > OF_CLIENT_MAX);
-            let crowded = crowded.flat_map(|(address, held)| of_address(*address, &held.all));
+            let crowded = || {
+                let busiest = taken.by_address.iter().max_by_key(|(_, held)| held.all.len())?;
+                Some((*busiest.0, &busiest.1.all[..])).filter(|(_, all)| all.len() > OF_CLIENT_MAX)
+            };
             if !shared.make_room(taken.total as usize, shared.total_max, crowded) {
                 drop(taken);
                 self.refused("limit");
@@ -258,24 +259,24 @@ impl Shared {
         &self,
         open: usize,
         limit: u32,
-        candidates: impl Iterator<Item = (IpAddr, &'a Activity)>,
+        candidates: impl FnOnce() -> Option<(IpAddr, &'a [Activity])>,
     ) -> bool {
         let Some(excess) = open.checked_sub(limit as usize) else { return true };
         if self.listener != Listener::Client || excess >= CLOSING_MAX {
             return false;
         }
-        let Some((address, idle)) = longest_idle(candidates) else { return false };
+        let Some((address, connections)) = candidates() else { return false };
+        let Some(idle) = longest_idle(connections) else { return false };
         idle.evict();
-        self.metrics.crowding.evicted(address, idle.caller(), limit);
+        self.metrics.crowding.evicted(address, busiest_caller(connections), limit);
         true
     }
 
     /// The same among the connections of one address.
     fn make_room_at(&self, address: IpAddr, open: &[Activity], limit: u32) -> bool {
-        let has_room = self.make_room(open.len(), limit, of_address(address, open));
+        let has_room = self.make_room(open.len(), limit, || Some((address, open)));
         if !has_room && self.listener == Listener::Client {
-            let caller = open.get(open.len() / 2).map_or("", Activity::caller);
-            self.metrics.crowding.refused(address, caller, limit);
+            self.metrics.crowding.refused(address, busiest_caller(open), limit);
         }
         has_room
     }
@@ -288,10 +289,6 @@ impl Shared {
         // Nothing panics under this lock, and counts would still be counts.
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-fn of_address(address: IpAddr, open: &[Activity]) -> impl Iterator<Item = (IpAddr, &Activity)> {
-    open.iter().map(move |activity| (address, activity))
 }
 
 /// What one client can be told by: an IPv4 address, or the /64 of an IPv6
