@@ -137,3 +137,28 @@ fn paused_jobs_go_first_when_their_own_products_freeze_ends() {
     let page = user.page(&words("cluster status"));
     assert!(page.contains("render 2h") && page.contains("cad not frozen"), "{page}");
 }
+
+#[test]
+fn a_paused_job_with_two_products_keeps_its_place_if_one_is_full_when_the_freeze_ends() {
+    let cluster = Cluster::alone();
+    let user = cluster.caller();
+    cluster.license("cad", 1);
+    cluster.license("plot", 1);
+    let earlier = user.json(&words("acquire plot --ttl 1h"));
+    back_up(user, "a.backup", "a.key");
+    user.give_back(&earlier);
+    let mut job = start(user, "both", "cad plot");
+
+    lose_everything(&cluster, &[1, 2, 3]);
+    job.until_said("the job is paused");
+    restore(&cluster, "--quiet 1h");
+    until_serving(&cluster, "plot");
+    let mut newcomer = queue(user, "new", "plot --wait 5m");
+    newcomer.until_said("place");
+    job.until_said("place");
+    user.json(&words("cluster end-freeze --yes"));
+    // The backup still has this lease.
+    user.give_back(&earlier);
+    job.until_said("continuing the job");
+    assert_eq!(holders(&cluster, "plot"), ["both"]);
+}

@@ -110,6 +110,8 @@ pub(super) struct Plan {
     searches: Searches,
     /// When a restored server last confirmed its grant freeze.
     frozen_at: Moment,
+    /// That server has said that its freeze is over.
+    is_thawed: bool,
 }
 
 impl Plan {
@@ -124,7 +126,13 @@ impl Plan {
 
     fn live(renewals: Renewals, now: Moment) -> Self {
         let searches = Searches { next: now, failures: 0, running: None };
-        Self { phase: Phase::Live(renewals), is_renewing: false, searches, frozen_at: now }
+        Self {
+            phase: Phase::Live(renewals),
+            is_renewing: false,
+            searches,
+            frozen_at: now,
+            is_thawed: false,
+        }
     }
 
     /// `active` is the user's last reported activity.
@@ -180,7 +188,12 @@ impl Plan {
             _ => {}
         }
         let (wanted, searches) = (self.wanted(state, now), &mut self.searches);
-        if searches.running.take_if(|(running, _)| Some(&*running) != wanted.as_ref()).is_some() {
+        // After the freeze, a new request would queue behind the new programs.
+        let keeps_place = self.is_thawed && wanted.as_ref().is_some_and(|it| it.follows_restore);
+        let is_outdated = |running: &Wanted| {
+            Some(running) != wanted.as_ref() && !(keeps_place && running.follows_restore)
+        };
+        if searches.running.take_if(|(running, _)| is_outdated(running)).is_some() {
             actions.push(Action::StopSearching);
         }
         if let Some(wanted) = wanted.filter(|_| searches.running.is_none() && searches.next <= now)

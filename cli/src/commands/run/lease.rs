@@ -325,8 +325,9 @@ impl<'a> Lease<'a> {
             match seat.standing() {
                 _ if is_lost(seat) => break,
                 standing if standing.is_usable() => return Ok(()),
-                // Several products must be asked for together.
-                _ if self.seats.len() > 1 && is_queued(seat) && !is_frozen => break,
+                // Several products must be asked for together. After a restore, that request goes
+                // before new programs only if it arrives during the freeze.
+                _ if self.seats.len() > 1 && (is_queued(seat) || is_frozen) => break,
                 standing
                     if now >= limit.end(now).max(first_answer) && !(is_outage && is_frozen) =>
                 {

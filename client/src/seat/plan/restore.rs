@@ -35,6 +35,7 @@ impl Plan {
     /// Acts on the last queue reply, and on the lack of one.
     pub(super) fn follow_freeze(&mut self, state: &mut State, now: Moment) -> Option<Action> {
         let (heard, is_running) = (state.freeze.take(), state.survivor(now) == Survivor::Running);
+        self.is_thawed = heard.map_or(self.is_thawed, |freeze| freeze == Freeze::Over);
         if let Phase::Ended(_, Then::Survive) = self.phase {
             let is_frozen = state.why().is_some_and(|why| why.reason == Reason::Restored);
             match heard {

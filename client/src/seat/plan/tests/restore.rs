@@ -47,7 +47,9 @@ fn a_seat_reclaims_within_its_tolerance_until_the_freeze_ends_without_a_free_sea
     seat.is_queued(121, Freeze::Active);
     assert_eq!((seat.standing(121), seat.asks_as()), ("usable", Some(Survivor::Running)));
     seat.is_queued(180, Freeze::Over);
-    assert_eq!((seat.standing(180), seat.asks_as()), ("paused", Some(Survivor::Paused)));
+    assert_eq!(seat.standing(180), "paused");
+    assert_eq!(seat.asks_as(), Some(Survivor::Running), "its request keeps its place");
+    assert_eq!(seat.step(2_000, Event::Tick), None);
 }
 
 #[test]
