@@ -57,9 +57,11 @@ fn a_server_without_descriptors_waits_until_some_are_free() {
 #[test]
 fn a_low_limit_on_open_files_is_reported_and_lowers_the_connection_limit() {
     let cluster = Cluster::alone();
-    for (server, verb, fit) in
-        [(Server::Node(3), "node", 200), (Server::Balancer(1), "balancer", 136)]
-    {
+    // At its limit, a node closes idle connections, and a balancer new ones.
+    for (server, verb, fit, label) in [
+        (Server::Node(3), "node", 200, "outcome=\"evicted\""),
+        (Server::Balancer(1), "balancer", 136, "reason=\"limit\""),
+    ] {
         cluster.stop(server);
         let config = cluster.servers().layout().config(server);
         let limited = cluster.caller().through(["prlimit".into(), "--nofile=64:400".into()]);
@@ -70,9 +72,9 @@ fn a_low_limit_on_open_files_is_reported_and_lowers_the_connection_limit() {
         eventually("it listens", metrics);
         let call = |_| TcpStream::connect(("127.0.0.1", ports.client(server)));
         let _callers: Vec<_> = (0..fit + 10).map(call).collect();
-        eventually("connections are refused", || {
+        eventually("the limit is enforced", || {
             let page = metrics()?.body;
-            page.lines().any(|it| it.contains("\"limit\"") && !it.ends_with(" 0")).then_some(())
+            page.lines().any(|it| it.contains(label) && !it.ends_with(" 0")).then_some(())
         });
     }
 }

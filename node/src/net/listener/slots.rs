@@ -262,7 +262,9 @@ impl Shared {
         candidates: impl FnOnce() -> Option<(IpAddr, &'a [Activity])>,
     ) -> bool {
         let Some(excess) = open.checked_sub(limit as usize) else { return true };
-        if self.listener != Listener::Client || excess >= CLOSING_MAX {
+        // Under a low limit on open files, the storage engine needs the other descriptors.
+        let closing_max = CLOSING_MAX.min(quarter(self.total_max) as usize);
+        if self.listener != Listener::Client || excess >= closing_max {
             return false;
         }
         let Some((address, connections)) = candidates() else { return false };
@@ -374,6 +376,13 @@ mod tests {
         let slots = slots(10_000, 4);
         let held: Vec<_> = std::iter::from_fn(|| connect(&slots, 1)).take(1_000).collect();
         assert_eq!(held.len(), 4 + CLOSING_MAX);
+    }
+
+    #[test]
+    fn a_low_limit_is_exceeded_by_a_quarter_at_most() {
+        let slots = slots(200, 1_024);
+        let held: Vec<_> = std::iter::from_fn(|| connect(&slots, 1)).take(1_000).collect();
+        assert_eq!(held.len(), 250);
     }
 
     #[test]
