@@ -64,6 +64,8 @@
 //! | `trine_ledgers_differing` | gauge | | node | nodes whose ledger is not this one's at the same entry |
 //! | `trine_epochs_differing` | gauge | | node | members that are there and of a later restore epoch than this node's data: while it leads, nothing is granted or renewed |
 //! | `trine_certificate_reloads_total` | counter | result | node | changed certificate files that were `taken` or `refused` |
+//! | `trine_log_failing` | gauge | | node | 1 while standard error takes no output |
+//! | `trine_log_lines_dropped_total` | counter | | node | log lines that were lost for that reason |
 //!
 //! Beside these stand the figures that [every process tells](process_metrics).
 
