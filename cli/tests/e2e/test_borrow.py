@@ -126,7 +126,8 @@ def test_a_program_that_slept_past_the_end_goes_on(cluster):
     process.send_signal(signal.SIGSTOP)
     eventually(lambda: leases(cluster, "asleep") == [])
     process.send_signal(signal.SIGCONT)
-    eventually(lambda: leases(cluster, "asleep") == [False])
+    # If the job has ended, `finish` shows why.
+    eventually(lambda: leases(cluster, "asleep") == [False] or process.poll() is not None)
     finish(process)
 
 

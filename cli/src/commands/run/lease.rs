@@ -131,7 +131,8 @@ impl<'a> Lease<'a> {
                 return Ok(None);
             }
             let seat = self.first_to_end();
-            let (now, hold, standing) = (BootClock.now(), seat.hold(), seat.standing());
+            // The clock is read last, so that it shows a sleep that has ended the seat.
+            let (hold, standing, now) = (seat.hold(), seat.standing(), BootClock.now());
             let tolerance = seat.outage_tolerance();
             // After Ctrl-Z, system sleep or a late grant, renewal has not had its usual time.
             let is_borrowed = seat.details().borrowed;
