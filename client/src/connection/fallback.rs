@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::connect::{Connecting, Connector, Progress};
@@ -82,10 +82,15 @@ impl Fallback {
         !self.addresses().is_empty()
     }
 
-    /// Looks for a fallback if `endpoint`, which cannot be reached, is a usual address.
-    pub(crate) fn unreachable(self: &Arc<Self>, endpoint: &Endpoint, home: &dyn Fn() -> Handle) {
+    /// Looks for a fallback if `endpoint`, which could not be reached `since` then, is a usual address.
+    pub(crate) fn unreachable(
+        self: &Arc<Self>,
+        endpoint: &Endpoint,
+        since: Instant,
+        home: &dyn Fn() -> Handle,
+    ) {
         if self.exists() && self.usual.contains(endpoint) {
-            self.start_search(false, home);
+            self.start_search(Some(since), home);
         }
     }
 
@@ -105,7 +110,7 @@ impl Fallback {
         let has_fallen_back = state.used.is_some();
         drop(state);
         if has_fallen_back {
-            self.start_search(true, home);
+            self.start_search(None, home);
         }
         None
     }
@@ -118,7 +123,9 @@ impl Fallback {
         self.found.notified().await;
     }
 
-    fn start_search(self: &Arc<Self>, is_return: bool, home: &dyn Fn() -> Handle) {
+    /// Without `failing_since`, it searches the way back.
+    fn start_search(self: &Arc<Self>, failing_since: Option<Instant>, home: &dyn Fn() -> Handle) {
+        let is_return = failing_since.is_none();
         let mut state = lock(&self.state);
         if let Some((search, since)) = &state.search {
             let gap = if is_return { RETURN_EVERY } else { SEARCH_EVERY };
@@ -135,10 +142,10 @@ impl Fallback {
             }
         }
         let (fallback, connector) = (Arc::downgrade(self), Arc::clone(&self.connector));
-        let is_first = state.search.is_none();
+        let first_failure = failing_since.filter(|_| state.search.is_none());
         let search: Boxed<'_, ()> = Box::pin(async move {
-            if is_first {
-                sleep(FIRST_SEARCH_AFTER).await;
+            if let Some(since) = first_failure {
+                sleep_until(since + FIRST_SEARCH_AFTER).await;
             }
             let Some(found) = first_to_answer(&*connector, &candidates).await else { return };
             let Some(fallback) = fallback.upgrade() else { return };

@@ -186,10 +186,11 @@ impl Connections {
         {
             return Ok(open.clone());
         }
+        let began = Instant::now();
         // Boxed, so that calls on an open connection do not carry its state.
         let opened = Box::pin(self.reopen(endpoint, lane, within, &home)).await;
         if opened.as_ref().is_err_and(|why| why.reason != Reason::Overloaded) {
-            self.fallback.unreachable(endpoint, &home);
+            self.fallback.unreachable(endpoint, began, &home);
         }
         opened
     }
