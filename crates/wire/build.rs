@@ -65,6 +65,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     make_optional(&out.join("trine.v2.rs"), "allow_machines")?;
     make_optional(&out.join("trine.v2.rs"), "get_admission")?;
     make_optional(&out.join("trine.v2.rs"), "holders")?;
+    make_optional(&out.join("trine.v2.rs"), "list_crowded_addresses")?;
     make_optional(&out.join("trine.v2.rs"), "status")?;
     make_optional(&out.join("trine.peer.v2.rs"), "vouch")
 }
