@@ -165,6 +165,12 @@ impl Seat {
         self.state.send_modify(|state| state.rules.recovery = recovery);
     }
 
+    /// Until its next renewal, the seat may move to any license with the features of its request.
+    #[doc(hidden)]
+    pub fn accept_other_features(&self) {
+        self.state.send_modify(|state| state.accepts_other_features = true);
+    }
+
     /// Identifies the source of the latest lease, also after a restart.
     #[doc(hidden)]
     pub fn source_name(&self) -> String {

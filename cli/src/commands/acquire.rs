@@ -15,14 +15,13 @@ use common::failure::Failure;
 use common::files::{self, Access, Existing};
 use license::product::WallTime;
 use serde::Serialize;
-use trine_client::clock::{BootClock, Clock};
 use trine_client::proof::ReleaseSecret;
 use trine_client::{AcquireError, Client, Details, Item, LeaseId, Place, Reason, Seat};
 
 use super::Call;
 use super::checkout::{Product, Requester, parse_count, parse_map};
 use super::proof::{Pinned, Proved};
-use super::run::pause_limit::PauseLimit;
+use super::run::waiting::Waiting;
 
 /// Acquire a seat
 ///
@@ -108,7 +107,7 @@ pub(super) struct Wish {
     version: Option<String>,
     /// Feature bits that each product's license must have, decimal or 0x…
     #[arg(long, value_name = "MASK", default_value_t = 0, value_parser = parse_map)]
-    features: u32,
+    pub(super) features: u32,
     #[command(flatten)]
     pub(super) pinned: Pinned,
     /// Further feature bits that a running job needs, by product.
@@ -119,7 +118,7 @@ pub(super) struct Wish {
     pub(super) may_pass: Option<fn(&Failure) -> bool>,
     /// Present if the request is for a paused job.
     #[arg(skip)]
-    pub(super) pause_limit: Option<Arc<PauseLimit>>,
+    pub(super) waiting: Option<Arc<Waiting>>,
 }
 
 impl Wish {
@@ -128,7 +127,7 @@ impl Wish {
     }
 
     /// The count, version and feature bits that a product needs.
-    fn needs(&self, product: &Product) -> (u32, String, u32) {
+    pub(super) fn needs(&self, product: &Product) -> (u32, String, u32) {
         let in_use = self.in_use.get(&product.name.to_ascii_lowercase()).unwrap_or(&0);
         let version = product.version.clone().or(self.version.clone());
         (product.count.unwrap_or(self.count), version.unwrap_or_default(), self.features | in_use)
@@ -380,8 +379,8 @@ async fn request(
         .wait(wish.wait.unwrap_or_default())
         .on_place(move |place| show_place(console, place));
     request = wish.alternatives.iter().map(item).fold(request, trine_client::Acquire::or);
-    if let Some(limit) = wish.pause_limit.clone() {
-        request = request.paused(move |is_frozen| limit.note(is_frozen, BootClock.now()));
+    if let Some(waiting) = wish.waiting.clone() {
+        request = request.paused(move |is_frozen| waiting.queued(is_frozen));
     }
     if let Some(id) = name.id {
         request = request.id(id);
@@ -393,8 +392,13 @@ async fn request(
         Connection { target: connection.target.clone(), client: connection.client.clone() };
     let (has_id, may_pass, last_reason) =
         (name.id.is_some(), wish.may_pass, Mutex::new(String::new()));
+    let waiting = wish.waiting.clone();
     let retry = move |error: &AcquireError| {
         let failure = connection.not_acquired(error);
+        if let Some(waiting) = &waiting {
+            waiting.failed(failure.clone());
+            waiting.note_freeze(false);
+        }
         // An id that may have reached the ledger cannot be used with another deadline.
         let goes_on = (!has_id || matches!(error, AcquireError::NotDone(_)))
             && may_pass.unwrap_or(is_outage)(&failure);

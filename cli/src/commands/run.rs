@@ -7,10 +7,13 @@
 
 pub(super) mod connect;
 mod courier;
+mod driver;
 mod idle;
 mod lease;
-pub(super) mod pause_limit;
+mod pause;
 mod protected;
+mod status;
+pub(super) mod waiting;
 
 use std::ffi::OsString;
 use std::pin::pin;
@@ -25,11 +28,11 @@ use common::failure::Failure;
 use supervisor::job::{self, Control, Job, Program, Standby};
 use supervisor::signals::{self, Signal, Signals};
 use supervisor::{Report, Status};
-use trine_client::clock::{BootClock, Clock};
 use trine_client::{Reason, Seat};
 
-use self::idle::Pause;
+use self::driver::Driver;
 use self::lease::Lease;
+use self::pause::Rules;
 use self::protected::{Decrypted, Encrypted};
 use super::Call;
 use super::acquire::{self, Name, Wish};
@@ -54,9 +57,9 @@ const PAUSE_LIMIT_MAX: Duration = Duration::from_hours(24);
 /// and TRINE_TRIAL, TRINE_OVERDRAFT and
 /// TRINE_EMERGENCY (0 or 1). For further products, append _2, _3 and so on.
 ///
-/// Signals are forwarded to the program. Ctrl-C, Ctrl-Z and nohup work as usual.
-/// A job that was stopped for longer than the TTL continues once it has a seat
-/// again. Node-locked licenses and borrowed seats are used first. If a license ends or
+/// Signals are forwarded to the program, and a paused job runs briefly to handle them.
+/// Ctrl-C, Ctrl-Z and nohup work as usual. A job that was stopped for longer than
+/// the TTL continues once it has a seat again. Node-locked licenses and borrowed seats are used first. If a license ends or
 /// a server stops, the job moves to any other source with the same features.
 ///
 /// With --idle-cpu, the site's idle timeout applies. An idle job is stopped, not
@@ -150,21 +153,20 @@ impl Run {
             }
             let signals = Signals::block()?;
             let result = self.with_seat(standby, &connection, &signals, call.console).await;
-            // A shell leaves a loop or script only if its child died by SIGINT.
             signals::unblock_interrupt();
+            let is_read = trine_os::log::flush();
             match result {
                 Ok(status) => {
-                    if status == Status::Signal(Signal::SIGINT as i32) {
-                        signals::raise_interrupt();
+                    if let Status::Signal(signal) = status {
+                        signals::pass_on(signal);
                     }
                     Ok(exit_of(status))
                 }
-                Err(failure)
-                    if failure.reason() == "SIGNAL"
-                        && failure.exit() == Exit::of_signal(Signal::SIGINT as i32) =>
-                {
-                    call.console.failure(&failure);
-                    signals::raise_interrupt();
+                Err(failure) if failure.reason() == "SIGNAL" => {
+                    if is_read {
+                        call.console.failure(&failure);
+                    }
+                    signals::pass_on(i32::from(failure.exit().code()) - 128);
                     Ok(failure.exit())
                 }
                 Err(failure) => Err(failure),
@@ -216,6 +218,8 @@ impl Run {
             acquire::notices(&seat.details()).for_each(|notice| console.progress(notice));
         }
         let started = self.start(standby, encrypted, connection, &seats, signals).await;
+        // The job shares standard error, and may fill it. Renewals must not wait for its reader.
+        let console = console.queued();
         let mut lease = Lease::new(self, connection, console, seats);
         let result = match started {
             Ok((mut job, control)) => {
@@ -263,10 +267,10 @@ impl Run {
         signals: &Signals,
         console: Console,
     ) -> Result<Status, Failure> {
-        let pause = Pause::default();
-        let mut enforcing = pin!(lease.enforce(control, &pause));
+        let driver = Driver::new(control, self.rules(), console);
+        let mut enforcing = pin!(lease.enforce(&driver));
         let (mut status, mut loss, mut cancelled_by) = (None, None, None);
-        let (mut started, mut shutting_down, mut only_descendants) = (false, false, false);
+        let (mut shutting_down, mut only_descendants) = (false, false);
         loop {
             tokio::select! {
                 // A signal is handled before the exit that it caused.
@@ -277,32 +281,17 @@ impl Run {
                     let terminates = signals.terminates(signal);
                     if signal == Signal::SIGCHLD {
                         supervisor::reap();
-                    } else if terminates && pause.defer_termination() {
-                        shutting_down = true;
-                        control.forward(signal, received.from_terminal);
-                        console.note("trine: the job gets the signal once it has a seat; repeat the signal to kill it now");
-                    } else if terminates && pause.end_outage() {
-                        shutting_down = true;
-                        control.forward(signal, received.from_terminal);
-                    } else if terminates && control.is_suspended() {
-                        // Without a seat the job may not run its signal handlers.
-                        cancelled_by = Some(signal);
-                        control.terminate(BootClock.now());
                     } else if terminates && only_descendants {
                         cancelled_by = Some(signal);
-                        control.terminate(BootClock.now() + self.grace());
+                        driver.clean_up();
                     } else {
                         // A program may survive the others; its descendants then keep the seat if asked.
                         shutting_down |= terminates && (signal == Signal::SIGTERM || !self.wait_descendants);
-                        control.forward(signal, started && received.from_terminal);
-                        pause.signal();
+                        driver.forward(received, signals.is_urgent(signal));
                     }
                 }
                 report = job.report() => match report? {
-                    Report::Starting => {
-                        started = true;
-                        control.start();
-                    }
+                    Report::Starting => control.start(),
                     Report::CannotStart { errno } => {
                         return Err(job::cannot_start(&self.command[0], errno));
                     }
@@ -311,8 +300,8 @@ impl Run {
                         if !has_descendants || loss.is_some() {
                             continue;
                         }
-                        if shutting_down || matches!(exited, Status::Signal(_)) || control.is_suspended() {
-                            control.terminate(BootClock.now() + self.grace());
+                        if shutting_down || matches!(exited, Status::Signal(_)) || (driver.is_paused() && !self.wait_descendants) {
+                            driver.clean_up();
                         } else if self.wait_descendants {
                             only_descendants = true;
                         } else {
@@ -343,8 +332,14 @@ impl Run {
         }
     }
 
-    fn grace(&self) -> Duration {
-        self.grace.unwrap_or(GRACE_DEFAULT)
+    fn rules(&self) -> Rules {
+        Rules {
+            on_loss: self.on_loss(),
+            grace: self.grace.unwrap_or(GRACE_DEFAULT),
+            ttl: self.wish.ttl(),
+            pause_limit: self.pause_limit,
+            wait: self.wish.wait,
+        }
     }
 
     /// `--holder`, or `user@host: program` cut to the protocol's limit.

@@ -3,7 +3,6 @@
 import json
 import os
 import pty
-import signal
 import socket
 import subprocess
 import sys
@@ -153,7 +152,7 @@ def test_an_idle_job_is_stopped_and_keeps_its_work_until_it_has_a_seat_again(clu
     assert seats(cluster, "editor") == []
 
 
-def test_an_event_from_the_display_continues_a_job_and_two_signals_kill_it(cluster):
+def test_an_event_from_the_display_continues_a_job_and_it_saves_without_a_free_seat(cluster):
     path = cluster.home / "display"
     with socket.create_server(str(path), family=socket.AF_UNIX) as display:
         editor = Editor(cluster, "window", *IDLE, args=[path], stdin=subprocess.DEVNULL)
@@ -164,9 +163,7 @@ def test_an_event_from_the_display_continues_a_job_and_two_signals_kill_it(clust
 
             other = take(cluster, "window", "--wait", "1m")
             editor.process.terminate()
-            editor.says("repeat the signal")
-            editor.process.terminate()
-            assert editor.process.wait(60) == 128 + signal.SIGTERM
+            assert (editor.output(), editor.process.wait(60)) == ("saved", 0)
     release(cluster, other)
 
 

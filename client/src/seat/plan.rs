@@ -446,10 +446,11 @@ impl Plan {
             Some(Then::Survive) => state.rules.queues() && survivor == Some(Survivor::Paused),
             Some(then) => then == Then::Again,
         };
+        let may_lose_features = pauses || state.accepts_other_features;
         let present = match then {
             _ if !is_server => Present::Asked,
             // The agent moves this lease only to the same features, but a new one to any.
-            None if pauses && state.is_kept_by_agent() => Present::Asked,
+            None if may_lose_features && state.is_kept_by_agent() => Present::Asked,
             // Another of its licenses may serve, such as a token pool.
             None if state.is_refused_by_ledger() => Present::Asked,
             // In an outage, the renewals find out when it is back.
@@ -465,7 +466,7 @@ impl Plan {
         let feature = Feature { map: grant.feature_map, text: grant.feature_text.clone() };
         let limits = Limits {
             present: Some((state.source, present)),
-            feature: (!pauses).then_some(feature),
+            feature: (!may_lose_features).then_some(feature),
             survivor,
             // A trial's days are not spent on an outage that the license tolerates.
             without_trials: is_server && move_at.is_some_and(|at| now < at + state.tolerance()),

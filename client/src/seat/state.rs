@@ -105,6 +105,8 @@ pub(super) struct State {
     stop_at: Moment,
     /// A borrow's hold has been extended by [`Self::BRIDGE`].
     is_bridged: bool,
+    /// The program is paused, and needs only the features that its request names.
+    pub(super) accepts_other_features: bool,
     /// The lease has ended, and a new one is being acquired.
     pub(super) is_vacant: bool,
     /// The last queue reply of a restored server, until the plan has read it.
@@ -132,6 +134,7 @@ impl State {
             refused: false,
             stop_at: Moment::NEVER,
             is_bridged: false,
+            accepts_other_features: false,
             is_vacant: false,
             freeze: None,
             lost: None,
@@ -146,6 +149,7 @@ impl State {
         self.ends_at = held.hold.until();
         (self.held, self.why, self.refused) = (held, None, false);
         (self.stop_at, self.is_bridged) = (Moment::NEVER, false);
+        self.accepts_other_features = false;
         let idle_timeout = told.as_ref().map_or(self.details.idle_timeout, |told| {
             // The floor keeps a reply from turning renewals into a busy loop.
             let timeout = Duration::from_millis(told.idle_timeout_ms.max(1_000));

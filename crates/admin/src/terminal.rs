@@ -14,6 +14,7 @@ pub struct Console {
     json: bool,
     stdout_is_terminal: bool,
     color: bool,
+    is_queued: bool,
 }
 
 impl Console {
@@ -21,7 +22,12 @@ impl Console {
     pub fn of_process(json: bool) -> Self {
         let stdout_is_terminal = io::stdout().is_terminal();
         let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        Self { json, stdout_is_terminal, color: stdout_is_terminal && !no_color }
+        Self { json, stdout_is_terminal, color: stdout_is_terminal && !no_color, is_queued: false }
+    }
+
+    /// Starts the log's thread, so that notes never wait for the reader of standard error.
+    pub fn queued(self) -> Self {
+        Self { is_queued: trine_os::log::start(|_| {}).is_ok(), ..self }
     }
 
     /// Whether results are printed as JSON.
@@ -64,7 +70,11 @@ impl Console {
     /// Tells a person something on the way; never part of the result.
     pub fn note(&self, text: impl std::fmt::Display) {
         // Nobody listening on stderr is no reason to stop.
-        let _ = writeln!(io::stderr().lock(), "{text}");
+        let _ = if self.is_queued {
+            trine_os::log::Queue.write_all(format!("{text}\n").as_bytes())
+        } else {
+            writeln!(io::stderr().lock(), "{text}")
+        };
     }
 
     /// Tells a person how far it is. A script that asked for JSON reads stderr for

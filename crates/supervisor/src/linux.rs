@@ -1,14 +1,18 @@
 //! Linux: a second process is the subreaper of the job, and controls it with signals.
 
+pub mod desktop;
 pub mod input;
 pub mod job;
 mod memory;
 pub mod observer;
 mod protocol;
+mod relay;
+mod session;
 pub mod signals;
 mod spawn;
 mod supervisor;
 mod tree;
+mod witness;
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;

@@ -27,6 +27,21 @@ pub fn into_memory(_program: impl io::Read) -> io::Result<(File, OsString)> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// The supervisor's thread shows a message box instead.
+pub mod desktop {
+    pub struct Notice(());
+
+    impl Notice {
+        pub fn new(_program: String) -> Self {
+            Self(())
+        }
+
+        pub fn paused(&mut self) {}
+
+        pub fn close(self, _continues: bool) {}
+    }
+}
+
 pub mod observer {
     pub use super::job::Observer;
 }

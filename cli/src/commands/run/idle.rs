@@ -1,12 +1,10 @@
 //! `trine run --idle-cpu`: judges whether the job is in use, and when its user has returned.
 
-use std::cell::Cell;
 use std::time::Duration;
 
 use supervisor::input::terminal_read_at;
 use supervisor::observer::Observer;
-use tokio::sync::Notify;
-use tokio::time::timeout;
+use tokio::time::sleep;
 use trine_client::Seat;
 use trine_client::clock::{BootClock, Clock, Moment};
 
@@ -68,62 +66,16 @@ impl Meter {
     }
 }
 
-/// The time from stopping a job until it has seats again.
-#[derive(Default)]
-pub(super) struct Pause {
-    /// Whether a terminating signal should wait for the job to continue.
-    defers_signal: Cell<bool>,
-    signalled: Notify,
-    /// An outage has paused the job, and no terminating signal has come yet.
-    is_for_outage: Cell<bool>,
-    terminated: Notify,
-}
-
-impl Pause {
-    pub(super) fn set(&self, is_paused: bool) {
-        self.defers_signal.set(is_paused);
-    }
-
-    /// True for the first terminating signal of a pause. The job may have work to save.
-    pub(super) fn defer_termination(&self) -> bool {
-        self.signal();
-        self.defers_signal.take()
-    }
-
-    pub(super) fn set_outage(&self, is_paused: bool) {
-        self.is_for_outage.set(is_paused);
-    }
-
-    /// True for the first terminating signal while an outage pauses the job.
-    pub(super) fn end_outage(&self) -> bool {
-        let is_first = self.is_for_outage.take();
-        if is_first {
-            self.terminated.notify_one();
+/// Waits up to `limit` for something that the job must react to. True if there is.
+pub(super) async fn wait_for(is_needed: impl Fn() -> bool, limit: Duration) -> bool {
+    let end = BootClock.now() + limit;
+    while BootClock.now() < end {
+        if is_needed() {
+            return true;
         }
-        is_first
+        sleep(INPUT_INTERVAL).await;
     }
-
-    pub(super) async fn until_terminated(&self) {
-        self.terminated.notified().await;
-    }
-
-    /// A signal is waiting for the job.
-    pub(super) fn signal(&self) {
-        if self.defers_signal.get() {
-            self.signalled.notify_one();
-        }
-    }
-
-    /// Waits up to `limit` for something that the job must react to. True if there is.
-    pub(super) async fn until_needed(&self, has_input: impl Fn() -> bool, limit: Duration) -> bool {
-        let end = BootClock.now() + limit;
-        while BootClock.now() < end {
-            if has_input() || timeout(INPUT_INTERVAL, self.signalled.notified()).await.is_ok() {
-                return true;
-            }
-        }
-        false
-    }
+    false
 }
 
 pub(super) fn parse_percent(text: &str) -> Result<f64, String> {

@@ -1,6 +1,7 @@
-//! Ties the job to its seat: decides when it runs, is suspended or is terminated.
+//! Ties the job to its seats: reports their status to `pause`, and replaces them during a pause.
 
 use std::future::pending;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,32 +11,31 @@ use common::exit::Exit;
 use common::failure::Failure;
 use futures_util::future::{join_all, select_all};
 use humantime::format_duration;
+use supervisor::desktop::Notice;
 use supervisor::input::Input;
 use supervisor::job::Control;
 use tokio::time::{sleep, timeout};
-use trine_client::clock::{BootClock, Clock, Moment};
-use trine_client::hold::Hold;
-use trine_client::retry::was_ended_on_purpose;
+use trine_client::clock::{BootClock, Clock};
 use trine_client::{Grant, Loss, Reason, Seat, Standing};
 
 use super::acquire::{self, Name, SETTLE_MAX, Wish};
-use super::idle::{Meter, Pause};
-use super::pause_limit::PauseLimit;
+use super::driver::Driver;
+use super::idle::{self, Meter};
+use super::pause::{BORROW_ENDING, Cause, Event, GRACE_DIVISOR, State};
+use super::status::{self, is_idle, is_lost, lost, usable_until};
+use super::waiting::Waiting;
 use super::{OnLoss, Run, courier};
 
-/// The grace period is at most this fraction of a lease. Renewal starts at a third, and
-/// needs the time in between to outlast a failover.
-const GRACE_DIVISOR: u32 = 4;
 /// Timers do not count while the machine sleeps, so the clock is read at least this often.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
-/// How long a suspended job waits for a renewal, and after a revocation.
+/// How often a paused job is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a paused job waits after a revocation, and after a grant with other features.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a suspended job may take to stop. After that, its lost seats are left to expire.
+/// How long a paused job may take to stop. After that, its lost seats are left to expire.
 const STOP_MAX: Duration = Duration::from_secs(5);
-/// Within this time of its end, a borrowed seat may be asking for an ordinary lease.
-const BORROW_ENDING: Duration = Duration::from_secs(15);
 
-/// The job's seats, which are all replaced if the job is suspended and one is lost.
+/// The job's seats, which are all replaced if the job is paused and one is lost.
 pub(super) struct Lease<'a> {
     run: &'a Run,
     connection: &'a Connection,
@@ -48,25 +48,6 @@ pub(super) struct Lease<'a> {
     input: Option<Input>,
     /// A release was not confirmed.
     is_release_open: bool,
-}
-
-/// When a job whose lease is not renewed gets SIGTERM and SIGKILL.
-#[derive(Debug, PartialEq, Eq)]
-struct Deadlines {
-    terminate: Moment,
-    kill: Moment,
-}
-
-impl Deadlines {
-    fn of(hold: Hold, tolerance: Duration, grace: Duration) -> Self {
-        // Two clocks may drift apart by 1%. The other 2% is for delivering SIGKILL.
-        let kill = hold.length() * 97 / 100;
-        let terminate = kill - grace.min(hold.length() / GRACE_DIVISOR);
-        Self {
-            terminate: hold.until().min(hold.start() + terminate) + tolerance,
-            kill: hold.start() + kill + tolerance,
-        }
-    }
 }
 
 impl<'a> Lease<'a> {
@@ -90,144 +71,76 @@ impl<'a> Lease<'a> {
     }
 
     /// Lets the job run only while it has a seat. Returns after ordering its termination.
-    pub(super) async fn enforce(&mut self, job: &Control, pause: &Pause) -> Failure {
+    pub(super) async fn enforce(&mut self, job: &Driver<'_>) -> Failure {
         loop {
-            let outage = match self.until_suspended(job).await {
-                Ok(outage) => outage,
-                Err(failure) => return failure,
+            let loss = self.until_lost(job).await;
+            let State::Paused(paused) = job.state() else {
+                self.note_termination(&loss);
+                return loss;
             };
-            let regained = if self.seats.iter().any(is_idle) || self.is_still_idle() {
-                self.sit_out(job, pause).await
-            } else if let Some(outage) = outage {
-                if let Err(failure) = self.wait_out(job, pause, outage).await {
-                    return failure;
-                }
-                Ok(())
-            } else {
-                let limit = self.run.wish.wait.map_or(Moment::NEVER, |wait| BootClock.now() + wait);
-                self.regain(job, limit, false).await
-            };
-            if let Err(failure) = regained {
-                job.terminate(BootClock.now());
-                return failure.during("the suspended job was killed");
+            if let Err(why) = self.pause(job, paused.cause, &loss).await {
+                job.step(Event::Refused);
+                self.note_termination(format_args!("the pause is over: {}", why.message()));
+                let is_taken_away = [Reason::SeatRevoked, Reason::LeaseEnded].map(Reason::as_str);
+                let is_outage =
+                    paused.cause == Cause::Outage && !is_taken_away.contains(&why.reason());
+                return if is_outage { loss } else { why };
             }
+            job.step(Event::Regained);
             self.console.note("trine: a seat is held again; continuing the job");
         }
     }
 
-    /// Extends the job's time with each renewal. Then suspends it, or terminates it and fails.
-    /// Returns the outage that would have ended a job without [`OnLoss::Pause`].
-    async fn until_suspended(&mut self, job: &Control) -> Result<Option<Failure>, Failure> {
+    /// Reports the seats' status until the job is paused or ended, and returns the cause.
+    async fn until_lost(&mut self, job: &Driver<'_>) -> Failure {
         let mut changes: Vec<_> = self.seats.iter().map(Seat::watch).collect();
-        let (mut checked, mut resumed) = (self.first_to_end().hold().start(), None);
         let mut warned = vec![false; self.seats.len()];
-        let mut kill_in_outage = None;
+        let observer = &job.control.observer;
         loop {
-            let next_sample = self.meter.as_mut().map(|it| it.report(&job.observer, &self.seats));
-            if self.is_still_idle() {
-                self.input = Some(job.observer.input());
-                job.suspend();
-                self.console.note("trine: the job is still idle; stopping it again");
-                return Ok(None);
-            }
-            let seat = self.first_to_end();
-            // The clock is read last, so that it shows a sleep that has ended the seat.
-            let (hold, standing, now) = (seat.hold(), seat.standing(), BootClock.now());
-            let tolerance = seat.outage_tolerance();
-            // After Ctrl-Z, system sleep or a late grant, renewal has not had its usual time.
-            let is_borrowed = seat.details().borrowed;
-            let gap_max = if is_borrowed { 5 * SLEEP_MAX } else { hold.length() / 3 };
-            if now.since(checked) > gap_max {
-                resumed = Some(now);
-            }
-            checked = now;
-            let was_paused = resumed.is_some_and(|resumed| {
-                if is_borrowed {
-                    hold.until() < resumed + BORROW_ENDING
-                } else {
-                    hold.start() + hold.length() / 3 < resumed
-                }
-            });
-            let suspends = self.run.on_loss() == OnLoss::Suspend
-                || was_paused
-                || reason(&standing) == Some(Reason::SeatIdle);
-            let pauses = self.run.on_loss() == OnLoss::Pause
-                && !is_denied_a_lease(seat)
-                && (may_return(&standing) || is_queued(seat));
-            let deadlines = Deadlines::of(hold, tolerance, self.grace());
-            // No renewal extends a borrowed seat, so its grace period follows its end.
-            let stop_at = if suspends || pauses || is_borrowed {
-                usable_until(seat)
+            let next_sample = self.meter.as_mut().map(|it| it.report(observer, &self.seats));
+            let (view, loss) = status::view(&self.seats);
+            let event = if self.is_still_idle() {
+                self.input = Some(observer.input());
+                Event::StillIdle
             } else {
-                deadlines.terminate
+                Event::Seat(view)
             };
-            // A revoked job ends at once, because that frees its seat.
-            let is_revoked = reason(&standing) == Some(Reason::SeatRevoked);
-            if now >= stop_at || !standing.is_usable() || is_revoked {
-                let failure = lost(&seat.grant().product, &standing);
-                if suspends {
-                    job.suspend();
-                    self.console.note(match reason(&standing) {
-                        Some(Reason::SeatIdle) => "trine: the idle job is stopped and its seat is freed; use it to continue".into(),
-                        _ => format!("trine: {failure}; the job is suspended until it has a seat"),
-                    });
-                    return Ok(None);
-                } else if pauses {
-                    job.suspend();
-                    self.console.note(format_args!(
-                        "trine: {}; the job is paused until it has a seat, for {} at most",
-                        failure.message(),
-                        format_duration(self.run.pause_limit)
-                    ));
-                    return Ok(Some(failure));
-                }
-                // A refusal after an outage comes without notice; the job still gets its grace.
-                let kill_at = kill_in_outage.unwrap_or(deadlines.kill).min(now + self.run.grace());
-                job.run_until(kill_at);
-                job.terminate(kill_at);
-                self.console.note(format_args!(
-                    "trine: {failure}; sending {} to the job",
-                    supervisor::TERMINATION
-                ));
-                return Err(failure);
-            }
-            job.run_until(usable_until(seat));
-            let is_late = |seat: &Seat| {
-                Deadlines::of(seat.hold(), Duration::ZERO, self.grace()).terminate <= now
-            };
-            kill_in_outage = self
-                .seats
-                .iter()
-                .any(is_late)
-                .then(|| deadlines.kill.min(now + hold.length() / GRACE_DIVISOR));
+            let State::Running(running) = job.step(event) else { return loss };
             self.seats.iter().zip(&mut warned).for_each(|(seat, warned)| self.warn(seat, warned));
             // After the warning, because the scan of /proc can be slow.
             let (input, has_notice) = (self.input.take(), self.seats.iter().any(is_idle));
-            self.input = has_notice.then(|| input.unwrap_or_else(|| job.observer.input()));
-            let pause = stop_at.since(now).min(hold.length() / 10).min(SLEEP_MAX);
-            let pause = next_sample.map_or(pause, |next| next.min(pause));
+            self.input = has_notice.then(|| input.unwrap_or_else(|| observer.input()));
+            let until_stop = running.stop_at.map(|at| at.since(BootClock.now()));
+            let limits = [until_stop, next_sample, Some(view.hold.length() / 10)];
+            let interval = limits.into_iter().flatten().fold(SLEEP_MAX, Duration::min);
             let changed = changes.iter_mut().map(|changes| Box::pin(changes.changed()));
-            let _ = timeout(pause, select_all(changed)).await;
+            let _ = timeout(interval, select_all(changed)).await;
         }
-    }
-
-    /// A lease that the site has extended does not lengthen the grace period.
-    fn grace(&self) -> Duration {
-        let is_borrowed = self.first_to_end().details().borrowed;
-        self.run.grace().min(if is_borrowed {
-            Duration::MAX
-        } else {
-            self.run.wish.ttl() / GRACE_DIVISOR
-        })
     }
 
     fn is_still_idle(&self) -> bool {
         self.meter.as_ref().is_some_and(Meter::is_still_idle)
     }
 
-    fn first_to_end(&self) -> &Seat {
-        let end = |seat: &&Seat| (!is_lost(seat), usable_until(seat));
-        self.seats.iter().min_by_key(end).expect("a running job has seats")
+    fn note_termination(&self, why: impl std::fmt::Display) {
+        let signal = supervisor::TERMINATION;
+        self.console.note(format_args!("trine: {why}; sending {signal} to the job"));
+    }
+
+    fn note_pause(&self, cause: Cause, loss: &Failure) {
+        let paused = format!("trine: {}; the job is paused until it has a seat", loss.message());
+        self.console.note(match cause {
+            Cause::Outage => {
+                format!("{paused}, for {} at most", format_duration(self.run.pause_limit))
+            }
+            Cause::Sleep | Cause::Suspend => paused,
+            Cause::Idle if self.is_still_idle() => {
+                "trine: the job is still idle; stopping it again".into()
+            }
+            Cause::Idle => {
+                "trine: the idle job is stopped and its seat is freed; use it to continue".into()
+            }
+        });
     }
 
     /// Reports the first of a series of failed renewals.
@@ -252,126 +165,119 @@ impl<'a> Lease<'a> {
         *warned = matches!(standing, Standing::AtRisk { .. });
     }
 
-    /// Frees the seats of an idle job, and takes new ones when it is needed. The job may hold
-    /// unsaved work, so no limit applies.
-    async fn sit_out(&mut self, job: &Control, pause: &Pause) -> Result<(), Failure> {
-        pause.set(true);
-        let input = self.input.take().unwrap_or_else(|| job.observer.input());
-        self.give_up(until_stopped(job).await).await;
-        let is_needed = pause.until_needed(|| input.has_arrived(), self.run.idle_retry).await;
-        let taken = self.take(Moment::NEVER, OnLoss::Suspend, None).await;
-        pause.set(false);
-        let retry = (!is_needed).then_some(self.run.idle_retry);
-        self.meter.iter_mut().for_each(|meter| meter.resume(retry));
-        taken
-    }
-
-    /// Waits for a seat after an outage has paused the job. Otherwise ends the job as the outage
-    /// would have, so it has its time to save although it has no seat.
-    async fn wait_out(
+    /// Waits until the paused job has seats again. Fails at its limit, or if waiting cannot help.
+    async fn pause(
         &mut self,
-        job: &Control,
-        pause: &Pause,
-        outage: Failure,
+        job: &Driver<'_>,
+        cause: Cause,
+        loss: &Failure,
     ) -> Result<(), Failure> {
-        let (Self { run, console, .. }, grace) = (&*self, self.run.grace());
-        let (console, limit) = (*console, BootClock.now() + run.pause_limit);
-        let signalled = async {
-            pause.until_terminated().await;
-            job.run_until(BootClock.now() + grace);
-            sleep(grace).await;
-        };
-        pause.set_outage(true);
-        let regained = tokio::select! {
-            regained = self.regain(job, limit, true) => Some(regained),
-            () = signalled => None,
-        };
-        pause.set_outage(false);
-        let why = match regained {
-            Some(Ok(())) => return Ok(()),
-            Some(Err(why)) => why,
-            None => {
-                job.terminate(BootClock.now());
-                console.note("trine: the grace period is over; killing the job");
-                return Err(outage);
+        self.note_pause(cause, loss);
+        let retry = if cause == Cause::Idle { self.until_needed(job).await } else { None };
+        let waiting = Arc::new(Waiting::new(loss.clone()));
+        let name = Path::new(&self.run.command[0]).file_name().unwrap_or_default();
+        let mut notice = Notice::new(name.display().to_string());
+        let until_limit = async {
+            while job.wait(waiting.counts_from()) {
+                notice.paused();
+                sleep(POLL_INTERVAL).await;
             }
         };
-        let kill_at = BootClock.now() + grace;
-        job.terminate(kill_at);
-        job.run_until(kill_at);
-        console.note(format_args!(
-            "trine: the pause is over: {}; sending {} to the job",
-            why.message(),
-            supervisor::TERMINATION
-        ));
-        let is_taken_away = [Reason::SeatRevoked, Reason::LeaseEnded].map(Reason::as_str);
-        Err(if is_taken_away.contains(&why.reason()) { why } else { outage })
+        let regained = tokio::select! {
+            biased;
+            regained = self.regain(job.control, cause, &waiting) => regained,
+            () = until_limit => Err(waiting.why()),
+        };
+        notice.close(regained.is_ok());
+        self.meter.iter_mut().for_each(|meter| meter.resume(retry));
+        regained
     }
 
-    /// Waits for a usable seat until `limit`.
+    /// Frees the seats of an idle job, and waits for input or a signal. Returns `--idle-retry` if
+    /// that time has passed instead.
+    async fn until_needed(&mut self, job: &Driver<'_>) -> Option<Duration> {
+        let signals = job.signal_count();
+        let input = self.input.take().unwrap_or_else(|| job.control.observer.input());
+        self.give_up(until_stopped(job.control).await).await;
+        let is_needed = || input.has_arrived() || job.signal_count() > signals;
+        let retry = self.run.idle_retry;
+        (!idle::wait_for(is_needed, retry).await).then_some(retry)
+    }
+
     async fn regain(
         &mut self,
         job: &Control,
-        limit: Moment,
-        is_outage: bool,
+        cause: Cause,
+        waiting: &Arc<Waiting>,
     ) -> Result<(), Failure> {
-        // Even without time to wait, one renewal must tell whether the lease has ended.
-        let first_answer = BootClock.now() + RETRY_INTERVAL;
-        let limit = Arc::new(PauseLimit::new(limit));
-        // Cluster time stops during an outage, so the old lease may still be renewed.
-        loop {
-            let (seat, now) = (self.first_to_end(), BootClock.now());
-            let is_frozen = self.seats.iter().any(waits_for_freeze);
-            limit.note(is_outage && is_frozen, now);
-            match seat.standing() {
-                _ if is_lost(seat) => break,
-                standing if standing.is_usable() => return Ok(()),
-                // Several products must be asked for together. After a restore, that request goes
-                // before new programs only if it arrives during the freeze.
-                _ if self.seats.len() > 1 && (is_queued(seat) || is_frozen) => break,
-                standing
-                    if now >= limit.end(now).max(first_answer) && !(is_outage && is_frozen) =>
-                {
-                    return Err(lost(&seat.grant().product, &standing));
-                }
-                _ => sleep(Duration::from_millis(50)).await,
-            }
+        if cause == Cause::Idle {
+            return self.take(cause, waiting).await;
         }
-        let is_taken_away =
-            |seat: &&Seat| is_revoked(seat) || is_ended_on_purpose(seat) || is_denied_a_lease(seat);
-        if let Some(seat) = self.seats.iter().find(is_taken_away).filter(|_| is_outage) {
+        // A job that named no features goes on with those that it has read.
+        let keeps_features = cause == Cause::Outage && self.wish.features == 0;
+        if !keeps_features {
+            self.seats.iter().for_each(Seat::accept_other_features);
+        }
+        if self.recovers(waiting).await {
+            return Ok(());
+        }
+        let taken_away = self.seats.iter().find(|seat| status::is_taken_away(seat));
+        if let Some(seat) = taken_away.filter(|_| cause == Cause::Outage) {
             return Err(lost(&seat.grant().product, &seat.standing()));
         }
-        let was_revoked = self.seats.iter().any(is_revoked);
-        // After an outage, the program goes on with the features that it has read.
-        let read =
-            Vec::from_iter(self.seats.iter().filter(|_| is_outage).map(|it| it.grant().clone()));
+        let was_revoked = self.seats.iter().any(status::is_revoked);
+        let read: Vec<_> =
+            self.seats.iter().filter(|_| keeps_features).map(|it| it.grant().clone()).collect();
         self.wish.in_use = read.iter().map(|it| (it.product.clone(), it.feature_map)).collect();
+        // A pause that is short by its options still gets to ask once.
+        waiting.stop_counting(STOP_MAX + SETTLE_MAX + RETRY_INTERVAL);
         self.give_up(until_stopped(job).await).await;
         if was_revoked {
             // The operator meant the seat for somebody else.
             sleep(RETRY_INTERVAL).await;
         }
         loop {
-            self.take_again(&limit, is_outage).await?;
+            self.take(cause, waiting).await?;
             let is_kept = |(old, new): (&Grant, &Seat)| {
                 old.feature_text.is_empty() || old.feature_text == new.grant().feature_text
             };
             if read.iter().zip(&self.seats).all(is_kept) {
                 return Ok(());
             }
+            let reason = Reason::FeatureMissing.as_str();
+            waiting.failed(Failure::refused(reason, "no free seat has the job's features"));
+            waiting.note_freeze(false);
             self.give_up(true).await;
-            if BootClock.now() >= limit.end(BootClock.now()) {
-                return Err(Failure::refused(
-                    "FEATURE_MISSING",
-                    "no free seat has the job's features",
-                ));
-            }
             sleep(RETRY_INTERVAL).await;
         }
     }
 
-    /// Releases the seats of a suspended job: holding some while waiting could deadlock two jobs.
+    /// Whether the present seats become usable again. Cluster time stops during an outage, so their
+    /// leases may still be renewed. They may also move to another source.
+    async fn recovers(&self, waiting: &Waiting) -> bool {
+        loop {
+            let seat = status::first_to_end(&self.seats);
+            let (standing, is_frozen) =
+                (seat.standing(), self.seats.iter().any(status::waits_for_freeze));
+            if is_lost(seat) {
+                return false;
+            } else if standing.is_usable() {
+                return true;
+            }
+            // Several products must be asked for together. After a restore, that request goes
+            // before new programs only if it arrives during the freeze.
+            let is_scattered = self.seats.len() > 1 && (status::is_queued(seat) || is_frozen);
+            // A stopped job reports no activity, so it would never get an idle seat back.
+            if is_scattered || is_idle(seat) {
+                return false;
+            }
+            waiting.note_freeze(is_frozen);
+            waiting.failed(lost(&seat.grant().product, &standing));
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Releases the seats of a paused job: holding some while waiting could deadlock two jobs.
     async fn give_up(&mut self, is_stopped: bool) {
         let has_ended = |seat: &Seat| matches!(seat.standing(), Standing::Lost(Loss::Ended(_)));
         let (gone, kept): (Vec<_>, Vec<_>) =
@@ -380,49 +286,24 @@ impl<'a> Lease<'a> {
         self.release_all(kept).await;
     }
 
-    /// Queues for new seats as a paused job. After an outage, a grant freeze moves the limit.
-    async fn take_again(
-        &mut self,
-        limit: &Arc<PauseLimit>,
-        is_outage: bool,
-    ) -> Result<(), Failure> {
-        let (now, on_loss) = (BootClock.now(), self.run.on_loss());
-        let end = limit.end(now);
-        if !is_outage || end <= now {
-            return self.take(end, on_loss, Some(Arc::new(PauseLimit::new(end)))).await;
-        }
-        tokio::select! {
-            biased;
-            taken = self.take(Moment::NEVER, on_loss, Some(Arc::clone(limit))) => taken,
-            () = limit.until_reached() => {
-                Err(Failure::refused(Reason::WaitedInVain.as_str(), "no seat came free in time"))
-            }
-        }
-    }
-
-    /// Queues for new seats until `limit`.
-    async fn take(
-        &mut self,
-        limit: Moment,
-        on_loss: OnLoss,
-        paused: Option<Arc<PauseLimit>>,
-    ) -> Result<(), Failure> {
+    /// Queues for new seats.
+    async fn take(&mut self, cause: Cause, waiting: &Arc<Waiting>) -> Result<(), Failure> {
         let Self { run, connection, console, .. } = *self;
         let (mut wish, holder, name) = (self.wish.clone(), run.holder(), Name::default());
-        wish.wait =
-            Some(if limit == Moment::NEVER { Duration::MAX } else { limit.since(BootClock.now()) });
-        wish.pause_limit = paused;
-        wish.may_pass = Some(match on_loss {
-            OnLoss::Suspend => {
+        wish.wait = Some(Duration::MAX);
+        // After a restore, an idle job has no claim to go before new ones.
+        wish.waiting = (cause != Cause::Idle).then(|| Arc::clone(waiting));
+        wish.may_pass = Some(match cause {
+            Cause::Suspend | Cause::Idle => {
                 |failure| matches!(failure.exit(), Exit::Refused | Exit::Unreachable)
             }
-            OnLoss::Pause | OnLoss::Terminate => super::is_temporary,
+            Cause::Outage | Cause::Sleep => super::is_temporary,
         });
         self.seats = acquire::take(connection, console, &wish, &holder, &name, pending()).await?;
         Ok(())
     }
 
-    /// Releases the seats, or withdraws the request of a suspended job.
+    /// Releases the seats, or withdraws the request of a paused job.
     pub(super) async fn release(mut self) {
         let is_ending = |seat: &Seat| {
             seat.details().borrowed && usable_until(seat) < BootClock.now() + BORROW_ENDING
@@ -470,71 +351,6 @@ async fn until_stopped(job: &Control) -> bool {
     timeout(STOP_MAX, stopped).await.is_ok()
 }
 
-fn is_lost(seat: &Seat) -> bool {
-    matches!(seat.standing(), Standing::Lost(_)) || is_revoked(seat)
-}
-
-fn is_revoked(seat: &Seat) -> bool {
-    reason(&seat.standing()) == Some(Reason::SeatRevoked)
-}
-
-fn is_ended_on_purpose(seat: &Seat) -> bool {
-    matches!(seat.standing(), Standing::Lost(Loss::Ended(why)) if was_ended_on_purpose(&why))
-}
-
-/// Whether a borrow has just ended without an outage, and no lease has followed it.
-fn is_denied_a_lease(seat: &Seat) -> bool {
-    seat.details().borrowed
-        && is_lost(seat)
-        && BootClock.now() < usable_until(seat) + RETRY_INTERVAL
-}
-
-/// Whether nothing but an outage, or a lease that has expired in one, is in the seat's way.
-fn may_return(standing: &Standing) -> bool {
-    match standing {
-        Standing::Held { .. } | Standing::Overdue { why: None } => true,
-        Standing::AtRisk { why, .. }
-        | Standing::Overdue { why: Some(why) }
-        | Standing::Lost(Loss::Ended(why)) => {
-            let has_ended = matches!(why.reason, Reason::LeaseEnded | Reason::NoSuchLease);
-            why.reason.is_outage() || (has_ended && !was_ended_on_purpose(why))
-        }
-        Standing::Lost(_) => false,
-    }
-}
-
-/// Whether the seat waits at a restored server that has no free seat.
-fn is_queued(seat: &Seat) -> bool {
-    !seat.details().borrowed && reason(&seat.standing()) == Some(Reason::NoSeatFree)
-}
-
-fn waits_for_freeze(seat: &Seat) -> bool {
-    matches!(seat.standing(), Standing::Overdue { why: Some(why) } if why.reason == Reason::Restored)
-}
-
-fn is_idle(seat: &Seat) -> bool {
-    reason(&seat.standing()) == Some(Reason::SeatIdle)
-}
-
-fn reason(standing: &Standing) -> Option<Reason> {
-    match standing {
-        Standing::AtRisk { why, .. }
-        | Standing::Overdue { why: Some(why) }
-        | Standing::Lost(Loss::Revoked(why) | Loss::Ended(why)) => Some(why.reason),
-        _ => None,
-    }
-}
-
-fn usable_until(seat: &Seat) -> Moment {
-    match seat.standing() {
-        Standing::AtRisk { until, why } if why.reason == Reason::SeatIdle => until,
-        Standing::Overdue { why: Some(why) } if why.reason == Reason::SeatIdle => {
-            Moment(Duration::ZERO)
-        }
-        _ => seat.hold().until() + seat.outage_tolerance(),
-    }
-}
-
 /// Warns if the requested grace period does not fit into a lease.
 pub(super) fn warn_of_short_ttl(run: &Run, seats: &[Seat], console: Console) {
     let granted = |seat: &Seat| {
@@ -550,45 +366,5 @@ pub(super) fn warn_of_short_ttl(run: &Run, seats: &[Seat], console: Console) {
             "trine: --grace is limited to {}, a quarter of the TTL; {remedy}",
             format_duration(grace_max)
         ));
-    }
-}
-
-fn lost(product: &str, standing: &Standing) -> Failure {
-    let late = format!("the seat of {product} could not be renewed in time");
-    let why = match standing {
-        Standing::Lost(Loss::Revoked(why) | Loss::Ended(why)) => why,
-        Standing::AtRisk { why, .. } | Standing::Overdue { why: Some(why) } => match why.reason {
-            Reason::SeatRevoked
-            | Reason::LeaseEnded
-            | Reason::NoSeatFree
-            | Reason::LicenseExpired
-            | Reason::LicenseGone
-            | Reason::FeatureMissing
-            | Reason::ContactOverdue
-            | Reason::Deactivated
-            | Reason::OtherMachine
-            | Reason::LocalDamaged
-            | Reason::UsagePeriodOver => why,
-            reason => {
-                return Failure::unreachable(reason.as_str(), format!("{late}: {}", why.message));
-            }
-        },
-        _ => return Failure::unreachable("NO_ANSWER", late),
-    };
-    Failure::refused(why.reason.as_str(), format!("the seat of {product} is lost: {why}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_grace_period_fits_into_the_lease() {
-        let at = |millis| Moment(Duration::from_millis(millis));
-        let hold = Hold::counted(at(0), 0, 60_000);
-        for (grace, terminate) in [(0, 54_000), (10, 48_200), (15, 43_200), (u64::MAX, 43_200)] {
-            let expected = Deadlines { terminate: at(terminate), kill: at(58_200) };
-            assert_eq!(Deadlines::of(hold, Duration::ZERO, Duration::from_secs(grace)), expected);
-        }
     }
 }

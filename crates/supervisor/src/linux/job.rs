@@ -12,11 +12,11 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 use trine_client::Seat;
-use trine_client::clock::{BootClock, Clock, Moment};
+use trine_client::clock::Moment;
 
 use super::observer::Observer;
 use super::protocol::{self, Environment, Launch, Order, Receiver, SUPERVISE, Setup};
-use super::signals::Signals;
+use super::signals::{Received, Signals};
 use super::spawn::Child;
 use super::supervisor::run_role;
 use super::tree;
@@ -151,16 +151,19 @@ impl Control {
         }
     }
 
-    pub fn suspend(&self) {
-        self.run_until(Moment(Duration::ZERO));
+    /// When the job is stopped.
+    pub fn deadline(&self) -> Moment {
+        self.run_until.get()
     }
 
-    pub fn is_suspended(&self) -> bool {
-        BootClock.now() >= self.run_until.get()
+    pub fn forward(&self, Received { signal, sender, from_terminal }: Received) {
+        let order = Order::Forward { signal: signal as i32, sender, from_terminal };
+        protocol::send(&self.orders, &order);
     }
 
-    pub fn forward(&self, signal: Signal, from_terminal: bool) {
-        protocol::send(&self.orders, &Order::Forward { signal: signal as i32, from_terminal });
+    /// Terminates the processes that the program has left.
+    pub fn clean_up(&self, grace: Duration) {
+        protocol::send(&self.orders, &Order::CleanUp { grace });
     }
 
     pub fn terminate(&self, kill_at: Moment) {

@@ -27,7 +27,7 @@ impl Observer {
 
     /// Whether every process of the job is stopped or dead.
     pub fn is_stopped(&self) -> bool {
-        self.job().all(|stat| matches!(stat.state, 'T' | 't' | 'Z' | 'X'))
+        self.job().all(|stat| tree::is_stopped(&stat))
     }
 
     /// Starts to watch for input that the job does not read.

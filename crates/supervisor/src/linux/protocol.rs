@@ -52,8 +52,10 @@ pub(super) enum Order {
     Start,
     /// Let the job run until this time, and keep it stopped afterwards.
     RunUntil(Duration),
-    /// Forward a signal, unless the program got it from the terminal too.
-    Forward { signal: i32, from_terminal: bool },
+    /// Forward a signal, unless the program got it from the same sender.
+    Forward { signal: i32, sender: u32, from_terminal: bool },
+    /// Terminate what the program has left, without repeating a SIGTERM.
+    CleanUp { grace: Duration },
     /// Send SIGTERM now and SIGKILL at `kill_at`.
     Terminate { kill_at: Duration },
     /// Exit and leave the remaining processes running.

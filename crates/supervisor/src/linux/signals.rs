@@ -38,8 +38,11 @@ pub struct Signals {
     pub(super) newly_blocked: Vec<i32>,
 }
 
+#[derive(Clone, Copy)]
 pub struct Received {
     pub signal: Signal,
+    /// A process id, or 0 for the kernel and for processes outside this PID namespace.
+    pub sender: u32,
     /// Whether the terminal sent it to the whole process group.
     pub from_terminal: bool,
 }
@@ -57,7 +60,7 @@ impl Signals {
         })?;
         // While SIGCHLD is ignored the kernel discards exit statuses. A handler undoes that.
         drop(tokio::signal::unix::signal(SignalKind::child()).map_err(failed)?);
-        let set: SigSet = TERMINATING.into_iter().chain(NOTIFYING).chain([SIGCHLD]).collect();
+        let set = forwarded() | SIGCHLD;
         let before = set.thread_swap_mask(SigmaskHow::SIG_BLOCK).map_err(failed)?;
         let newly_blocked = set.iter().filter(|signal| !before.contains(*signal));
         let fd = SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC);
@@ -74,7 +77,12 @@ impl Signals {
 
     /// Whether `signal` asks the job to end and was not ignored at start.
     pub fn terminates(&self, signal: Signal) -> bool {
-        TERMINATING.contains(&signal) && self.ignored & (1 << (signal as i32 - 1)) == 0
+        TERMINATING.contains(&signal) && self.is_urgent(signal)
+    }
+
+    /// Whether `signal` would end a program that has no handler for it.
+    pub fn is_urgent(&self, signal: Signal) -> bool {
+        ![SIGURG, SIGWINCH].contains(&signal) && self.ignored & (1 << (signal as i32 - 1)) == 0
     }
 
     /// Waits for a terminating signal and discards all others.
@@ -101,14 +109,25 @@ impl Signals {
     }
 }
 
+pub(super) fn forwarded() -> SigSet {
+    TERMINATING.into_iter().chain(NOTIFYING).collect()
+}
+
 /// Lets SIGINT end this process again, including one that arrived during the release.
 pub fn unblock_interrupt() {
     let _ = SigSet::from(SIGINT).thread_unblock();
 }
 
-/// Ends this process by SIGINT. Returns if SIGINT is blocked or ignored, or this is PID 1.
-pub fn raise_interrupt() {
-    let _ = raise(SIGINT);
+/// Ends this process by the signal that has ended the job, if its parent treats that unlike an exit
+/// code. A shell leaves a loop or script only after SIGINT, and systemd counts these as a clean stop.
+/// Returns otherwise, and also if the signal is ignored or this is PID 1.
+pub fn pass_on(signal: i32) {
+    let is_service = std::env::var("SYSTEMD_EXEC_PID") == Ok(getpid().to_string());
+    if let Ok(signal) = Signal::try_from(signal)
+        && (signal == SIGINT || (is_service && [SIGHUP, SIGTERM].contains(&signal)))
+    {
+        let _ = SigSet::from(signal).thread_unblock().and_then(|()| raise(signal));
+    }
 }
 
 fn read(fd: &SignalFd) -> io::Result<Received> {
@@ -120,7 +139,8 @@ fn read(fd: &SignalFd) -> io::Result<Received> {
         SIGHUP => getsid(None) != Ok(getpid()),
         _ => false,
     };
-    Ok(Received { signal, from_terminal: reaches_group && info.ssi_code == SI_KERNEL })
+    let from_terminal = reaches_group && info.ssi_code == SI_KERNEL;
+    Ok(Received { signal, sender: info.ssi_pid, from_terminal })
 }
 
 fn failed(error: impl Display) -> Failure {

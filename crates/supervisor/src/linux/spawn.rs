@@ -1,6 +1,6 @@
 //! Starts the supervisor's processes. A fork saves loading and relocating the executable again.
 
-use std::ffi::OsString;
+use std::ffi::{CString, OsString};
 use std::fs::File;
 use std::io;
 use std::os::fd::RawFd;
@@ -9,6 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::panic::catch_unwind;
 use std::process::Command;
 
+use nix::sys::prctl;
 use nix::unistd::{ForkResult, Pid, close, setpgid};
 use procfs::process::{Process, Stat};
 
@@ -52,7 +53,7 @@ impl Child<'_> {
         }
         let code = catch_unwind(|| {
             parent_ends.iter().for_each(|fd| _ = close(*fd));
-            replace_command_line(&stat);
+            rename(&stat, PROCESS_NAME);
             main(self.role, &self.setup, self.arguments)
         });
         // SAFETY: it has no preconditions. Destructors and exit handlers belong to the parent.
@@ -60,10 +61,12 @@ impl Child<'_> {
     }
 }
 
-/// Otherwise `pkill -9 -f trine` would leave nobody to end the job.
-fn replace_command_line(stat: &Stat) -> Option<()> {
+/// Sets this process's name and command line. Otherwise `pkill -9 -f trine` would leave nobody to
+/// end the job.
+pub(super) fn rename(stat: &Stat, name: &str) -> Option<()> {
+    prctl::set_name(&CString::new(name).ok()?).ok()?;
     let length = usize::try_from(stat.arg_end?.checked_sub(stat.arg_start? + 1)?).ok()?;
-    let mut line = PROCESS_NAME.as_bytes().to_vec();
+    let mut line = name.as_bytes().to_vec();
     line.resize(length, 0);
     let memory = File::options().write(true).open("/proc/self/mem").ok()?;
     memory.write_all_at(&line, stat.arg_start?).ok()

@@ -1,10 +1,11 @@
 //! The supervisor process: the parent of the program and the subreaper of the job.
 //!
-//! It runs in a session of its own and does no network or terminal IO, so it meets its
+//! It runs in a process group of its own and does no network or terminal IO, so it meets its
 //! deadlines while the wrapper is stopped, blocked or dead.
 
+use std::collections::BTreeSet;
 use std::error::Error;
-use std::ffi::{CString, OsString};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, PipeWriter};
 use std::os::fd::{AsRawFd, RawFd};
@@ -16,16 +17,20 @@ use admin::connection;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::prctl;
 use nix::sys::signal::{SigSet, Signal, killpg};
-use nix::unistd::{Pid, close, getpgid, getpgrp, setsid};
+use nix::unistd::{Pid, close, getpgid};
+use procfs::process::Process;
 use rustix::process::{WaitOptions, wait};
 use trine_client::clock::{BootClock, Clock, Moment};
 
 use super::protocol::{
     self, EXEC, Environment, Launch, Order, PROCESS_NAME, Receiver, SUPERVISE, Setup,
 };
+use super::relay::{Reach, Recipient, Relay, Task};
+use super::session::Session;
 use super::signals::{Signals, TERMINATING};
-use super::spawn::Child;
-use super::tree;
+use super::spawn::{Child, rename};
+use super::tree::{self, Stopped};
+use super::witness::Witness;
 use crate::Report;
 
 /// Timers do not count while the machine sleeps, so the clock is read at least this often.
@@ -50,10 +55,12 @@ pub(super) fn run_role(role: &str, setup: &Setup, arguments: &[OsString]) -> u8 
 }
 
 fn supervise(setup: &Setup) -> Result<(), Box<dyn Error>> {
-    prctl::set_name(&CString::new(PROCESS_NAME)?)?;
     prctl::set_child_subreaper(true)?;
     connection::runtime()?.block_on(async {
         let signals = Signals::block()?;
+        let stat = Process::myself()?.stat()?;
+        let witness = Witness::start(&stat);
+        rename(&stat, PROCESS_NAME);
         let mut orders = Receiver::new(File::open(path_of(setup.orders))?)?;
         let reports = File::options().write(true).open(path_of(setup.reports))?;
         close(setup.orders)?;
@@ -61,30 +68,33 @@ fn supervise(setup: &Setup) -> Result<(), Box<dyn Error>> {
         let Some(launch) = orders.next::<Launch>().await else { return Ok(()) };
         let (their_start, start) = io::pipe()?;
         fcntl(&their_start, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        let has_terminal = File::open("/dev/tty").is_ok();
         let child = Child {
             role: EXEC,
             setup: Setup { orders: their_start.as_raw_fd(), reports: setup.reports },
             arguments: &launch.program,
             // On a terminal the program shares the wrapper's process group, for job control.
-            // Elsewhere it gets its own, so that a signal to the wrapper's group arrives once.
-            has_own_group: File::open("/dev/tty").is_err(),
+            // Elsewhere it gets its own, so that a signal to `trine` reaches its children too.
+            has_own_group: !has_terminal,
         };
-        let wrapper_group = getpgrp();
         let program = child.fork(&[start.as_raw_fd()], run_role)?;
         drop(their_start);
-        setsid()?;
         let supervisor = Supervisor {
             program: Some(program),
             start,
-            environment: launch.environment,
-            wrapper_group,
+            environment: Some(launch.environment),
+            session: Session::leave_group(has_terminal)?,
+            relay: Relay::default(),
+            terminated: BTreeSet::new(),
+            is_stopped_by_manager: false,
             reports,
             run_until: Moment(launch.run_until),
             kill_at: Moment::NEVER,
             suspended: false,
+            stopped: None,
             in_grace: false,
         };
-        supervisor.run(orders, &signals).await
+        supervisor.run(orders, &signals, witness).await
     })
 }
 
@@ -119,41 +129,103 @@ struct Supervisor {
     /// `None` once it has been reaped.
     program: Option<Pid>,
     start: PipeWriter,
-    environment: Environment,
-    wrapper_group: Pid,
+    /// `None` once the program may start.
+    environment: Option<Environment>,
+    session: Session,
+    relay: Relay,
+    /// The processes that have had SIGTERM. A second one would interrupt their saving.
+    terminated: BTreeSet<Pid>,
+    /// A service manager has sent SIGTERM to every process. It has its own timer for SIGKILL.
+    is_stopped_by_manager: bool,
     reports: File,
     run_until: Moment,
     kill_at: Moment,
     suspended: bool,
+    stopped: Option<Stopped>,
     in_grace: bool,
 }
 
 impl Supervisor {
-    async fn run(mut self, mut orders: Receiver, signals: &Signals) -> Result<(), Box<dyn Error>> {
+    async fn run(
+        mut self,
+        mut orders: Receiver,
+        signals: &Signals,
+        mut witness: Witness,
+    ) -> Result<(), Box<dyn Error>> {
         let mut wrapper_lives = true;
         while self.reap() {
-            let next_check = self.enforce();
+            self.session.check();
+            let next_check = self.enforce().min(self.relay.next_due());
             tokio::select! {
+                // A task is decided only after all signals that have arrived were noted.
+                biased;
+                // SIGCHLD also arrives when a shell continues a program that must stay stopped.
+                received = signals.next() => {
+                    let received = received?;
+                    self.note(Recipient::Supervisor, received.signal, received.sender);
+                }
+                (signal, sender) = witness.next() => self.note(Recipient::Witness, signal, sender),
                 order = orders.next(), if wrapper_lives => match order {
-                    Some(Order::Start) => protocol::send(&self.start, &self.environment),
-                    Some(Order::RunUntil(until)) => self.run_until = Moment(until),
-                    Some(Order::Forward { signal, from_terminal }) => {
-                        self.forward(Signal::try_from(signal)?, from_terminal);
-                    }
-                    Some(Order::Terminate { kill_at }) => self.terminate(Moment(kill_at)),
                     Some(Order::Detach) => break,
+                    Some(order) => self.obey(order)?,
                     None => {
                         wrapper_lives = false;
                         self.kill_at = BootClock.now();
                     }
                 },
-                // SIGCHLD also arrives when a shell continues a program that must stay stopped.
-                received = signals.next() => { received?; }
-                () = tokio::time::sleep(next_check.since(BootClock.now())) => {}
+                () = tokio::time::sleep(next_check.since(BootClock.now())) => {
+                    while let Some((task, reach)) = self.relay.take_due(BootClock.now()) {
+                        self.carry_out(task, reach);
+                    }
+                }
             }
         }
         protocol::send(&self.reports, &Report::Done);
         Ok(())
+    }
+
+    /// A signal that came before the start may have missed the program.
+    fn note(&mut self, recipient: Recipient, signal: Signal, sender: u32) {
+        if self.environment.is_none() && signal != Signal::SIGCHLD {
+            self.relay.note(recipient, signal, sender, BootClock.now());
+        }
+    }
+
+    fn obey(&mut self, order: Order) -> nix::Result<()> {
+        match order {
+            Order::Start => protocol::send(&self.start, &self.environment.take()),
+            Order::RunUntil(until) => self.run_until = Moment(until),
+            Order::Forward { signal, sender, from_terminal } => {
+                let signal = Signal::try_from(signal)?;
+                if self.environment.is_some() {
+                    self.forward(signal, Reach::Wrapper);
+                } else if from_terminal {
+                    self.forward(signal, Reach::Group);
+                } else {
+                    self.relay.push(Task::Forward { signal, sender }, BootClock.now());
+                }
+            }
+            Order::CleanUp { grace } => self.relay.push(Task::CleanUp { grace }, BootClock.now()),
+            Order::Terminate { kill_at } => self.terminate(Moment(kill_at), &BTreeSet::new()),
+            Order::Detach => {}
+        }
+        Ok(())
+    }
+
+    fn carry_out(&mut self, task: Task, reach: Reach) {
+        let is_termination = task.signal() == Signal::SIGTERM;
+        if is_termination && reach == Reach::Group {
+            self.terminated.extend(tree::members(self.session.wrapper_group));
+        }
+        self.is_stopped_by_manager |= is_termination && reach == Reach::Job;
+        match task {
+            Task::Forward { signal, .. } => self.forward(signal, reach),
+            Task::CleanUp { .. } if self.is_stopped_by_manager => {}
+            Task::CleanUp { grace } => {
+                let spared = std::mem::take(&mut self.terminated);
+                self.terminate(BootClock.now() + grace, &spared);
+            }
+        }
     }
 
     /// Kills, stops or continues the job as the deadlines require. Returns when to check again.
@@ -169,43 +241,60 @@ impl Supervisor {
         }
         let next_check = self.kill_at.min(now + SLEEP_MAX);
         if now >= self.run_until {
-            tree::signal(self.program, Signal::SIGSTOP);
-            tree::stop_all();
+            if !self.stopped.as_ref().is_some_and(Stopped::is_current) {
+                tree::signal(self.program, Signal::SIGSTOP);
+                tree::stop_all();
+                self.stopped = Stopped::scan();
+            }
             self.suspended = true;
             return next_check;
         }
+        self.stopped = None;
         if std::mem::take(&mut self.suspended) {
             tree::continue_all();
         }
         next_check.min(self.run_until)
     }
 
-    fn terminate(&mut self, kill_at: Moment) {
+    fn terminate(&mut self, kill_at: Moment, spared: &BTreeSet<Pid>) {
         if self.kill_at == Moment::NEVER && BootClock.now() < kill_at {
             // A stopped job cannot fork a process that misses the signal. `enforce` continues it.
             tree::stop_all();
-            tree::signal(tree::descendants(), Signal::SIGTERM);
+            let targets = tree::descendants().into_iter().filter(|pid| !spared.contains(pid));
+            tree::signal(targets, Signal::SIGTERM);
             (self.suspended, self.in_grace) = (true, true);
         }
         self.kill_at = self.kill_at.min(kill_at);
     }
 
-    fn forward(&self, signal: Signal, from_terminal: bool) {
-        let in_wrapper_group = |pid: &Pid| getpgid(Some(*pid)) == Ok(self.wrapper_group);
+    fn forward(&mut self, signal: Signal, reach: Reach) {
+        let (wrapper_group, is_termination) =
+            (self.session.wrapper_group, signal == Signal::SIGTERM);
+        let is_in = |pid: Pid, group: Pid| getpgid(Some(pid)) == Ok(group);
         let targets = match self.program {
-            Some(pid) if getpgid(Some(pid)) == Ok(pid) => {
+            _ if reach == Reach::Job => return,
+            Some(pid) if is_in(pid, pid) => {
+                if is_termination {
+                    self.terminated.extend(tree::members(pid));
+                }
                 // The group may have just ended.
                 let _ = killpg(pid, signal);
                 return;
             }
-            _ if from_terminal => return,
+            Some(_) if reach == Reach::Group => return,
             // A shell does not pass these on to the command that it waits for.
-            Some(pid) if TERMINATING.contains(&signal) && in_wrapper_group(&pid) => {
-                tree::descendants().into_iter().filter(in_wrapper_group).collect()
+            Some(pid) if TERMINATING.contains(&signal) && is_in(pid, wrapper_group) => {
+                tree::members(wrapper_group)
             }
             Some(pid) => vec![pid],
-            None => tree::descendants(),
+            None => {
+                let is_missed = |pid: &Pid| reach == Reach::Wrapper || !is_in(*pid, wrapper_group);
+                tree::descendants().into_iter().filter(is_missed).collect()
+            }
         };
+        if is_termination {
+            self.terminated.extend(&targets);
+        }
         tree::signal(targets, signal);
     }
 
@@ -213,11 +302,21 @@ impl Supervisor {
     fn reap(&mut self) -> bool {
         loop {
             // nix cannot decode the status of a real-time signal.
-            let (pid, status) = match wait(WaitOptions::NOHANG) {
-                Ok(Some(ended)) => ended,
+            let options = WaitOptions::NOHANG | WaitOptions::UNTRACED | WaitOptions::CONTINUED;
+            let (pid, status) = match wait(options) {
+                Ok(Some(changed)) => changed,
                 other => return other.is_ok(),
             };
-            if self.program.take_if(|it| it.as_raw() == pid.as_raw_nonzero().get()).is_some() {
+            if self.program != Some(Pid::from_raw(pid.as_raw_nonzero().get())) {
+                continue;
+            }
+            if status.stopping_signal() == Some(Signal::SIGTSTP as i32) {
+                self.session.stop_wrapper();
+            } else if !status.stopped() {
+                self.session.continue_wrapper();
+            }
+            if status.exited() || status.signaled() {
+                self.program = None;
                 let (wait_status, has_descendants) = (status.as_raw(), tree::reap());
                 protocol::send(&self.reports, &Report::Exited { wait_status, has_descendants });
             }

@@ -7,9 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpgid};
 use procfs::ProcResult;
 use procfs::process::{Process, Stat, all_processes};
+
+use super::witness;
 
 /// Limits the scans of one [`stop_all`]: a process that we may not signal can fork for ever.
 const SCANS_MAX: usize = 16;
@@ -19,7 +21,12 @@ pub(super) fn descendants() -> Vec<Pid> {
     descendants_except(&[])
 }
 
-/// The same without the subtrees of `excluded`.
+/// The descendants in a process group.
+pub(super) fn members(group: Pid) -> Vec<Pid> {
+    descendants().into_iter().filter(|pid| getpgid(Some(*pid)) == Ok(group)).collect()
+}
+
+/// The descendants without the subtrees of `excluded`.
 pub(super) fn descendants_except(excluded: &[Pid]) -> Vec<Pid> {
     stats(excluded).into_iter().map(|(pid, _)| pid).collect()
 }
@@ -40,7 +47,9 @@ fn scan(excluded: &[Pid]) -> ProcResult<Vec<(Pid, Stat)>> {
     };
     let mut children = BTreeMap::<i32, Vec<Stat>>::new();
     for stat in all_processes()?.flatten().filter_map(|process| process.stat().ok()) {
-        children.entry(stat.ppid).or_default().push(stat);
+        if !witness::is_witness(&stat) {
+            children.entry(stat.ppid).or_default().push(stat);
+        }
     }
     let (mut found, mut parents) = (Vec::new(), vec![myself.pid]);
     while let Some(parent) = parents.pop() {
@@ -69,6 +78,29 @@ pub(super) fn stop_all() {
             break;
         }
     }
+}
+
+/// The descendants at a time when all of them were stopped. A scan reads every process of the
+/// machine, which is too slow to repeat for each paused job.
+pub(super) struct Stopped(Vec<i32>);
+
+impl Stopped {
+    pub(super) fn scan() -> Option<Self> {
+        let all = scan(&[]).ok()?.into_iter();
+        all.map(|(_, it)| is_stopped(&it).then_some(it.pid)).collect::<Option<_>>().map(Self)
+    }
+
+    /// Whether they still are, so that none can have forked.
+    pub(super) fn is_current(&self) -> bool {
+        self.0
+            .iter()
+            .all(|id| Process::new(*id).and_then(|it| it.stat()).is_ok_and(|it| is_stopped(&it)))
+    }
+}
+
+/// A dead process counts too.
+pub(super) fn is_stopped(process: &Stat) -> bool {
+    matches!(process.state, 'T' | 't' | 'Z' | 'X')
 }
 
 /// Continues children first, so that a shell in the job never sees them stopped.

@@ -19,7 +19,7 @@ use trine_os::job::{self, Suspended};
 use trine_os::notice::Notice;
 
 use super::input::{Input, terminal_read_at};
-use super::signals::{Signal, Signals};
+use super::signals::{Received, Signal, Signals};
 pub use crate::program::{Program, cannot_start};
 use crate::program::{Report, environment, first_deadline};
 
@@ -209,19 +209,19 @@ impl Control {
         let _ = self.orders.send(Order::RunUntil(until));
     }
 
-    pub fn suspend(&self) {
-        self.run_until(Moment(Duration::ZERO));
-    }
-
-    pub fn is_suspended(&self) -> bool {
-        BootClock.now() >= self.run_until.get()
+    pub fn deadline(&self) -> Moment {
+        self.run_until.get()
     }
 
     /// The console has sent it to the job already, except to programs that have only windows.
-    pub fn forward(&self, signal: Signal, _from_terminal: bool) {
-        if signal == Signal::SIGTERM {
+    pub fn forward(&self, received: Received) {
+        if received.signal == Signal::SIGTERM {
             self.observer.job.ask_to_end(None);
         }
+    }
+
+    pub fn clean_up(&self, grace: Duration) {
+        self.terminate(BootClock.now() + grace);
     }
 
     pub fn terminate(&self, kill_at: Moment) {

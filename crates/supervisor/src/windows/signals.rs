@@ -16,9 +16,9 @@ pub enum Signal {
 
 pub struct Signals(Mutex<trine_os::process::Signals>);
 
+#[derive(Clone, Copy)]
 pub struct Received {
     pub signal: Signal,
-    pub from_terminal: bool,
 }
 
 impl Signals {
@@ -29,10 +29,14 @@ impl Signals {
     pub async fn next(&self) -> Result<Received, Failure> {
         let is_interrupt = self.termination().await? == trine_os::SIGINT;
         let signal = if is_interrupt { Signal::SIGINT } else { Signal::SIGTERM };
-        Ok(Received { signal, from_terminal: true })
+        Ok(Received { signal })
     }
 
     pub fn terminates(&self, _signal: Signal) -> bool {
+        true
+    }
+
+    pub fn is_urgent(&self, _signal: Signal) -> bool {
         true
     }
 
@@ -53,4 +57,4 @@ impl Signals {
 pub fn unblock_interrupt() {}
 
 /// The shell has received Ctrl-C itself.
-pub fn raise_interrupt() {}
+pub fn pass_on(_signal: i32) {}

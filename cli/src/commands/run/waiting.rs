@@ -1,0 +1,59 @@
+//! What a paused job has learned while it waits for a seat.
+
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+use common::failure::Failure;
+use trine_client::Reason;
+use trine_client::clock::{BootClock, Clock, Moment};
+
+/// A server that has not confirmed its grant freeze for this long is down.
+const SILENCE_MAX: Duration = Duration::from_secs(20);
+
+#[derive(Debug)]
+pub(in crate::commands) struct Waiting(Mutex<Latest>);
+
+#[derive(Debug)]
+struct Latest {
+    why: Failure,
+    /// Time before this does not count toward the limit of the pause.
+    counts_from: Moment,
+}
+
+impl Waiting {
+    pub(super) fn new(why: Failure) -> Self {
+        Self(Mutex::new(Latest { why, counts_from: BootClock.now() }))
+    }
+
+    pub(in crate::commands) fn failed(&self, why: Failure) {
+        self.latest().why = why;
+    }
+
+    pub(in crate::commands) fn queued(&self, is_frozen: bool) {
+        self.failed(Failure::refused(Reason::WaitedInVain.as_str(), "no seat came free in time"));
+        self.note_freeze(is_frozen);
+    }
+
+    pub(in crate::commands) fn note_freeze(&self, is_frozen: bool) {
+        let (mut latest, now) = (self.latest(), BootClock.now());
+        latest.counts_from =
+            if is_frozen { now + SILENCE_MAX } else { latest.counts_from.min(now) };
+    }
+
+    pub(super) fn stop_counting(&self, span: Duration) {
+        self.latest().counts_from = BootClock.now() + span;
+    }
+
+    pub(super) fn counts_from(&self) -> Moment {
+        self.latest().counts_from
+    }
+
+    /// Why the job has no seat.
+    pub(super) fn why(&self) -> Failure {
+        self.latest().why.clone()
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Latest> {
+        self.0.lock().expect("no panic under this lock")
+    }
+}
