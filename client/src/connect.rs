@@ -136,8 +136,14 @@ impl Tls {
         Ok(Self { home: Some(home), ..Self::new(pki::client_config(&pki::Trust::nobody(), None)?) })
     }
 
-    async fn dial(&self, endpoint: &Endpoint) -> io::Result<tokio::net::TcpStream> {
+    async fn dial(
+        &self,
+        endpoint: &Endpoint,
+        progress: Option<&Progress>,
+    ) -> io::Result<tokio::net::TcpStream> {
+        progress.inspect(|progress| progress.set_resolving(true));
         let addresses = self.resolver.addresses(endpoint.host(), endpoint.port()).await;
+        progress.inspect(|progress| progress.set_resolving(false));
         if let Some(is_wrong) = &self.is_wrong_guess {
             is_wrong.store(addresses.is_err(), Ordering::Relaxed);
         }
@@ -159,9 +165,9 @@ impl Tls {
         let proxy = self.routes.choose(endpoint, proxy);
         let mut tcp = match &proxy {
             Some(proxy) => {
-                self.dial(&proxy.address()).await.map_err(|error| proxy.failed(&error))?
+                self.dial(&proxy.address(), progress).await.map_err(|error| proxy.failed(&error))?
             }
-            None => self.dial(endpoint).await?,
+            None => self.dial(endpoint, progress).await?,
         };
         self.is_in_handshake.store(true, Ordering::Relaxed);
         progress.inspect(|progress| progress.accepted());

@@ -22,7 +22,10 @@ use http::header::AUTHORIZATION;
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rustls::AlertDescription;
+use license::product::WallTime;
+use pki::OutOfDate as _;
+use rustls::pki_types::UnixTime;
+use rustls::{AlertDescription, CertificateError};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 use tonic::body::Body;
@@ -63,6 +66,29 @@ fn mistrust(verdict: &str) -> Failure {
         "this client does not accept the server's certificate: {verdict} (check that the CA file is \
          the CA of that cluster; behind a balancer, check that every node lists it under [proxy] \
          trusted)"
+    );
+    Failure::new(Outcome::NotDone, Reason::Untrusted, message)
+}
+
+/// The server's certificate is not valid at this machine's time. Either may be wrong.
+fn out_of_date(verdict: &CertificateError) -> Failure {
+    let show = |time: &UnixTime| WallTime(time.as_secs().saturating_mul(1_000).cast_signed());
+    let fact = match verdict {
+        CertificateError::NotValidYetContext { time, not_before } => {
+            format!(
+                "is valid from {}, and this machine's clock shows {}",
+                show(not_before),
+                show(time)
+            )
+        }
+        CertificateError::ExpiredContext { time, not_after } => {
+            format!("expired at {}, and this machine's clock shows {}", show(not_after), show(time))
+        }
+        _ => "is not valid by this machine's clock".to_owned(),
+    };
+    let message = format!(
+        "the server's certificate {fact}; correct the clock, or if it is right, ask the license \
+         administrator to renew the certificate"
     );
     Failure::new(Outcome::NotDone, Reason::Untrusted, message)
 }
@@ -202,6 +228,11 @@ async fn dial(
                         AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure,
                     ),
                 ) => speaks_older_tls(&endpoint),
+                Some(error @ rustls::Error::InvalidCertificate(verdict))
+                    if error.is_out_of_date() =>
+                {
+                    out_of_date(verdict)
+                }
                 Some(verdict) => mistrust(&verdict.to_string()),
                 None if find::<Misconfigured>(&error).is_some() => {
                     Failure::new(Outcome::NotDone, Reason::Untrusted, error.to_string())

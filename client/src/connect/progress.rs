@@ -15,6 +15,7 @@ struct Times {
     queued: Option<Instant>,
     expires: Option<Instant>,
     takes_any_node: bool,
+    is_resolving: bool,
 }
 
 impl Progress {
@@ -35,6 +36,15 @@ impl Progress {
 
     pub(crate) fn takes_any_node(&self) -> bool {
         self.times().takes_any_node
+    }
+
+    /// Notes the start or the end of a name lookup.
+    pub(crate) fn set_resolving(&self, is_resolving: bool) {
+        self.times().is_resolving = is_resolving;
+    }
+
+    pub(crate) fn is_resolving(&self) -> bool {
+        self.times().is_resolving
     }
 
     /// The dial will have ended by then, unless its runtime stands still.

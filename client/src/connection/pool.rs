@@ -243,12 +243,12 @@ impl Connections {
         let due = tokio::select! {
             biased;
             opened = dialing => return opened,
-            () = self.fallback.replaces(endpoint) => return Err(too_slow(endpoint)),
+            () = self.fallback.replaces(endpoint) => return Err(too_slow(endpoint, &slot.progress)),
             due = timeout(within, overdue) => due.unwrap_or(began + within),
         };
         self.load().note_lag(due);
         if slot.progress.queued_at().is_none() {
-            return Err(too_slow(endpoint));
+            return Err(too_slow(endpoint, &slot.progress));
         }
         self.load().note_overload(Duration::ZERO);
         let message = format!("{endpoint} is busy with other clients that connect; try again");
@@ -395,8 +395,8 @@ impl Dialer {
         let dialed = tokio::select! {
             biased;
             dialed = dial(&*self.connector, endpoint.clone(), lane, progress) => dialed,
-            () = self.deadline(endpoint, lane, progress, began) => Err(too_slow(endpoint)),
-            () = self.spare_recovers(), if lane == Lane::Short => Err(too_slow(endpoint)),
+            () = self.deadline(endpoint, lane, progress, began) => Err(too_slow(endpoint, progress)),
+            () = self.spare_recovers(), if lane == Lane::Short => Err(too_slow(endpoint, progress)),
         };
         let mut recovery = lock(&self.recovery);
         let (sender, turned_away) = dialed.inspect_err(|_| recovery.stop_awaiting(endpoint))?;
@@ -485,6 +485,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn too_slow(endpoint: &Endpoint) -> Failure {
+fn too_slow(endpoint: &Endpoint, progress: &Progress) -> Failure {
+    if progress.is_resolving() {
+        let message = format!(
+            "{endpoint} cannot be reached: the name server does not answer in time (check this \
+             machine's DNS settings)"
+        );
+        return Failure::new(Outcome::NotDone, Reason::Unreachable, message);
+    }
     unreachable(endpoint, "no answer in time")
 }

@@ -17,6 +17,15 @@ pub(crate) fn with_command(failure: Failure) -> Failure {
 pub fn command(code: &str, message: &str) -> Option<String> {
     let is_local = message.contains("node-locked license");
     let hint = match code {
+        "UNKNOWN_PRODUCT" | "PROOF_REFUSED" if message.contains("pinned root") => {
+            "check that --vendor-root is the root of the vendor that issued the license"
+        }
+        "UNTRUSTED" if message.contains("this machine's clock") => {
+            "check this machine's date and time first"
+        }
+        "UNREACHABLE" if message.contains("the name server") => {
+            "check this machine's name server, or name the server by its IP address"
+        }
         "LICENSE_EXPIRED"
         | "LICENSE_SUSPENDED"
         | "TRIAL_ENDED"
