@@ -79,7 +79,8 @@ impl Options {
             return None;
         }
         if let Some(hosts) = var("TRINE_HOST") {
-            return Self::anonymous_at(&hosts, false, var);
+            let has_credential = crate::credentials::named_file(var).is_some();
+            return Self::anonymous_at(&hosts, false, var).filter(|_| !has_credential);
         }
         // `CODEMETER_HOST` may be meant for other software, so discovery follows it.
         let named = var("CODEMETER_HOST").and_then(|hosts| Self::anonymous_at(&hosts, false, var));

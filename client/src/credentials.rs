@@ -8,6 +8,8 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use crate::endpoints::Endpoint;
+use crate::identity::FILE_BYTES_MAX;
+use crate::join::record::{Record, is_record};
 use crate::offline::path_in;
 
 const HOSTS: &str = "Trine-Hosts:";
@@ -56,14 +58,32 @@ pub fn with_codemeter(codemeter: Option<&str>, hosts: &str) -> String {
 
 /// The fallback addresses in a credentials file, if its hosts are among those that are `asked`.
 pub(crate) fn fallbacks(file: &[u8], asked: &[Endpoint]) -> Vec<Endpoint> {
+    let [hosts, fallbacks] = listed_addresses(file);
+    let applies = !hosts.is_empty() && hosts.iter().all(|host| asked.contains(host));
+    if applies { fallbacks } else { Vec::new() }
+}
+
+fn listed_addresses(file: &[u8]) -> [Vec<Endpoint>; 2] {
     let text = input::to_pem(file);
-    let list = |name: &str| {
+    [HOSTS, FALLBACK_HOSTS].map(|name| {
         let line = text.lines().find_map(|line| line.strip_prefix(name));
         line.and_then(|line| Endpoint::parse_list(line).ok()).unwrap_or_default()
-    };
-    let hosts = list(HOSTS);
-    let applies = !hosts.is_empty() && hosts.iter().all(|host| asked.contains(host));
-    if applies { list(FALLBACK_HOSTS) } else { Vec::new() }
+    })
+}
+
+/// The usual and the fallback addresses of a credentials file or a joined server's file.
+pub(crate) fn addresses(file: &Path) -> [Vec<Endpoint>; 2] {
+    match Record::read(file) {
+        Some(record) => [record.hosts, record.fallback_hosts]
+            .map(|list| Endpoint::parse_list(&list).unwrap_or_default()),
+        None => listed_addresses(&input::read(file, FILE_BYTES_MAX).unwrap_or_default()),
+    }
+}
+
+/// Whether a credentials file or a joined server's file has this address.
+#[doc(hidden)]
+pub fn has_address(file: &Path, host: &Endpoint) -> bool {
+    addresses(file).iter().flatten().any(|it| it.is_same(host))
 }
 
 /// The user's directory of servers, and the machine's.
@@ -76,15 +96,16 @@ pub(crate) fn dirs(var: impl Fn(&str) -> Option<String>) -> [Option<PathBuf>; 2]
 }
 
 /// All credentials files but the first in `TRINE_CREDENTIALS`, and the files of joined servers, in
-/// the order of their use and without copies.
-pub(crate) fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
+/// the order of their use and without copies. Those that `TRINE_HOST` names come first.
+#[doc(hidden)]
+pub fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
     let mut dirs: Vec<_> = dirs(&var).into_iter().flatten().collect();
     dirs.dedup();
     let files_in = |dir: PathBuf| {
         let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
         let mut files: Vec<_> = paths
             .filter(|it| {
-                crate::join::record::is_record(it)
+                is_record(it)
                     || it.extension().is_some_and(|it| it.eq_ignore_ascii_case("credentials"))
             })
             .collect();
@@ -96,24 +117,40 @@ pub(crate) fn further_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf
     };
     let listed = split(var("TRINE_CREDENTIALS").unwrap_or_default().as_ref());
     let (first, mut seen) = (listed.len().min(1), std::collections::BTreeSet::new());
-    let is_new = |path: &PathBuf| {
-        input::read(path, crate::identity::FILE_BYTES_MAX).map_or(true, |it| seen.insert(it))
-    };
+    let is_new =
+        |path: &PathBuf| input::read(path, FILE_BYTES_MAX).map_or(true, |it| seen.insert(it));
     let all = listed.into_iter().chain(dirs.into_iter().flat_map(files_in));
-    all.filter(is_new).skip(first).take(FILES_MAX).collect()
+    let mut files: Vec<_> = all.filter(is_new).skip(first).take(FILES_MAX).collect();
+    let named = bare_hosts(&var);
+    crate::task::sort_by_key(&mut files, |file| {
+        named.iter().position(|host| has_address(file, host)).unwrap_or(usize::MAX)
+    });
+    files
 }
 
-/// The servers in `TRINE_HOST`, if this machine has joined and the variable comes without a CA or a
-/// credential. They may then be a joined server's new addresses.
+/// The servers in `TRINE_HOST`, if the variable comes without a CA or a credential.
 #[doc(hidden)]
-pub fn hosts_for_joined(var: impl Fn(&str) -> Option<String>) -> Vec<Endpoint> {
+pub fn bare_hosts(var: impl Fn(&str) -> Option<String>) -> Vec<Endpoint> {
     let var = |name: &str| var(name).filter(|value| !value.trim().is_empty());
     let others = ["TRINE_CREDENTIALS", "TRINE_CA", "TRINE_CERT", "TRINE_KEY", "TRINE_TOKEN_FILE"];
     let hosts = var("TRINE_HOST").filter(|_| others.into_iter().all(|name| var(name).is_none()));
     let mut hosts = hosts.and_then(|list| Endpoint::parse_list(&list).ok()).unwrap_or_default();
     hosts.retain(|host| host.socket().is_none());
-    let has_joined = || further_files(var).iter().any(|it| crate::join::record::is_record(it));
-    if !hosts.is_empty() && has_joined() { hosts } else { Vec::new() }
+    hosts
+}
+
+/// The file in a folder of servers that has one of the [`bare_hosts`].
+#[doc(hidden)]
+pub fn named_file(var: impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
+    let named = Some(bare_hosts(&var)).filter(|it| !it.is_empty())?;
+    further_files(var).into_iter().find(|file| named.iter().any(|host| has_address(file, host)))
+}
+
+/// The [`bare_hosts`], if this machine has joined. They may be a joined server's new addresses.
+#[doc(hidden)]
+pub fn hosts_for_joined(var: impl Fn(&str) -> Option<String>) -> Vec<Endpoint> {
+    let has_joined = || further_files(&var).iter().any(|it| is_record(it));
+    Some(bare_hosts(&var)).filter(|hosts| !hosts.is_empty() && has_joined()).unwrap_or_default()
 }
 
 /// The parts of a credentials file, in the order in which it holds them.

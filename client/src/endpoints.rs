@@ -114,6 +114,14 @@ impl Endpoint {
         self.host.parse().into_iter().filter(IpAddr::is_loopback).collect()
     }
 
+    /// Whether both are spellings of one address. DNS is not consulted.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        let [own_host, other_host] = [self, other].map(|it| it.host.trim_end_matches('.'));
+        self.port == other.port
+            && (own_host.eq_ignore_ascii_case(other_host)
+                || self.loopback().iter().any(|ip| other.loopback().contains(ip)))
+    }
+
     /// The host, without brackets.
     pub fn host(&self) -> &str {
         &self.host

@@ -193,12 +193,16 @@ impl Store {
     }
 }
 
-/// The file and the addresses of each joined server.
+/// The file and the addresses of the server that `TRINE_HOST` names, and of each joined server.
 #[doc(hidden)]
 pub fn servers(var: impl Fn(&str) -> Option<String>) -> Vec<(PathBuf, Vec<Endpoint>)> {
-    let files = credentials::further_files(var).into_iter().filter(|path| is_record(path));
-    let hosts = |path: &PathBuf| Endpoint::parse_list(&Record::read(path)?.hosts).ok();
-    files.filter_map(|path| hosts(&path).map(|hosts| (path, hosts))).collect()
+    let (named, files) = (credentials::named_file(&var), credentials::further_files(&var));
+    let files = files.into_iter().filter(|file| is_record(file) || named.as_ref() == Some(file));
+    let with_hosts = |file: PathBuf| {
+        let [hosts, _] = credentials::addresses(&file);
+        (!hosts.is_empty()).then_some((file, hosts))
+    };
+    files.filter_map(with_hosts).collect()
 }
 
 /// The balancers, at the port of the virtual IP, and then the nodes.

@@ -26,6 +26,7 @@
 //! CA or credentials set.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -279,21 +280,18 @@ impl Options {
     pub fn with_other_servers(mut self, var: impl Fn(&str) -> Option<String>) -> Self {
         // A discovered server does not come from a file.
         self.others.retain(|it| it.is_last_resort);
-        let named = credentials::hosts_for_joined(&var);
-        for path in credentials::further_files(&var) {
-            let (mut configured, named) = (path.display().to_string(), named.clone());
+        let (named, files) = (credentials::bare_hosts(&var), credentials::further_files(&var));
+        for path in files.iter().cloned() {
+            let (mut configured, mut named) = (path.display().to_string(), named.clone());
+            // One server's known address is not a new address of the others.
+            named.retain(|host| {
+                credentials::has_address(&path, host)
+                    || !files.iter().any(|other| credentials::has_address(other, host))
+            });
             if !named.is_empty() && crate::join::record::is_record(&path) {
                 configured += ", with TRINE_HOST as a further address";
             }
-            let load = move || {
-                if crate::join::record::is_record(&path) {
-                    return Self::joined(&path, named.clone());
-                }
-                let path = path.to_string_lossy().into_owned();
-                Self::connection_from_vars(|name| {
-                    (name == "TRINE_CREDENTIALS").then(|| path.clone())
-                })
-            };
+            let load = move || Self::of_file(&path, named.clone());
             let other = load().unwrap_or_else(|_| {
                 Self::deferred(move || {
                     load().map_err(|it| it.to_string().replace("TRINE_CREDENTIALS: ", ""))
@@ -302,6 +300,23 @@ impl Options {
             self.others.push(other.configured_in(configured));
         }
         Self { sign_ins: sign_in::Store::find(&var), ..self }
+    }
+
+    /// A joined server, which is also tried at the `further` addresses, or a credentials file.
+    fn of_file(file: &Path, further: Vec<Endpoint>) -> Result<Self, OptionsError> {
+        if crate::join::record::is_record(file) {
+            return Self::joined(file, further);
+        }
+        let file = file.to_string_lossy().into_owned();
+        Self::connection_from_vars(|name| (name == "TRINE_CREDENTIALS").then(|| file.clone()))
+    }
+
+    /// These addresses alone, with the CAs and the credential of a file in a folder of servers.
+    #[doc(hidden)]
+    pub fn of_file_at(file: &Path, hosts: &[Endpoint]) -> Result<Self, OptionsError> {
+        let options = Self::of_file(file, Vec::new())?;
+        let configured = format!("--host, with {}", file.display());
+        Ok(Self { endpoints: hosts.to_vec(), fallbacks: Arc::default(), configured, ..options })
     }
 
     /// Options that name no server, for [node-locked licenses](Self::local_licenses) alone.
@@ -348,6 +363,7 @@ impl Options {
         let has_more =
             || rest.has_servers() || local.as_ref().is_some_and(crate::local::Store::has_licenses);
         let options = match load() {
+            _ if credentials::named_file(&var).is_some() => rest,
             Err(OptionsError::NoCa) if !credentials::hosts_for_joined(&var).is_empty() => rest,
             Err(error) if (!is_named || matches!(error, OptionsError::NoHost)) && has_more() => {
                 rest

@@ -14,11 +14,11 @@ const SUFFIX: &str = ".joined.json";
 
 /// Programs with different versions of this library share it, so a new field must be optional.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Record {
-    pub(super) hosts: String,
+pub(crate) struct Record {
+    pub(crate) hosts: String,
     /// Where to connect while `hosts` cannot be reached.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(super) fallback_hosts: String,
+    pub(crate) fallback_hosts: String,
     pub(super) subject: String,
     pub(super) token: String,
     /// SHA-256 of the code that it joined with, in hexadecimal.
@@ -59,7 +59,7 @@ pub(super) fn check_writable(dir: &Path, is_shared: bool) -> io::Result<()> {
 }
 
 impl Record {
-    pub(super) fn read(path: &Path) -> Option<Self> {
+    pub(crate) fn read(path: &Path) -> Option<Self> {
         serde_json::from_str(&input::read_text(path, FILE_BYTES_MAX).ok()?).ok()
     }
 

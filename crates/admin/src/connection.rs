@@ -200,6 +200,9 @@ impl Connection {
             _ if failure.message().contains(trine_client::retry::BEHIND_AGENT) => {
                 failure.next("the agent runs; `trine why PRODUCT` shows what its sources answer")
             }
+            Reason::Unreachable if self.client.each_server().len() > 1 => {
+                failure.next("`trine why PRODUCT` shows each server, its setting and its answer")
+            }
             Reason::Unreachable => match &self.target.development {
                 Some(dir) => failure.next(format!(
                     "is the development cluster up? start it with `trine up --dir {}`",
@@ -269,9 +272,12 @@ pub(crate) fn translate(
 pub fn options(target: &Target) -> Result<Options, Failure> {
     let var = |name: &str| environment(name)?.into_string().ok();
     if target.is_joined() {
-        // `TRINE_HOST` is no agent here, even on loopback.
-        let options = Options::without_server().with_other_servers(var);
-        return options.with_settings(var).map_err(Failure::usage);
+        let options = match target.nodes.is_empty() {
+            true => Options::of_file_at(&target.ca, &target.hosts),
+            // `TRINE_HOST` is no agent here, even on loopback.
+            false => Ok(Options::without_server().with_other_servers(var)),
+        };
+        return options.and_then(|it| it.with_settings(var)).map_err(Failure::usage);
     } else if target.is_sign_in() {
         let options = Options::from_vars_with(var, None);
         return Ok(options.map_err(Failure::usage)?.borrowed_seats(None));

@@ -134,6 +134,7 @@ impl Target {
             SERVERS.into_iter().find_map(|name| Some((name, environment(name)?)))
         else {
             return match environment("TRINE_CREDENTIALS") {
+                _ if self.is_joined() && self.nodes.is_empty() => "--host",
                 _ if self.is_joined() => "the join code",
                 _ if self.is_sign_in() => "the sign-in",
                 Some(_) => "--host or TRINE_CREDENTIALS",
@@ -152,7 +153,7 @@ impl Target {
         let mut context = read_context(global, environment)?;
         let named =
             global.host.is_some() || SERVERS.into_iter().any(|name| environment(name).is_some());
-        let is_own = !named || (global.host.is_none() && sign_in::may_name_joined(environment));
+        let is_own = !named || global.host.is_some() || sign_in::may_name_joined(environment);
         if is_own && let Some(target) = sign_in::find(global, &context, purpose, environment) {
             return Ok(target);
         }
@@ -196,7 +197,7 @@ const HOW_TO_CONNECT: &str = "run `trine join CODE`, or `trine up` for a develop
 
 /// Where the servers are named already.
 const HOW_TO_TRUST: &str = "set TRINE_CA to the cluster's ca.pem, and set your identity: TRINE_CERT with TRINE_KEY, or \
- TRINE_TOKEN_FILE";
+ TRINE_TOKEN_FILE; an application can instead run `trine join CODE` for that server";
 
 fn hosts(
     global: &Global,

@@ -55,12 +55,13 @@ pub(in crate::commands) async fn connect_with(
     let with_others =
         |first: Options| if is_chosen { first } else { first.with_other_servers(var) };
     let target = Target::resolve(&global, Purpose::Application);
+    let is_joined = target.as_ref().is_ok_and(Target::is_joined);
     let has_credential = global.context.is_some()
+        || (is_chosen && is_joined)
         || var("TRINE_CONTEXT").is_some()
         || target.as_ref().is_ok_and(|it| !it.is_agent() && !it.is_sign_in());
     let named = |name: &str| global.host.clone().filter(|_| name == "TRINE_HOST").or(var(name));
     let anonymous = Options::anonymous(&roots, named).filter(|_| !has_credential);
-    let is_joined = target.as_ref().is_ok_and(Target::is_joined);
     let anonymous = anonymous.map(|it| if is_joined { it.last_resort() } else { it });
     let options = match anonymous.map_or_else(|| connection::options(&target.clone()?), Ok) {
         Ok(first) => with_others(match &target {

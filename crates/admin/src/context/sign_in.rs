@@ -1,29 +1,40 @@
 //! Deciding whether a command uses the sign-in of `trine login`, or the server of `trine join`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use trine_client::Endpoint;
 use trine_client::sign_in::Store;
+use trine_client::{Client, Endpoint, Options, Reason, credentials};
 
 use super::{ContextFile, Credential, Environment, Purpose, Target};
 use crate::global::Global;
+
+/// How long an unknown address has to show which server it is.
+const PROBE_MAX: Duration = Duration::from_secs(3);
 
 impl Target {
     /// Whether this is a sign-in or a joined server. Its file stands for both the CA and the token.
     #[doc(hidden)]
     pub fn is_sign_in(&self) -> bool {
         let is_both = matches!(&self.credential, Credential::TokenFile(it) if *it == self.ca);
-        is_both && !self.is_agent() && self.ca.extension().is_some_and(|it| it == "json")
+        is_both && (self.has_extension("json") || self.has_extension("credentials"))
     }
 
+    /// Whether this is a joined server, or another file in a folder of servers. Without `nodes`,
+    /// it is asked alone, and only at `hosts`.
     #[doc(hidden)]
     pub fn is_joined(&self) -> bool {
-        self.is_sign_in() && trine_client::join::is_record(&self.ca)
+        self.is_sign_in()
+            && (trine_client::join::is_record(&self.ca) || self.has_extension("credentials"))
+    }
+
+    fn has_extension(&self, extension: &str) -> bool {
+        self.ca.extension().is_some_and(|it| it.eq_ignore_ascii_case(extension))
     }
 }
 
-/// For a command that names no server. A default context comes first, unless `TRINE_PORTAL`
-/// names a sign-in.
+/// For a command that names no CA. A default context comes first, unless `TRINE_PORTAL` names a
+/// sign-in.
 pub(super) fn find(
     global: &Global,
     context: &ContextFile,
@@ -38,17 +49,57 @@ pub(super) fn find(
     if has_context || purpose != Purpose::Application {
         return None;
     }
-    let joined = trine_client::join::servers(|name| environment(name)?.into_string().ok());
-    let (file, hosts) = joined.into_iter().chain(sign_ins(environment)).next()?;
+    let var = |name: &str| {
+        let flag = global.host.clone().filter(|_| name == "TRINE_HOST");
+        flag.or_else(|| environment(name)?.into_string().ok())
+    };
+    let (file, hosts, nodes) = if global.host.is_some() {
+        let hosts = credentials::bare_hosts(var);
+        (credentials::named_file(var).or_else(|| file_of_alias(&hosts, &var))?, hosts, Vec::new())
+    } else {
+        let joined = trine_client::join::servers(var);
+        let (file, hosts) = joined.into_iter().chain(sign_ins(environment)).next()?;
+        (file, hosts.clone(), hosts)
+    };
     let credential = Credential::TokenFile(file.clone());
-    Some(Target { nodes: hosts.clone(), hosts, ca: file, credential, development: None })
+    Some(Target { nodes, hosts, ca: file, credential, development: None })
 }
 
-/// Whether `TRINE_HOST` may be the new address of a joined server.
+/// The file in a folder of servers whose CA verifies the server at `hosts`.
+fn file_of_alias(hosts: &[Endpoint], var: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
+    let (first, files) = (hosts.first()?, credentials::further_files(var));
+    if files.is_empty() || super::agent::answers_as_agent(first) {
+        return None;
+    }
+    let proxy = var("TRINE_PROXY");
+    let fits = async |file: &Path| {
+        let options = Options::of_file_at(file, hosts).ok()?.patience(PROBE_MAX);
+        let options = options.with_settings(|name| proxy.clone().filter(|_| name == "TRINE_PROXY"));
+        let answer = Client::connect(options.ok()?).await.ok()?.whoami().await;
+        Some(match answer.map_err(|error| error.reason()) {
+            Err(Reason::Untrusted) => false,
+            // The command will report the outage. On loopback, an agent may yet start there.
+            Err(Reason::Unreachable) => first.loopback().is_empty(),
+            _ => true,
+        })
+    };
+    let search = || {
+        let runtime = crate::connection::runtime().ok()?;
+        let found = files.iter().find(|file| runtime.block_on(fits(file)) == Some(true)).cloned();
+        // A name lookup may be stuck.
+        runtime.shutdown_background();
+        found
+    };
+    // The caller may be inside a runtime, where another cannot run.
+    std::thread::scope(|scope| scope.spawn(search).join().ok()?)
+}
+
+/// Whether `TRINE_HOST` names a server in a folder, or may be the new address of a joined one.
 pub(super) fn may_name_joined(environment: Environment<'_>) -> bool {
     let var = |name: &str| environment(name)?.into_string().ok();
-    let hosts = trine_client::credentials::hosts_for_joined(var);
-    hosts.first().is_some_and(|first| !super::agent::answers_as_agent(first))
+    let hosts = credentials::hosts_for_joined(var);
+    credentials::named_file(var).is_some()
+        || hosts.first().is_some_and(|first| !super::agent::answers_as_agent(first))
 }
 
 /// The file and the servers of each sign-in that applies, newest first.
