@@ -137,8 +137,10 @@ impl Grpc {
         // A name changes with the server's addresses, and its position then finds it.
         let (position, name) =
             name.to_str().unwrap_or_default().split_once('-').unwrap_or_default();
-        let found = self.1.iter().find(|(known, _)| name == known);
-        let found = found.or_else(|| self.1.get(position.parse::<usize>().ok()?));
+        // Two credentials for one server have the same name.
+        let at_position = position.parse::<usize>().ok().and_then(|it| self.1.get(it));
+        let mut candidates = at_position.into_iter().chain(self.1.iter());
+        let found = candidates.find(|(known, _)| name == known).or(at_position);
         let why = format!("{BEHIND_AGENT}that server is no longer among the agent's");
         let gone = || status(crate::error::failure(Outcome::NotDone, Reason::Unreachable, why));
         found.map(|(_, client)| Some(client)).ok_or_else(gone)
@@ -215,12 +217,19 @@ impl v1::licensing_server::Licensing for Grpc {
 impl v2::catalog_server::Catalog for Grpc {
     async fn products(&self, request: Request<v2::ProductsRequest>) -> Reply<v2::ProductsReply> {
         let whole = |products| v2::ProductsReply { products, next: String::new() };
-        let client = self.client(&request)?;
+        let (client, chosen) = (self.client(&request)?, self.server(&request)?);
         let reply = match request.into_inner().page {
             Some(page) => client.product_page(page).await,
             None => client.products().await.map(whole),
         };
-        reply.map(Response::new).map_err(upstream).map_err(status)
+        let mut reply = Response::new(reply.map_err(upstream).map_err(status)?);
+        // A pinned program learns from this which of the agent's servers are the same.
+        if let Some(server) = chosen
+            && let Some(Ok(cluster)) = server.cluster_header().await.map(|it| it.parse())
+        {
+            reply.metadata_mut().insert(wire::CLUSTER_HEADER, cluster);
+        }
+        Ok(reply)
     }
 
     async fn holders(&self, request: Request<v2::HoldersRequest>) -> Reply<v2::HoldersReply> {
@@ -243,7 +252,11 @@ impl v2::sources_server::Sources for Grpc {
         let invalid = |why: trine_client::InvalidRequest| {
             status(crate::error::failure(Outcome::NotDone, Reason::Invalid, why.to_string()))
         };
-        let sources = client.acquire_as(request).check().await.map_err(invalid)?;
+        // The reply has no place for further products.
+        request.items.truncate(1);
+        request.alternatives.clear();
+        let checked = client.acquire_as(request).and_all([]).check().await.map_err(invalid)?;
+        let sources = checked.answers.into_iter().map(|(_, answer)| answer).collect();
         Ok(Response::new(v2::CheckAcquireReply { sources, features: None }))
     }
 

@@ -365,7 +365,7 @@ impl Leases {
     }
 }
 
-fn has_expired(failure: &Failure) -> bool {
+pub(crate) fn has_expired(failure: &Failure) -> bool {
     matches!(failure.reason, Reason::LeaseEnded | Reason::NoSuchLease)
 }
 

@@ -24,6 +24,7 @@ use wire::{v1, v2};
 
 pub(crate) use self::saved::Saved;
 use crate::error::{behind_agent, failure, id_reused, no_such_lease, upstream};
+use crate::leases::has_expired;
 use crate::{Uptime, lock, millis};
 
 /// How long a request that may wait gets before it is reported as queued.
@@ -51,6 +52,7 @@ struct Entry {
     token: u64,
     /// Uptimes in milliseconds.
     began: u64,
+    /// 0 once the caller has been told to try again.
     deadline: u64,
     /// A holder that has never been idle may not know of idle time at all.
     reports_idle: bool,
@@ -191,7 +193,8 @@ impl Seats {
             self.until_decided(id).await;
             lock(&self.resuming).pop_if(|last| *last == id);
         }
-        let known = lock(&self.entries).get(&ids[0]).map(|entry| *entry.request == request);
+        let is_same = |entry: &Entry| (entry.deadline > 0).then(|| *entry.request == request);
+        let known = lock(&self.entries).get(&ids[0]).and_then(is_same);
         match known {
             Some(false) => return Err(id_reused()),
             Some(true) => {}
@@ -210,12 +213,12 @@ impl Seats {
                     (queued, entry.deadline) = (*lock(place), millis(now.0) + SILENCE_MS);
                 }
                 State::Ended(why) => {
-                    let why = why.clone();
-                    // The caller's next try must be a new one.
+                    // The caller's next try must be a new one. Tries that have been waiting
+                    // beside this one still need the cause.
                     if why.outcome == Outcome::NotDone {
-                        entries.retain(|id, _| !ids.contains(id));
+                        entry.deadline = 0;
                     }
-                    return Err(why);
+                    return Err(why.clone());
                 }
                 State::Held(seat) => {
                     let (grant, details) = (seat.current_grant(), details(seat));
@@ -424,6 +427,15 @@ impl Entry {
             // The seat waits for the freeze here. With a log position, its holder would queue too.
             Standing::Overdue { why: Some(why) } if why.reason == Reason::Restored => {
                 Err(Failure { at: None, ..why })
+            }
+            // The seat is taking a new lease. Its holder would ask for a second one, and be refused.
+            Standing::Overdue { why: Some(why) }
+                if has_expired(&why)
+                    && why.at.is_none_or(|at| at.epoch <= seat.current_grant().at.epoch) =>
+            {
+                let message =
+                    "the lease has expired, and the agent is taking a new one; renew again";
+                Err(failure(Outcome::Unknown, Reason::NoAnswer, message))
             }
             Standing::Overdue { why } => Err(behind_agent(why.unwrap_or_else(|| {
                 failure(Outcome::Unknown, Reason::NoAnswer, "the renewal is late")

@@ -164,14 +164,6 @@ impl Acquire {
         Seat::resume(&self.sources, self.ask.request, lease)
     }
 
-    /// What each source would answer to the first product, without taking a seat.
-    #[doc(hidden)]
-    pub async fn check(self) -> Result<Vec<wire::v2::SourceAnswer>, InvalidRequest> {
-        self.validate()?;
-        let first = request::only(&self.ask.request, &self.ask.request.items[0]);
-        Ok(self.sources.complete().await.check(first).await)
-    }
-
     async fn send_all(self) -> Result<Vec<Seat>, AcquireError> {
         self.validate()?;
         let Self { sources, ask, reacquire, retry } = self;
@@ -314,6 +306,13 @@ impl AcquireAll {
     /// No seat is held, except possibly in [`AcquireError::Unknown`].
     pub async fn send(self) -> Result<Vec<Seat>, AcquireError> {
         self.0.send_all().await
+    }
+
+    /// What [`send`](Self::send) would come to without a wait. It takes no seat.
+    #[doc(hidden)]
+    pub async fn check(self) -> Result<crate::Explanation, InvalidRequest> {
+        self.0.validate()?;
+        Ok(self.0.sources.complete().await.check(self.0.ask).await)
     }
 }
 

@@ -25,7 +25,7 @@ use crate::lease::LeaseId;
 use crate::lock;
 use crate::proof::{Claim, ProofError, Terms};
 use crate::protocol::{Answer, Call};
-use crate::source::distance;
+use crate::source::distance_among;
 use crate::time::millis;
 
 /// A request to borrow seats.
@@ -125,14 +125,22 @@ impl Client {
             self.lender(&request.product, &old).await?.give_back(&slot, old).await?;
         }
         let mut errors = Vec::new();
-        for client in self.servers_of(&request.product) {
+        for client in self.servers_of(&request.product).await {
+            let patience = client.core.patiently();
+            if let Err(error) = self.require_vendor(&client.core, &request.product, patience).await
+            {
+                errors.push(error);
+                continue;
+            }
             match client.borrow_here(request, store, &slot).await {
                 // While the record is there, this server may hold seats for it.
                 Err(BorrowError::Cluster(error)) if slot.read().is_err() => errors.push(error),
                 decided => return decided,
             }
         }
-        Err(errors.into_iter().min_by_key(|it| distance(it.reason())).expect("a server").into())
+        let has_outage = errors.iter().any(|it| it.reason().is_outage());
+        let closest = errors.into_iter().min_by_key(|it| distance_among(it.failure(), has_outage));
+        Err(closest.expect("a server").into())
     }
 
     async fn borrow_here(
@@ -243,7 +251,7 @@ impl Client {
         if let Some(Err(why @ ProofError::OtherRoot { .. })) = verified {
             return Err(BorrowError::Invalid { product: product.to_owned(), why: why.to_string() });
         }
-        let (mut servers, mut unreachable) = (self.servers_of(product), None);
+        let (mut servers, mut unreachable) = (self.servers_of(product).await, None);
         let lease = read_unverified(&record.proof).ok().filter(|_| servers.len() > 1);
         for (index, server) in servers.iter().enumerate() {
             let Some((_, claim)) = &lease else { break };

@@ -15,10 +15,11 @@ use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::lease::{LeaseId, Renewal, Ticket};
 use crate::operator::Operator;
 use crate::options::{Options, OptionsError};
+use crate::patience::Patience;
 use crate::proof::ReleaseSecret;
 use crate::protocol::{self, Answer, Call};
 use crate::request::validate_product;
-use crate::server::{self, at_any, owed};
+use crate::server::{self, Server, at_any, owed};
 use crate::source::{label, no_server};
 use crate::sources::{BehindAgent, Sources};
 
@@ -62,9 +63,29 @@ impl Client {
     }
 
     /// A client of each server that may have `product`. Never empty.
-    pub(crate) fn servers_of(&self, product: &str) -> Vec<Self> {
-        let cores = self.sources.cores_of(product).into_iter();
+    pub(crate) async fn servers_of(&self, product: &str) -> Vec<Self> {
+        let cores = self.sources.complete().await.cores_of(product).into_iter();
         cores.map(|core| Self::of(Sources::new([core].into(), None, None))).collect()
+    }
+
+    /// Fails if `core` is one of several servers, and lacks the pinned vendor's product.
+    pub(crate) async fn require_vendor(
+        &self,
+        core: &Arc<Core>,
+        product: &str,
+        patience: Patience,
+    ) -> Result<(), CallError> {
+        if core.roots.is_empty() || !(self.sources.cores.len() > 1 || core.is_further) {
+            return Ok(());
+        }
+        Box::pin(Server::new(Arc::clone(core), true).require(product, patience)).await
+    }
+
+    /// The first server's [`wire::CLUSTER_HEADER`], for an agent to pass on.
+    #[doc(hidden)]
+    pub async fn cluster_header(&self) -> Option<String> {
+        self.cluster_time_ms().await.ok()?;
+        self.core.cluster().map(|(id, level)| format!("{id} {level}"))
     }
 
     /// A client of each server alone, with a short name that a restart does not change.
@@ -330,8 +351,10 @@ impl Client {
             CatalogClient::with_origin(connection, origin()).holders(request.clone()).await
         };
         let patience = self.core.patiently();
-        at_any(&cores, |core| {
-            core.call(if is_brief { patience.once() } else { core.patiently() }, ask)
+        at_any(&cores, |core| async move {
+            let patience = if is_brief { patience.once() } else { core.patiently() };
+            self.require_vendor(core, &request.product, patience).await?;
+            core.call(patience, ask).await
         })
         .await
     }

@@ -13,7 +13,7 @@ use crate::local::blocking;
 use crate::request::validate_product;
 use crate::requester;
 use crate::seat::order;
-use crate::source::{Charge, Kind, Source, distance, label, no_server};
+use crate::source::{Charge, Kind, Source, distance_among, label, no_server};
 use crate::sources::Sources;
 use crate::task::sort_by_key;
 
@@ -192,7 +192,10 @@ async fn record(journal: &Option<Entry>, label: Option<String>) {
 fn refusal(product: &str, errors: Vec<(&dyn Source, CallError)>) -> CallError {
     let (mut servers, local): (Vec<_>, Vec<_>) =
         errors.into_iter().partition(|it| it.0.kind() == Kind::Server);
-    sort_by_key(&mut servers, |it| (it.0.is_wrong_guess(), distance(it.1.reason())));
+    let has_outage = servers.iter().any(|it| it.1.reason().is_outage());
+    sort_by_key(&mut servers, |(server, error)| {
+        (server.is_wrong_guess(), distance_among(error.failure(), has_outage))
+    });
     let mut servers = servers.into_iter();
     let mut error = servers.next().map_or_else(|| no_server(product).into(), |it| it.1);
     let causes = local.iter().map(|it| it.1.failure().clone());

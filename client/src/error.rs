@@ -52,7 +52,7 @@ macro_rules! reasons {
                 }
             }
 
-            fn from_wire(text: &str) -> Self {
+            pub(crate) fn from_wire(text: &str) -> Self {
                 match text {
                     $($wire => Self::$name,)*
                     $($new_wire => Self::$new_name,)*
@@ -314,6 +314,11 @@ impl Reason {
                     | Self::Restoring
                     | Self::Restored
             )
+    }
+
+    /// Whether no server has answered at all.
+    pub(crate) fn is_silence(self) -> bool {
+        matches!(self, Self::Unreachable | Self::NoAnswer | Self::ConnectionLost)
     }
 
     /// Whether the seats, or the room to wait for them, are taken for now.

@@ -127,6 +127,8 @@ pub use seat::{Details, Loss, Seat, Standing};
 pub use seat::{Recovery, Resumed};
 #[doc(hidden)]
 pub use server::attempt;
+#[doc(hidden)]
+pub use sources::check::Explanation;
 pub use wire::v2::{Product, ProductHolder as Holder};
 
 fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {

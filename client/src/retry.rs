@@ -100,10 +100,8 @@ pub(crate) fn verdict(last: Failure, doubt: bool) -> CallError {
 /// why the cluster grants nothing knows more than the silence of another, or its own
 /// when the last try had no time left; so does one that does not let the caller in.
 pub(crate) fn most_telling(before: Option<Failure>, last: Failure) -> Failure {
-    let is_silent =
-        matches!(last.reason, Reason::Unreachable | Reason::NoAnswer | Reason::ConnectionLost);
     match before {
-        Some(before) if is_silent && says_why(&before) && !says_why(&last) => before,
+        Some(before) if last.reason.is_silence() && says_why(&before) && !says_why(&last) => before,
         _ => last,
     }
 }

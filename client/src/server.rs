@@ -11,6 +11,7 @@ mod withdrawal;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use sha2::{Digest as _, Sha256};
 use wire::seats::{NOT_AFTER_AHEAD_MS, SeatRequest};
@@ -20,6 +21,7 @@ use wire::v2::{self, Page, Product, ProductsReply, ProductsRequest};
 use self::lease::ServerLease;
 pub(crate) use self::lease::{content_key, key_parts, prove, release};
 pub(crate) use self::sending::Sending;
+use self::sending::never_asked;
 use crate::connection::origin;
 use crate::core::Core;
 use crate::error::{AcquireError, CallError, Failure, Reason};
@@ -28,7 +30,8 @@ use crate::lease::{Consumed, Grant};
 use crate::paging::{self, REPLY_BYTES_MAX};
 use crate::patience::Patience;
 use crate::protocol::{Answer, Call};
-use crate::source::{Ask, Charge, Held, Kind, Source, unknown_product};
+use crate::source::{Ask, AskedServers, Charge, Held, Kind, Source, other_root, unknown_product};
+use crate::sources::check::dry_run;
 use crate::task::Boxed;
 use crate::{lock, retry};
 
@@ -66,36 +69,82 @@ impl Server {
         }
     }
 
-    /// Keeps a pinned client from using another vendor's product of the same name.
-    async fn is_of_vendor(&self, product: &str, patience: Patience) -> Result<bool, CallError> {
+    /// Fails unless the server may be asked for the product. This keeps a pinned client from using
+    /// another vendor's product of the same name.
+    pub(crate) async fn require(&self, product: &str, patience: Patience) -> Result<(), CallError> {
         let known = || lock(&self.of_vendor);
-        if self.core.roots.is_empty() || self.core.home.is_some() || known().contains(product) {
-            return Ok(true);
+        if !self.may_hear_of(product).await {
+            return Err(unknown_product(product).into());
         }
-        let listed = match self.list(product, patience).await {
-            Ok(listed) => listed,
+        if self.core.roots.is_empty() || self.core.home.is_some() || known().contains(product) {
+            return Ok(());
+        }
+        match self.list_of_any_vendor(product, patience).await {
+            Ok(listed) if listed.iter().any(|it| self.is_pinned(it)) => {
+                known().insert(product.to_owned());
+                Ok(())
+            }
+            Ok(listed) if listed.is_empty() => Err(unknown_product(product).into()),
+            Ok(_) => Err(other_root(product).into()),
             Err(error) if error.reason().is_outage() => {
-                return Err(CallError::NotDone(error.failure().clone()));
+                Err(CallError::NotDone(error.failure().clone()))
             }
             // The call itself will be refused in the same way, unless the server is too old to list.
-            Err(_) => return Ok(true),
-        };
-        known().extend(listed.iter().map(|product| product.name.clone()));
-        Ok(!listed.is_empty())
+            Err(_) => Ok(()),
+        }
+    }
+
+    /// Release 0.1.2 names no roots.
+    fn is_pinned(&self, Product { vendor_roots: named, .. }: &Product) -> bool {
+        let pinned = &self.core.roots;
+        (pinned.is_empty() || named.is_empty())
+            || pinned.iter().any(|root| named.contains(&root.key.digest().to_vec()))
+    }
+
+    async fn list_of_any_vendor(
+        &self,
+        name: &str,
+        patience: Patience,
+    ) -> Result<Vec<Product>, CallError> {
+        let mut products = paging::all(name, |it| page(&self.core, it, patience)).await?.products;
+        // Release 0.1.1 sends all products.
+        products.retain(|product| name.is_empty() || product.name.eq_ignore_ascii_case(name));
+        Ok(products)
     }
 
     async fn list(&self, name: &str, patience: Patience) -> Result<Vec<Product>, CallError> {
-        let mut products = paging::all(name, |it| page(&self.core, it, patience)).await?.products;
-        let pinned: Vec<_> =
-            self.core.roots.iter().map(|root| root.key.digest().to_vec()).collect();
-        // Release 0.1.1 sends all products, and release 0.1.2 names no roots.
-        products.retain(|Product { name: listed, vendor_roots: roots, .. }| {
-            (name.is_empty() || listed.eq_ignore_ascii_case(name))
-                && (pinned.is_empty()
-                    || roots.is_empty()
-                    || roots.iter().any(|it| pinned.contains(it)))
-        });
+        let mut products = self.list_of_any_vendor(name, patience).await?;
+        products.retain(|product| self.is_pinned(product));
         Ok(products)
+    }
+
+    /// Takes seats, unless the same server has the request under another credential. A request thus
+    /// has one queue position there, and is denied once.
+    async fn take_once(&self, ask: Ask, servers: &AskedServers) -> Result<Vec<Held>, AcquireError> {
+        let core = &self.core;
+        // The reply names the cluster.
+        core.cluster_time(ask.patience_from(core.now())).await.map_err(never_asked)?;
+        let is_same = |other: &Arc<Core>| !Arc::ptr_eq(core, other) && core.is_same_server(other);
+        if servers.excluded.as_ref().is_some_and(is_same) {
+            return Err(AcquireError::Refused(unknown_product(&ask.request.items[0].product)));
+        }
+        let is_second = {
+            let mut active = lock(&servers.active);
+            active.retain(|other| !Arc::ptr_eq(core, other));
+            let is_second = active.iter().any(is_same);
+            active.extend((!is_second).then(|| Arc::clone(core)));
+            is_second
+        };
+        if is_second {
+            // The policy may reserve a seat for this credential.
+            dry_run(self, &ask, None).await?;
+        }
+        let wait = if is_second { Duration::ZERO } else { ask.wait };
+        let taken = Sending { core, ask: Ask { wait, ..ask } }.seats().await;
+        if taken.as_ref().is_err_and(|error| !error.reason().is_busy()) {
+            lock(&servers.active).retain(|other| !Arc::ptr_eq(core, other));
+        }
+        taken
     }
 
     /// A server refuses an id that another identity has used.
@@ -145,6 +194,10 @@ impl Source for Server {
         self.core.name.clone()
     }
 
+    fn core(&self) -> Option<&Arc<Core>> {
+        Some(&self.core)
+    }
+
     fn may_have(&self, product: &str) -> bool {
         self.core.home.as_ref().is_none_or(|home| home.lists(product))
     }
@@ -161,8 +214,8 @@ impl Source for Server {
         self.core.probe();
     }
 
-    fn check<'a>(&'a self, request: &'a Arc<SeatRequest>) -> Boxed<'a, Vec<v2::SourceAnswer>> {
-        Box::pin(self.answers(request))
+    fn check<'a>(&'a self, ask: &'a Ask) -> Boxed<'a, Vec<v2::SourceAnswer>> {
+        Box::pin(self.answers(ask))
     }
 
     fn take(&self, mut ask: Ask) -> Boxed<'_, Result<Vec<Held>, AcquireError>> {
@@ -171,20 +224,23 @@ impl Source for Server {
             if self.is_one_of_many {
                 let patience = Patience::until(self.core.now() + ask.patience);
                 let (request, mut known) = (Arc::make_mut(&mut ask.request), Vec::new());
-                let (first, needed) = (request.items[0].product.clone(), request.items.len());
+                let (needed, mut missing) = (request.items.len(), None);
                 for item in request.items.drain(..).chain(request.alternatives.drain(..)) {
-                    let is_known = self.may_hear_of(&item.product).await
-                        && Box::pin(self.is_of_vendor(&item.product, patience))
-                            .await
-                            .map_err(|error| AcquireError::NotDone(error.failure().clone()))?;
-                    known.extend(is_known.then_some(item));
+                    match Box::pin(self.require(&item.product, patience)).await {
+                        Ok(()) => known.push(item),
+                        Err(CallError::Refused(why)) => missing = missing.or(Some(why)),
+                        Err(error) => return Err(never_asked(error)),
+                    }
                 }
-                if known.len() < needed {
-                    return Err(AcquireError::Refused(unknown_product(&first)));
+                if let Some(why) = missing.filter(|_| known.len() < needed) {
+                    return Err(AcquireError::Refused(why));
                 }
                 (request.alternatives, request.items) = (known.split_off(needed), known);
             }
-            Sending { core: &self.core, ask }.seats().await
+            match ask.servers.take() {
+                Some(servers) => Box::pin(self.take_once(ask, &servers)).await,
+                None => Sending { core: &self.core, ask }.seats().await,
+            }
         })
     }
 
@@ -203,11 +259,8 @@ impl Source for Server {
     fn consume<'a>(&'a self, charge: &'a Charge) -> Boxed<'a, Result<Consumed, CallError>> {
         Box::pin(async move {
             let patience = Patience::until(self.core.now() + charge.patience);
-            let product = &charge.product;
-            if !(charge.is_repeat
-                || self.may_hear_of(product).await && self.is_of_vendor(product, patience).await?)
-            {
-                return Err(unknown_product(product).into());
+            if !charge.is_repeat {
+                self.require(&charge.product, patience).await?;
             }
             match self.charge(charge).await {
                 Err(error) if retry::is_wrong_time(error.reason()) => {

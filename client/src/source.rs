@@ -2,7 +2,7 @@
 //!
 //! A source knows no other source. `seat::order` and `seat::plan` choose between them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use license::content::ContentKey;
@@ -11,10 +11,14 @@ use sha2::{Digest as _, Sha256};
 use wire::seats::SeatRequest;
 use wire::v2;
 
+use crate::clock::Moment;
+use crate::core::Core;
 use crate::error::{AcquireError, CallError, Failure, Outcome, Reason};
 use crate::hold::Hold;
 use crate::lease::{Consumed, Grant, LeaseId, Place};
+use crate::patience::Patience;
 use crate::proof::{Claim, Terms, Verified};
+use crate::sources::check::Answers;
 use crate::task::Boxed;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +34,11 @@ pub(crate) trait Source: Send + Sync {
 
     /// Identifies it among the sources of this machine, also after a restart.
     fn name(&self) -> String;
+
+    /// `None` unless it is a server.
+    fn core(&self) -> Option<&Arc<Core>> {
+        None
+    }
 
     /// False if it is known, without a call, not to have the product.
     fn may_have(&self, product: &str) -> bool;
@@ -48,7 +57,7 @@ pub(crate) trait Source: Send + Sync {
     fn probe(&self) {}
 
     /// Whether it would grant a request for one product now, and why not. It takes nothing.
-    fn check<'a>(&'a self, request: &'a Arc<SeatRequest>) -> Boxed<'a, Vec<v2::SourceAnswer>>;
+    fn check<'a>(&'a self, ask: &'a Ask) -> Boxed<'a, Vec<v2::SourceAnswer>>;
 
     /// What this machine could give now for a request of one product, and why any license
     /// could not. It takes nothing. A server makes no offers and must be asked.
@@ -165,6 +174,26 @@ pub(crate) struct Ask {
     pub(crate) on_place: Option<Arc<dyn Fn(Place) + Send + Sync>>,
     /// Called with every reply that queues the request.
     pub(crate) on_freeze: Option<Arc<dyn Fn(Freeze) + Send + Sync>>,
+    /// Called if no server grants the request, and one of them has an outage.
+    pub(crate) on_outage: Option<Arc<dyn Fn() + Send + Sync>>,
+    /// Present if the client has several servers.
+    pub(crate) servers: Option<Arc<AskedServers>>,
+    /// Present in a dry run, which takes no seat and collects what the sources answer.
+    pub(crate) answers: Option<Arc<Answers>>,
+}
+
+impl Ask {
+    pub(crate) fn patience_from(&self, now: Moment) -> Patience {
+        Patience::until(now + self.patience).extensible(self.extension).fail_fast(self.fail_fast)
+    }
+}
+
+/// Keeps a request from reaching one server under two credentials.
+pub(crate) struct AskedServers {
+    /// The server that has ended the program's lease for good.
+    pub(crate) excluded: Option<Arc<Core>>,
+    /// The servers that have the request, or have no free seat for it.
+    pub(crate) active: Mutex<Vec<Arc<Core>>>,
 }
 
 /// What a server says about its grant freeze when it queues a request.
@@ -266,6 +295,24 @@ pub(crate) fn distance(reason: Reason) -> u8 {
     }
 }
 
+/// Whether a license is valid, but of an edition that does not cover the request.
+pub(crate) fn is_other_edition(reason: Reason) -> bool {
+    use Reason::{BorrowRefused, CountTooHigh, FeatureMissing};
+    use Reason::{MaintenanceExpired, NoUnitCounter, VersionTooHigh};
+    [FeatureMissing, VersionTooHigh, MaintenanceExpired, CountTooHigh, BorrowRefused, NoUnitCounter]
+        .contains(&reason)
+}
+
+/// The [`distance`] of one of several servers. If any has an outage, it may have the edition that
+/// this one lacks.
+pub(crate) fn distance_among(failure: &Failure, has_outage: bool) -> u8 {
+    match failure.reason {
+        reason if has_outage && is_other_edition(reason) => distance(Reason::ProofRefused),
+        _ if is_other_root(failure) => distance(Reason::ProofRefused),
+        reason => distance(reason),
+    }
+}
+
 /// A short form of a source's name.
 pub(crate) fn label(name: &str) -> String {
     Sha256::digest(name)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
@@ -275,27 +322,28 @@ pub(crate) fn label(name: &str) -> String {
 pub(crate) fn answer(
     kind: &str,
     (name, configured): (&str, &str),
-    result: Result<(), &Failure>,
+    result: Result<Option<v2::OfferedFeatures>, Failure>,
 ) -> v2::SourceAnswer {
-    let refusal = result.err();
+    let refusal = result.as_ref().err();
     v2::SourceAnswer {
         kind: kind.to_owned(),
         name: name.to_owned(),
         configured: configured.to_owned(),
         reason: refusal.map(|it| it.reason.to_string()).unwrap_or_default(),
         message: refusal.map(|it| it.message.clone()).unwrap_or_default(),
-        features: None,
+        features: result.ok().flatten(),
     }
 }
 
-/// Whether one of a source's offers covers the whole count, or else the closest cause.
+/// The features of the best offer that covers the whole count, or else the closest cause.
 pub(crate) fn covers_count(
     offers: Vec<Result<Offer, Failure>>,
     item: &v2::Item,
     otherwise: &str,
-) -> Result<(), Failure> {
-    if offers.iter().flatten().any(|offer| offer.count >= item.count) {
-        return Ok(());
+) -> Result<v2::OfferedFeatures, Failure> {
+    let whole = offers.iter().flatten().filter(|offer| offer.count >= item.count);
+    if let Some(Offer { feature, .. }) = whole.max_by_key(|it| it.feature.map.count_ones()) {
+        return Ok(v2::OfferedFeatures { map: feature.map, text: feature.text.clone() });
     }
     let cause = |offer: Result<Offer, Failure>| match offer {
         Ok(Offer { count, .. }) => {
@@ -313,6 +361,20 @@ pub(crate) fn unknown_product(product: &str) -> Failure {
     let message =
         format!("there is no license for {product}; ask your administrator or the vendor");
     Failure::new(Outcome::Refused, Reason::UnknownProduct, message)
+}
+
+const OTHER_ROOT: &str = "is signed under another root than the pinned root";
+
+/// The answer of a source that has the product only from a vendor that is not pinned.
+pub(crate) fn other_root(product: &str) -> Failure {
+    let message = format!(
+        "the license for {product} {OTHER_ROOT}; check that root, or install a license from the program's vendor"
+    );
+    Failure::new(Outcome::Refused, Reason::UnknownProduct, message)
+}
+
+pub(crate) fn is_other_root(failure: &Failure) -> bool {
+    failure.reason == Reason::UnknownProduct && failure.message.contains(OTHER_ROOT)
 }
 
 /// The answer of a client that has no server to ask.

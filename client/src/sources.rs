@@ -1,13 +1,14 @@
 //! The sources of one client.
 
 mod agent;
+pub(crate) mod check;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use tokio_util::task::AbortOnDropHandle;
 use wire::seats::SeatRequest;
-use wire::v2::{Product, SourceAnswer};
+use wire::v2::Product;
 
 pub(crate) use self::agent::BehindAgent;
 use crate::borrow::lease::Borrows;
@@ -33,13 +34,6 @@ pub(crate) struct Sources {
 /// The name of the seat's server, and the portal that the application gave.
 pub(crate) type PortalChoice = (String, Option<local::Portal>);
 
-/// What `borrow` lacks of a request for one product.
-fn beyond(request: &Arc<SeatRequest>, borrow: &Offer) -> Arc<SeatRequest> {
-    let mut rest = Arc::clone(request);
-    Arc::make_mut(&mut rest).items[0].count -= borrow.count;
-    rest
-}
-
 /// The node-locked seats of `source` that complete `borrow`, for a request for one product.
 pub(crate) async fn offers_beyond(
     source: &dyn Source,
@@ -49,7 +43,9 @@ pub(crate) async fn offers_beyond(
     if source.kind() != Kind::Local || !source.may_have(&request.items[0].product) {
         return Vec::new();
     }
-    let offers = source.offers(&beyond(request, borrow)).await.into_iter().flatten();
+    let mut rest = Arc::clone(request);
+    Arc::make_mut(&mut rest).items[0].count -= borrow.count;
+    let offers = source.offers(&rest).await.into_iter().flatten();
     let fits = |offer: &Offer| borrow.has_features(offer.feature.map, &offer.feature.text);
     offers.filter(fits).map(|offer| Offer { is_rest: true, ..offer }).collect()
 }
@@ -84,57 +80,6 @@ impl Sources {
         self.cores.iter().filter(|core| core.has_server).for_each(owed::deliver);
     }
 
-    /// What each source would answer to a request for one product, in their order.
-    pub(crate) async fn check(self: &Arc<Self>, request: Arc<SeatRequest>) -> Vec<SourceAnswer> {
-        let borrow = self.partial_borrow(&request).await;
-        let answers = self.check_beside(&request, borrow.as_ref()).await;
-        let offered =
-            answers.iter().find(|it| it.reason.is_empty()).and_then(|it| it.features.as_ref());
-        // A start goes on without a borrow that lacks features of the seats that it gets.
-        if borrow.zip(offered).is_some_and(|(borrow, it)| !borrow.has_features(it.map, &it.text)) {
-            return self.check_beside(&request, None).await;
-        }
-        answers
-    }
-
-    async fn check_beside(
-        self: &Arc<Self>,
-        request: &Arc<SeatRequest>,
-        borrow: Option<&Offer>,
-    ) -> Vec<SourceAnswer> {
-        let check = |source: usize| {
-            let (sources, request, borrow) =
-                (Arc::clone(self), Arc::clone(request), borrow.cloned());
-            AbortOnDropHandle::new(tokio::spawn(async move {
-                let source = &*sources.all[source];
-                let request = match borrow {
-                    Some(borrow)
-                        if source.kind() == Kind::Server
-                            || !offers_beyond(source, &request, &borrow).await.is_empty() =>
-                    {
-                        beyond(&request, &borrow)
-                    }
-                    _ => request,
-                };
-                source.check(&request).await
-            }))
-        };
-        let mut answers = Vec::new();
-        for task in Vec::from_iter((0..self.all.len()).map(check)) {
-            answers.extend(task.await.into_iter().flatten());
-        }
-        answers
-    }
-
-    /// The borrow that has only some of the seats of a request for one product.
-    async fn partial_borrow(&self, request: &Arc<SeatRequest>) -> Option<Offer> {
-        let item = &request.items[0];
-        let borrows = self.all.iter().find(|source| source.kind() == Kind::Borrowed);
-        let borrows = borrows.filter(|source| source.may_have(&item.product))?;
-        let offer = borrows.offers(request).await.pop()?.ok()?;
-        (offer.count < item.count).then_some(offer)
-    }
-
     /// A request with the client's patience, which does not wait.
     pub(crate) fn ask(&self, request: Arc<SeatRequest>) -> Ask {
         let (offer, wait, fail_fast, lease, not_after_ms, on_place, on_freeze) = Default::default();
@@ -150,6 +95,9 @@ impl Sources {
             not_after_ms,
             on_place,
             on_freeze,
+            on_outage: None,
+            servers: None,
+            answers: None,
         }
     }
 

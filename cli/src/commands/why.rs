@@ -6,6 +6,7 @@ use clap::Args;
 use common::exit::Exit;
 use common::failure::Failure;
 use serde::Serialize;
+use trine_client::Item;
 use trine_client::retry::BEHIND_AGENT;
 use wire::v2::SourceAnswer;
 
@@ -14,14 +15,11 @@ use super::acquire::Wish;
 use super::checkout::Product;
 use super::run::connect::connect;
 
-/// The reasons of a server that did not decide.
-const SILENT: [&str; 4] = ["UNREACHABLE", "NO_ANSWER", "CONNECTION_LOST", "NO_QUORUM"];
-
 /// Explain why a program gets no seat
 ///
-/// Asks each source of seats what it would answer, and takes no seat. Lists the sources in the
-/// order of their use, with the setting that names each, its answer and the remedy. Needs only
-/// an application's credentials, and takes the request options of `trine run`.
+/// Searches as a start does, for as long, but takes no seat. Lists the sources in the order of
+/// their use, with the setting that names each, its answer and the remedy. Needs only an
+/// application's credentials, and takes the request options of `trine run`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -29,7 +27,7 @@ Examples:
   trine why cad-pro@3.1 solver:8 --vendor-root vendor.root
   trine --json why cad-pro | jq '.sources[] | select(.reason)'
 
-The exit code is 0 if the start would succeed, 4 if no server answers, and otherwise 3.")]
+The exit code is 0 if the start would succeed, 4 if an outage would stop it, and otherwise 3.")]
 pub struct Why {
     #[command(flatten)]
     wish: Wish,
@@ -39,6 +37,10 @@ pub struct Why {
 #[derive(Debug, Serialize)]
 struct Explanation {
     would_start: bool,
+    /// The error of the start.
+    reason: Option<String>,
+    code: Option<String>,
+    message: Option<String>,
     sources: Vec<Source>,
 }
 
@@ -59,27 +61,42 @@ struct Source {
 impl Why {
     pub(super) fn run(self, call: &Call) -> Result<Exit, Failure> {
         let Wish { pinned, products, alternatives, .. } = &self.wish;
-        let sources = connection::runtime()?.block_on(async {
-            let client = connect(call, pinned, products, alternatives).await?.client;
-            let mut sources = Vec::new();
-            for product in products.iter().chain(alternatives) {
-                let answers = self.wish.request_for(&client, product).check().await;
-                let answers = answers.map_err(Failure::usage)?.into_iter();
-                sources.extend(answers.map(|answer| Source::of(&product.name, answer)));
-            }
-            Ok::<_, Failure>(sources)
-        })?;
-        let is_granted = |it: &Product| {
-            sources.iter().any(|source| source.product == it.name && source.would_grant)
+        let item = |product: &Product| {
+            let (count, version, features) = self.wish.needs(product);
+            Item::new(&product.name).count(count).version(version).features(features)
         };
-        let would_start = products.iter().all(is_granted) || alternatives.iter().any(is_granted);
-        let mut servers = sources.iter().filter(|source| source.kind == "server").peekable();
-        let exit = match () {
-            () if would_start => Exit::Done,
-            () if servers.peek().is_some() && servers.all(Source::is_silent) => Exit::Unreachable,
-            () => Exit::Refused,
+        let runtime = connection::runtime()?;
+        let checked = runtime.block_on(async {
+            let connection = connect(call, pinned, products, alternatives).await?;
+            let request = self.wish.request_for(&connection.client, &products[0]);
+            let request = alternatives.iter().map(item).fold(request, trine_client::Acquire::or);
+            let request = request.and_all(products[1..].iter().map(item));
+            let checked = request.check().await.map_err(Failure::usage)?;
+            let failure = checked.result.err().map(|error| connection.not_acquired(&error));
+            Ok::<_, Failure>((failure, checked.answers))
+        });
+        // A name lookup may be stuck.
+        runtime.shutdown_background();
+        let (failure, answers) = checked?;
+        let exit = match &failure {
+            None => Exit::Done,
+            Some(failure) if failure.exit() == Exit::Unreachable => Exit::Unreachable,
+            Some(_) => Exit::Refused,
         };
-        let explanation = Explanation { would_start, sources };
+        let source = |(product, answer): (String, _)| {
+            let mut typed = products.iter().chain(alternatives).map(|it| &it.name);
+            Source::of(
+                typed.find(|it| it.eq_ignore_ascii_case(&product)).unwrap_or(&product),
+                answer,
+            )
+        };
+        let explanation = Explanation {
+            would_start: failure.is_none(),
+            reason: failure.as_ref().map(|it| it.reason().to_owned()),
+            code: failure.as_ref().map(|it| it.code().to_owned()),
+            message: failure.as_ref().map(|it| it.message().to_owned()),
+            sources: answers.into_iter().map(source).collect(),
+        };
         call.console.result(&explanation, |page| explanation.show(page))?;
         Ok(exit)
     }
@@ -100,10 +117,6 @@ impl Source {
             name,
             configured,
         }
-    }
-
-    fn is_silent(&self) -> bool {
-        self.reason.as_deref().is_some_and(|reason| SILENT.contains(&reason))
     }
 }
 
@@ -135,6 +148,9 @@ impl Explanation {
             false => page.tone(Tone::Bad, "A start would fail."),
         };
         page.line(verdict);
+        if let (Some(code), Some(message)) = (&self.code, &self.message) {
+            page.line(format_args!("{code}: {message}"));
+        }
         for source in &self.sources {
             let answer = match (&source.code, &source.message) {
                 (Some(code), Some(message)) => format!("{code}: {message}"),

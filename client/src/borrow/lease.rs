@@ -79,7 +79,7 @@ impl Source for Borrows {
         self.store.has(product)
     }
 
-    fn check<'a>(&'a self, request: &'a Arc<SeatRequest>) -> Boxed<'a, Vec<v2::SourceAnswer>> {
+    fn check<'a>(&'a self, Ask { request, .. }: &'a Ask) -> Boxed<'a, Vec<v2::SourceAnswer>> {
         Box::pin(async move {
             let item = &request.items[0];
             let offers = match self.may_have(&item.product) {
@@ -88,7 +88,7 @@ impl Source for Borrows {
             };
             let result = covers_count(offers, item, "there is no borrowed seat");
             let place = (&*self.store.dir.to_string_lossy(), "TRINE_BORROW_DIR or its default");
-            vec![answer("borrowed", place, result.as_ref().copied())]
+            vec![answer("borrowed", place, result.map(Some))]
         })
     }
 

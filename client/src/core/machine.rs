@@ -47,6 +47,14 @@ impl Core {
         Some((words.next()?.to_owned(), words.next()?.parse().ok()?))
     }
 
+    /// Whether both lead to one cluster. Until they have named it, only their addresses tell.
+    pub(crate) fn is_same_server(&self, other: &Self) -> bool {
+        match self.cluster().zip(other.cluster()) {
+            Some(((own, _), (other, _))) => own == other,
+            None => self.name == other.name,
+        }
+    }
+
     pub(crate) fn is_agent(&self) -> bool {
         self.connections.is_agent()
     }

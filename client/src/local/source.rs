@@ -23,7 +23,9 @@ use crate::error::{AcquireError, CallError, Failure};
 use crate::lease::{Consumed, LogPlace};
 use crate::lock;
 use crate::proof::Terms;
-use crate::source::{Ask, Charge, Held, Kind, Offer, Source, answer, covers_count, label};
+use crate::source::{
+    Ask, Charge, Held, Kind, Offer, Source, answer, covers_count, label, other_root,
+};
 use crate::task::{Boxed, sort_by_key};
 
 /// Keeps a repeated sync from competing with the start of the program.
@@ -88,6 +90,10 @@ impl Licenses {
                     Err(cause) => causes.push(cause),
                 }
             }
+        }
+        let product = &request.items[0].product;
+        if stock.is_empty() && causes.is_empty() && self.store.has_under_other_root(product) {
+            causes.push(other_root(product));
         }
         sort_by_key(&mut stock, |license| (license.terms.model().trial, license.is_unused));
         (stock, causes)
@@ -284,13 +290,13 @@ impl Source for Licenses {
         })
     }
 
-    fn check<'a>(&'a self, request: &'a Arc<SeatRequest>) -> Boxed<'a, Vec<SourceAnswer>> {
+    fn check<'a>(&'a self, Ask { request, .. }: &'a Ask) -> Boxed<'a, Vec<SourceAnswer>> {
         Box::pin(async move {
             let offers = self.offers(request).await;
             let result = covers_count(offers, &request.items[0], "there is no node-locked license");
             let dirs = Vec::from_iter(self.store.dirs.iter().map(|dir| dir.to_string_lossy()));
             let place = (&*dirs.join(", "), "TRINE_LOCAL_DIR or its default");
-            vec![answer("node-locked", place, result.as_ref().copied())]
+            vec![answer("node-locked", place, result.map(Some))]
         })
     }
 

@@ -170,6 +170,14 @@ impl Store {
         files
     }
 
+    /// Whether a vendor that is not pinned has a license of this product here.
+    pub(super) fn has_under_other_root(&self, product: &str) -> bool {
+        let has = |Installation { state, .. }| {
+            !self.is_for(&state.root) && state.entries.iter().any(|it| it.is_named(product))
+        };
+        !self.roots.is_empty() && self.all_files().iter().any(|path| read(path).is_ok_and(has))
+    }
+
     pub(super) fn all_files(&self) -> Vec<PathBuf> {
         let mut dirs = self.dirs.clone();
         dirs.extend(self.drives().into_iter().filter(|dir| !self.dirs.contains(dir)));

@@ -116,6 +116,8 @@ impl Keeper {
             (ask.patience, ask.extension) = (sources.core.answer_within, Duration::ZERO);
         }
         ask.wait = wait;
+        let told = state.clone();
+        ask.on_outage = Some(Arc::new(move || told.send_modify(|it| it.has_met_outage = true)));
         if wanted.follows_restore {
             ask.on_freeze =
                 Some(Arc::new(move |freeze| state.send_modify(|it| it.freeze = Some(freeze))));

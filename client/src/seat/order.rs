@@ -17,12 +17,12 @@ use crate::clock::Moment;
 use crate::error::{CallError, Failure, Reason};
 use crate::request;
 use crate::retry;
-use crate::source::{Held, Kind, Offer, distance};
+use crate::source::{Held, Kind, Offer, distance, is_other_edition};
 
 /// How long before a borrow ends its seat looks for another source.
 pub(super) const HANDOVER: Duration = Duration::from_secs(10);
 /// The first pause before a source is asked again. It doubles up to the maximum.
-pub(super) const PAUSE: Duration = Duration::from_secs(1);
+pub(crate) const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// What a running program may move to. The default restricts nothing.
@@ -36,6 +36,8 @@ pub(crate) struct Limits {
     /// What the request tells the source of the program's lease, in case that was restored.
     pub(super) survivor: Option<Survivor>,
     pub(super) without_trials: bool,
+    /// The server of the lease is not asked under another credential either.
+    pub(super) without_same_server: bool,
     /// Another part of the seat uses the borrow.
     pub(super) without_borrows: bool,
 }
@@ -284,6 +286,9 @@ pub(crate) fn explain(server: &mut Failure, causes: Vec<Failure>) {
 pub(crate) fn mention(closest: &mut Failure, server: &str, other: &Failure) {
     if other.reason != Reason::UnknownProduct {
         let (server, cause) = (server.trim_end_matches(','), common::code::untag(&other.message));
+        // Its remedy is an upgrade, which the customer may have at the closest server.
+        let fact = cause.split_once("; ").filter(|_| is_other_edition(other.reason));
+        let cause = fact.map_or(&*cause, |(fact, _)| fact);
         closest.message = format!("{} (at {server}: {cause})", closest.message);
     }
 }

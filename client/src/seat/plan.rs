@@ -93,6 +93,9 @@ enum Then {
         /// The program may run meanwhile, within its hold and the outage tolerance.
         is_tolerated: bool,
     },
+    /// The lease's server has refused a new one while another server was down. The seat queues for
+    /// the features that it had, because the outage must not end the program.
+    Wait,
     /// Another search.
     Again,
 }
@@ -322,7 +325,8 @@ impl Plan {
     }
 
     fn not_found(&mut self, state: &mut State, error: AcquireError, now: Moment, jitter: u64) {
-        let searches = &mut self.searches;
+        let (searches, has_met_outage) =
+            (&mut self.searches, std::mem::take(&mut state.has_met_outage));
         let is_last = searches.running.take().is_some_and(|(_, began_after_end)| began_after_end);
         let is_short_of_time = state.kind != Kind::Server && state.held.hold.is_safe(now);
         let failures = if is_short_of_time { 0 } else { searches.failures };
@@ -363,16 +367,18 @@ impl Plan {
                 Some(outage) if outage.reason.is_outage() => state.vacate(outage),
                 _ => {
                     why.message = format!("the lease expired during an outage, and {error}");
-                    if !state.rules.queues() {
-                        return state.lose(Loss::Ended(why));
-                    }
+                    let then = match state.rules.recovery {
+                        _ if state.rules.queues() => Then::Again,
+                        Recovery::Once if has_met_outage => Then::Wait,
+                        _ => return state.lose(Loss::Ended(why)),
+                    };
                     state.vacate(why.clone());
-                    self.end(why, Then::Again, now);
+                    self.end(why, then, now);
                 }
             },
             // The user can renew or plug in a node-locked license at any time.
             (Then::Again, Kind::Local) => {}
-            (Then::Again, _) => match error {
+            (Then::Again | Then::Wait, _) => match error {
                 AcquireError::Refused(refusal)
                     if !order::may_pass(refusal.reason)
                         && state.rules.recovery != Recovery::Forever =>
@@ -436,7 +442,7 @@ impl Plan {
         let survivor = match then {
             Some(Then::Survive) => Some(state.survivor(now)),
             // The server may be restored while the seat waits.
-            Some(Then::Again) if is_server => Some(Survivor::Paused),
+            Some(Then::Again | Then::Wait) if is_server => Some(Survivor::Paused),
             _ => None,
         };
         // An application that asked to reacquire reads its features again after a pause.
@@ -455,7 +461,7 @@ impl Plan {
             None if state.is_refused_by_ledger() => Present::Asked,
             // In an outage, the renewals find out when it is back.
             None | Some(Then::Lost | Then::Notice) => Present::Skipped,
-            Some(Then::Again) => Present::Asked,
+            Some(Then::Again | Then::Wait) => Present::Asked,
             Some(Then::Recover { is_tolerated: false }) => Present::Decides,
             Some(Then::Recover { is_tolerated: true }) => Present::Replaces,
             Some(Then::Survive) if survivor == Some(Survivor::Paused) => Present::Decides,
@@ -470,11 +476,12 @@ impl Plan {
             survivor,
             // A trial's days are not spent on an outage that the license tolerates.
             without_trials: is_server && move_at.is_some_and(|at| now < at + state.tolerance()),
+            without_same_server: matches!(then, Some(Then::Lost | Then::Notice)),
             without_borrows: !state.rules.may_borrow,
         };
         let follows_restore = then == Some(Then::Survive);
         let until = match state.kind {
-            _ if pauses || follows_restore => Moment::NEVER,
+            _ if pauses || follows_restore || then == Some(Then::Wait) => Moment::NEVER,
             Kind::Borrowed => state.ends_at + State::BRIDGE,
             Kind::Local => state.held.hold.until(),
             Kind::Server if then.is_none() => Moment::NEVER,

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ use crate::clock::Moment;
 use crate::error::{AcquireError, Failure, Outcome, Reason};
 use crate::request;
 use crate::server::attempt::WAIT_MS_MAX;
-use crate::source::{Ask, Held, Kind, Offer, distance, no_server};
+use crate::source::{Ask, AskedServers, Held, Kind, Offer, distance, distance_among, no_server};
+use crate::sources::check::dry_run;
 use crate::sources::{Sources, offers_beyond};
 use crate::task::{Boxed, sort_by_key};
 
@@ -221,7 +222,11 @@ impl Search<'_> {
             request.paused = survivor == Some(Survivor::Paused);
             ask.on_freeze.take_if(|_| source != present);
         }
-        let leases = self.sources.all[source].take(ask).await?;
+        let asked = &*self.sources.all[source];
+        let leases = match ask.answers.take() {
+            Some(answers) => Box::pin(dry_run(asked, &ask, Some((&*answers, source)))).await?,
+            None => asked.take(ask).await?,
+        };
         if !leases.iter().all(|held| self.limits.admits_grant(source, held)) {
             // A lease with a chosen id may be in use by an earlier copy of the request.
             if self.ask.lease.is_none() {
@@ -316,10 +321,19 @@ impl Search<'_> {
     async fn race(
         &self,
         servers: &[usize],
-        ask: Ask,
+        mut ask: Ask,
         end: Moment,
     ) -> Result<Vec<Found>, AcquireError> {
         let core = &self.sources.core;
+        if self.sources.cores.len() > 1 && ask.lease.is_none() {
+            let present = self.limits.present.map(|(source, _)| source);
+            let present_core = present.and_then(|source| self.sources.all[source].core()).cloned();
+            let excluded = present_core.clone().filter(|_| self.limits.without_same_server);
+            // A running program queues under the credential that it has used.
+            let first = present_core.filter(|_| present.is_some_and(|it| servers.contains(&it)));
+            let active = Mutex::new(Vec::from_iter(first));
+            ask.servers = Some(Arc::new(AskedServers { excluded, active }));
+        }
         // A request with a chosen id is never withdrawn, so only one may be under way.
         let stagger = if ask.lease.is_some() { Duration::MAX } else { core.answer_within / 4 };
         let mut race = Race::new(servers.len(), stagger, core.now(), end);
@@ -377,6 +391,12 @@ impl Search<'_> {
     fn closest(&self, mut errors: Vec<(usize, AcquireError)>, end: Moment) -> Option<AcquireError> {
         // A running or waiting program goes on looking while any server may still serve.
         let goes_on = self.limits.present.is_some() || end > self.sources.core.now();
+        let has_outage = errors.iter().any(|(source, error)| {
+            error.reason().is_outage() && !self.sources.all[*source].is_wrong_guess()
+        });
+        if let Some(tell) = self.ask.on_outage.as_ref().filter(|_| has_outage) {
+            tell();
+        }
         sort_by_key(&mut errors, |(source, error)| {
             let decides =
                 [Present::Decides, Present::Replaces].map(|it| self.limits.treats(*source, it));
@@ -386,7 +406,7 @@ impl Search<'_> {
                 is_absent,
                 !decides.contains(&true),
                 goes_on && !order::may_pass(reason),
-                distance(reason),
+                error.failure().map_or(distance(reason), |it| distance_among(it, has_outage)),
             )
         });
         let mut errors = errors.into_iter();

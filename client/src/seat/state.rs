@@ -111,6 +111,8 @@ pub(super) struct State {
     pub(super) is_vacant: bool,
     /// The last queue reply of a restored server, until the plan has read it.
     pub(super) freeze: Option<Freeze>,
+    /// The last search met a server with an outage, until the plan has read it.
+    pub(super) has_met_outage: bool,
     pub(super) lost: Option<Loss>,
     /// The application has given the seat up, so it takes no further lease.
     pub(super) is_closed: bool,
@@ -137,6 +139,7 @@ impl State {
             accepts_other_features: false,
             is_vacant: false,
             freeze: None,
+            has_met_outage: false,
             lost: None,
             is_closed: false,
         };

@@ -8,17 +8,32 @@ use super::Server;
 use crate::connection::origin;
 use crate::error::{CallError, Failure, Outcome, Reason};
 use crate::patience::Patience;
-use crate::source::{answer, unknown_product};
+use crate::seat::order::PAUSE;
+use crate::source::{Ask, answer, is_other_root, unknown_product};
+use crate::sources::check::verdict;
 
 impl Server {
     /// One answer, or one for each source of an agent.
-    pub(super) async fn answers(&self, request: &SeatRequest) -> Vec<SourceAnswer> {
+    pub(super) async fn answers(&self, ask: &Ask) -> Vec<SourceAnswer> {
+        let (core, patience) = (&self.core, ask.patience_from(self.core.now()));
+        loop {
+            let answers = self.answers_once(&ask.request, patience).await;
+            // A start goes on asking an agent whose server is silent.
+            let result = verdict(&answers, &ask.request.items[0].product);
+            let is_silent = core.is_agent() && result.is_err_and(|it| it.reason.is_silence());
+            if !is_silent || patience.left(core.now()) < PAUSE + core.answer_within {
+                return answers;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn answers_once(&self, request: &SeatRequest, patience: Patience) -> Vec<SourceAnswer> {
         let core = &self.core;
         let own = |result| answer("server", (core.address(), &core.configured), result);
-        let patience = Patience::until(core.now() + core.patience.min(core.answer_within));
         match self.ask_to_check(request, patience).await {
             Ok(CheckAcquireReply { sources, features }) if sources.is_empty() => {
-                vec![SourceAnswer { features, ..own(Ok(())) }]
+                vec![own(Ok(features))]
             }
             Ok(CheckAcquireReply { sources: mut behind, .. }) => {
                 // An agent passes on proofs only from servers.
@@ -27,7 +42,11 @@ impl Server {
                 behind.iter_mut().for_each(|it| it.configured += &format!(" of {agent}"));
                 behind
             }
-            Err(error) => vec![own(Err(error.failure()))],
+            // A start asks its only server for the seat, and then rejects the proof.
+            Err(CallError::Refused(why)) if is_other_root(&why) && !self.is_one_of_many => {
+                vec![own(Err(Failure { reason: Reason::ProofRefused, ..why }))]
+            }
+            Err(error) => vec![own(Err(error.failure().clone()))],
         }
     }
 
@@ -36,10 +55,7 @@ impl Server {
         request: &SeatRequest,
         patience: Patience,
     ) -> Result<CheckAcquireReply, CallError> {
-        let product = &request.items[0].product;
-        if !(self.may_hear_of(product).await && self.is_of_vendor(product, patience).await?) {
-            return Err(unknown_product(product).into());
-        }
+        self.require(&request.items[0].product, patience).await?;
         if !self.core.is_agent() {
             // Its answer names the cluster, for the fingerprint.
             self.core.cluster_time(patience).await?;

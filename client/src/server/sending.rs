@@ -168,7 +168,7 @@ impl Sending<'_> {
 }
 
 /// Asking for the time failed: whatever became of that, no seat was asked for.
-fn never_asked(error: CallError) -> AcquireError {
+pub(super) fn never_asked(error: CallError) -> AcquireError {
     AcquireError::NotDone(error.failure().clone())
 }
 

@@ -4,6 +4,8 @@
 mod access;
 mod model;
 mod moves;
+mod named;
+mod outages;
 mod portal;
 mod site;
 mod terms;

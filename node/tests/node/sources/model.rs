@@ -4,7 +4,7 @@
 //! - P1: no program is refused, waits or stops while a source in reach could serve it.
 //! - P3: a request for units is charged once.
 //! - P5: nothing of another vendor is listed, taken or charged.
-//! - P6: `trine why` says whether a start would succeed.
+//! - P6: `trine why` says whether a start would succeed, and with which code it would fail.
 //! - C1: if a new start of the same request succeeds, the program runs.
 //! - C2: through the agent, a program gets what it gets directly.
 //!
@@ -119,6 +119,8 @@ struct Run {
     charged: BTreeSet<u128>,
     in_doubt: BTreeSet<u128>,
     exempted: BTreeMap<Exemption, u32>,
+    /// How many losses were judged before their step had settled.
+    early_losses: u32,
 }
 
 #[test]
@@ -145,6 +147,27 @@ fn whoever_has_paid_can_work_and_is_charged_once() {
     let failures: Vec<_> =
         (first.parse().unwrap()..end.parse().unwrap()).filter_map(failure).collect();
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+/// After an outage, the program from the trial may be the first to ask, and gets the bought seat.
+/// The other program then finds none with its features. The first is idle, and soon frees the seat.
+#[test]
+fn a_seat_may_be_lost_to_a_program_that_is_then_found_idle() {
+    let setting = Setting { is_pinned: false, is_signed_in: false, last_vendor: OURS };
+    let sell = |map, is_trial| Step::Sell {
+        vendor: OURS,
+        place: Place::Server(0),
+        seats: 1,
+        map,
+        is_trial,
+        is_pool: false,
+    };
+    let need = Need { count: 1, features: 0, via_agent: false };
+    let start = Step::Start { need, waits: false, reacquires: false };
+    let (outage, leave) = (Step::Toggle(0), Step::Idle(0));
+    let script = [sell(1, true), start, sell(3, false), start, outage, leave, outage];
+    // Which program asks first is random.
+    assert!((0..30).any(|_| play(setting, &script).unwrap() > 0));
 }
 
 fn choose(seed: u64) -> (Setting, Vec<Step>) {
@@ -197,8 +220,8 @@ fn choose_step(rng: &mut StdRng, setting: Setting, index: usize) -> Step {
     }
 }
 
-/// The error has the number of steps played, and the broken promise.
-fn play(setting: Setting, script: &[Step]) -> Result<(), (usize, String)> {
+/// Returns [`Run::early_losses`]. The error has the number of steps played, and the broken promise.
+fn play(setting: Setting, script: &[Step]) -> Result<u32, (usize, String)> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_all().start_paused(true).build().unwrap().block_on(async {
         let mut run = Run::new(setting).await;
@@ -207,7 +230,7 @@ fn play(setting: Setting, script: &[Step]) -> Result<(), (usize, String)> {
             run.check().await.map_err(|broken| (played, broken))?;
         }
         println!("exemptions: {:?}", run.exempted);
-        Ok(())
+        Ok(run.early_losses)
     })
 }
 
@@ -231,7 +254,18 @@ impl Run {
         let clients = [Client::connect(direct).await, Client::connect(behind_agent).await];
         let (jobs, in_emergency, had_window, charged, in_doubt, exempted) = Default::default();
         let clients = clients.map(Result::unwrap);
-        Self { setting, site, clients, jobs, in_emergency, had_window, charged, in_doubt, exempted }
+        Self {
+            setting,
+            site,
+            clients,
+            jobs,
+            in_emergency,
+            had_window,
+            charged,
+            in_doubt,
+            exempted,
+            early_losses: 0,
+        }
     }
 
     async fn apply(&mut self, step: Step) -> Result<(), String> {
@@ -340,12 +374,10 @@ impl Run {
                 settle = Duration::ZERO;
             }
         }
-        sleep(if self.jobs.is_empty() {
-            settle.min(TTL / 3) + settle.saturating_sub(SETTLE)
-        } else {
-            settle
-        })
-        .await;
+        if self.jobs.is_empty() {
+            settle = settle.min(TTL / 3) + settle.saturating_sub(SETTLE);
+        }
+        self.settle(settle).await?;
         // A restore loses leases, but no sales and no charges.
         if matches!(
             step,

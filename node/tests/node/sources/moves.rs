@@ -25,6 +25,14 @@ async fn stays_usable(seat: &Seat, span: Duration) {
     assert!(stopped.is_err(), "{stopped:?}");
 }
 
+/// The verdict of `trine why`, which must agree with the answers that it lists.
+async fn would_start(client: &Client, count: u32) -> bool {
+    let checked = request(client).count(count).and_all([]).check().await.unwrap();
+    let is_offered = checked.answers.iter().any(|(_, answer)| answer.reason.is_empty());
+    assert_eq!(is_offered, checked.result.is_ok(), "{checked:?}");
+    is_offered
+}
+
 /// `None` is a borrow at the second server.
 async fn provide(site: &mut Site, place: Option<Place>, period: Duration) -> usize {
     let sale = site.sell(OURS, place.unwrap_or(SECOND), |_, model| {
@@ -254,8 +262,7 @@ async fn an_explanation_adds_a_borrowed_seat_to_the_free_ones() {
     assert!(site.borrow(PRODUCT, HOUR).await);
     let client = site.client().await;
     for (count, starts) in [(3, false), (2, true)] {
-        let answers = request(&client).count(count).check().await.unwrap();
-        assert_eq!(answers.iter().any(|it| it.reason.is_empty()), starts, "{answers:?}");
+        assert_eq!(would_start(&client, count).await, starts);
         assert_eq!(request(&client).count(count).send().await.is_ok(), starts);
     }
 }
@@ -293,8 +300,7 @@ async fn a_borrowed_seat_adds_to_a_seat_whose_features_it_has() {
         assert!(site.borrow(PRODUCT, HOUR).await);
         site.sell(OURS, place, |terms, _| terms.feature.map = free).await;
         let client = site.client().await;
-        let answers = request(&client).count(2).check().await.unwrap();
-        assert_eq!(answers.iter().any(|it| it.reason.is_empty()), expected.is_some());
+        assert_eq!(would_start(&client, 2).await, expected.is_some());
         let seat = request(&client).count(2).send().await;
         assert_eq!(seat.ok().map(|seat| seat.grant().feature_map), expected);
     }

@@ -302,6 +302,13 @@ impl Site {
         self.client().await.settle(TTL).await;
     }
 
+    /// A client on another machine, which reaches this server while ours does not.
+    pub(super) async fn colleague(&self, server: usize) -> Client {
+        let Link { nodes, identity, .. } = &*self.servers[server].link;
+        let link = Link { nodes: nodes.clone(), identity, is_up: watch::Sender::new(true) };
+        Client::connect(self.reaching(Arc::new(link), server)).await.unwrap()
+    }
+
     pub(super) async fn has_waiter_for_several(&self, server: usize) -> bool {
         let listed = self.operator(server).list_waiters(&v2::ListSeatsRequest::default()).await;
         listed.unwrap().waiters.into_iter().filter_map(|it| it.checkout).any(|it| it.count > 1)

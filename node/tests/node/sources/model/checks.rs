@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use trine_client::{Acquire, CallError, LeaseId, Seat, Standing};
 
 use super::{HOUR, Job, Need, Run, SERVERS, SETTLE, State};
@@ -44,6 +44,10 @@ impl Job {
         )
     }
 
+    fn is_lost(&self) -> bool {
+        matches!(self.seat().map(Seat::standing), Some(Standing::Lost(_)))
+    }
+
     fn runs(&self) -> bool {
         self.seat().is_some_and(|seat| seat.standing().is_usable())
     }
@@ -79,10 +83,12 @@ impl Run {
             &format!("C2: {direct:?} directly, but {relayed:?}"),
         )?;
 
-        let answers = self.request(need).check().await.unwrap();
+        let checked = self.request(need).and_all([]).check().await.unwrap();
+        let is_offered = checked.answers.iter().any(|(_, answer)| answer.reason.is_empty());
+        let explained = checked.result.clone().map_err(|error| error.code().to_owned());
         require(
-            answers.iter().any(|answer| answer.reason.is_empty()) == direct.is_ok(),
-            &format!("P6: a start is {direct:?}, but the sources answer {answers:?}"),
+            is_offered == direct.is_ok() && code(&explained) == code(&direct),
+            &format!("P6: a start is {direct:?}, but its explanation is {checked:?}"),
         )?;
 
         let offers = self.offers(need).await;
@@ -192,23 +198,43 @@ impl Run {
         open
     }
 
+    /// Lets `span` pass. A loss is final, so seats that come free after it say nothing about it.
+    /// While an idle program has a seat that the site is about to reclaim, a loss is judged at once.
+    pub(super) async fn settle(&mut self, span: Duration) -> Result<(), String> {
+        let end = Instant::now() + span;
+        while Instant::now() < end {
+            sleep_until(end.min(Instant::now() + TTL / 30)).await;
+            let will_free_a_seat = |job: &Job| job.is_idle == Some(true) && job.runs();
+            if self.jobs.iter().any(will_free_a_seat) && self.jobs.iter().any(Job::is_lost) {
+                self.early_losses += 1;
+                self.check_jobs(Job::is_lost).await?;
+            }
+        }
+        Ok(())
+    }
+
     pub(super) async fn check(&mut self) -> Result<(), String> {
         // A program stops a tenth of its hold before its lease ends. With a hold that a maintenance
         // window has extended, that can be steps after its license ended.
         if !self.had_window.is_empty() && self.jobs.iter().any(Job::has_outlived_its_license) {
             sleep(TTL).await;
         }
-        while self.check_jobs().await? {
+        while self.check_jobs(|_| true).await? {
             sleep(SETTLE).await;
         }
         self.check_listings().await?;
         self.check_counts().await
     }
 
-    /// Ends the programs that have lost their seats. True if there were any.
-    async fn check_jobs(&mut self) -> Result<bool, String> {
+    /// Checks the programs that are due, and ends those that have lost their seats. True if there
+    /// were any.
+    async fn check_jobs(&mut self, is_due: fn(&Job) -> bool) -> Result<bool, String> {
         let mut ended = Vec::new();
         for mut job in std::mem::take(&mut self.jobs) {
+            if !is_due(&job) {
+                self.jobs.push(job);
+                continue;
+            }
             let mut need = job.need;
             let (state, has_ended) = match &mut job.state {
                 State::Waiting(waiter) if !waiter.is_finished() => ("waiting".to_owned(), false),

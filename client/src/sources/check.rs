@@ -1,0 +1,157 @@
+//! A dry run of a start, for `trine why`. It is the start's own search, with the same deadlines,
+//! but each source only says what it would answer.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use license::content::ContentKey;
+use tokio_util::task::AbortOnDropHandle;
+use wire::v1;
+use wire::v2::{OfferedFeatures, SourceAnswer};
+
+use super::Sources;
+use crate::clock::Moment;
+use crate::error::{AcquireError, CallError, Failure, Outcome, Reason};
+use crate::hold::Hold;
+use crate::lease::{Grant, LeaseId};
+use crate::seat::{Search, order};
+use crate::source::{Ask, Held, Kind, Lease, Source, distance_among, no_server};
+use crate::task::Boxed;
+use crate::{lock, request};
+
+/// The last answer for each product and source. An agent gives one for each of its own sources.
+pub(crate) type Answers = Mutex<BTreeMap<(String, usize), Vec<SourceAnswer>>>;
+
+/// What a start would come to.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Explanation {
+    /// The start's error, if any.
+    pub result: Result<(), AcquireError>,
+    /// Each product with the answer of each source, in the order of their use.
+    pub answers: Vec<(String, SourceAnswer)>,
+}
+
+impl Sources {
+    pub(crate) async fn check(self: &Arc<Self>, ask: Ask) -> Explanation {
+        let (ask, mut tasks) = (Ask { wait: Duration::ZERO, ..ask }, Vec::new());
+        // The search stops at the first grant, but all sources are listed.
+        for item in request::lines(&ask.request) {
+            for source in 0..self.all.len() {
+                let sources = Arc::clone(self);
+                let ask = Ask { request: request::only(&ask.request, item), ..ask.clone() };
+                let task = tokio::spawn(async move { sources.all[source].check(&ask).await });
+                tasks.push(((item.product.clone(), source), AbortOnDropHandle::new(task)));
+            }
+        }
+        let searched = Arc::<Answers>::default();
+        let ask = Ask { answers: Some(Arc::clone(&searched)), ..ask };
+        let search =
+            Search { sources: self, ask, limits: Default::default(), may_sync: true, retry: None };
+        let found: Boxed<'_, _> = Box::pin(search.run());
+        let result = found.await.map(drop);
+        let (mut searched, mut answers) = (std::mem::take(&mut *lock(&searched)), Vec::new());
+        for (key, task) in tasks {
+            let answered = match searched.remove(&key) {
+                Some(answered) => answered,
+                None => task.await.unwrap_or_default(),
+            };
+            answers.extend(answered.into_iter().map(|answer| (key.0.clone(), answer)));
+        }
+        Explanation { result, answers }
+    }
+}
+
+/// What [`Source::take`] would return. The leases hold nothing.
+pub(crate) async fn dry_run(
+    source: &dyn Source,
+    ask: &Ask,
+    record: Option<(&Answers, usize)>,
+) -> Result<Vec<Held>, AcquireError> {
+    let has_choice = !ask.request.alternatives.is_empty();
+    // An agent may have an alternative elsewhere than at its silent server.
+    let outlasts_silence = has_choice && source.core().is_some_and(|core| core.is_agent());
+    let (mut leases, mut refusals) = (Vec::new(), Vec::new());
+    for item in request::lines(&ask.request) {
+        let one = Ask { request: request::only(&ask.request, item), ..ask.clone() };
+        let answered = source.check(&one).await;
+        let result = verdict(&answered, &item.product);
+        // A borrow is listed with its answer to the whole count.
+        if let Some((answers, position)) = record.filter(|_| source.kind() != Kind::Borrowed) {
+            lock(answers).insert((item.product.clone(), position), answered);
+        }
+        match result {
+            Ok(features) if has_choice => return Ok(vec![unheld(&item.product, features)]),
+            Ok(features) => leases.push(unheld(&item.product, features)),
+            Err(why) if why.reason.is_silence() && !outlasts_silence => {
+                return Err(AcquireError::NotDone(why));
+            }
+            Err(why) => refusals.push(why),
+        }
+    }
+    // As at a server: one busy alternative is worth a wait, and one missing product is final.
+    let rank = |it: &Failure| (it.reason.is_busy() != has_choice, !it.reason.is_silence());
+    let refusal = refusals.into_iter().min_by_key(rank);
+    refusal.map_or(Ok(leases), |why| Err(AcquireError::Refused(why)))
+}
+
+/// The one answer of a source, or what an agent would make of those of its sources.
+pub(crate) fn verdict(answers: &[SourceAnswer], product: &str) -> Result<OfferedFeatures, Failure> {
+    let (mut servers, mut others) = (Vec::new(), Vec::new());
+    for SourceAnswer { kind, reason, message, features, .. } in answers {
+        if reason.is_empty() {
+            return Ok(features.clone().unwrap_or_default());
+        }
+        let reason = Reason::from_wire(reason);
+        let outcome = if reason.is_silence() { Outcome::Unknown } else { Outcome::Refused };
+        let failures = if kind == "server" { &mut servers } else { &mut others };
+        failures.push(Failure::new(outcome, reason, message));
+    }
+    let has_outage = servers.iter().any(|it| it.reason.is_outage());
+    let closest = servers.into_iter().min_by_key(|it| distance_among(it, has_outage));
+    let mut closest = closest.unwrap_or_else(|| no_server(product));
+    order::explain(&mut closest, others);
+    Err(closest)
+}
+
+fn unheld(product: &str, OfferedFeatures { map, text }: OfferedFeatures) -> Held {
+    let granted = v1::Granted {
+        product: product.to_owned(),
+        feature_map: map,
+        feature_text: text,
+        granted: Some(v1::Envelope::default()),
+        ..v1::Granted::default()
+    };
+    let grant = Grant::from_wire(LeaseId(0), granted).expect("it has an envelope").into();
+    let hold = Hold::counted(Moment(Duration::ZERO), 0, 0);
+    Held { lease: Arc::new(Unheld), grant, hold, epoch: 0, details: None, proof: None }
+}
+
+/// The lease of a dry run. The search may give it back, but it never becomes a seat.
+struct Unheld;
+
+impl Lease for Unheld {
+    fn end(&self, _: bool) {}
+
+    fn renew(
+        self: Arc<Self>,
+        _: Held,
+        _: Duration,
+    ) -> Boxed<'static, Result<Option<Held>, Failure>> {
+        unreachable!("only a seat renews its lease")
+    }
+
+    fn content_key(self: Arc<Self>, _: Hold) -> Boxed<'static, Result<ContentKey, CallError>> {
+        unreachable!("only a seat has a content key")
+    }
+
+    fn prove(
+        self: Arc<Self>,
+        _: [u8; 32],
+        _: Hold,
+        _: Duration,
+    ) -> Boxed<'static, Result<Vec<u8>, CallError>> {
+        unreachable!("only a seat has a proof")
+    }
+}
