@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import socketserver
 import subprocess
 import tempfile
@@ -13,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from agent_support import Agent
-from local_support import User, Vendor, at
+from local_support import User, Vendor, at, echoes
 from test_joining import NameServer, apply, invite
 from test_serve import Site
 
@@ -250,6 +251,18 @@ def test_nor_does_it_behind_the_agent_or_for_a_borrow(acme, globex, user):
     user.run("borrow", "cad", "--for", "1h", "--features", 2, code=4)
     with behind_agent(user, acme) as program:
         both_fail(program, "cad", "--features", 2, code=4)
+
+
+def test_a_job_whose_seat_was_taken_queues_while_another_server_is_down(acme, globex, user):
+    add_credentials(user, acme)
+    add_credentials(user, globex, f"127.0.0.1:{free_port()}", file="other")
+    with user.job("solo", "--ttl", "10s", "--on-loss", "pause") as job:
+        job.send_signal(signal.SIGSTOP)
+        with colleague(acme):
+            job.send_signal(signal.SIGCONT)
+            eventually(lambda: acme.json("seats", "solo")["waiting"])
+        eventually(lambda: acme.json("seats", "solo")["seats"])
+        assert echoes(job)
 
 
 def test_a_wrong_vendor_root_is_named(acme, globex, user, tmp_path):
