@@ -47,8 +47,8 @@ type Request struct {
 	ReleaseDate time.Time
 	// OnQueue receives each new position, counted from 1, on the goroutine that is acquiring.
 	OnQueue func(position, length int)
-	// OnLost is called each time a seat stops being usable, but not for its release. Each seat has
-	// a goroutine for it.
+	// OnLost is called each time a seat becomes overdue or lost, but not for its release. The
+	// seat's State tells which. Each seat has a goroutine for it.
 	OnLost func(seat *Seat, err error)
 }
 

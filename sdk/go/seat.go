@@ -87,24 +87,19 @@ func (s *Seat) watch(onLost func(*Seat, error)) {
 	ctx := context.Background()
 	var err error
 	for err == nil {
-		var loss *Error
-		if !errors.As(s.WaitLost(ctx), &loss) || loss.Reason == "RELEASED" {
-			return
-		}
-		onLost(s, loss)
-		if loss.kind != ErrSeatLost {
-			return
-		}
-		err = s.WaitUsable(ctx)
-		// The seat may have ended for another reason while onLost was running.
-		var end *Error
-		if errors.As(err, &end) && end.kind == ErrSeatLost && end.Reason != loss.Reason {
-			err = nil
+		err = s.WaitLost(ctx)
+		if errors.Is(err, ErrSeatLost) && s.State() != Lost {
+			onLost(s, err)
+			err = s.WaitUsable(ctx)
 		}
 	}
-	// A seat that cannot be watched counts as lost.
-	if errors.Is(err, ErrInternal) {
-		onLost(s, err)
+	// A seat that cannot be watched counts as lost. Otherwise the final cause replaces a pause's.
+	if errors.Is(err, ErrSeatLost) {
+		err = s.Check()
+	}
+	var loss *Error
+	if errors.As(err, &loss) && loss.Reason != "RELEASED" {
+		onLost(s, loss)
 	}
 }
 
@@ -128,7 +123,7 @@ func (s *Seat) WaitUsable(ctx context.Context) error {
 }
 
 // WaitLost waits until the seat is overdue, lost or released, or ctx is done. It returns the
-// cause, which is never nil.
+// cause, which is never nil. An overdue seat is only paused; State tells it from a lost one.
 func (s *Seat) WaitLost(ctx context.Context) error {
 	return s.blocking(ctx, func() C.trine_status { return C.trine_seat_wait_lost(s.seat) })
 }

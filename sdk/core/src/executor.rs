@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -10,12 +11,19 @@ use std::{io, mem};
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use trine_client::clock::{BootClock, Clock};
 use trine_client::{Client, Options};
 
 use crate::{Error, Result, Task, log};
 
-/// How long closing waits for releases. Seats that remain end with their TTL.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long releasing and closing wait for the server.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Enough for a server that works, and little on top of a timeout that has just passed.
+const RELEASE_TIMEOUT_SHORT: Duration = Duration::from_millis(500);
+
+/// Until when the short timeout applies, in milliseconds of [`BootClock`]. All clients share it,
+/// because an exit closes them in turn. A lock could stay locked in a forked child.
+static SHORT_UNTIL_MS: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Clone)]
 pub(crate) struct Executor {
@@ -60,9 +68,9 @@ impl Executor {
         self.tasks.close();
         let released = async {
             self.tasks.wait().await;
-            client.settle(CLOSE_TIMEOUT).await
+            client.settle(Duration::MAX).await
         };
-        let _ = tokio::time::timeout(CLOSE_TIMEOUT, released).await;
+        within_release_timeout(released).await;
     }
 
     /// Starts a call that ends when its task is dropped or the client closes.
@@ -95,6 +103,20 @@ impl Executor {
     ) -> tokio::task::JoinHandle<T> {
         self.tasks.spawn_on(work, &self.runtime)
     }
+}
+
+/// Waits for releases, and returns `None` after the timeout. A program that finishes during an outage
+/// releases several seats and then closes its client, and only the first of these waits in full.
+pub(crate) async fn within_release_timeout<T>(releases: impl Future<Output = T>) -> Option<T> {
+    let now_ms = || BootClock.now().0.as_millis() as u64;
+    let is_short = now_ms() < SHORT_UNTIL_MS.load(Ordering::Relaxed);
+    let timeout = if is_short { RELEASE_TIMEOUT_SHORT } else { RELEASE_TIMEOUT };
+    let outcome = tokio::time::timeout(timeout, releases).await.ok();
+    if outcome.is_none() && !is_short {
+        let until_ms = now_ms().saturating_add(RELEASE_TIMEOUT.as_millis() as u64);
+        SHORT_UNTIL_MS.store(until_ms, Ordering::Relaxed);
+    }
+    outcome
 }
 
 /// Leaves signals to the application's threads. Blocking SIGPIPE also keeps a broken connection

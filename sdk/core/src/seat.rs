@@ -10,7 +10,7 @@ use trine_client::clock::{BootClock, Clock};
 use trine_client::local::Portal;
 use trine_client::{Details, Failure, Grant, Loss, Reason, Standing};
 
-use crate::executor::Executor;
+use crate::executor::{Executor, within_release_timeout};
 use crate::offline::bounded;
 use crate::{ContentKey, Error, Kind, ProcessLocal, Result, Task, Verified};
 
@@ -59,7 +59,7 @@ pub struct Seat {
     granted: Info,
 }
 
-/// The times that a seat stopped being usable, in order.
+/// The times that a seat became overdue or lost, in order.
 pub struct Losses(ProcessLocal<Arc<Observed>>);
 
 struct Observed {
@@ -97,12 +97,13 @@ impl Seat {
             let _ended = ended;
             shared.releasing.cancelled().await;
             let Some(seat) = shared.seat.write().await.take() else { return };
-            match seat.release().await {
-                Err(error) if error.reason() != Reason::NoSuchLease => {
-                    let _ = shared.release_error.set(error.into());
-                }
-                _ => {}
-            }
+            // After the timeout, the dropped seat is released in the background.
+            let error = match within_release_timeout(seat.release()).await {
+                Some(Err(error)) if error.reason() != Reason::NoSuchLease => error.into(),
+                Some(_) => return,
+                None => unanswered_release(),
+            };
+            let _ = shared.release_error.set(error);
         });
         handle
     }
@@ -152,7 +153,7 @@ impl Seat {
         Ok(Task::new(async move { Ok(shared.until(|status| status.is_usable() == usable).await) }))
     }
 
-    /// Calls `on_lost` each time the seat stops being usable. Blocks until it is lost or released.
+    /// Calls `on_lost` each time the seat becomes overdue or lost. Blocks until it is lost or released.
     pub fn watch(&self, on_lost: impl Fn(Error)) -> Result<()> {
         let losses = self.losses()?;
         while let Some(why) = losses.next()?.wait()? {
@@ -161,19 +162,22 @@ impl Seat {
         Ok(())
     }
 
-    /// Starts to record each time the seat stops being usable, including now if it already has.
+    /// Starts to record each time the seat becomes overdue or lost, including now if it already is.
     pub fn losses(&self) -> Result<Losses> {
         let shared = Arc::clone(self.shared.get()?);
         let (report, reports) = mpsc::unbounded_channel();
         let releasing = shared.releasing.clone();
         // On the background thread, because a busy application would miss a short loss.
         let observer = shared.executor.clone().spawn(async move {
-            while let Status { state: State::Overdue | State::Lost, remaining: Err(why), .. } =
-                shared.until(|status| !status.is_usable()).await
-            {
+            let mut status = shared.until(|status| !status.is_usable()).await;
+            while let (State::Overdue | State::Lost, Err(why)) = (status.state, status.remaining) {
                 let _ = report.send(why);
-                if shared.until_recovered().await.has_ended() {
+                if status.state == State::Lost {
                     break;
+                }
+                status = shared.until_recovered().await;
+                if !status.has_ended() {
+                    status = shared.until(|status| !status.is_usable()).await;
                 }
             }
         });
@@ -330,6 +334,12 @@ fn overdue(why: Option<Failure>) -> Error {
             Error::new(Kind::SeatLost, Reason::NoAnswer.as_str(), message)
         }
     }
+}
+
+fn unanswered_release() -> Error {
+    let message = "the server has not confirmed the release";
+    let error = Error::new(Kind::Unavailable, Reason::NoAnswer.as_str(), message);
+    Error { outcome_unknown: true, ..error }
 }
 
 fn released() -> Error {

@@ -118,17 +118,16 @@ export class Seat implements AsyncDisposable {
   async #watch(notify: (error: TrineError) => void): Promise<void> {
     try {
       for (;;) {
-        const loss = await this.#nextLoss({ unref: true });
-        if (loss.reason === 'RELEASED') return;
-        notify(loss);
-        await start('waitUsable', [this.#seat], { unref: true }).catch((end) => {
-          // An overdue seat that is lost for another reason is reported again.
-          if (end.kind !== 'seat-lost' || end.reason === loss.reason) throw end;
-        });
+        const pause = await this.#nextLoss({ unref: true });
+        // This throws the final cause, which may be later than that of the pause.
+        if (this.state === 'lost') this.check();
+        notify(pause);
+        await start('waitUsable', [this.#seat], { unref: true });
       }
     } catch (error) {
       // A seat that cannot be watched counts as lost.
-      if (error instanceof TrineError && error.kind === 'internal') notify(error);
+      const isLoss = error instanceof TrineError && ['seat-lost', 'internal'].includes(error.kind);
+      if (isLoss && error.reason !== 'RELEASED') notify(error);
     }
   }
 }

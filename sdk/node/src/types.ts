@@ -59,7 +59,7 @@ export interface RequestOptions extends Abortable {
   releaseDate?: Date | undefined;
   /** Receives each new position, counted from 1, and the length of the queue. */
   onQueue?: ((position: number, length: number) => void) | undefined;
-  /** Called each time a seat stops being usable, but not for its release. */
+  /** Called each time a seat becomes overdue or lost, as its `state` tells. Not for a release. */
   onLost?: ((error: TrineError, seat: Seat) => void) | undefined;
 }
 
