@@ -46,6 +46,15 @@ internal sealed class Call
         }
     }
 
+    /// <summary>An exit handler that waits for a thread without a seat must not keep the process alive.</summary>
+    public int WaitForSeat(Func<int> function)
+    {
+        using var timeout = new CancellationTokenSource();
+        using var trigger = timeout.Token.Register(() => Lib.trine_cancel_trigger(_cancel));
+        using var exit = Host.Exiting.Register(() => timeout.CancelAfter(TimeSpan.FromSeconds(5)));
+        return function();
+    }
+
     public static readonly Lib.QueueCallback OnQueue = (position, length, _) =>
         Report(call => call.Queue!.Report(new(position, length)));
 

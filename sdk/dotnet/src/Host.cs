@@ -10,6 +10,7 @@ namespace Trine;
 internal static class Host
 {
     private static readonly CancellationTokenSource Unloading = new();
+    private static readonly CancellationTokenSource Exit = new();
 #if NET
     /// <summary>A context that nothing refers to is unloaded, although its plug-in still runs.</summary>
     private static AssemblyLoadContext? s_context = AssemblyLoadContext.GetLoadContext(typeof(Host).Assembly);
@@ -27,6 +28,17 @@ internal static class Host
                 Unload();
             };
         }
+        else if (s_context is not null)
+        {
+            // An exit raises this event first. Moving to the end lets the application's exit
+            // handlers finish their work with its seats.
+            s_context.Unloading += _ =>
+            {
+                AppDomain.CurrentDomain.ProcessExit -= OnExit;
+                AppDomain.CurrentDomain.ProcessExit += OnExit;
+                Exit.Cancel();
+            };
+        }
 #else
         if (!AppDomain.CurrentDomain.IsDefaultAppDomain())
         {
@@ -37,6 +49,9 @@ internal static class Host
 
     /// <summary>Canceled at an unload or exit. A running thread would keep a plug-in loaded, and Mono alive.</summary>
     public static CancellationToken Unloaded => Unloading.Token;
+
+    /// <summary>Canceled before the application's exit handlers run.</summary>
+    public static CancellationToken Exiting => Exit.Token;
 
     /// <summary>Runs before the first native call. A host does not search a plug-in's runtimes/.</summary>
 #if NET

@@ -73,7 +73,9 @@ public partial class Seat : IDisposable
         var millis = timeout == Timeout.InfiniteTimeSpan ? ulong.MaxValue : Millis(timeout);
         return IsUsable && !cancellationToken.IsCancellationRequested
             ? Task.CompletedTask
-            : Call.RunAsync(() => Lib.trine_seat_wait_usable(Native, millis), cancellationToken);
+            : Call.GetAsync(
+                call => TrineException.Check(call.WaitForSeat(() => Lib.trine_seat_wait_usable(Native, millis))),
+                cancellationToken);
     }
 
     /// <summary>Waits until the seat is overdue, lost or released, and returns the cause.</summary>
@@ -82,27 +84,27 @@ public partial class Seat : IDisposable
 
     /// <summary>
     /// Runs a callback on a background thread each time the seat becomes overdue or lost, and at once if
-    /// it already is. A release is not reported. The callback may block, and dispose the seat.
+    /// it already is; <see cref="State"/> tells which. A release is not reported. The callback may block,
+    /// and dispose the seat.
     /// </summary>
     public virtual void OnLost(Action<TrineException> callback)
     {
         NotNull(callback);
         Workers.Run(() =>
         {
-            while (WaitLost() is { Reason: not "RELEASED" } loss)
+            do
             {
-                try
+                var pause = WaitLost();
+                if (State == SeatState.Lost)
                 {
-                    callback(loss);
+                    break;
                 }
-                catch (Exception failure)
-                {
-                    Trace.TraceError($"Trine: a loss callback failed: {failure}");
-                }
-                if (Lib.trine_seat_wait_usable(Native, ulong.MaxValue) != 0 && WaitLost().Reason == loss.Reason)
-                {
-                    return;
-                }
+                Report(pause, callback);
+            }
+            while (Lib.trine_seat_wait_usable(Native, ulong.MaxValue) == 0);
+            if (WaitLost() is { Reason: not "RELEASED" } loss)
+            {
+                Report(loss, callback);
             }
         });
     }
@@ -151,6 +153,18 @@ public partial class Seat : IDisposable
     }
 
     private Handle Native => _handle ?? throw new NotImplementedException("The fake does not override this member.");
+
+    private static void Report(TrineException loss, Action<TrineException> callback)
+    {
+        try
+        {
+            callback(loss);
+        }
+        catch (Exception failure)
+        {
+            Trace.TraceError($"Trine: a loss callback failed: {failure}");
+        }
+    }
 
     private void Release()
     {

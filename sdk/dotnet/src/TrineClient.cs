@@ -104,7 +104,7 @@ public partial class TrineClient : IDisposable
     {
         NotNull(request);
         var seats = new nint[1 + (request.Also?.Count ?? 0)];
-        request.Send(call, it => Lib.trine_client_acquire_all(Native, it, seats, seats.Length));
+        request.Send(call, it => call.WaitForSeat(() => Lib.trine_client_acquire_all(Native, it, seats, seats.Length)));
         return Array.ConvertAll(seats, seat => new Seat(this, seat));
     }
 }

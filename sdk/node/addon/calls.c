@@ -23,6 +23,7 @@ struct session {
   // The objects to end at the shutdown.
   handle *open;
   size_t users;
+  session *next_exiting;
 };
 
 // The end of a background call, or else its progress.
@@ -314,13 +315,27 @@ static napi_value js_keep_alive(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-static napi_value js_shut_down(napi_env env, napi_callback_info info) {
+// Only the main thread uses this list.
+static session *exiting;
+
+static void shut_down_exiting(void) {
+  for (; exiting; exiting = exiting->next_exiting) shut_down(exiting);
+}
+
+// The application's later listeners of 'exit' may still need their seats.
+static napi_value js_shut_down_at_exit(napi_env env, napi_callback_info info) {
   session *self;
   first_argument(env, info, &self);
-  if (self && self->events) {
-    napi_unref_threadsafe_function(env, self->events);
-    shut_down(self);
-  }
+  if (!self || !self->events) return NULL;
+  napi_unref_threadsafe_function(env, self->events);
+  retain(&self->users);
+  self->next_exiting = exiting;
+  exiting = self;
+#ifndef _WIN32
+  // Windows ends all threads before it runs the exit handlers of a DLL.
+  if (atexit(shut_down_exiting) == 0) return NULL;
+#endif
+  shut_down_exiting();
   return NULL;
 }
 
@@ -343,7 +358,7 @@ static napi_value js_open(napi_env env, napi_callback_info info) {
       {.utf8name = "start", .method = js_start, .data = self},
       {.utf8name = "dispose", .method = js_dispose},
       {.utf8name = "keepAlive", .method = js_keep_alive, .data = self},
-      {.utf8name = "shutDown", .method = js_shut_down, .data = self},
+      {.utf8name = "shutDownAtExit", .method = js_shut_down_at_exit, .data = self},
   };
   napi_define_properties(env, methods, sizeof properties / sizeof *properties, properties);
   return methods;

@@ -2,6 +2,7 @@
 
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { isMainThread } from 'node:worker_threads';
 import { exportEnvironment } from './environment.js';
 import { errorOf, type Failure, TrineError, warn } from './errors.js';
 
@@ -19,7 +20,7 @@ interface Session {
   start(operation: string, args: Argument[], id: number): Handle | undefined;
   dispose(handle: Handle): void;
   keepAlive(keep: boolean): void;
-  shutDown(): void;
+  shutDownAtExit(): void;
 }
 
 export interface Control {
@@ -47,8 +48,8 @@ const session = loadAddon().open((id, event, second) => {
   if (typeof event === 'string') call?.progress(event, second);
   else call?.resolve(event);
 });
-// `process.exit()` skips the addon's cleanup hook, and `worker.terminate()` skips this event.
-process.on('exit', session.shutDown);
+// In the main thread, `process.exit()` and an uncaught exception skip the addon's cleanup hook.
+if (isMainThread) process.once('exit', session.shutDownAtExit);
 
 export const dispose = session.dispose;
 
@@ -111,8 +112,11 @@ function loadAddon(): { open(listener: Listener): Session } {
   const places = [besideBundle, join(__dirname, '../native')];
   const path = places.map((place) => join(place, file)).find(existsSync);
   if (!path) {
-    const remedy = `for a bundle, copy the package's directory "native" to ${besideBundle}`;
-    const message = `${file} is missing; use a package that was built for this platform; ${remedy}`;
+    const message = existsSync(join(__dirname, '../native'))
+      ? `${file} is missing; use a package that was built for this platform`
+      : `${file} is missing; mark the package as external in your bundler ` +
+        '(in Next.js, add it to serverExternalPackages), ' +
+        `or copy its directory "native", built for this platform, to ${besideBundle}`;
     throw new TrineError(message, 'config', 'CONFIG');
   }
   const addon = { exports: {} as ReturnType<typeof loadAddon> };

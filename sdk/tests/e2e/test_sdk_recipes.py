@@ -140,7 +140,8 @@ def test_a_bundle_takes_a_seat_without_node_modules(cluster, node, bundler, tmp_
     bundle = ["node", f"{shutil.move(node / 'dist', tmp_path)}/main.js"]
     assert sdk.run(bundle, cluster.app_env).stdout == "held\n"
     shutil.rmtree(tmp_path / "dist/trine-native")
-    assert f"to {tmp_path}/dist/trine-native" in sdk.run(bundle, cluster.app_env, code=1).stderr
+    remedies = sdk.run(bundle, cluster.app_env, code=1).stderr
+    assert f"to {tmp_path}/dist/trine-native" in remedies and "serverExternalPackages" in remedies
 
 
 @sdk.needs("node")

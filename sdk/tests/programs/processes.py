@@ -140,6 +140,22 @@ def pool(method):
         assert is_taken("single")
 
 
+def start_late_thread():
+    def work():
+        threading.main_thread().join()
+        seat.check()
+
+    seat = trine.seat("single", ttl=3600)
+    threading.Thread(target=work).start()
+
+
+def thread_outlives_worker(method):
+    worker = multiprocessing.get_context(method).Process(target=start_late_thread)
+    worker.start()
+    worker.join()
+    assert not is_taken("single")
+
+
 def exit_in_on_lost():
     logged = queue.Queue()
     logging.getLogger("trine").addHandler(logging.handlers.QueueHandler(logged))

@@ -7,10 +7,9 @@ import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import date, datetime, time, timedelta, timezone
-from multiprocessing.util import Finalize
 from typing import TYPE_CHECKING, TypeVar, cast
 
-from . import _held, _log, _native
+from . import _exit, _held, _log, _native
 from ._errors import ClosedError, Error, InvalidError
 from ._types import Duration, FilePath, Item, OnApproval, OnLost, SeatInfo, SeatOptions, State
 
@@ -76,9 +75,7 @@ class BaseClient:
         pid = os.getpid()
         if pid not in self._by_pid:
             client = self._by_pid.setdefault(pid, _native.Client(*self._settings))
-            # Unlike atexit, this also runs in multiprocessing workers. With a negative priority
-            # it runs after child processes have been joined.
-            Finalize(self, client.close, exitpriority=-1)
+            _exit.close_with(self, client)
         return self._by_pid[pid]
 
     def _acquire(

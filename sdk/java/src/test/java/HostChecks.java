@@ -48,9 +48,9 @@ public final class HostChecks {
     leavesClientToApplicationHook();
   }
 
-  /** The library's hook releases the first seat, and the second client then still works. */
+  /** A hook can use a client that is not closed at exit, on all platforms. */
   private static void leavesClientToApplicationHook() {
-    TrineClient.builder().build().acquire("single");
+    TrineClient.builder().build().acquire("suite");
     var kept = TrineClient.builder().closeAtExit(false).build();
     Runnable hook =
         () -> {

@@ -7,6 +7,7 @@ import com.sun.jna.Library;
 import com.sun.jna.Native;
 import com.sun.jna.NativeLibrary;
 import com.sun.jna.Platform;
+import com.sun.jna.Pointer;
 import java.io.File;
 import java.io.IOException;
 import java.lang.reflect.InvocationHandler;
@@ -28,6 +29,8 @@ final class Loader {
           ? Map.of()
           : Map.of(Library.OPTION_OPEN_FLAGS, RTLD_LAZY | RTLD_NODELETE);
 
+  private static final Map<String, Function> FUNCTIONS = new HashMap<>();
+
   private Loader() {}
 
   /**
@@ -38,9 +41,8 @@ final class Loader {
   @SuppressWarnings("deprecation") // A host may provide a JNA before 5.12, which lacks close().
   static <T> T bind(Class<T> type) {
     NativeLibrary library = load();
-    var functions = new HashMap<String, Function>();
     for (var method : type.getMethods()) {
-      functions.put(method.getName(), Function.getFunction(library.getFunction(method.getName())));
+      FUNCTIONS.put(method.getName(), Function.getFunction(library.getFunction(method.getName())));
     }
     boolean stays = true;
     if (Platform.isWindows()) {
@@ -55,8 +57,18 @@ final class Loader {
     }
     InvocationHandler call =
         (proxy, method, arguments) ->
-            functions.get(method.getName()).invoke(method.getReturnType(), arguments);
+            FUNCTIONS.get(method.getName()).invoke(method.getReturnType(), arguments);
     return type.cast(Proxy.newProxyInstance(type.getClassLoader(), new Class<?>[] {type}, call));
+  }
+
+  /**
+   * Has the process call a library function when it exits. Returns false on Windows, whose exit
+   * handlers take no argument.
+   */
+  static boolean callAtExit(String function, Pointer argument) {
+    Object[] arguments = {FUNCTIONS.get(function), argument, null};
+    return !Platform.isWindows()
+        && NativeLibrary.getProcess().getFunction("__cxa_atexit").invokeInt(arguments) == 0;
   }
 
   private static NativeLibrary load() {

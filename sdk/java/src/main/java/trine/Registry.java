@@ -1,16 +1,21 @@
 package trine;
 
+import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.WeakHashMap;
-import java.util.concurrent.CompletableFuture;
 
 /** Keeps held seats from being collected, and releases them when the JVM exits. */
 final class Registry {
   private static final Set<TrineClient> OPEN = Collections.newSetFromMap(new WeakHashMap<>());
   private static final Set<Seat> HELD = new HashSet<>();
+  private static final Set<Call> WAITS = Collections.newSetFromMap(new WeakHashMap<>());
+  private static final long WAIT_AT_EXIT_MILLIS = 5000;
+
+  /** The C library closes these after the JVM has ended, so they must not be collected. */
+  private static final List<TrineClient> CLOSING = new ArrayList<>();
 
   /** Exists only while a client is open, because it keeps the class loader in memory. */
   private static Thread hook;
@@ -20,7 +25,7 @@ final class Registry {
   static synchronized void add(TrineClient client) {
     OPEN.add(client);
     if (hook == null) {
-      hook = new Thread(Registry::closeAll, "trine-exit");
+      hook = new Thread(Registry::beginExit, "trine-exit");
       Log.begin();
       unlessExiting(() -> Runtime.getRuntime().addShutdownHook(hook));
     }
@@ -29,6 +34,13 @@ final class Registry {
   static synchronized void add(Seat seat) {
     if (OPEN.contains(seat.client)) {
       HELD.add(seat);
+    }
+  }
+
+  /** Notes a call that may wait for a seat. */
+  static synchronized void add(TrineClient client, Call wait) {
+    if (client.closeAtExit) {
+      WAITS.add(wait);
     }
   }
 
@@ -54,16 +66,35 @@ final class Registry {
     }
   }
 
-  /** Closes in parallel, because each client waits up to 5 s for an unreachable cluster. */
-  private static void closeAll() {
-    List<TrineClient> clients;
+  /**
+   * Shutdown hooks run at the same time, and another one, such as Spring's, may be finishing work
+   * that needs its seat. The C runtime's exit handlers run after all of them.
+   */
+  private static void beginExit() {
     synchronized (Registry.class) {
-      clients = List.copyOf(OPEN);
+      OPEN.stream().filter(client -> client.closeAtExit).forEach(CLOSING::add);
     }
-    clients.stream()
-        .filter(client -> client.closeAtExit)
-        .map(client -> CompletableFuture.runAsync(client::close, Trine.THREADS))
-        .toList()
-        .forEach(CompletableFuture::join);
+    for (TrineClient client : CLOSING) {
+      if (!Loader.callAtExit("trine_client_close", client.handle())) {
+        client.close();
+      }
+    }
+    Trine.THREADS.execute(Registry::cancelLongWaits);
+  }
+
+  /** A hook that joins a thread without a seat would otherwise keep the JVM from exiting. */
+  private static void cancelLongWaits() {
+    try {
+      while (true) {
+        List<Call> waits;
+        synchronized (Registry.class) {
+          waits = new ArrayList<>(WAITS);
+        }
+        Thread.sleep(WAIT_AT_EXIT_MILLIS);
+        waits.forEach(Call::implCloseChannel);
+      }
+    } catch (InterruptedException stopped) {
+      Thread.currentThread().interrupt();
+    }
   }
 }

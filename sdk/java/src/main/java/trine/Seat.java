@@ -85,7 +85,12 @@ public class Seat implements AutoCloseable {
   public void waitUsable(Duration timeout) {
     long millis = millis("timeout", timeout);
     if (!isUsable()) {
-      Call.run(() -> LIB.trine_seat_wait_usable(handle(), millis));
+      Call.get(
+          call -> {
+            Registry.add(client, call);
+            TrineException.check(LIB.trine_seat_wait_usable(handle(), millis));
+            return null;
+          });
     }
   }
 
@@ -96,24 +101,23 @@ public class Seat implements AutoCloseable {
 
   /**
    * Calls {@code listener} on a daemon thread each time the seat becomes overdue or lost, and at
-   * once if it already is. A release is not reported. The listener may block, and close the seat.
+   * once if it already is; {@link #state} tells which. A release is not reported. The listener may
+   * block, and close the seat.
    */
   public void onLost(Consumer<? super TrineException> listener) {
     requireNonNull(listener, "listener");
     Trine.THREADS.execute(
         () -> {
-          for (var loss = waitLost(); !loss.reason().equals("RELEASED"); loss = waitLost()) {
-            try {
-              listener.accept(loss);
-            } catch (Throwable failure) {
-              warn("a loss listener failed", failure);
+          do {
+            TrineException pause = waitLost();
+            if (state() == State.LOST) {
+              break;
             }
-            // An interrupt status that the listener left would end the next wait.
-            Thread.interrupted();
-            if (LIB.trine_seat_wait_usable(handle(), Arguments.UNLIMITED) != 0
-                && waitLost().reason().equals(loss.reason())) {
-              return;
-            }
+            report(pause, listener);
+          } while (LIB.trine_seat_wait_usable(handle(), Arguments.UNLIMITED) == 0);
+          TrineException loss = waitLost();
+          if (!loss.reason().equals("RELEASED")) {
+            report(loss, listener);
           }
         });
   }
@@ -195,6 +199,16 @@ public class Seat implements AutoCloseable {
     } catch (TrineException loss) {
       return loss;
     }
+  }
+
+  private static void report(TrineException loss, Consumer<? super TrineException> listener) {
+    try {
+      listener.accept(loss);
+    } catch (Throwable failure) {
+      warn("a loss listener failed", failure);
+    }
+    // An interrupt status that the listener left would end the next wait.
+    Thread.interrupted();
   }
 
   private static void warn(String message, Throwable cause) {

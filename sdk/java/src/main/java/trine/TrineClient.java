@@ -54,6 +54,7 @@ public class TrineClient implements AutoCloseable {
   public Seats acquireAll(SeatRequest request) {
     return Call.get(
         call -> {
+          Registry.add(this, call);
           long[] addresses = new long[request.products];
           request.send(
               call, it -> LIB.trine_client_acquire_all(handle(), it, addresses, addresses.length));
@@ -157,7 +158,7 @@ public class TrineClient implements AutoCloseable {
     }
   }
 
-  private Handle handle() {
+  Handle handle() {
     if (handle == null) {
       throw new UnsupportedOperationException("the fake does not override this method");
     }
@@ -185,7 +186,10 @@ public class TrineClient implements AutoCloseable {
       return this;
     }
 
-    /** Sets whether a shutdown hook closes the client. Pass false if your own hook uses it. */
+    /**
+     * Sets whether the client is closed when the JVM exits. That follows all shutdown hooks, except
+     * on Windows; there, pass false if a hook uses the client.
+     */
     public Builder closeAtExit(boolean closeAtExit) {
       this.closeAtExit = closeAtExit;
       return this;
