@@ -7,6 +7,7 @@
 
 use std::error::Error;
 use std::io;
+use std::time::Duration;
 
 use trine_client::content::Protected;
 use trine_client::{Client, Options, proof};
@@ -22,5 +23,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let seat = client.acquire(file.product()).send().await?;
     let mut plaintext = file.decrypt(&seat.content_key().await?)?;
     tokio::task::spawn_blocking(move || io::copy(&mut plaintext, &mut io::stdout())).await??;
-    Ok(seat.release().await?)
+    drop(seat);
+    client.settle(Duration::from_secs(5)).await; // Waits for the release.
+    Ok(())
 }

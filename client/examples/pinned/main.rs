@@ -11,14 +11,17 @@ use trine_client::{Client, Options, proof};
 async fn main() -> Result<(), Box<dyn Error>> {
     let root = proof::vendor_root(include_bytes!("vendor.root"))?;
     let client = Client::connect(Options::from_env()?.vendor_root(root)).await?;
-    let seat = client.acquire("cad-pro").version("1.0").send().await?;
+    let seat = client.acquire("cad-pro").version("1.0").reacquire().send().await?;
 
     let proof = seat.proof().expect("a root is pinned");
     println!("Licensed by {}: {} seats", proof.vendor(), proof.terms().seats);
 
-    let work = tokio::time::sleep(Duration::from_secs(5));
-    tokio::select! {
-        () = work => Ok(seat.release().await?),
-        _ = seat.must_stop() => Err("the seat was lost".into()),
+    for _ in 0..5 {
+        // Waits during an outage, and fails if the seat is lost.
+        seat.until_usable().await.map_err(|loss| loss.to_string())?;
+        tokio::time::sleep(Duration::from_secs(1)).await; // A unit of work.
     }
+    drop(seat);
+    client.settle(Duration::from_secs(5)).await; // Waits for the release.
+    Ok(())
 }

@@ -10,7 +10,6 @@ int main(void) {
     fprintf(stderr, "%s\n", trine_error_message());
     return 1;
   }
-  // Before each unit of work; waits during an outage.
-  if (trine_seat_wait_usable(seat, UINT64_MAX) == TRINE_OK) puts("licensed");
-  return trine_release(seat) != TRINE_OK;
+  puts("licensed");  // A short job. hold.c has a loop of work that pauses during an outage.
+  trine_release(seat);
 }

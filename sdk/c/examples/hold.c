@@ -19,7 +19,7 @@ static void on_queue(uint32_t position, uint32_t length, void *context) {
 
 static void on_lost(const char *reason, const char *message, void *context) {
   (void)context;
-  printf("lost: %s: %s\n", reason, message);
+  printf("paused or lost: %s: %s\n", reason, message);
 }
 
 int main(int argc, char **argv) {
@@ -41,7 +41,7 @@ int main(int argc, char **argv) {
 
   char line[256];
   while (status == TRINE_OK && fgets(line, sizeof line, stdin)) {
-    status = trine_seat_wait_usable(seat, 10 * 60 * 1000);
+    status = trine_seat_wait_usable(seat, UINT64_MAX);
     if (status == TRINE_OK) printf("done: %s", line);
   }
 

@@ -15,11 +15,11 @@ try:
         wait=600,
         reacquire=True,
         on_queue=lambda position, length: print(f"waiting: {position} of {length}"),
-        on_lost=lambda error: print(f"lost: {error.reason}: {error}"),
+        on_lost=lambda error: print(f"paused or lost: {error.reason}: {error}"),
     ) as seat:
         print("licensed")
         for line in sys.stdin:
-            seat.wait_usable(600)
+            seat.wait_usable()
             print("done:", line, end="")
 except trine.Error as error:
     sys.exit(str(error))

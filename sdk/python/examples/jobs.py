@@ -1,4 +1,4 @@
-"""Runs three asyncio jobs, each with its own seat. A job is canceled if it loses its seat."""
+"""Runs three asyncio jobs, each with its own seat. A job pauses during an outage."""
 
 import asyncio
 
@@ -6,10 +6,10 @@ import trine
 
 
 async def job(number: int) -> None:
-    task = asyncio.current_task()
-    assert task is not None
-    async with trine.aio.seat("demo", wait=60, on_lost=task.cancel):
-        await asyncio.sleep(0.1)
+    async with trine.aio.seat("demo", wait=60, reacquire=True) as seat:
+        for _ in range(3):
+            await seat.wait_usable()
+            await asyncio.sleep(0.1)  # A unit of work.
         print(f"licensed: job {number}")
 
 

@@ -2,6 +2,7 @@
 
 import functools
 import queue
+import re
 import tempfile
 import threading
 from contextlib import contextmanager
@@ -94,6 +95,22 @@ def command(language):
         return [*command("python"), "asyncio"]
     source = sdk.SOURCE / "tests/conformance" / SOURCES[language]
     return sdk.install(language, source, Path(PROJECTS.name) / language)
+
+
+def code_blocks(page):
+    """The code blocks of a page in docs/integrate, in order."""
+    text = (sdk.SOURCE.parent / f"docs/integrate/{page}.md").read_text()
+    return re.findall(r"```\S+\n(.*?)```", text, re.DOTALL)
+
+
+def install_example(cluster, language, example, directory):
+    """Builds a page's program with the cluster's root, and returns its command."""
+    source, project = directory / SOURCES[language].replace(".cpp", ".c"), directory / "project"
+    project.mkdir(parents=True)
+    source.write_text(sdk.with_root(cluster, example, directory if language == "c" else project))
+    program = sdk.install(language, source, project)
+    (project / "vendor.root").unlink(missing_ok=True)
+    return program
 
 
 @contextmanager

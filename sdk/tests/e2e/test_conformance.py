@@ -5,7 +5,6 @@ A test that waits for the cluster's timers drives all languages at once, through
 
 import json
 import os
-import re
 import signal
 import socket
 import tempfile
@@ -15,7 +14,7 @@ from pathlib import Path
 import pytest
 import sdk_support as sdk
 from console_browser import csrf, http
-from sdk_programs import PROGRAMS, SOURCES, Refusal, command, running
+from sdk_programs import PROGRAMS, Refusal, code_blocks, command, install_example, running
 
 from conftest import eventually
 
@@ -534,9 +533,8 @@ def test_unix_a_seat_comes_back_after_a_sleep_unless_others_have_taken_all(
         app.process.send_signal(signal.SIGCONT)
     for app, other, token in zip(everyone, others, tokens, strict=True):
         app.event("lost")
-        # These also report an overdue seat again when it is lost.
-        repeats = other.language in ("java", "dotnet", "node", "go")
-        while other.event("lost")[0] not in ("LEASE_ENDED", "NO_SUCH_LEASE") and repeats:
+        # A seat that was reported as overdue is reported again when it is lost.
+        while other.event("lost")[0] not in ("LEASE_ENDED", "NO_SUCH_LEASE"):
             pass
         app("wait-usable")
         assert app.token() > token
@@ -584,13 +582,8 @@ def self_issued(cluster, forged):
 def test_the_first_example_of_the_manual_runs_only_with_its_vendors_license(
     cluster, self_issued, language, tmp_path
 ):
-    page = (sdk.SOURCE.parent / f"docs/integrate/{language}.md").read_text()
-    source, project = tmp_path / SOURCES[language].replace(".cpp", ".c"), tmp_path / "project"
-    project.mkdir()
-    example = re.search(r"```\w+\n(.*?)```", page, re.DOTALL)[1]
-    source.write_text(sdk.with_root(cluster, example, tmp_path if language == "c" else project))
-    program = sdk.install(language, source, project)
-    (project / "vendor.root").unlink(missing_ok=True)
+    program = install_example(cluster, language, code_blocks(language)[0], tmp_path)
+    project = tmp_path / "project"
     sdk.expect_refusal(program, self_issued, cwd=project)
     done = sdk.run(program, cluster.app_env, cwd=project)
     assert done.stdout.startswith("licensed") and not done.stderr
@@ -612,6 +605,20 @@ def test_seats_and_waits_survive_a_leader_kill(cluster, start, everyone):
     each(everyone, "release")
     assert [waiter.reply() for waiter in waiters] == [["cad-pro"]] * len(PROGRAMS)
     each(waiters, "release")
+
+
+@pytest.mark.failover
+def test_unix_a_release_that_times_out_is_delivered_after_the_outage(cluster, start):
+    apps = [start(language, timeout=HOUR) for language in BINDINGS]
+    each(apps, "acquire", "cad-pro", ttl=HOUR)
+    with cluster.frozen("node-1", "node-2", "node-3"):
+        for app in apps:
+            app.send("release")
+        for app in apps:
+            with refused("NO_ANSWER"):
+                app.reply()
+    cluster.await_recovery()
+    eventually(lambda: not sdk.held(cluster))
 
 
 def test_a_program_joins_with_a_code(cluster, start, language, tmp_path):
