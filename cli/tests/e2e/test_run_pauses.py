@@ -1,5 +1,6 @@
 """What the user of a paused job sees and can do. `test_run_comparison` has the signals."""
 
+import shlex
 import shutil
 import subprocess
 import sys
@@ -7,7 +8,7 @@ import time
 
 import pexpect
 import pytest
-from run_support import SUBJECT, Manager, state
+from run_support import SUBJECT, Background, Manager, kill, state
 from test_outages import network, server  # noqa: F401
 from test_serve import Site, site, vendor_keys  # noqa: F401
 
@@ -55,7 +56,12 @@ def test_a_job_saves_whatever_ends_its_pause(server, network):
     sleeper.fall_asleep()
     limited = start(server, "limited", network.env, "cam", "--reacquire", "--wait", "1s")
     cancelled = start(server, "cancelled", network.env, "cam", "--reacquire")
+    hurried = start(server, "hurried", network.env, "cam", "--reacquire", "--grace", "0s")
     network.is_down = True
+    # Without any time to run, a signal still ends a program that has no handler.
+    eventually(hurried.is_stopped)
+    kill([hurried.top], "HUP")
+    assert hurried.exit_code() == 129
     eventually(cancelled.is_stopped)
     cancelled.send("TERM")
     assert [(it.exit_code(), it.log()) for it in (cancelled, limited)] == [
@@ -66,6 +72,21 @@ def test_a_job_saves_whatever_ends_its_pause(server, network):
     eventually(lambda: server.run("acquire", "short", env=server.as_user(), code=None).returncode)
     sleeper.wake()
     assert (sleeper.exit_code(), sleeper.log()) == (3, ["saved"])
+
+
+def test_a_paused_job_outlasts_the_script_that_started_it(server, network):
+    run = shlex.join(map(str, [TRINE, "run", "cam", "--", *SUBJECT, "batch"]))
+    script = ["sh", "-c", f"({run} &); read line"]
+    job = Background(server.home / "job", server.stack, script, network.env)
+    server.stack.callback((job.home / "finish").touch)
+    network.is_down = True
+    eventually(job.is_stopped)
+    job.log_out()
+    job.enter("")
+    eventually(job.has_ended)
+    network.is_down = False
+    (job.home / "finish").touch()
+    assert eventually(job.log) == ["finished"]
 
 
 @pytest.fixture

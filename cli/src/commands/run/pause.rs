@@ -119,15 +119,16 @@ pub(super) struct Machine {
     state: State,
     /// The job is stopped from this time on.
     run_until: Moment,
-    /// When the job last got a signal, and last got SIGTERM.
-    signalled: Option<Moment>,
+    /// A signal came while the job was stopped, but before its pause was noticed.
+    has_pending_signal: bool,
+    /// When the running job last got SIGTERM.
     terminated: Option<Moment>,
 }
 
 impl Machine {
     pub(super) fn new(rules: Rules, run_until: Moment) -> Self {
         let state = State::Running(Running::default());
-        Self { rules, state, run_until, signalled: None, terminated: None }
+        Self { rules, state, run_until, has_pending_signal: false, terminated: None }
     }
 
     pub(super) fn state(&self) -> State {
@@ -143,7 +144,7 @@ impl Machine {
             (State::Running(running), Event::Seat(seat)) => self.check(running, &seat, now),
             (State::Running(_), Event::StillIdle) => self.pause(Cause::Idle, now),
             (State::Running(running), Event::Signal { is_termination }) => {
-                self.signalled = Some(now);
+                self.has_pending_signal |= now >= self.run_until;
                 self.terminated = is_termination.then_some(now).or(self.terminated);
                 State::Running(running)
             }
@@ -182,6 +183,7 @@ impl Machine {
                 is_late.then(|| deadlines.kill.min(now + hold.length() / GRACE_DIVISOR));
             running.stop_at = Some(stop_at);
             self.run_until = seat.usable_until;
+            self.has_pending_signal = false;
             return State::Running(running);
         }
         if let Some(cause) = cause {
@@ -233,10 +235,9 @@ impl Machine {
             Paused { cause, left, checked: now, given: Duration::ZERO, was_terminated: false };
         self.run_until = STOPPED;
         // The job may be saving, or a shell has just signalled and continued it.
-        let grace = self.grace_without_seat();
-        let is_recent = |at: Option<Moment>| at.is_some_and(|at| now < at + grace);
-        let is_termination = is_recent(self.terminated.take());
-        if is_recent(self.signalled.take()) {
+        let is_termination =
+            self.terminated.take().is_some_and(|at| now < at + self.grace_without_seat());
+        if std::mem::take(&mut self.has_pending_signal) || is_termination {
             return State::Paused(self.run_for_signal(paused, is_termination, now));
         }
         State::Paused(paused)

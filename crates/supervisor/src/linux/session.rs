@@ -5,7 +5,7 @@
 //! user logs out. So the supervisor stays in the session for as long as a shell controls the job.
 
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::unistd::{Pid, getpgrp, getppid, setpgid, setsid};
+use nix::unistd::{Pid, getpgid, getpgrp, getppid, setpgid, setsid};
 use procfs::process::{Process, Stat};
 
 pub(super) struct Session {
@@ -30,18 +30,27 @@ impl Session {
         Ok(Self { wrapper_group, wrapper: getppid(), has_shell, has_stopped_wrapper: false })
     }
 
-    /// Leaves the session once the shell is gone. Like the kernel, it then hangs up a job that the
-    /// user has stopped.
-    pub(super) fn check(&mut self) {
-        let wrapper = self.has_shell.then(wrapper_status).flatten();
-        let Some(wrapper) = wrapper.filter(is_orphaned) else { return };
+    /// Leaves the session once the shell is gone, or the program has left the wrapper's group.
+    pub(super) fn check(&mut self, program: Option<Pid>) {
+        let Some(wrapper) = self.has_shell.then(wrapper_status).flatten() else { return };
+        let other_group = program.and_then(|it| getpgid(Some(it)).ok());
+        let other_group = other_group.filter(|group| *group != self.wrapper_group);
+        let is_orphaned = is_orphaned(&wrapper);
+        if !is_orphaned && other_group.is_none() {
+            return;
+        }
         self.has_shell = false;
-        if wrapper.state == 'T' {
+        // The kernel would have hung up a job that the user has stopped.
+        if is_orphaned && wrapper.state == 'T' {
             let _ = killpg(self.wrapper_group, Signal::SIGHUP);
             let _ = killpg(self.wrapper_group, Signal::SIGCONT);
         }
         // The leader of a group cannot start a session.
         let _ = setpgid(Pid::from_raw(0), self.wrapper_group).and_then(|()| setsid());
+        // No shell would continue a group, such as that of `timeout`, that the terminal has stopped.
+        if let Some(group) = other_group {
+            let _ = killpg(group, Signal::SIGCONT);
+        }
     }
 
     /// Some prompts read Ctrl-Z as a key and stop only themselves. The shell sees only the wrapper.
@@ -62,8 +71,13 @@ fn wrapper_status() -> Option<Stat> {
 
 /// Whether the wrapper's group would be orphaned without the supervisor.
 fn is_orphaned(wrapper: &Stat) -> bool {
-    let mut ancestors = std::iter::successors(parent_of(wrapper), parent_of);
-    ancestors.find(|it| it.pgrp != wrapper.pgrp).is_none_or(|it| it.session != wrapper.session)
+    let has_shell = |member: &Stat| {
+        let mut ancestors = std::iter::successors(parent_of(member), parent_of);
+        ancestors.find(|it| it.pgrp != member.pgrp).is_some_and(|it| it.session == member.session)
+    };
+    // A script may have started the wrapper through a subshell that has ended.
+    let leader = || Process::new(wrapper.pgrp).and_then(|it| it.stat());
+    !has_shell(wrapper) && !leader().is_ok_and(|it| it.state != 'Z' && has_shell(&it))
 }
 
 fn parent_of(process: &Stat) -> Option<Stat> {

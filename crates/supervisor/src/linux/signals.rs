@@ -32,7 +32,7 @@ const NOTIFYING: [Signal; 7] = [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGPWR, SIGU
 /// The forwarded signals and SIGCHLD.
 pub struct Signals {
     fd: AsyncFd<SignalFd>,
-    /// Bit N - 1 is set if signal N was ignored at start.
+    /// The signals that were ignored at start.
     ignored: u64,
     /// The signals that were not already blocked at start.
     pub(super) newly_blocked: Vec<i32>,
@@ -82,7 +82,7 @@ impl Signals {
 
     /// Whether `signal` would end a program that has no handler for it.
     pub fn is_urgent(&self, signal: Signal) -> bool {
-        ![SIGURG, SIGWINCH].contains(&signal) && self.ignored & (1 << (signal as i32 - 1)) == 0
+        ![SIGURG, SIGWINCH].contains(&signal) && self.ignored & bit(signal) == 0
     }
 
     /// Waits for a terminating signal and discards all others.
@@ -107,6 +107,11 @@ impl Signals {
         }
         Ok(())
     }
+}
+
+/// A signal's bit in the masks of /proc.
+pub(super) fn bit(signal: Signal) -> u64 {
+    1 << (signal as i32 - 1)
 }
 
 pub(super) fn forwarded() -> SigSet {

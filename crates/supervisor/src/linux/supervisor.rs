@@ -37,6 +37,8 @@ use crate::Report;
 const SLEEP_MAX: Duration = Duration::from_secs(1);
 /// How often SIGKILL is repeated, for processes that were forked during a scan.
 const KILL_INTERVAL: Duration = Duration::from_millis(50);
+/// A process that runs this long after SIGTERM has survived it, and may get another.
+const SAVING_MAX: Duration = Duration::from_mins(10);
 
 /// Runs the internal role that the first argument names. `None` for any other command line.
 pub fn internal_main() -> Option<ExitCode> {
@@ -86,6 +88,7 @@ fn supervise(setup: &Setup) -> Result<(), Box<dyn Error>> {
             session: Session::leave_group(has_terminal)?,
             relay: Relay::default(),
             terminated: BTreeSet::new(),
+            terminated_at: Moment::NEVER,
             is_stopped_by_manager: false,
             reports,
             run_until: Moment(launch.run_until),
@@ -135,6 +138,8 @@ struct Supervisor {
     relay: Relay,
     /// The processes that have had SIGTERM. A second one would interrupt their saving.
     terminated: BTreeSet<Pid>,
+    /// When they got it, or were last paused.
+    terminated_at: Moment,
     /// A service manager has sent SIGTERM to every process. It has its own timer for SIGKILL.
     is_stopped_by_manager: bool,
     reports: File,
@@ -154,7 +159,7 @@ impl Supervisor {
     ) -> Result<(), Box<dyn Error>> {
         let mut wrapper_lives = true;
         while self.reap() {
-            self.session.check();
+            self.session.check(self.program);
             let next_check = self.enforce().min(self.relay.next_due());
             tokio::select! {
                 // A task is decided only after all signals that have arrived were noted.
@@ -175,7 +180,8 @@ impl Supervisor {
                 },
                 () = tokio::time::sleep(next_check.since(BootClock.now())) => {
                     while let Some((task, reach)) = self.relay.take_due(BootClock.now()) {
-                        self.carry_out(task, reach);
+                        let is_by_executable = reach == Reach::Job && witness.has_missed_cat(task.signal());
+                        self.carry_out(task, if is_by_executable { Reach::Wrapper } else { reach });
                     }
                 }
             }
@@ -200,31 +206,43 @@ impl Supervisor {
                 if self.environment.is_some() {
                     self.forward(signal, Reach::Wrapper);
                 } else if from_terminal {
-                    self.forward(signal, Reach::Group);
+                    self.carry_out(Task::Forward { signal, sender }, Reach::Group);
                 } else {
                     self.relay.push(Task::Forward { signal, sender }, BootClock.now());
                 }
             }
             Order::CleanUp { grace } => self.relay.push(Task::CleanUp { grace }, BootClock.now()),
-            Order::Terminate { kill_at } => self.terminate(Moment(kill_at), &BTreeSet::new()),
+            Order::Terminate { kill_at } => {
+                // Those that have just got SIGTERM must be known first.
+                while let Some((task, reach)) = self.relay.take_due(Moment::NEVER) {
+                    self.carry_out(task, reach);
+                }
+                self.terminate(Moment(kill_at));
+            }
             Order::Detach => {}
         }
         Ok(())
     }
 
     fn carry_out(&mut self, task: Task, reach: Reach) {
-        let is_termination = task.signal() == Signal::SIGTERM;
-        if is_termination && reach == Reach::Group {
-            self.terminated.extend(tree::members(self.session.wrapper_group));
-        }
-        self.is_stopped_by_manager |= is_termination && reach == Reach::Job;
-        match task {
-            Task::Forward { signal, .. } => self.forward(signal, reach),
-            Task::CleanUp { .. } if self.is_stopped_by_manager => {}
-            Task::CleanUp { grace } => {
-                let spared = std::mem::take(&mut self.terminated);
-                self.terminate(BootClock.now() + grace, &spared);
+        let signal = task.signal();
+        if signal == Signal::SIGTERM {
+            self.terminated_at = BootClock.now();
+            self.is_stopped_by_manager |= reach == Reach::Job;
+            match reach {
+                Reach::Wrapper => {}
+                Reach::Group => self.terminated.extend(tree::members(self.session.wrapper_group)),
+                Reach::Job => self.terminated.extend(tree::descendants()),
             }
+        }
+        match task {
+            Task::Forward { .. } => self.forward(signal, reach),
+            // A later order is obeyed, because not every such sender has a timer.
+            Task::CleanUp { .. } if std::mem::take(&mut self.is_stopped_by_manager) => {}
+            Task::CleanUp { grace } => self.terminate(BootClock.now() + grace),
+        }
+        if self.suspended && TERMINATING.contains(&signal) {
+            tree::continue_dying(signal);
         }
     }
 
@@ -247,7 +265,12 @@ impl Supervisor {
                 self.stopped = Stopped::scan();
             }
             self.suspended = true;
+            self.terminated_at = now;
             return next_check;
+        }
+        if now > self.terminated_at + SAVING_MAX {
+            self.terminated.clear();
+            self.is_stopped_by_manager = false;
         }
         self.stopped = None;
         if std::mem::take(&mut self.suspended) {
@@ -256,12 +279,11 @@ impl Supervisor {
         next_check.min(self.run_until)
     }
 
-    fn terminate(&mut self, kill_at: Moment, spared: &BTreeSet<Pid>) {
+    fn terminate(&mut self, kill_at: Moment) {
         if self.kill_at == Moment::NEVER && BootClock.now() < kill_at {
             // A stopped job cannot fork a process that misses the signal. `enforce` continues it.
             tree::stop_all();
-            let targets = tree::descendants().into_iter().filter(|pid| !spared.contains(pid));
-            tree::signal(targets, Signal::SIGTERM);
+            tree::signal(tree::descendants_sparing(&self.terminated), Signal::SIGTERM);
             (self.suspended, self.in_grace) = (true, true);
         }
         self.kill_at = self.kill_at.min(kill_at);

@@ -11,6 +11,7 @@ use nix::unistd::{Pid, getpgid};
 use procfs::ProcResult;
 use procfs::process::{Process, Stat, all_processes};
 
+use super::signals::bit;
 use super::witness;
 
 /// Limits the scans of one [`stop_all`]: a process that we may not signal can fork for ever.
@@ -47,16 +48,16 @@ fn scan(excluded: &[Pid]) -> ProcResult<Vec<(Pid, Stat)>> {
     };
     let mut children = BTreeMap::<i32, Vec<Stat>>::new();
     for stat in all_processes()?.flatten().filter_map(|process| process.stat().ok()) {
-        if !witness::is_witness(&stat) {
-            children.entry(stat.ppid).or_default().push(stat);
-        }
+        children.entry(stat.ppid).or_default().push(stat);
     }
-    let (mut found, mut parents) = (Vec::new(), vec![myself.pid]);
-    while let Some(parent) = parents.pop() {
+    let (mut found, mut parents) = (Vec::new(), vec![(myself.pid, 0)]);
+    while let Some((parent, generation)) = parents.pop() {
         for child in children.remove(&parent).unwrap_or_default() {
+            // A witness further down belongs to a nested `trine run`, which is part of the job.
+            let is_own_witness = generation <= 1 && witness::is_witness(&child);
             let pid = local_id(child.pid).filter(|id| *id > 0).map(Pid::from_raw);
-            if let Some(pid) = pid.filter(|pid| !excluded.contains(pid)) {
-                parents.push(child.pid);
+            if let Some(pid) = pid.filter(|pid| !excluded.contains(pid) && !is_own_witness) {
+                parents.push((child.pid, generation + 1));
                 found.push((pid, child));
             }
         }
@@ -101,6 +102,28 @@ impl Stopped {
 /// A dead process counts too.
 pub(super) fn is_stopped(process: &Stat) -> bool {
     matches!(process.state, 'T' | 't' | 'Z' | 'X')
+}
+
+/// Continues the processes that `signal` will kill. They run none of their own code.
+pub(super) fn continue_dying(signal: Signal) {
+    let is_dying = |(_, process): &(Pid, Stat)| {
+        let status = Process::new(process.pid).and_then(|it| it.status());
+        status.is_ok_and(|it| it.shdpnd & !(it.sigcgt | it.sigign | it.sigblk) & bit(signal) != 0)
+    };
+    self::signal(stats(&[]).into_iter().filter(is_dying).map(|(pid, _)| pid), Signal::SIGCONT);
+}
+
+/// The descendants except `spared`, and except the helpers that those have started in their groups.
+pub(super) fn descendants_sparing(spared: &BTreeSet<Pid>) -> Vec<Pid> {
+    let (mut others, mut parents) = (Vec::new(), BTreeSet::new());
+    for (pid, process) in stats(&[]) {
+        if spared.contains(&pid) || parents.contains(&(process.ppid, process.pgrp)) {
+            parents.insert((process.pid, process.pgrp));
+        } else {
+            others.push(pid);
+        }
+    }
+    others
 }
 
 /// Continues children first, so that a shell in the job never sees them stopped.

@@ -67,6 +67,8 @@ const TRANSITIONS: &[(&str, &[&str])] = &[
     // A signal just before the pause.
     ("", &["50 TERM => runs until 54", "54 - => Outage, runs until 64"]),
     ("", &["40 TERM => runs until 54", "54 - => Outage"]),
+    ("", &["50 INT => runs until 54", "54 - => Outage"]),
+    ("", &["100 wake+INT => Sleep, runs until 110"]),
     ("", &["100 wake+TERM => Sleep, runs until 110"]),
     // Nothing delays the end.
     ("", &["20 revoked => killed at 30", "25 TERM => killed at 30", "26 seat => killed at 30"]),
