@@ -23,7 +23,8 @@
 //!         standing = seat.must_stop() => println!("paused: {standing:?}"),
 //!     }
 //! }
-//! seat.release().await?;
+//! drop(seat);
+//! client.settle(Duration::from_secs(5)).await; // Waits for the release.
 //! # assert_eq!(cluster.seats_held("cad-pro"), 0);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! # })?;
