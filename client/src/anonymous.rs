@@ -70,6 +70,13 @@ impl Options {
         Self { is_last_resort: true, ..self }
     }
 
+    /// Also asks this server without a credential, because the saved one may be out of date.
+    #[doc(hidden)]
+    pub fn or_anonymous(mut self, server: Option<Self>) -> Self {
+        self.others.extend(server.map(|it| Self { is_last_resort: false, ..it }));
+        self
+    }
+
     /// The server that the variables name without a credential, if there are `roots` to pin.
     #[doc(hidden)]
     pub fn anonymous(roots: &[VendorRoot], var: impl Fn(&str) -> Option<String>) -> Option<Self> {
@@ -79,8 +86,7 @@ impl Options {
             return None;
         }
         if let Some(hosts) = var("TRINE_HOST") {
-            let has_credential = crate::credentials::named_file(var).is_some();
-            return Self::anonymous_at(&hosts, false, var).filter(|_| !has_credential);
+            return Self::anonymous_at(&hosts, false, var);
         }
         // `CODEMETER_HOST` may be meant for other software, so discovery follows it.
         let named = var("CODEMETER_HOST").and_then(|hosts| Self::anonymous_at(&hosts, false, var));

@@ -139,11 +139,13 @@ pub fn bare_hosts(var: impl Fn(&str) -> Option<String>) -> Vec<Endpoint> {
     hosts
 }
 
-/// The file in a folder of servers that has one of the [`bare_hosts`].
+/// The files in a folder of servers that have one of the [`bare_hosts`].
 #[doc(hidden)]
-pub fn named_file(var: impl Fn(&str) -> Option<String>) -> Option<PathBuf> {
-    let named = Some(bare_hosts(&var)).filter(|it| !it.is_empty())?;
-    further_files(var).into_iter().find(|file| named.iter().any(|host| has_address(file, host)))
+pub fn named_files(var: impl Fn(&str) -> Option<String>) -> Vec<PathBuf> {
+    let named = bare_hosts(&var);
+    let mut files = if named.is_empty() { Vec::new() } else { further_files(var) };
+    files.retain(|file| named.iter().any(|host| has_address(file, host)));
+    files
 }
 
 /// The [`bare_hosts`], if this machine has joined. They may be a joined server's new addresses.

@@ -196,8 +196,8 @@ impl Store {
 /// The file and the addresses of the server that `TRINE_HOST` names, and of each joined server.
 #[doc(hidden)]
 pub fn servers(var: impl Fn(&str) -> Option<String>) -> Vec<(PathBuf, Vec<Endpoint>)> {
-    let (named, files) = (credentials::named_file(&var), credentials::further_files(&var));
-    let files = files.into_iter().filter(|file| is_record(file) || named.as_ref() == Some(file));
+    let (named, files) = (credentials::named_files(&var), credentials::further_files(&var));
+    let files = files.into_iter().filter(|file| is_record(file) || named.contains(file));
     let with_hosts = |file: PathBuf| {
         let [hosts, _] = credentials::addresses(&file);
         (!hosts.is_empty()).then_some((file, hosts))

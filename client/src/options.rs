@@ -311,12 +311,14 @@ impl Options {
         Self::connection_from_vars(|name| (name == "TRINE_CREDENTIALS").then(|| file.clone()))
     }
 
-    /// These addresses alone, with the CAs and the credential of a file in a folder of servers.
+    /// These addresses, with the CAs and the credential of a file in a folder of servers.
     #[doc(hidden)]
     pub fn of_file_at(file: &Path, hosts: &[Endpoint]) -> Result<Self, OptionsError> {
         let options = Self::of_file(file, Vec::new())?;
         let configured = format!("--host, with {}", file.display());
-        Ok(Self { endpoints: hosts.to_vec(), fallbacks: Arc::default(), configured, ..options })
+        let is_usual = options.endpoints.iter().all(|it| hosts.iter().any(|host| host.is_same(it)));
+        let fallbacks = if is_usual { Arc::clone(&options.fallbacks) } else { Arc::default() };
+        Ok(Self { endpoints: hosts.to_vec(), fallbacks, configured, ..options })
     }
 
     /// Options that name no server, for [node-locked licenses](Self::local_licenses) alone.
@@ -363,7 +365,7 @@ impl Options {
         let has_more =
             || rest.has_servers() || local.as_ref().is_some_and(crate::local::Store::has_licenses);
         let options = match load() {
-            _ if credentials::named_file(&var).is_some() => rest,
+            _ if !credentials::named_files(&var).is_empty() => rest,
             Err(OptionsError::NoCa) if !credentials::hosts_for_joined(&var).is_empty() => rest,
             Err(error) if (!is_named || matches!(error, OptionsError::NoHost)) && has_more() => {
                 rest

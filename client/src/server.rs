@@ -141,7 +141,13 @@ impl Server {
         }
         let wait = if is_second { Duration::ZERO } else { ask.wait };
         let taken = Sending { core, ask: Ask { wait, ..ask } }.seats().await;
-        if taken.as_ref().is_err_and(|error| !error.reason().is_busy()) {
+        // The other credential takes over, unless this refusal is about the seats or the license.
+        let is_settled = |error: &AcquireError| {
+            let reason = error.reason();
+            let is_personal = reason.is_not_allowed() || reason == Reason::PolicyDenied;
+            reason.is_busy() || (matches!(error, AcquireError::Refused(_)) && !is_personal)
+        };
+        if taken.as_ref().is_err_and(|error| !is_settled(error)) {
             lock(&servers.active).retain(|other| !Arc::ptr_eq(core, other));
         }
         taken

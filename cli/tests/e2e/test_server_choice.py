@@ -4,6 +4,7 @@ import json
 import os
 import re
 import signal
+import socket
 import socketserver
 import subprocess
 import tempfile
@@ -142,9 +143,10 @@ def test_a_start_with_two_credentials_is_denied_once(acme, user):
     join(user, acme)
     add_credentials(user, acme)
     with colleague(acme):
-        assert user.refusal("solo", "--holder", "denied-once") == "NO_SEAT_FREE"
-    history = acme.run("usage", "--csv", "--product", "solo").stdout
-    assert len([row for row in history.splitlines() if "denied-once" in row]) == 1
+        assert user.refusal("solo", "--holder", "no-seat") == "NO_SEAT_FREE"
+    assert user.refusal("solo", "--holder", "no-bit", "--features", 2) == "FEATURE_MISSING"
+    history = acme.run("usage", "--csv", "--product", "solo").stdout.splitlines()
+    assert [sum(holder in row for row in history) for holder in ("no-seat", "no-bit")] == [1, 1]
 
 
 def test_the_second_credential_gets_what_the_first_may_not(acme, user):
@@ -163,6 +165,29 @@ def test_the_second_credential_gets_what_the_first_may_not(acme, user):
     acme.run("pki", "revoke", "application-former", "--dir", acme.dir / "pki", "--yes")
     eventually(lambda: acme.run("products", env=acme.as_user("former"), code=None).returncode)
     user.uses("solo")
+    user.uses("solo", "--host", acme.address)
+
+
+def test_a_stale_file_does_not_block_a_pinned_program_on_an_admitted_subnet(acme, globex, user):
+    add_credentials(user, globex, acme.address)
+    apply(acme, 'anonymous_subnets = ["127.0.0.0/8"]\n')
+    assert user.uses("cad", "--host", acme.address, *acme.pin) == "acme"
+    user.env["TRINE_HOST"] = acme.address
+    assert user.uses("cad", *acme.pin) == "acme"
+    apply(acme, "[[show_holders]]\n")
+
+
+def test_why_does_not_wait_for_a_silent_server_that_a_start_does_not_need(acme, globex, user):
+    with socket.create_server(("127.0.0.1", 0), backlog=500) as silent:
+        add_credentials(user, acme)
+        add_credentials(user, globex, f"127.0.0.1:{silent.getsockname()[1]}", file="silent")
+        with behind_agent(user, acme) as program:
+            for _ in range(4):
+                sources = program.json("why", "cad")["sources"]
+                assert [it["would_grant"] for it in sources if it["kind"] == "server"] == [
+                    True,
+                    False,
+                ]
 
 
 def test_the_server_in_trine_host_comes_first(acme, globex, user):
@@ -221,6 +246,8 @@ def test_a_host_option_may_be_an_address_that_no_file_has(acme, globex, user):
     for site in (acme, globex):
         assert user.uses("cad", "--host", site.address) == site.name
     assert "Users of solo" in user.run("lmstat", "-a", "-c", f"{acme.port}@localhost").stdout
+    early = user.error("run", "cad", "--host", acme.address, "--", "true", code=5, via=at("-3000d"))
+    assert "this machine's clock" in early["message"]
     files[0].unlink()
     assert "TRINE_CA" in user.error("lmstat", "-c", acme.address, code=5)["message"]
 

@@ -40,7 +40,10 @@ impl Sources {
         for item in request::lines(&ask.request) {
             for source in 0..self.all.len() {
                 let sources = Arc::clone(self);
-                let ask = Ask { request: request::only(&ask.request, item), ..ask.clone() };
+                let mut ask = Ask { request: request::only(&ask.request, item), ..ask.clone() };
+                // A silent source that the start would not need must not delay the result.
+                ask.patience = ask.patience.min(self.core.answer_within);
+                ask.extension = Duration::ZERO;
                 let task = tokio::spawn(async move { sources.all[source].check(&ask).await });
                 tasks.push(((item.product.clone(), source), AbortOnDropHandle::new(task)));
             }

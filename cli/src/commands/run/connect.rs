@@ -57,13 +57,17 @@ pub(in crate::commands) async fn connect_with(
     let target = Target::resolve(&global, Purpose::Application);
     let is_joined = target.as_ref().is_ok_and(Target::is_joined);
     let has_credential = global.context.is_some()
-        || (is_chosen && is_joined)
         || var("TRINE_CONTEXT").is_some()
         || target.as_ref().is_ok_and(|it| !it.is_agent() && !it.is_sign_in());
     let named = |name: &str| global.host.clone().filter(|_| name == "TRINE_HOST").or(var(name));
     let anonymous = Options::anonymous(&roots, named).filter(|_| !has_credential);
-    let anonymous = anonymous.map(|it| if is_joined { it.last_resort() } else { it });
-    let options = match anonymous.map_or_else(|| connection::options(&target.clone()?), Ok) {
+    let has_record = target.as_ref().is_ok_and(|it| trine_client::join::is_record(&it.ca));
+    let anonymous = anonymous.map(|it| if has_record { it.last_resort() } else { it });
+    let first = match anonymous {
+        Some(anonymous) if !(is_chosen && is_joined) => Ok(anonymous),
+        last => target.clone().and_then(|it| Ok(connection::options(&it)?.or_anonymous(last))),
+    };
+    let options = match first {
         Ok(first) => with_others(match &target {
             Ok(target) if !target.is_sign_in() => first.configured_in(target.hosts_origin()),
             _ => first,

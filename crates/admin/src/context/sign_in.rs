@@ -55,7 +55,7 @@ pub(super) fn find(
     };
     let (file, hosts, nodes) = if global.host.is_some() {
         let hosts = credentials::bare_hosts(var);
-        (credentials::named_file(var).or_else(|| file_of_alias(&hosts, &var))?, hosts, Vec::new())
+        (file_for(&hosts, &var)?, hosts, Vec::new())
     } else {
         let joined = trine_client::join::servers(var);
         let (file, hosts) = joined.into_iter().chain(sign_ins(environment)).next()?;
@@ -65,10 +65,15 @@ pub(super) fn find(
     Some(Target { nodes, hosts, ca: file, credential, development: None })
 }
 
-/// The file in a folder of servers whose CA verifies the server at `hosts`.
-fn file_of_alias(hosts: &[Endpoint], var: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
-    let (first, files) = (hosts.first()?, credentials::further_files(var));
-    if files.is_empty() || super::agent::answers_as_agent(first) {
+/// The file in a folder of servers for the server at `hosts`. If several files or none have that
+/// address, it is the first that works there.
+fn file_for(hosts: &[Endpoint], var: &dyn Fn(&str) -> Option<String>) -> Option<PathBuf> {
+    let (first, mut named) = (hosts.first()?, credentials::named_files(var));
+    if named.len() == 1 {
+        return named.pop();
+    }
+    let files = if named.is_empty() { credentials::further_files(var) } else { named.clone() };
+    if files.is_empty() || (named.is_empty() && super::agent::answers_as_agent(first)) {
         return None;
     }
     let proxy = var("TRINE_PROXY");
@@ -76,11 +81,13 @@ fn file_of_alias(hosts: &[Endpoint], var: &dyn Fn(&str) -> Option<String>) -> Op
         let options = Options::of_file_at(file, hosts).ok()?.patience(PROBE_MAX);
         let options = options.with_settings(|name| proxy.clone().filter(|_| name == "TRINE_PROXY"));
         let answer = Client::connect(options.ok()?).await.ok()?.whoami().await;
-        Some(match answer.map_err(|error| error.reason()) {
-            Err(Reason::Untrusted) => false,
+        let Err(error) = answer else { return Some(true) };
+        Some(match error.reason() {
+            // The command will report the clock.
+            Reason::Untrusted if error.failure().message.contains("this machine's clock") => true,
             // The command will report the outage. On loopback, an agent may yet start there.
-            Err(Reason::Unreachable) => first.loopback().is_empty(),
-            _ => true,
+            Reason::Unreachable => first.loopback().is_empty(),
+            reason => !reason.is_not_allowed(),
         })
     };
     let search = || {
@@ -91,14 +98,14 @@ fn file_of_alias(hosts: &[Endpoint], var: &dyn Fn(&str) -> Option<String>) -> Op
         found
     };
     // The caller may be inside a runtime, where another cannot run.
-    std::thread::scope(|scope| scope.spawn(search).join().ok()?)
+    std::thread::scope(|scope| scope.spawn(search).join().ok()?).or(named.into_iter().next())
 }
 
 /// Whether `TRINE_HOST` names a server in a folder, or may be the new address of a joined one.
 pub(super) fn may_name_joined(environment: Environment<'_>) -> bool {
     let var = |name: &str| environment(name)?.into_string().ok();
     let hosts = credentials::hosts_for_joined(var);
-    credentials::named_file(var).is_some()
+    !credentials::named_files(var).is_empty()
         || hosts.first().is_some_and(|first| !super::agent::answers_as_agent(first))
 }
 
