@@ -673,10 +673,10 @@ trine_status trine_seat_get_info(const trine_seat *seat, trine_seat_info **info)
 // Frees a snapshot and everything that it points to.
 void trine_seat_info_free(trine_seat_info *info);
 
-// Sets the seat's one callback, which runs each time the seat becomes overdue or lost, and at once
-// if it already is. trine_seat_state() tells which. The callback has its own thread, may block,
-// and may call any function, including trine_release() if no other thread does: a second release
-// is a double free. `context` may be NULL.
+// Sets the seat's one callback, which runs each time the seat stops being usable, and at once
+// if it already has. It has its own thread, may block, and may call any function, including
+// trine_release() if no other thread does: a second release is a double free.
+// `context` may be NULL.
 trine_status trine_seat_on_lost(const trine_seat *seat,
                                 trine_lost_callback callback,
                                 void *context);

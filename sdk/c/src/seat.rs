@@ -174,10 +174,10 @@ pub unsafe extern "C" fn trine_seat_info_free(info: *mut trine_seat_info) {
     unsafe { free(info) }
 }
 
-/// Sets the seat's one callback, which runs each time the seat becomes overdue or lost, and at once
-/// if it already is. trine_seat_state() tells which. The callback has its own thread, may block,
-/// and may call any function, including trine_release() if no other thread does: a second release
-/// is a double free. `context` may be NULL.
+/// Sets the seat's one callback, which runs each time the seat stops being usable, and at once
+/// if it already has. It has its own thread, may block, and may call any function, including
+/// trine_release() if no other thread does: a second release is a double free.
+/// `context` may be NULL.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn trine_seat_on_lost(
     seat: *const trine_seat,

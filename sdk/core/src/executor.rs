@@ -2,8 +2,8 @@
 
 use std::any::Any;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{io, mem};
@@ -31,6 +31,8 @@ pub(crate) struct Executor {
     tasks: TaskTracker,
     /// Canceling this ends all calls, releases all seats and stops the thread.
     pub(crate) closing: CancellationToken,
+    /// This client's last release has timed out.
+    is_unanswered: Arc<AtomicBool>,
 }
 
 impl Executor {
@@ -47,6 +49,7 @@ impl Executor {
             runtime: runtime.handle().clone(),
             tasks: TaskTracker::new(),
             closing: CancellationToken::new(),
+            is_unanswered: Arc::default(),
         };
         let (started, client) = mpsc::channel();
         let serving = executor.clone().serve(options, started);
@@ -70,7 +73,16 @@ impl Executor {
             self.tasks.wait().await;
             client.settle(Duration::MAX).await
         };
-        within_release_timeout(released).await;
+        within_release_timeout(RELEASE_TIMEOUT_SHORT, released).await;
+    }
+
+    /// Just after a timeout, the releases of this client's other seats are not waited for.
+    pub(crate) async fn await_release<T>(&self, release: impl Future<Output = T>) -> Option<T> {
+        let is_unanswered = self.is_unanswered.load(Ordering::Relaxed);
+        let short = if is_unanswered { Duration::ZERO } else { RELEASE_TIMEOUT_SHORT };
+        let outcome = within_release_timeout(short, release).await;
+        self.is_unanswered.store(outcome.is_none(), Ordering::Relaxed);
+        outcome
     }
 
     /// Starts a call that ends when its task is dropped or the client closes.
@@ -107,12 +119,15 @@ impl Executor {
 
 /// Waits for releases, and returns `None` after the timeout. A program that finishes during an outage
 /// releases several seats and then closes its client, and only the first of these waits in full.
-pub(crate) async fn within_release_timeout<T>(releases: impl Future<Output = T>) -> Option<T> {
+async fn within_release_timeout<T>(
+    short: Duration,
+    releases: impl Future<Output = T>,
+) -> Option<T> {
     let now_ms = || BootClock.now().0.as_millis() as u64;
     let is_short = now_ms() < SHORT_UNTIL_MS.load(Ordering::Relaxed);
-    let timeout = if is_short { RELEASE_TIMEOUT_SHORT } else { RELEASE_TIMEOUT };
+    let timeout = if is_short { short } else { RELEASE_TIMEOUT };
     let outcome = tokio::time::timeout(timeout, releases).await.ok();
-    if outcome.is_none() && !is_short {
+    if outcome.is_none() && !timeout.is_zero() {
         let until_ms = now_ms().saturating_add(RELEASE_TIMEOUT.as_millis() as u64);
         SHORT_UNTIL_MS.store(until_ms, Ordering::Relaxed);
     }

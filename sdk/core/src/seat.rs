@@ -10,7 +10,7 @@ use trine_client::clock::{BootClock, Clock};
 use trine_client::local::Portal;
 use trine_client::{Details, Failure, Grant, Loss, Reason, Standing};
 
-use crate::executor::{Executor, within_release_timeout};
+use crate::executor::Executor;
 use crate::offline::bounded;
 use crate::{ContentKey, Error, Kind, ProcessLocal, Result, Task, Verified};
 
@@ -59,7 +59,7 @@ pub struct Seat {
     granted: Info,
 }
 
-/// The times that a seat became overdue or lost, in order.
+/// The times that a seat stopped being usable, in order.
 pub struct Losses(ProcessLocal<Arc<Observed>>);
 
 struct Observed {
@@ -98,7 +98,7 @@ impl Seat {
             shared.releasing.cancelled().await;
             let Some(seat) = shared.seat.write().await.take() else { return };
             // After the timeout, the dropped seat is released in the background.
-            let error = match within_release_timeout(seat.release()).await {
+            let error = match shared.executor.await_release(seat.release()).await {
                 Some(Err(error)) if error.reason() != Reason::NoSuchLease => error.into(),
                 Some(_) => return,
                 None => unanswered_release(),
@@ -153,7 +153,7 @@ impl Seat {
         Ok(Task::new(async move { Ok(shared.until(|status| status.is_usable() == usable).await) }))
     }
 
-    /// Calls `on_lost` each time the seat becomes overdue or lost. Blocks until it is lost or released.
+    /// Calls `on_lost` each time the seat stops being usable. Blocks until it is lost or released.
     pub fn watch(&self, on_lost: impl Fn(Error)) -> Result<()> {
         let losses = self.losses()?;
         while let Some(why) = losses.next()?.wait()? {
@@ -162,22 +162,19 @@ impl Seat {
         Ok(())
     }
 
-    /// Starts to record each time the seat becomes overdue or lost, including now if it already is.
+    /// Starts to record each time the seat stops being usable, including now if it already has.
     pub fn losses(&self) -> Result<Losses> {
         let shared = Arc::clone(self.shared.get()?);
         let (report, reports) = mpsc::unbounded_channel();
         let releasing = shared.releasing.clone();
         // On the background thread, because a busy application would miss a short loss.
         let observer = shared.executor.clone().spawn(async move {
-            let mut status = shared.until(|status| !status.is_usable()).await;
-            while let (State::Overdue | State::Lost, Err(why)) = (status.state, status.remaining) {
+            while let Status { state: State::Overdue | State::Lost, remaining: Err(why), .. } =
+                shared.until(|status| !status.is_usable()).await
+            {
                 let _ = report.send(why);
-                if status.state == State::Lost {
+                if shared.until_recovered().await.has_ended() {
                     break;
-                }
-                status = shared.until_recovered().await;
-                if !status.has_ended() {
-                    status = shared.until(|status| !status.is_usable()).await;
                 }
             }
         });

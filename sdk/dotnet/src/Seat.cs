@@ -80,7 +80,7 @@ public partial class Seat : IDisposable
 
     /// <summary>Waits until the seat is overdue, lost or released, and returns the cause.</summary>
     public virtual Task<TrineException> WaitLostAsync(CancellationToken cancellationToken = default) =>
-        Call.GetAsync(_ => WaitLost(), cancellationToken);
+        Call.GetAsync(call => Loss(call.WaitForSeat(() => Lib.trine_seat_wait_lost(Native))), cancellationToken);
 
     /// <summary>
     /// Runs a callback on a background thread each time the seat becomes overdue or lost, and at once if
@@ -172,9 +172,8 @@ public partial class Seat : IDisposable
         TrineException.Check(_handle is null ? 0 : Lib.trine_seat_release(_handle));
     }
 
-    private TrineException WaitLost()
-    {
-        var status = Lib.trine_seat_wait_lost(Native);
-        return new TrineException(status == (int)ErrorKind.SeatLost ? status : TrineException.Check(status));
-    }
+    private TrineException WaitLost() => Loss(Lib.trine_seat_wait_lost(Native));
+
+    private static TrineException Loss(int status) =>
+        new(status == (int)ErrorKind.SeatLost ? status : TrineException.Check(status));
 }

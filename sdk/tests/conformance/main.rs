@@ -213,12 +213,10 @@ impl App {
         tokio::spawn(async move {
             while let Ok(lost) = standing.wait_for(|it| !it.is_usable()).await.map(|it| it.clone())
             {
-                let is_final = matches!(lost, Standing::Lost(_));
                 if let Err(error) = check(lost) {
                     println!("lost\t{}", cause(&*error));
                 }
-                let pause_end = standing.wait_for(|it| !matches!(it, Standing::Overdue { .. }));
-                if is_final || pause_end.await.is_err() {
+                if standing.wait_for(Standing::is_usable).await.is_err() {
                     break;
                 }
             }

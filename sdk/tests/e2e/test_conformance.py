@@ -533,8 +533,9 @@ def test_unix_a_seat_comes_back_after_a_sleep_unless_others_have_taken_all(
         app.process.send_signal(signal.SIGCONT)
     for app, other, token in zip(everyone, others, tokens, strict=True):
         app.event("lost")
-        # A seat that was reported as overdue is reported again when it is lost.
-        while other.event("lost")[0] not in ("LEASE_ENDED", "NO_SUCH_LEASE"):
+        # These also report an overdue seat again when it is lost.
+        repeats = other.language in ("java", "dotnet", "node", "go")
+        while other.event("lost")[0] not in ("LEASE_ENDED", "NO_SUCH_LEASE") and repeats:
             pass
         app("wait-usable")
         assert app.token() > token

@@ -19,7 +19,7 @@ from conftest import Cluster, eventually
 Command = list[str | Path]
 Start = Callable[[Command, dict[str, str]], Popen[str]]
 
-SEATS = 50
+SEATS = 100
 # Docker kills a container that takes longer to stop.
 STOP_SECONDS = 10
 # Each handler does a last unit of work at a shutdown, as a server finishes its requests. It is
@@ -29,7 +29,7 @@ EXIT_HANDLERS = {
         "for (var jobs",
         """
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
-          java.util.concurrent.locks.LockSupport.parkNanos(1_000_000_000);
+          seat.whenLost().exceptionally(canceled -> null).join();
           seat.waitUsable();
           System.out.println("saved");
         }));
@@ -101,6 +101,10 @@ def examples(cluster: Cluster) -> dict[str, Command]:
     if "python" in sdk.LANGUAGES:
         others = 'others = [trine.Client().seat("cad-pro") for _ in range(2)]\n'
         commands["python with three clients"] = build(cluster, "python", "three", "with ", others)
+        many = 'stack = __import__("contextlib").ExitStack()\n'
+        many += 'for _ in range(12): stack.enter_context(client.seat("cad-pro"))\n'
+        many += '__import__("atexit").register(stack.close)\n'
+        commands["python with many seats"] = build(cluster, "python", "many", "with ", many)
     return commands
 
 

@@ -156,6 +156,32 @@ def thread_outlives_worker(method):
     assert not is_taken("single")
 
 
+def start_watching_thread():
+    def watch():
+        with suppress(trine.ClosedError):
+            seat.wait_lost()
+
+    seat = trine.seat("single", ttl=3600)
+    threading.Thread(target=watch).start()
+
+
+def worker_ends_although_a_thread_waits():
+    worker = multiprocessing.get_context("fork").Process(target=start_watching_thread)
+    worker.start()
+    worker.join()
+    assert not is_taken("single")
+
+
+def exit_without_handlers():
+    """As the workers of Celery do."""
+    if (child := os.fork()) == 0:
+        trine.seat("single", ttl=3600)
+        multiprocessing.util._exit_function()
+        os._exit(0)
+    os.waitpid(child, 0)
+    assert not is_taken("single")
+
+
 def exit_in_on_lost():
     logged = queue.Queue()
     logging.getLogger("trine").addHandler(logging.handlers.QueueHandler(logged))

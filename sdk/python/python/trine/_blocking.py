@@ -4,10 +4,12 @@ import _thread
 import logging
 import sys
 import threading
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import TypeVar
 
+from . import _exit
 from ._errors import SeatLostError
 from ._native import Losses, Task
 from ._types import OnLost, OnQueue
@@ -19,10 +21,23 @@ _POLL_SECONDS = 0.05
 IDLE_SECONDS = 3600
 
 
-def wait(task: Task[_T], on_queue: OnQueue | None = None, seconds: float = _POLL_SECONDS) -> _T:
+def wait(
+    task: Task[_T],
+    on_queue: OnQueue | None = None,
+    seconds: float = _POLL_SECONDS,
+    *,
+    for_seat: bool = False,
+) -> _T:
+    since = time.monotonic()
+
+    def poll(seconds: float) -> tuple[_T] | tuple[int, int] | None:
+        if for_seat:
+            _exit.check_wait(since)
+        return task.wait(seconds)
+
     try:
         while True:
-            progress = block(task.wait, seconds)
+            progress = block(poll, seconds)
             if len(progress) == 1:
                 return progress[0]
             if on_queue is not None:

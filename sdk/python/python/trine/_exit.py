@@ -3,11 +3,16 @@
 import atexit
 import multiprocessing
 import threading
+import time
 from multiprocessing.util import Finalize, is_exiting
 
+from ._errors import ClosedError
 from ._native import Client
 
+_WAIT_SECONDS = 5
 _to_close: list[Client] = []
+# When the exit first put off closing a client.
+_began: float | None = None
 
 
 class _AfterExitHandlers:
@@ -28,12 +33,28 @@ def close_with(owner: object, client: Client) -> None:
     Finalize(owner, _close, (client,), exitpriority=-1)
 
 
+def check_wait(since: float) -> None:
+    """An exit handler that joins a thread without a seat must not keep the process alive."""
+    if _began is not None and time.monotonic() > max(since, _began) + _WAIT_SECONDS:
+        raise ClosedError("the process is exiting", "CANCELED")
+
+
 def _close(client: Client) -> None:
-    if not is_exiting() or threading.current_thread() is not threading.main_thread():
+    global _began
+    main = threading.main_thread()
+    is_worker = multiprocessing.parent_process() is not None
+    # Celery's workers run these finalizers, and then end without any exit handlers.
+    if (
+        not is_exiting()
+        or threading.current_thread() is not main
+        or (main.is_alive() and not is_worker)
+    ):
         client.close()
-    elif multiprocessing.parent_process() is None:
-        _to_close.append(client)
-    else:
+        return
+    _began = _began or time.monotonic()
+    if is_worker:
         # A worker would join its threads only afterward. This also ends those of idle executors.
         threading._shutdown()  # type: ignore[attr-defined]
         client.close()
+    else:
+        _to_close.append(client)

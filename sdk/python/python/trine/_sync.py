@@ -72,7 +72,7 @@ class Client(BaseClient):
 
     def seats(self, *products: str | Item, **options: Unpack[SeatOptions]) -> Seats:
         """Acquires up to 64 products, all or none."""
-        granted = wait(self._acquire(products, options), options.get("on_queue"))
+        granted = wait(self._acquire(products, options), options.get("on_queue"), for_seat=True)
         return Seats(self._granted(Seat, granted, watch, options.get("on_lost")))
 
     def products(self) -> list[Product]:
@@ -126,11 +126,11 @@ class Seat(BaseSeat):
 
     def wait_lost(self) -> SeatLostError:
         """Waits until the seat is overdue, lost or released, and returns the cause."""
-        return wait(self._seat.lost())
+        return wait(self._seat.lost(), for_seat=True)
 
     def wait_usable(self, timeout: Duration | None = None) -> None:
         """Like `check`, but waits up to `timeout` while the seat is overdue."""
-        wait(self._seat.usable(timeout))
+        wait(self._seat.usable(timeout), for_seat=True)
 
     def open(self, path: FilePath) -> io.BufferedReader:
         """Opens a file made by `trine vendor protect`. The stream cannot seek."""

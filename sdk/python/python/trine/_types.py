@@ -38,7 +38,7 @@ class SeatOptions(TypedDict, total=False):
     on_queue: OnQueue | None
     """Receives each new position and the length of the queue."""
     on_lost: OnLost | None
-    """Called each time a seat becomes overdue or lost. The seat's `state` tells which."""
+    """Called each time a seat stops being usable."""
 
 
 @dataclass(frozen=True)

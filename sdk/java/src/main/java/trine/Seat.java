@@ -96,7 +96,7 @@ public class Seat implements AutoCloseable {
 
   /** Completes with the cause when the seat is overdue, lost or released. */
   public CompletableFuture<TrineException> whenLost() {
-    return Trine.async(this::waitLost);
+    return Trine.async(() -> waitLost(call -> Registry.add(client, call)));
   }
 
   /**
@@ -193,8 +193,17 @@ public class Seat implements AutoCloseable {
   }
 
   private TrineException waitLost() {
+    return waitLost(call -> {});
+  }
+
+  private TrineException waitLost(Consumer<Call> atStart) {
     try {
-      Call.run(() -> LIB.trine_seat_wait_lost(handle()));
+      Call.get(
+          call -> {
+            atStart.accept(call);
+            TrineException.check(LIB.trine_seat_wait_lost(handle()));
+            return null;
+          });
       throw new AssertionError("trine_seat_wait_lost returned TRINE_OK");
     } catch (TrineException loss) {
       return loss;
