@@ -281,7 +281,7 @@ impl Options {
         // A discovered server does not come from a file.
         self.others.retain(|it| it.is_last_resort);
         let (named, files) = (credentials::bare_hosts(&var), credentials::further_files(&var));
-        for path in files.iter().cloned() {
+        for path in files.clone() {
             let (mut configured, mut named) = (path.display().to_string(), named.clone());
             // One server's known address is not a new address of the others.
             named.retain(|host| {

@@ -65,10 +65,11 @@ class Job:
         stack.callback(os.close, handle)
         stack.callback(self.kill_top, handle)
 
-    @staticmethod
-    def kill_top(handle):
+    def kill_top(self, handle):
         with suppress(ProcessLookupError):
-            signal.pidfd_send_signal(handle, signal.SIGKILL)
+            # This fails once the process id may be another's.
+            signal.pidfd_send_signal(handle, 0)
+            kill(tree(self.top), "KILL")
 
     def fifo(self, name):
         os.mkfifo(self.home / name)
