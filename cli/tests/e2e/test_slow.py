@@ -49,7 +49,8 @@ def test_slow_syncs_delay_answers_and_cost_no_seat(server):
     job.terminate()
     server.delay.write_text("20000")
     try:
-        error = eventually(lambda: server.run("acquire", "cad", code=None).stderr)
+        # These requests may be granted, and must leave `cad` free.
+        error = eventually(lambda: server.run("acquire", "cam", code=None).stderr)
     finally:
         server.delay.unlink()
     assert "the server's disk" in error and "three nodes" not in error
